@@ -67,7 +67,7 @@ class _StateLookup(Lookup):
 
     def claims_of(self, session_id: int, /) -> Iterable[ClaimRecord]:
         session = self._sessions.get(session_id)
-        # Sort, because a refusal names the first claim and a restored session may have a different order (P1).
+        # Sort: a refusal names the first claim, and a restored session may list its claims in another order (P1).
         return () if session is None else self._records(sorted(session.claims))
 
     def foreign_claims(self, session_id: int, among: Sequence[int] | None = None, /) -> Iterable[ClaimRecord]:
@@ -193,8 +193,8 @@ class AccessControl:
 def _byte_quota(rule: AccessRule) -> int:
     """Return a rule's effective byte quota.
 
-    Any quota implies a default byte quota: quotas exist to protect other clients, so the key must not be able to fill
-    the state.
+    Setting any quota implies a default byte quota. Quotas exist to protect other clients, so a key that has one must
+    not be able to fill up the state.
     """
     return rule.bytes_max or (limits.STATE_BYTES_MAX // limits.KEY_STATE_DIVISOR if rule.quota != NO_QUOTA else 0)
 

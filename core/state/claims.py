@@ -40,7 +40,7 @@ from .sessions import Session, Sessions, adjust_count
 from .tombstones import Tombstones, describe_tombstone
 
 _INVOLUNTARY_ENDS = ("expired", "broken")
-"""Ways for a grant to end while its holder may still be working. They leave a tombstone and start any lock delay."""
+"""Endings after which the holder may still be running. They leave a tombstone and start the lock delay, if any."""
 
 
 class Claims:
@@ -64,7 +64,7 @@ class Claims:
         self.queues: dict[str, Queues] = {}
         self.find_deadlock: Callable[[ClaimRecord], DeadlockDetected | None] = lambda _: None
         self.numbers: list[int] = []  # sorted, for pagination; may include ended claims
-        self._tokens: dict[int, int] = {}  # by claim number, for grants and for tombstones with closed paths
+        self._tokens: dict[int, int] = {}  # by claim number, for grants and blocking tombstones
         self._context = context
         self._deadlines = deadlines
         self._sessions = sessions
@@ -146,7 +146,7 @@ class Claims:
         return status
 
     def _close_after_restore(self, namespace: str) -> None:
-        """Close a namespace on first use while leases from before a restore may still be held (P3)."""
+        """Block a namespace on first use if leases from before a restore may still be held (P3)."""
         if self._tombstones.all_closed and (tombstone := self._tombstones.close_namespace(namespace)):
             self.close_paths(tombstone)
             self._deadlines.add(tombstone.closed_until_ms, NAME_OPENS, tombstone.number)
@@ -158,7 +158,7 @@ class Claims:
             return failed(NO_SUCH_NAMESPACE, "no_namespace", name=(namespace,))
         if config.ttl_max_ms and operation.ttl_ms > config.ttl_max_ms:
             return _ttl_too_long(operation.ttl_ms, config.ttl_max_ms)
-        # Tombstones with closed paths cannot be evicted, so they count as claims to keep the state bounded (P10).
+        # Blocking tombstones cannot be evicted, so they count as claims to keep the state bounded (P10).
         closed_count = tombstones.closed_count if tombstones.closed_by_namespace else 0
         if len(self.by_number) + closed_count >= limits.CLAIMS_MAX:
             return failed(TOO_MANY, "claims", limits.CLAIMS_MAX)
@@ -210,7 +210,7 @@ class Claims:
     def renew(self, token: int, ttl_ms: int, session: int) -> Result:
         """Extend a grant, up to its maximum hold time.
 
-        The holder is notified unless it is `session`, which receives the response. Pass 0 to always notify it.
+        Notify the holder unless it is `session`, which gets the response instead. Pass 0 to always notify the holder.
         """
         claim = self.find_grant(token)
         if claim is None:
@@ -240,7 +240,7 @@ class Claims:
         return _ttl_too_long(ttl_ms, ttl_max_ms) if ttl_max_ms and ttl_ms > ttl_max_ms else None
 
     def adopt(self, token: int, session: Session) -> Result:
-        """Transfer a grant to this session, and notify the previous one."""
+        """Transfer a grant to this session and notify the session that previously held it."""
         claim = self.find_grant(token)
         if claim is None:
             return NotHeld()
@@ -297,7 +297,7 @@ class Claims:
         return self.status(claim)
 
     def _shrink_resources(self, claim: ClaimRecord, operation: Amend) -> tuple[Resource, ...] | Failed:
-        """Return the amended resources. Growth is refused: it could exceed a limit (P3) or overtake a waiter (P7)."""
+        """Return the amended resources. Refuse growth, which could exceed a limit (P3) or jump the queue (P7)."""
         resources = claim.resources
         if operation.count != KEEP:
             semaphores = [resource for resource in resources if resource.mode == Mode.COUNT]
@@ -413,7 +413,7 @@ class Claims:
             del self.queues[namespace]
 
     def close_paths(self, tombstone: TombstoneRecord) -> None:
-        """Block the paths of a restored tombstone. One without a token blocks its entire namespace."""
+        """Block the paths of a restored tombstone. If it has no token, block its entire namespace."""
         self._tokens[tombstone.claim] = tombstone.token
         queues = self.ensure_queues(tombstone.namespace)
         if tombstone.token:
@@ -430,7 +430,7 @@ class Claims:
         candidates = sorted(queues.grant_candidates(resources, ended=ended))  # a sorted list is a valid heap
         while candidates:
             claim = self.by_number[heapq.heappop(candidates)]
-            # Check at the last moment, because a grant made earlier in this loop may conflict (P3).
+            # Check just before granting, because the claim may conflict with a grant made earlier in this loop (P3).
             if claim.token or not queues.is_ready(claim.claim, claim.resources):
                 continue
             self._grant(claim, waited=True)
@@ -495,7 +495,7 @@ class Claims:
             self.notify_holder(self.by_number.get(number))
 
     def on_unpinned(self, namespace: str, path: tuple[str, ...]) -> None:
-        """Expire the leases on a path that only a pin was keeping alive, and notify the remaining holders.
+        """Expire any leases on the path that were kept alive only by the pin, and notify the remaining holders.
 
         Immediate expiry is safe because a pin never extends the deadline that the holder relies on (P3).
         """
@@ -514,7 +514,7 @@ class Claims:
 
         If the session *expired*, a grant with a TTL lives on as a detached lease, because its holder was promised the
         full TTL (P4). So does a pinned grant, until its last pin is removed. `broken` means that an operator ended the
-        session, so its client may still be working.
+        session, so its client may still be running.
         """
         ended = 0
         expired = kind == "session_expired"
@@ -528,7 +528,7 @@ class Claims:
                 continue
             if claim.detached or (expired and (claim.ttl_ms or self._pins.is_pinned(claim))):
                 self._remove_from_session(claim, None)
-                if not claim.ttl_ms:  # overdue from now on: only the pin keeps it alive
+                if not claim.ttl_ms:  # mark it overdue, since only the pin is keeping it alive now
                     claim.ends_at_ms = min(claim.ends_at_ms or self._context.clock_ms, self._context.clock_ms)
                 claim.detached, claim.session = True, 0
                 self.changed[claim.claim] = None
@@ -550,7 +550,7 @@ class Claims:
         return None if number is None else self.by_number[number]
 
     def is_held(self, namespace: str, path: tuple[str, ...]) -> bool:
-        """Return whether any overlapping path is held or closed."""
+        """Return whether any overlapping path is held, or blocked by a tombstone."""
         queues = self.queues.get(namespace)
         return self._tombstones.all_closed or (queues is not None and queues.is_held(path))
 
@@ -579,7 +579,7 @@ class Claims:
         return ClaimStatus(claim.claim, ClaimPhase.WAITING, 0, 0, ahead, claim.ttl_ms)
 
     def status_for(self, number: int, session: Session, count_max: int) -> ClaimStatus:
-        """Return a claim's status as seen by a session. Claims of other sessions are reported as gone."""
+        """Return a claim's status as seen by a session. Other sessions' claims are reported as gone."""
         claim = self.by_number.get(number)
         if claim is None or claim.session != session.record.session:
             tombstone = self._tombstones.for_claim(number)
@@ -588,7 +588,7 @@ class Claims:
         return self.status(claim, count_max)
 
     def numbers_after(self, number: int) -> Iterator[int]:
-        """Yield the higher claim numbers in ascending order. Some may belong to ended claims."""
+        """Yield the claim numbers above `number` in ascending order. Some may belong to ended claims."""
         return numbers_after(self.numbers, number)
 
     def record(self, number: int) -> ClaimRecord | None:

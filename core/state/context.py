@@ -30,7 +30,7 @@ class Outcome:
 
 @dataclass(slots=True, eq=False)
 class Context:
-    """The header, quotas and statistics of the state, plus the details of the current entry and command."""
+    """The state's header, quotas and statistics, plus details about the entry and command being applied."""
 
     header: StateHeader
     outcome: Outcome = field(default_factory=Outcome)
@@ -40,7 +40,7 @@ class Context:
     address: str = ""  # the client's address, if events should include it
     owner: str = ""  # `key_name` if access rules restrict that key; new sessions and claims are charged to it
     quotas: dict[str, Quota] = field(default_factory=dict)  # by key name; unlimited keys are omitted
-    byte_quotas: dict[str, int] = field(default_factory=dict)  # likewise
+    byte_quotas: dict[str, int] = field(default_factory=dict)  # keyed like `quotas`
     wall_ms: int = 0  # wall-clock time of the current entry; informational only
 
     @property
@@ -86,7 +86,7 @@ class Context:
         return self.byte_quotas.get(owner, 0) if self.header.version >= versions.BYTE_QUOTAS else 0
 
     def check_byte_quota(self, owner: str, extra_bytes: int, *, reserve: bool) -> Failed | None:
-        """Return a refusal if `extra_bytes` would exceed an owner's quota, optionally including its reserve."""
+        """Return a refusal if `extra_bytes` would exceed an owner's quota (plus the reserve, if `reserve` is set)."""
         limit, usage = self.bytes_max(owner), self.size.bytes_by_owner.get(owner, 0)
         if not limit or usage + extra_bytes <= limit + (limits.KEY_RESERVE_BYTES if reserve else 0):
             return None

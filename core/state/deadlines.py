@@ -4,8 +4,8 @@ import heapq
 from collections.abc import Callable, Iterator
 
 LEASE_ENDS, NAME_OPENS, WAIT_ENDS, SESSION_ENDS = range(4)
-"""Deadline kinds, in the order in which they fire within one millisecond. Leases expire and closed names reopen before
-waits time out, so that a waiter still gets its turn."""
+"""Deadline kinds, in the order in which they fire within one millisecond. Lease expiries and lock delays are handled
+before wait timeouts, so that a waiter still gets its turn."""
 
 Deadline = tuple[int, int, int]
 """The time, the kind, and the number of the claim, session or tombstone."""

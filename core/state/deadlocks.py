@@ -27,7 +27,7 @@ class DeadlockDetector:
         origin = (claim.session, claim.chain)
         oldest = itertools.islice(claims.by_task.get(origin, ()), limits.DEADLOCK_SEARCH_MAX)
         if not any(claims.by_number[number].token for number in oldest):
-            return None  # nobody waits for a task that holds nothing
+            return None  # nobody can be waiting for a task that holds nothing
         predecessors: dict[int, int] = {}
         visited: dict[tuple[int, int], None] = {}
         stack = [claim]
@@ -47,7 +47,7 @@ class DeadlockDetector:
                 predecessors[number] = waiter.claim
                 if task == origin:
                     return self._describe_cycle(number, claim.claim, predecessors)
-                newest_first = reversed(claims.by_task.get(task, {}))  # a blocked task waits for its newest claim
+                newest_first = reversed(claims.by_task.get(task, {}))  # a task blocks on its newest claim
                 for other in itertools.islice(newest_first, max(0, budget)):
                     other_claim = claims.by_number[other]
                     budget -= 1 if other_claim.token else len(other_claim.resources)
@@ -58,7 +58,7 @@ class DeadlockDetector:
         return None
 
     def _describe_cycle(self, last: int, first: int, predecessors: dict[int, int]) -> DeadlockDetected:
-        """Walk back from `last` to `first` and list the grants on the way, truncated to fit in a response."""
+        """Walk back from `last` to `first` and list the grants along the way, truncated to fit in a response."""
         links: list[ChainLink] = []
         number, size, omitted = last, 0, 0
         while number != first:
@@ -76,7 +76,7 @@ class DeadlockDetector:
 
 
 def _is_waiting_for(observer: ClaimRecord, other: ClaimRecord) -> bool:
-    """Return whether `other` is a grant that delays an observer: one that predates it, or any below its path."""
+    """Return whether the observer is waiting for `other`, a grant that either predates it or is below its path."""
     path = observer.resources[0].path
     is_below = any(len(r.path) > len(path) and r.path[: len(path)] == path for r in other.resources)
     return other.token > 0 and (is_below or other.token <= observer.watermark)

@@ -38,7 +38,7 @@ class History:
             self._events.appendleft(event)
 
     def after(self, revision: int) -> list[Event]:
-        """Return the retained events after this revision."""
+        """Return the retained events that are newer than `revision`."""
         if not self._events or self._events[-1].revision <= revision:
             return []
         count = min(self._events[-1].revision - revision, len(self._events))

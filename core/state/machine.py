@@ -96,7 +96,7 @@ _RELEASED: Final = Released()
 
 
 class StateMachine:
-    """The state after `applied_upto` slots. Given the same log, `snapshot()` is byte-identical on every node (P1)."""
+    """The state as of slot `applied_upto`. Given the same log, `snapshot()` is byte-identical on every node (P1)."""
 
     def __init__(self, header: StateHeader | None = None) -> None:
         self.header = header if header is not None else StateHeader()
@@ -156,7 +156,7 @@ class StateMachine:
     def discard(self) -> None:
         """Break reference cycles so that reference counting can free the state. No entry can be applied afterwards.
 
-        The cyclic garbage collector is no substitute: it pauses every thread, and it never scans the objects that
+        We cannot rely on the cyclic garbage collector: it pauses every thread, and it never scans the objects that
         existed when the node started.
         """
         self._handlers.clear()
@@ -262,7 +262,7 @@ class StateMachine:
                 responses.append((command.tag, result if context.uses_codes else downgrade_to_v1(result)))
 
     def _decode_commands(self, encoded: tuple[bytes, ...]) -> list[Command]:
-        """Decode without validating: the leader's gateway has done that, and journal entries are checksummed."""
+        """Decode without validation: the leader's gateway validated the commands, and the journal is checksummed."""
         try:
             commands = decode_trusted(encoded)
         except Malformed as error:
@@ -419,7 +419,7 @@ class StateMachine:
         return Pong(session.record.expires_at_ms, tuple(statuses))
 
     def _end_session(self, session: Session, kind: str, *, broken: bool = False) -> int:
-        """End a session and its claims, and return the number of grants ended. `broken` means ended by an operator."""
+        """End a session and its claims, and return how many grants ended. `broken` means an operator ended it."""
         ended = self.claims.end_session_claims(session, kind, broken=broken)
         self.open_sessions.remove(session)
         record = session.record
@@ -613,7 +613,7 @@ class StateMachine:
 
 
 def _with_incarnations(voters: tuple[Voter, ...], recorded: tuple[Voter, ...]) -> tuple[Voter, ...]:
-    """Fill in the initial members' incarnations: a membership change may predate the upgrade that recorded them."""
+    """Fill in the initial members' incarnations, since a membership change may predate the upgrade that added them."""
     initial = {voter.node: voter.incarnation for voter in recorded if not voter.since}
     return tuple([replace(voter, incarnation=voter.incarnation or initial.get(voter.node, 0)) for voter in voters])
 

@@ -27,7 +27,7 @@ def paginate(
 ) -> tuple[list[T], int]:
     """Return a page of the records in `namespace` ("" for all), and the cursor for the next page.
 
-    The cursor is 0 on the last page. Earlier pages can be empty if the scan limit was reached without a match.
+    The cursor is 0 on the last page. Any other page may be empty if the scan limit is reached before a match is found.
     """
     page: list[T] = []
     size = last_scanned = last_included = 0

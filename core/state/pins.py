@@ -9,7 +9,7 @@ from .table import Table
 
 
 class Pins:
-    """All pinned paths, each with the entities that pin it."""
+    """All pinned paths and the entities that have pinned them."""
 
     def __init__(self, context: Context) -> None:
         self.table: Table[PinRecord] = Table(context.size)
@@ -25,7 +25,7 @@ class Pins:
         return False
 
     def get_entities(self, namespace: str, path: tuple[str, ...]) -> tuple[str, ...]:
-        """Return the entities that pin a path."""
+        """Return the entities that have pinned a path."""
         record = self.table.lookup((namespace, path))
         return record.entities if record is not None else ()
 
@@ -56,7 +56,7 @@ class Pins:
         return Done(changed=True)
 
     def unpin(self, operation: Unpin) -> Done:
-        """Remove an entity's pin. The path stays pinned while other entities pin it."""
+        """Remove an entity's pin. The path stays pinned as long as any other entity has a pin on it."""
         key: Key = (operation.namespace, operation.path)
         record = self.table.lookup(key)
         if record is None or operation.entity not in record.entities:

@@ -135,7 +135,7 @@ class Queries:
         return ClaimPage(page.claims, waiting, page.upto, self._context.header.revision, (path_info,))
 
     def with_claims(self, response: SessionOpened) -> SessionOpened:
-        """Add the first page of the session's claims to the response to an attach request."""
+        """Add the first page of the session's claims to an attach response."""
         numbers = iter(sorted(self._sessions[response.session].claims))
         page = paginate_claims(numbers, self._claims.by_number.get, "", limits.LIST_PAGE_MAX, self.claim_info)
         return replace(response, claims=page.claims, upto=page.upto)
@@ -191,7 +191,7 @@ class Queries:
         return record.namespace != RULES_NAMESPACE and self._can_see(record.namespace, getattr(record, "path", ()))
 
     def _list_namespaces(self, query: ListRecords) -> RecordPage:
-        """List explicit namespaces by number, then implicit ones by name with temporary numbers above all others."""
+        """List explicit namespaces by number, then implicit ones by name, giving those temporary higher numbers."""
         table, last = self._namespaces.table, self._context.header.last_item
         in_use = dict.fromkeys([*self._claims.queues, *self._sessions.count_by_namespace])
         implicit = sorted(name for name in in_use if not self._namespaces.is_created(name) and self._can_see(name, ()))

@@ -27,8 +27,8 @@ _EMPTY: Final[Any] = OrderedDict()
 class _Node:
     """One path in the trie. The `below_*` fields cover its descendants only.
 
-    Nodes have no parent pointer. Without cycles, reference counting frees unused nodes immediately, and a large trie
-    does not depend on the cyclic garbage collector, which pauses every thread.
+    Nodes have no parent pointer, which avoids reference cycles. Unused nodes are therefore freed immediately, and a
+    large trie does not depend on the cyclic garbage collector, which pauses every thread.
     """
 
     __slots__ = (
@@ -57,12 +57,12 @@ class _Node:
         self.observers: ResourceByClaim = _EMPTY
         self.units = 0  # units held by READ and COUNT claims
         self.shared = 0  # number of readers in `held`
-        self.claim_limits: dict[int, int] = {}  # the semaphore limit that each claim specified; all are equal
+        self.claim_limits: dict[int, int] = {}  # the semaphore limit specified by each claim (always the same)
         self.limited_held = 0  # number of holders that specified a limit
         self.below_held = 0
         self.below_shared = 0
         self.below_observers = 0
-        self.below_waiting: OrderedDict[int, int] = _EMPTY  # the number of descendants that each claim waits for
+        self.below_waiting: OrderedDict[int, int] = _EMPTY  # how many descendants each claim is waiting for
 
 
 NodePath = list[_Node]
@@ -137,7 +137,7 @@ class Queues:
         return affects_others
 
     def observe(self, claim: int, path: tuple[str, ...]) -> None:
-        """Add an observer: a claim that waits for a path to become free, and blocks nobody."""
+        """Add an observer: a claim that waits for a path to become free without blocking other claims."""
         self._observer_count += 1
         *ancestors, node = nodes = self._ensure_nodes(path)
         node.observers = node.observers or OrderedDict()
@@ -181,8 +181,8 @@ class Queues:
     def is_free(self, path: tuple[str, ...], watermark: int, tokens: dict[int, int]) -> bool:
         """Return whether every grant on or above the path with a token up to `watermark` has ended.
 
-        Nothing at all may be held below the path, because the trie does not track the oldest grant in a subtree.
-        `tokens` maps claim numbers to tokens.
+        Any grant below the path makes this false, regardless of its token, because the trie does not track the oldest
+        grant in a subtree. `tokens` maps claim numbers to tokens.
         """
         node = self._root
         for segment in path:
@@ -241,7 +241,7 @@ class Queues:
         return 0 if node is None else max((resource.count for resource in node.waiting.values()), default=0)
 
     def resolve_all_free(self, resource: Resource) -> Resource:
-        """Turn a request for all free units into one for a specific count: at least one, even if none is free."""
+        """Convert a request for all free units to a specific count. The count is at least 1, even if none are free."""
         free_units = (resource.limit or self.limits[resource.path]) - self.units_held(resource.path)
         return Resource(resource.path, COUNT, max(1, free_units), resource.limit)
 
@@ -294,7 +294,8 @@ class Queues:
     def first_blocker(self, claim: int, resources: tuple[Resource, ...]) -> int:
         """Return one claim that blocks this one, or 0 if all blockers are below its paths.
 
-        Descendants are skipped because their order can differ between replicas, and the result must not (P1).
+        Descendants are skipped because their order can differ between replicas, and the result must be deterministic
+        (P1).
         """
         for resource in resources:
             is_reader = resource.mode == READ
@@ -320,10 +321,10 @@ class Queues:
     def grant_candidates(self, resources: tuple[Resource, ...], *, ended: bool = False) -> Iterator[int]:
         """Yield the head of each queue that a change to these resources may have unblocked.
 
-        `ended` indicates that the change was the end of a grant. Claims that are certainly still blocked are skipped:
+        `ended` indicates that the change was the end of a grant. Claims known to remain blocked are skipped:
         - A claim with an earlier waiter on an ancestor.
         - A claim below an exclusively held path. It is rechecked when that grant ends.
-        - Every claim below a reader that ended while other readers remain. Readers were not waiting for it, and all
+        - Every claim below a reader that ended while other readers remain. Readers were not blocked by it, and all
           other claims still have to wait for the remaining readers.
         """
         for resource in resources:
@@ -360,7 +361,7 @@ class Queues:
         is_reader = resource.mode == READ
         node = self._root
         for segment in resource.path:
-            # A holder of an ancestor covers this path, so only two readers can coexist (P3).
+            # A holder of an ancestor covers this path, so the two can coexist only if both are readers (P3).
             if node.held and (not is_reader or len(node.held) > node.shared):
                 return False
             # Earlier waiters block even compatible claims; otherwise a stream of readers could starve a writer (P7).
@@ -380,8 +381,8 @@ class Queues:
     def _effective_limit(self, node: _Node, resource: Resource) -> int:
         """Return the number of units that the claims on a path can share.
 
-        A limit specified by a claim applies to other claims only once that claim is held, so no claim ever waits
-        because of a later one (P7).
+        A limit specified by a claim applies to other claims only once that claim has been granted, so no claim ever
+        waits because of a later one (P7).
         """
         persistent_limit = self.limits.get(resource.path)
         return persistent_limit or resource.limit or (_ephemeral_limit(node) if node.limited_held else ALL_UNITS)

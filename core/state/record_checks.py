@@ -108,7 +108,7 @@ def _check_queues(
                 limit = semaphore_limits.get((claim.namespace, resource.path), 0) or resource.limit
                 # Grants are exempt, because a semaphore can be resized to fewer units than are held.
                 _require(bool(claim.token) or resource.count <= limit, f"claim {claim.claim} requests too many units")
-    for tombstone in tombstones:  # only a tombstone that closes a whole namespace after a restore has no token
+    for tombstone in tombstones:  # only the namespace-wide tombstones created by a restore lack a token
         _require(
             bool(tombstone.token) or tombstone.cause == RESTORED,
             f"the tombstone of claim {tombstone.claim} has no token",
@@ -119,7 +119,7 @@ def _check_queues(
     holders += [claim for claim in claims if claim.token]
     for record in sorted(holders, key=lambda record: record.token):
         queue = queues.setdefault(record.namespace, Queues())
-        # After a restore, the tombstones of old leases overlap the one that closes their whole namespace.
+        # After a restore, the tombstones of old leases overlap the one that blocks their entire namespace.
         is_valid = getattr(record, "cause", "") == RESTORED or queue.is_ready(record.claim, record.resources)
         _require(is_valid, f"claim {record.claim} conflicts with another grant")
         queue.hold(record.claim, record.resources, waited=False)

@@ -35,8 +35,8 @@ from ..wire.results import Result
 class StateHeader:
     """Cluster-wide state: the last applied slot, the lease clock and the ID counters.
 
-    `base_ms` is the lease clock at the moment the leader of `term` took over; its batch timestamps are relative to it.
-    `last_item` is the counter shared by semaphores, pins, registers, namespaces and tombstones.
+    `base_ms` is the lease clock's value when the leader of `term` took over, and is the base for that leader's batch
+    timestamps. `last_item` is the counter shared by semaphores, pins, registers, namespaces and tombstones.
 
     `version` selects the rules in force (see `versions`). `cluster` is the random cluster ID, or 0 until one is
     assigned. `members` is the most recent membership.
@@ -90,7 +90,7 @@ class SessionRecord:
 @wire(123, added=1)
 @dataclass(slots=True)
 class ClaimRecord:
-    """A claim: waiting while its token is 0, granted otherwise.
+    """A claim. Its token is 0 while it is waiting, and nonzero once it has been granted.
 
     Attributes:
         session: 0 once the lease has outlived its session.
@@ -122,10 +122,10 @@ class ClaimRecord:
 @wire(124, added=2)
 @dataclass(slots=True)
 class TombstoneRecord:
-    """A lease that expired or was broken. It remains readable for a while, and may keep its paths closed.
+    """A lease that expired or was broken. It remains readable for a while, and may block its paths.
 
     `cause` and `why` are as in `ClaimStatus`. If `cause` is empty, `why` holds the first release's English text. The
-    claim's owner is charged only while the paths are closed.
+    claim's owner is charged only while the tombstone is blocking.
     """
 
     number: int
@@ -158,7 +158,7 @@ class SemaphoreRecord:
 @wire(126, added=1)
 @dataclass(slots=True)
 class PinRecord:
-    """A path whose leases do not expire, and the entities that pin it. Charged to the key that last added a pin."""
+    """A path whose leases do not expire, and the entities that pinned it. Charged to the key that last added a pin."""
 
     number: int
     namespace: Namespace

@@ -1,8 +1,9 @@
 """Redacts responses, removing anything that the client's key is not allowed to see.
 
 Responses are redacted on the way out, and the reply cache stores them in full. Redaction therefore does not depend on
-the state version, and a retry is filtered by the key's current rights. Anything that can no longer be looked up by then
-is omitted. Query results need no redaction, because queries skip invisible records in the first place.
+the state version, and a retry is filtered by the key's current rights. Anything that can no longer be looked up at the
+time of the retry is omitted. Query results need no redaction, because queries skip invisible records in the first
+place.
 """
 
 from dataclasses import replace
@@ -57,12 +58,12 @@ class Redactor:
 
     def _is_blocker_visible(self, denial: Denied, operation: object, can_see: Visibility) -> bool:
         if denial.paths:
-            # After a restore the whole namespace is closed. No lease is involved, so there is nothing to hide.
+            # After a restore the whole namespace is blocked. No lease is involved, so there is nothing to hide.
             after_restore = any(info.cause == causes.RESTORED and not info.token for info in denial.tombstones)
             return after_restore or any(can_see(denial.namespace, path) for path in denial.paths)
-        if not isinstance(operation, Claim):  # the client reused the request number of a claim
+        if not isinstance(operation, Claim):  # the client reused a claim's request number for another operation
             return False
-        # The operation alone proves nothing about a cached reply: the number may have been reused for another claim.
+        # A cached reply may not match this operation, because the client may have reused the number for another claim.
         if can_see(ALL_NAMESPACES, ()):
             return True
         if denial.token:
@@ -80,9 +81,10 @@ class Redactor:
         return can_see(link.namespace, link.path) or _is_visible(self._claims.find_grant(link.token), can_see)
 
     def _redact_status(self, status: ClaimStatus, can_see: Visibility) -> ClaimStatus:
-        """Hide how an invisible claim ended.
+        """Hide how a claim ended if the client may not see that claim.
 
-        A ping may name any claim. It reports live claims only to their own session, but tombstones to anyone.
+        A ping may ask about any claim. Live claims are reported only to their own session, but tombstones are reported
+        to every session.
         """
         if status.phase != ClaimPhase.GONE or _is_visible(self._tombstones.for_claim(status.claim), can_see):
             return status

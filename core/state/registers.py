@@ -96,7 +96,7 @@ class Registers:
     def _find_below(self, namespace: str, path: tuple[str, ...], after: int) -> tuple[list[tuple[str, ...]], int]:
         """Return the next batch of register paths at or below `path`, and the cursor to resume from (0 when done)."""
         matches: list[tuple[str, ...]] = []
-        # Count only live records toward the scan limit: nodes differ in which deleted numbers they still index (P1).
+        # Count only live records toward the scan limit: the deleted numbers left in the index vary by node (P1).
         records = filter(None, map(self.table.record, self.table.numbers_after(after)))
         for scanned, record in enumerate(records):
             if scanned >= limits.PURGE_SEARCH_MAX or len(matches) >= limits.PURGE_REGISTERS_MAX:

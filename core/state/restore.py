@@ -32,8 +32,8 @@ def build_initial_state(state: StateMachine, cluster: int, wall_ms: int, closed_
         state: the state in the backup.
         cluster: the new cluster's random ID.
         wall_ms: the time of the restore, in milliseconds since the Unix epoch.
-        closed_ms: how long all paths stay closed. If a lease in the backup could outlast this period, its own paths
-            stay closed for longer.
+        closed_ms: how long all paths stay blocked. If a lease in the backup could outlast this period, its own paths
+            stay blocked for longer.
 
     Raises:
         Malformed: the old cluster's counters are too close to overflowing.
@@ -53,7 +53,7 @@ def build_initial_state(state: StateMachine, cluster: int, wall_ms: int, closed_
         last_item=start,
         version=versions.LATEST,
         cluster=cluster,
-        members=INITIAL_MEMBERS,  # filled in once their data directories exist
+        members=INITIAL_MEMBERS,  # filled in once the members' data directories exist
     )
     grants = [claim for claim in state.claims.records() if claim.token]
     tombstones = [_make_tombstone(claim, now_ms, _max_lifetime_ms(state, claim)) for claim in grants]
@@ -96,7 +96,7 @@ def _max_lifetime_ms(state: StateMachine, claim: ClaimRecord) -> int:
 
 
 def _make_tombstone(claim: ClaimRecord, now_ms: int, closed_ms: int) -> TombstoneRecord:
-    """Return a tombstone that keeps a lease's paths closed for `closed_ms`."""
+    """Return a tombstone that blocks a lease's paths for `closed_ms`."""
     return TombstoneRecord(
         number=0,
         claim=claim.claim,

@@ -32,7 +32,7 @@ class Semaphores:
         self._namespaces = namespaces
 
     def create(self, operation: CreateSemaphore, *, strict: bool) -> Result:
-        """Create a semaphore, unless its path already has one or has claims."""
+        """Create a semaphore, unless the path already has a semaphore or any claims."""
         namespace, path = operation.namespace, operation.path
         if strict and not self._namespaces.is_created(namespace):
             return failed(NO_SUCH_NAMESPACE, "no_namespace", name=(namespace,))

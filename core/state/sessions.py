@@ -41,8 +41,8 @@ class Session:
     def authenticate(self, number: int, proof: int) -> str:
         """Return "" if a request comes from the currently attached client, or else an error code.
 
-        A previously attached client, recognized by its request number, learns that the session was stolen. To anyone
-        else the session appears not to exist. Guessing session numbers therefore reveals nothing, and a client whose
+        A previously attached client, recognized by its request number, is told that the session was stolen. To anyone
+        else, the session appears not to exist. Guessing session numbers therefore reveals nothing, and a client whose
         session was lost in a restore from backup simply opens a new one.
         """
         attach, record = number // ATTACH_STEP, self.record
@@ -80,7 +80,7 @@ class Sessions:
         return self._sessions[number]
 
     def numbers_after(self, number: int) -> Iterator[int]:
-        """Yield the higher session numbers in ascending order. Some may belong to ended sessions."""
+        """Yield the session numbers above `number` in ascending order. Some may belong to ended sessions."""
         return numbers_after(self._numbers, number)
 
     def in_order(self) -> Iterator[Session]:
@@ -90,7 +90,7 @@ class Sessions:
     # --- opening and attaching ---------------------------------------------------------------------------------------
 
     def open(self, operation: OpenSession) -> Result:
-        """Open a session. A retry has the same key, and returns the existing session (P6)."""
+        """Open a session. A retry carries the same key, so it gets the existing session (P6)."""
         context = self._context
         number = self._by_key.get(operation.key)
         if number is None:
@@ -131,7 +131,7 @@ class Sessions:
         record = session.record
         is_retry = operation.new_key and (record.attach, record.key) == (operation.attach, operation.new_key)
         if not is_retry and record.key != operation.key:
-            # Only attaching changes the key, so a client with an outdated sequence number probably had the right one.
+            # Only an attach changes the key, so if the sequence number is outdated, the key was probably valid once.
             is_outdated = operation.new_key and operation.attach <= record.attach
             return failed(OUT_OF_SEQUENCE if is_outdated else WRONG_KEY)
         if operation.attach < record.attach or (
@@ -193,7 +193,7 @@ class Sessions:
         """Extend the session, and evict the replies that its client has acknowledged."""
         record = session.record
         expires_at_ms = self._context.header.clock_ms + record.timeout_ms
-        # Never move the expiry back: leases without a TTL rely on the one that was last reported (P4).
+        # Never move the expiry earlier: leases without a TTL rely on the expiry that was last reported (P4).
         if expires_at_ms > record.expires_at_ms:  # noqa: PLR1730 - `max` is several times slower
             record.expires_at_ms = expires_at_ms
         if acked_below > record.acked_below:

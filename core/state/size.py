@@ -38,7 +38,7 @@ _STATUS_BYTES: Final = FRAME_BYTES + _FIXED_BYTES[ClaimStatus] + STRING_HEADER_B
 
 @dataclass(slots=True)
 class StateSize:
-    """The size of all records, in total and per quota owner."""
+    """The combined size of the records, overall and per quota owner."""
 
     total_bytes: int = 0
     bytes_by_owner: dict[str, int] = field(default_factory=dict)
@@ -115,7 +115,7 @@ def reply_bytes(result: Result) -> int:
 
 
 def _optional_str_bytes(text: str) -> int:
-    """Measure a field added after the first release. Empty ones must be free, so that old nodes agree on the total."""
+    """Measure a field added after the first release. If empty, it must count as 0 so old nodes agree on the total."""
     return _str_bytes(text) if text else 0
 
 

@@ -27,13 +27,13 @@ PACK_BYTES_PER_SLICE = 1024 * 1024
 """Approximate amount of encoded data to concatenate per slice."""
 
 EVENTS_PER_SLICE = 500
-"""Events to encode per slice. This takes about two milliseconds."""
+"""Number of events to encode per slice. A slice takes about two milliseconds."""
 
 EVENTS_BYTES_MAX = 4 * 1024 * 1024
 """Maximum size of the events in a snapshot. A full history takes about a third of this, unless names are long."""
 
 BYTES_PER_COST_UNIT = 256
-"""Large records count extra toward a slice, one unit per this many bytes: a session may cache thousands of replies."""
+"""A record costs one extra unit of slice work per this many bytes, since a session may cache thousands of replies."""
 
 BACKUP_READER = 0
 """The pseudo node ID shared by all backup clients."""
@@ -42,7 +42,8 @@ READER_IDLE_MS = 5 * limits.FETCH_RETRY_MS
 """A peer that has sent no request for this long loses its snapshot if another peer is waiting for one."""
 
 SNAPSHOTS_MAX = 2
-"""Snapshots in memory, including one in progress: one that peers are fetching, and a newer one for later peers."""
+"""Maximum number of snapshots in memory, including any being built. This allows for one that peers are fetching and a
+newer one for peers that arrive later."""
 
 
 @value
@@ -63,7 +64,7 @@ class BackupResponse:
 
 @value
 class Snapshot:
-    """The state after `slot`, split into chunks. All chunks but the last have the same size."""
+    """The state as of `slot`, split into chunks. All chunks but the last have the same size."""
 
     slot: int
     total: int
@@ -106,7 +107,7 @@ class _TableEncoder:
         self._last_number = 0
 
     def encode(self, number: int) -> int:
-        """Encode a record's current value, or drop it if it was deleted. Return the cost in typical records."""
+        """Encode a record's current value, or drop it if deleted. Return the cost (a typical record is 1)."""
         self.changes.dirty.pop(number, None)
         block = self.blocks[bisect_right(self._block_starts, number) - 1]
         record = self.table.record(number)
@@ -190,7 +191,7 @@ def _pack(slot: int, header: bytes, encoders: list[_TableEncoder], events: list[
 
 
 def _encode_events(events: list[Event]) -> Generator[None, None, bytes]:
-    """Encode as many of the newest events as fit in `EVENTS_BYTES_MAX`. Return no bytes if there are none."""
+    """Encode as many of the newest events as fit in `EVENTS_BYTES_MAX`. Return b"" if there are none."""
     blocks: list[bytes] = []
     count = size = 0
     while count < len(events):
@@ -267,7 +268,7 @@ class SnapshotSender:
 
     @property
     def wake_at_ms(self) -> int:
-        """When the next slice is due or a reader times out."""
+        """The time at which the next slice is due or a reader times out, whichever comes first."""
         deadlines = [reader.deadline_ms() for reader in self._readers.values()]
         if self._job is not None:
             deadlines.append(self._next_slice_ms)
@@ -288,7 +289,7 @@ class SnapshotSender:
                 return
         # An initial request has no slot, and its offset field carries the peer's last applied slot.
         reader.applied_upto = reader.backup_after if request.slot else request.offset
-        # Never switch a peer to a newer snapshot in mid-transfer, or it might not finish any of them.
+        # Never switch a peer to a newer snapshot mid-transfer, or it might never finish one.
         if reader.snapshot is None or reader.done or reader.snapshot.slot <= reader.applied_upto:
             reader.assign(self._find_reusable(reader, state))
         if reader.snapshot is not None:
@@ -318,7 +319,7 @@ class SnapshotSender:
         for node, reader in list(self._readers.items()):
             if now_ms >= reader.deadline_ms():
                 if reader.done and reader.snapshot is not None:
-                    reader.snapshot = None  # it has every chunk; keep the log while it installs them
+                    reader.snapshot = None  # all chunks were sent; keep the log while the peer installs the snapshot
                 else:
                     del self._readers[node]
         has_waiters = any(not reader.slot for reader in self._readers.values())
@@ -362,7 +363,7 @@ class SnapshotSender:
             if reader.seen_since_tick or self._now_ms - reader.last_seen_ms < READER_IDLE_MS:
                 continue
             if reader.done:
-                reader.snapshot = None  # it has every chunk, and may be busy installing them
+                reader.snapshot = None  # all chunks were sent, so the peer may be busy installing the snapshot
             elif reader.snapshot is not None:
                 reader.assign(None)
 

@@ -66,7 +66,7 @@ class SpaceChecker:
         if self._context.header.version < versions.SPACE_RECLAMATION:
             grows = isinstance(operation, _GROWING_BEFORE_V4) or (isinstance(operation, Amend) and operation.data)
             return failed(TOO_MANY, "state_bytes", limits.STATE_BYTES_MAX) if grows else None
-        if isinstance(operation, Allow):  # permit quota changes, or the offending client would fill the state again
+        if isinstance(operation, Allow):  # allow quota changes, so the offending client cannot refill the state
             grows = bool(operation.key or operation.grants) or operation.name not in self._access.rules
         else:
             grows = isinstance(operation, CreateNamespace) or self._estimate_growth(operation) > 0
@@ -77,7 +77,7 @@ class SpaceChecker:
         context = self._context
         owner = context.owner
         if isinstance(operation, Amend) and (claim := self._claims.by_number.get(operation.claim)) is not None:
-            owner = claim.owner or owner  # a claim is charged to the key that made it, whoever amends it
+            owner = claim.owner or owner  # a claim is charged to its creator's key, no matter who amends it
         if not context.bytes_max(owner):
             return None
         growth = self._estimate_growth(operation)

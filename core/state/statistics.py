@@ -29,7 +29,7 @@ DURATION_BUCKETS_MS: Final = (
     *(0, 10, 30, 100, 300, 1_000, 3_000, 10_000, 30_000),
     *(60_000, 300_000, 1_800_000, 3_600_000, 21_600_000, 86_400_000),
 )
-"""For wait and hold times, from zero to one day."""
+"""Buckets for wait and hold times, from zero to one day."""
 
 LATENESS_BUCKETS_MS: Final = (0, 10, 30, 100, 300, 1_000, 3_000, 10_000)
 

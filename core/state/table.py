@@ -62,7 +62,7 @@ class Table(Generic[R]):
         return [self._records[number] for number in sorted(self._records)]
 
     def numbers_after(self, number: int) -> Iterator[int]:
-        """Yield the higher record numbers in ascending order. Some may belong to deleted records."""
+        """Yield the record numbers above `number` in ascending order. Some may belong to deleted records."""
         return numbers_after(self._numbers, number)
 
     def _account(self, number: int, new_size: int, owner: str) -> None:

@@ -1,10 +1,10 @@
 """Tombstones: records of leases that expired or were broken. A released lease leaves no tombstone.
 
 A tombstone stays readable for a while, just as TrexLock shows an expired entry until the lock is acquired again. It can
-also keep the lease's paths *closed* (not grantable) for a while, like Consul's lock delay.
+also be *blocking* for a while, like Consul's lock delay: during that time, the lease's paths cannot be granted.
 
-A closed tombstone counts as a claim until its paths reopen, so the claim limits bound it (P10). Only open tombstones
-are evicted early.
+A blocking tombstone counts as a claim, so the claim limits also bound the number of blocking tombstones (P10). Only
+non-blocking tombstones are evicted early.
 """
 
 import bisect
@@ -22,7 +22,7 @@ from .paging import numbers_after
 from .records import ClaimRecord, TombstoneRecord
 
 ALL_NAMESPACES: Final = ""
-"""The namespace of the global tombstone that closes every path after a restore. Each namespace that is used during that
+"""The namespace of the global tombstone that blocks every path after a restore. Each namespace that is used during that
 period gets its own copy."""
 
 
@@ -30,10 +30,10 @@ class Tombstones:
     def __init__(self, context: Context) -> None:
         self.changed: dict[int, None] = {}
         self.closed_by_namespace: dict[str, int] = {}
-        """The number of closed tombstones in each namespace. Usually empty."""
+        """The number of blocking tombstones in each namespace. Usually empty."""
         self._context = context
         self._records: dict[int, TombstoneRecord] = {}  # by number, which is the order in which the leases ended
-        self._open: list[int] = []  # sorted numbers of the tombstones that no longer close any path
+        self._open: list[int] = []  # sorted numbers of the non-blocking tombstones
         self._by_key: dict[Key, dict[int, None]] = {}
         self._by_claim: dict[int, int] = {}
 
@@ -49,12 +49,12 @@ class Tombstones:
 
     @property
     def all_closed(self) -> bool:
-        """Whether every path is closed because the cluster was recently restored from a backup."""
+        """Whether every path is blocked because the cluster was recently restored from a backup."""
         return ALL_NAMESPACES in self.closed_by_namespace
 
     @property
     def all_closed_until_ms(self) -> int:
-        """When the global tombstone reopens, or 0 if it is not in effect."""
+        """The time at which the global tombstone stops blocking, or 0 if it is not in effect."""
         record = self._find_restore_tombstone(ALL_NAMESPACES)
         return 0 if record is None else record.closed_until_ms
 
@@ -71,7 +71,7 @@ class Tombstones:
         return record
 
     def _find_restore_tombstone(self, namespace: str) -> TombstoneRecord | None:
-        """Return the tombstone that closes an entire namespace after a restore: its own, or else the global one."""
+        """Return the tombstone that blocks a whole namespace after a restore: its own copy, or else the global one."""
         for name in (namespace, ALL_NAMESPACES):
             for number in self._by_key.get((name, ()), ()):
                 record = self._records[number]
@@ -116,7 +116,7 @@ class Tombstones:
         self.changed[record.number] = None
 
     def reopen(self, number: int) -> TombstoneRecord | None:
-        """Mark a tombstone as open and return it, or return None if it is missing or already open."""
+        """Mark a tombstone as non-blocking and return it. Return None if it is missing or already non-blocking."""
         record = self._records.get(number)
         if record is None or not record.closed_until_ms:
             return None
@@ -132,14 +132,14 @@ class Tombstones:
         return record
 
     def clear_paths(self, namespace: str, resources: tuple[Resource, ...]) -> None:
-        """Delete the open tombstones on paths that have been granted again."""
+        """Delete the non-blocking tombstones on paths that have been granted again."""
         for resource in resources if self._by_key else ():
             for number in list(self._by_key.get((namespace, resource.path), ())):
                 if not self._records[number].closed_until_ms:
                     self._drop(self._records[number])
 
     def sweep(self) -> None:
-        """Delete the open tombstones whose retention period has passed."""
+        """Delete the non-blocking tombstones whose retention period has passed."""
         cutoff_ms = self._context.clock_ms - limits.TOMBSTONE_RETENTION_MS
         while self._open and self._records[self._open[0]].ended_at_ms <= cutoff_ms:
             self._drop(self._records[self._open[0]])
@@ -157,7 +157,7 @@ class Tombstones:
         return None if number is None else self._records[number]
 
     def numbers_after(self, number: int) -> Iterator[int]:
-        """Yield the higher tombstone numbers in ascending order."""
+        """Yield the tombstone numbers above `number` in ascending order."""
         return numbers_after(list(self._records), number)
 
     def record(self, number: int) -> TombstoneRecord | None:
@@ -172,7 +172,7 @@ class Tombstones:
             self._drop(self._records[self._open[0]])
 
     def _drop(self, record: TombstoneRecord) -> None:
-        """Delete a tombstone, which must be open."""
+        """Delete a tombstone, which must be non-blocking."""
         del self._records[record.number]
         del self._open[bisect.bisect_left(self._open, record.number)]
         self._context.size.remove(record)

@@ -21,7 +21,7 @@ RULES_NAMESPACE: Final = ""
 """The namespace of the registers that store the access rules."""
 
 ALL_NAMESPACES: Final = ""
-"""As a grant's namespace, matches every namespace."""
+"""A wildcard that makes a grant apply to every namespace."""
 
 
 class Right(enum.IntEnum):
@@ -66,7 +66,7 @@ class Quota:
 NO_QUOTA: Final = Quota()
 
 UNCHANGED: Final = INT_MAX
-"""Leaves a quota field of `Allow` unchanged."""
+"""A sentinel that tells `Allow` to leave a quota field unchanged."""
 
 UNCHANGED_QUOTA: Final = Quota(UNCHANGED, UNCHANGED, UNCHANGED)
 
@@ -74,10 +74,10 @@ UNCHANGED_QUOTA: Final = Quota(UNCHANGED, UNCHANGED, UNCHANGED)
 @wire(191, added=2)
 @value
 class AccessRule:
-    """The public keys that are valid under a name, and what they may do.
+    """The public keys registered under a name, and their rights.
 
-    `bytes_max` limits how much they may store. If it is 0, the limit is a fixed share of the state for a name that has
-    any other quota, and there is no limit otherwise.
+    `bytes_max` limits how much they may store. If it is 0, a name that has any other quota is limited to a fixed share
+    of the state, and a name that has none is unlimited.
     """
 
     keys: Annotated[tuple[PublicKey, ...], MaxItems(limits.KEYS_PER_NAME_MAX)]
@@ -132,7 +132,7 @@ class KeyInfo:
 @wire(196)
 @value
 class KeyPage:
-    """Access rules in order of number. If `upto` is nonzero, more may follow after that number."""
+    """A page of access rules, sorted by number. If `upto` is nonzero, more may follow after that number."""
 
     keys: Annotated[tuple[KeyInfo, ...], MaxItems(limits.LIST_PAGE_MAX)]
     upto: int

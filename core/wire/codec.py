@@ -51,7 +51,7 @@ DECODER_OPTIONS: Final[dict[str, Any]] = {
     "tag_hook": _reject_tag,
     "semantic_decoders": dict.fromkeys(_TAGS, _reject_tag),
 }
-"""The limits for every decoder of untrusted bytes."""
+"""The options that must be used whenever untrusted bytes are decoded."""
 
 _NULL: Final = b"\xf6"
 _LIST_OPTIONS: Final = DECODER_OPTIONS | {"max_depth": limits.CBOR_DEPTH_MAX + 1}
@@ -161,7 +161,7 @@ def _compile_unpack(
 
 
 def _default_tails(fields: dict[str, "_FieldCodec"], defaults: dict[str, Any]) -> dict[int, list[Any]]:
-    """Map each accepted length of a short list to the packed defaults that complete it."""
+    """Map each valid length of a list with omitted fields to the packed defaults that must be appended."""
     plain = {name: int(value) if isinstance(value, enum.IntEnum) else value for name, value in defaults.items()}
     packed = ", ".join(_fill(fields[name].pack, f"_plain[{name!r}]") for name in defaults)
     tail = _compile("tail", [f"def tail(_plain): return [{packed}]"], {"_by_type": _by_type})(plain)
@@ -200,13 +200,13 @@ def loads(data: bytes, options: dict[str, Any] = DECODER_OPTIONS) -> Any:
 
     Raises:
         Malformed: the bytes do not start with a CBOR value that is within the limits.
-        MemoryError: memory ran out; the bytes may well be valid.
+        MemoryError: the decoder ran out of memory, which does not mean that the bytes are invalid.
     """
     try:
         return cbor2.loads(data, **options)
     except MemoryError:
         raise
-    except Exception as error:  # noqa: BLE001 - hostile bytes can raise anything in the decoder (P11)
+    except Exception as error:  # noqa: BLE001 - hostile input can make the decoder raise anything (P11)
         raise Malformed(f"not CBOR: {type(error).__name__}: {str(error)[:80]}") from None
     except BaseException as error:
         if isinstance(error, KeyboardInterrupt | SystemExit):
@@ -342,7 +342,7 @@ def _unpack_ballot(value: Any) -> Ballot:
 
 
 def _tuple_codec(item: _FieldCodec, count: int) -> _FieldCodec:
-    """Most tuples, such as a claim's resources and their paths, have one item. That case is inlined."""
+    """Build a tuple codec. The one-item case is inlined, since it is typical of a claim's resources and paths."""
     compiled: list[Unpacker] = []
 
     def unpack(value: Any) -> Any:

@@ -19,25 +19,25 @@ Reason = Annotated[str, MaxBytes(limits.DESCRIPTION_BYTES_MAX)]
 Resources = Annotated[tuple[Resource, ...], MaxItems(limits.RESOURCES_PER_CLAIM_MAX)]
 
 FOREVER: Final = INT_MAX
-"""As `wait_ms`, waits indefinitely."""
+"""A `wait_ms` value that means "wait indefinitely"."""
 KEEP: Final = INT_MAX - 1
-"""As a field's value, leaves the field unchanged."""
+"""A sentinel that leaves a field unchanged."""
 ANY_VERSION: Final = INT_MAX
-"""As a register version, matches any version."""
+"""A wildcard that matches any register version."""
 DEFAULT_NAMESPACE: Final = "default"
 
 ATTACH_STEP: Final = 2**40
-"""After the nth attach, a session's request numbers start at n times this, so a number identifies the client that sent
-it."""
+"""After the nth attach, a session's request numbers start at n times this value, so a request number identifies the
+client that sent it."""
 PING_FIELD_COUNT: Final = 4
-"""Integers per ping in a `KeepAlive`."""
+"""The number of integers per ping in a `KeepAlive`."""
 
 
 def derive_proof(key: bytes) -> int:
     """Derive the value that proves a request comes from the attached client.
 
-    Session and request numbers are public and guessable. The proof is the first 63 bits of the session key, which are
-    not.
+    Session and request numbers are public and guessable. The proof is the first 63 bits of the session key, which is
+    secret.
     """
     return int.from_bytes(key[:8], "big") >> 1
 
@@ -83,7 +83,7 @@ class CloseSession:
 @wire(167)
 @value
 class EndSession:
-    """End a session as an operator. Does nothing if it has already ended; session numbers are never reused."""
+    """Forcibly end a session (an operator action). A no-op if it has already ended, since numbers are never reused."""
 
     session: int
 
@@ -115,9 +115,10 @@ class KeepAlive:
 class Claim:
     """Request all `resources` atomically. Granted once no conflicting claim is ahead of it in any queue.
 
-    With `ttl_ms` 0, the lease lasts as long as its session. With `wait_ms` 0, the claim does not wait. With
-    `max_hold_ms` 0, there is no maximum hold. A `detached` lease is not owned by the session. `chain` identifies the
-    thread or task that blocks until the grant; if it is 0, the claim is exempt from deadlock detection.
+    If `ttl_ms` is 0, the lease lasts as long as its session. If `wait_ms` is 0, the claim does not wait. If
+    `max_hold_ms` is 0, there is no maximum hold time. A `detached` lease is not owned by the session. `chain`
+    identifies the thread or task that will block until the claim is granted; if it is 0, the claim is exempt from
+    deadlock detection.
     """
 
     namespace: Namespace
@@ -144,7 +145,8 @@ class Cancel:
 class Amend:
     """Downgrade a claim in place, to fewer units or from write to read, or change its data or wait timeout.
 
-    `count` and `wait_ms` accept KEEP. Any other `wait_ms` restarts a waiting claim's timeout; 0 means now or never.
+    `count` and `wait_ms` accept KEEP. Any other `wait_ms` restarts a waiting claim's timeout. With 0, the claim times
+    out unless it can be granted immediately.
     """
 
     claim: int
@@ -158,7 +160,7 @@ class Amend:
 @wire(46)
 @value
 class Renew:
-    """Extend the grant of `token` to at least `ttl_ms` from now (0 means its own TTL). Never shortens it."""
+    """Extend the grant with this token to `ttl_ms` from now (0 means its own TTL). A grant is never shortened."""
 
     token: int
     ttl_ms: int
@@ -167,7 +169,7 @@ class Renew:
 @wire(47)
 @value
 class Release:
-    """Release exactly the grant of `token`, never a later grant of the same name (P6)."""
+    """Release the grant with this token. A later grant on the same name is never affected (P6)."""
 
     token: int
 
@@ -175,7 +177,7 @@ class Release:
 @wire(54)
 @value
 class Break:
-    """End the grant of `token` as an operator. Its holder is notified of the reason."""
+    """Forcibly end the grant with this token (an operator action). Its holder is notified of the reason."""
 
     token: int
     reason: Reason
@@ -184,7 +186,7 @@ class Break:
 @wire(55)
 @value
 class Adopt:
-    """Move the grant of `token` to this session. Its previous session is notified."""
+    """Transfer the grant with this token to this session. Its previous session is notified."""
 
     token: int
 
@@ -236,7 +238,7 @@ class DeleteSemaphore:
 @wire(59)
 @value
 class Pin:
-    """Keep any current or future lease on this path from expiring while `entity` pins it (as in Juju)."""
+    """Keep any current or future lease on this path from expiring while `entity` has it pinned (as in Juju)."""
 
     namespace: Namespace
     path: Path
@@ -246,7 +248,7 @@ class Pin:
 @wire(150)
 @value
 class Unpin:
-    """Remove the pin of `entity`. A lease that is past its deadline ends immediately."""
+    """Remove the pin that `entity` placed. A lease that is past its deadline ends immediately."""
 
     namespace: Namespace
     path: Path
@@ -301,7 +303,7 @@ class DropNamespace:
 @wire(155)
 @value
 class PutRegister:
-    """Write a register if the grant of `token` covers its path and `version` matches (0 means it must not exist)."""
+    """Write a register if the token's grant covers its path and `version` matches (0 means it must not exist)."""
 
     namespace: Namespace
     path: Path
@@ -324,7 +326,7 @@ class EraseRegister:
 @wire(200)
 @value
 class PurgeRegisters:
-    """Erase a register as an operator, without a lease. With `below`, also erase all registers under its path.
+    """Erase a register without a lease (an operator action). With `below`, also erase all registers under its path.
 
     `version` works as in `PutRegister` and applies only to a single register. One command scans a limited number of
     registers, starting after number `after`; the response says where to continue.
@@ -350,7 +352,7 @@ class HeldBy:
 @wire(158)
 @value
 class TokenHeld:
-    """Check that the grant of `token` is still held."""
+    """Check that the grant with this token is still held."""
 
     token: int
 
@@ -405,7 +407,7 @@ class Describe:
 @wire(49)
 @value
 class ListClaims:
-    """Return a page of the claims whose number is above `after`, in one namespace or, for "", in all."""
+    """Return a page of the claims whose number is above `after`. An empty `namespace` selects all namespaces."""
 
     namespace: Namespace
     after: int
@@ -415,7 +417,7 @@ class ListClaims:
 @wire(162)
 @value
 class Validate:
-    """Return whether the grant of `token` is held (Chubby's CheckSequencer)."""
+    """Return whether the grant with this token is still held (Chubby's CheckSequencer)."""
 
     token: int
 
@@ -576,7 +578,7 @@ def required_version(operation: Operation, *, limited: bool) -> int:
             return versions.SPACE_RECLAMATION
         case Allow(bytes_max=bytes_max) if bytes_max != UNCHANGED:
             return versions.BYTE_QUOTAS
-        case Amend() | EndSession() | DeleteSemaphore(force=True) if limited:  # these can reach others' leases
+        case Amend() | EndSession() | DeleteSemaphore(force=True) if limited:  # may affect others' leases
             return versions.INDIRECT_RIGHTS
         case _ if limited or isinstance(operation, ACCESS_COMMANDS):
             return versions.ACCESS_CONTROL

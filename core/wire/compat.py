@@ -1,7 +1,7 @@
 """Downgrades messages for clients that announce an older state version, or none at all.
 
-Clients drop any message with an unknown field, and display only the bare code of an unknown failure. The version 1
-format, that of release 0.1.0, omits all later fields and spells out causes as English text. State version 1 stores
+Clients drop any message with an unknown field, and display only the code for a failure that they do not recognize. The
+version 1 format (release 0.1.0) omits all later fields and spells out causes as English text. State version 1 stores
 results in that format too.
 """
 
@@ -34,7 +34,7 @@ _VERSION_4_FAILURES: Final = ("state_full", "bytes_of_key")
 
 
 def downgrade_for_client(message: Any, version: int | None) -> Any:
-    """Downgrade a message for a client that announced `version`, or None if it has not announced one."""
+    """Downgrade a message for a client. `version` is the version that it announced, or None if it has not done so."""
     if isinstance(message, Response) and (version or 0) < versions.BYTE_QUOTAS:
         match message.result:
             case KeyPage(keys, upto):

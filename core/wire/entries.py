@@ -15,13 +15,14 @@ CommandBytes = Annotated[bytes, MaxBytes(limits.BATCH_BYTES_MAX)]
 @wire(30, added=1)
 @value
 class Batch:
-    """Commands proposed by the leader of `term`, stamped with how long it has led by its monotonic clock.
+    """Commands proposed by the leader of `term`, stamped with the monotonic time elapsed since it became leader.
 
     A batch takes effect only if `term` matches the latest `Lead` before it in the log. Otherwise a later leader found
     it partially accepted and re-proposed it: it was not chosen in its own term, and its timestamp is not comparable
     with later ones.
 
-    `wall_ms` is the leader's wall clock in milliseconds since 1970. It is for display only; no decision depends on it.
+    `wall_ms` is the leader's wall clock in milliseconds since the Unix epoch. It is for display only; no decision
+    depends on it.
     """
 
     term: Ballot
@@ -41,7 +42,7 @@ class Lead:
 @wire(32)
 @value
 class NoOp:
-    """Fills a gap: a slot that phase 1 found empty, below one in which it found a value."""
+    """Fills a gap: a slot that phase 1 found empty, even though it found a value in a later slot."""
 
 
 @wire(172)

@@ -67,7 +67,7 @@ class Accept:
 @wire(5)
 @value
 class Accepted:
-    """Phase 2b, to the learner on the ballot's node: `node` has durably accepted `slot` under `ballot`."""
+    """Phase 2b, sent to the learner on the proposer's node: `node` has durably accepted `slot` under `ballot`."""
 
     ballot: Ballot
     node: int
@@ -112,8 +112,8 @@ class PreVoteResponse:
 class Heartbeat:
     """The leader of `ballot` is alive, and every slot up to `chosen_upto` is chosen.
 
-    `steps_down` marks the last heartbeat: `successor`, or any node if that is 0, should start an election immediately.
-    Nodes running 0.1.0 cannot decode that heartbeat, and wait for their election timeout.
+    `steps_down` marks the leader's final heartbeat: `successor` (or any node, if it is 0) should start an election
+    immediately. Nodes running 0.1.0 cannot decode such a heartbeat, so they wait for their election timeout.
     """
 
     ballot: Ballot
@@ -153,7 +153,7 @@ class VersionQuery:
 @wire(25)
 @value
 class VersionReport:
-    """The response to a `VersionQuery`: `node` supports `version` and runs on data directory `incarnation`."""
+    """The response to a `VersionQuery`: `node` supports `version` and is running on data directory `incarnation`."""
 
     ballot: Ballot
     node: int
@@ -192,7 +192,8 @@ class Fetched:
 class FetchSnapshot:
     """Asks a learner to send `node` the chunk at `offset` of the snapshot taken at `slot`.
 
-    With `slot` 0, asks for the first chunk of any snapshot later than slot `offset`, the last slot that `node` applied.
+    If `slot` is 0, `offset` is the last slot that `node` applied, and the request is for the first chunk of any newer
+    snapshot.
     """
 
     node: int
@@ -203,7 +204,7 @@ class FetchSnapshot:
 @wire(14)
 @value
 class SnapshotChunk:
-    """A chunk of the snapshot taken at `slot`. The whole snapshot has `total` bytes."""
+    """A chunk of the snapshot taken at `slot`. `total` is the snapshot's size in bytes."""
 
     node: int
     slot: int
@@ -218,9 +219,9 @@ class SnapshotChunk:
 @wire(15)
 @value
 class LostJournal:
-    """Tells a node that it is on record with another incarnation: it lost its journal and must not rejoin as `node`.
+    """Tells a node that its recorded incarnation differs, so it has lost its journal and must not rejoin as `node`.
 
-    This stops releases that predate state version 4, which do not understand `PeerHello`.
+    This message exists to stop nodes whose release predates state version 4, which do not understand `PeerHello`.
     """
 
     node: int
@@ -230,7 +231,7 @@ class LostJournal:
 @wire(20)
 @value
 class PeerHello:
-    """Sent to every peer each second, in a frame that older releases skip. It is accepted even from another cluster.
+    """Sent to every peer once a second, in a frame that older releases skip. Accepted even from another cluster.
 
     `to_incarnation` is the incarnation that the sender has on record for `to_node`, or 0 if there is none. For
     `age_ms`, see `Admission.age_ms`.
@@ -297,7 +298,7 @@ class ChangeReport:
 @wire(17)
 @value
 class JournalPosition:
-    """A position in a journal: its node had made `commits` commits, the last of them during `boot`."""
+    """A position in a journal: the number of commits so far, and the boot during which the last one was made."""
 
     boot: int
     commits: int
@@ -306,7 +307,7 @@ class JournalPosition:
 @wire(18)
 @value
 class PositionQuery:
-    """Asks an acceptor for the last known positions of the journal of `node`, which has just started `boot`."""
+    """Asks an acceptor for the journal positions that it last saw from `node`, which has just started as `boot`."""
 
     node: int
     boot: int
@@ -329,7 +330,7 @@ class PositionReport:
 class Tick:
     """Ends every batch of messages, and wakes an idle role.
 
-    `now_ms` is the node's monotonic clock; all earlier messages in the batch arrived before it. `random` is in [0, 1)
+    `now_ms` is the node's monotonic time, read after all other messages in the batch arrived. `random` is in [0, 1)
     and is a core's only source of randomness. `wall_ms` is the wall clock, for display only.
     """
 
@@ -347,7 +348,7 @@ class PeerLost:
 
 @value
 class Submit:
-    """Gateway to proposer: encoded commands to propose if `ballot` is still the leader's."""
+    """Gateway to proposer: encoded commands to propose if this node is still leading under `ballot`."""
 
     ballot: Ballot
     commands: tuple[bytes, ...]
@@ -380,7 +381,7 @@ class BootstrapCluster:
 
 @value
 class LivenessCheck:
-    """The leader's proposer to another local role: respond once all earlier messages have been handled."""
+    """Sent by the leader's proposer to another local role, which responds after handling all earlier messages."""
 
 
 @value
@@ -400,7 +401,7 @@ class ExpiryDue:
 
 @value
 class HandOver:
-    """To the leader's proposer: hand over to `successor`, or to the most up-to-date node if that is 0."""
+    """To the leader's proposer: hand over to `successor`, or to the most up-to-date node if `successor` is 0."""
 
     successor: int = 0
 
@@ -410,7 +411,7 @@ class Leadership:
     """Proposer to the other roles: this node's role, and the current leader and its ballot."""
 
     role: str  # "leader", "candidate", "follower"
-    ballot: Ballot  # the leader's, or NO_BALLOT if no leader is known
+    ballot: Ballot  # the leader's ballot, or NO_BALLOT if no leader is known
     leader: int  # 0 if unknown
 
 
@@ -440,8 +441,8 @@ class Watermark:
 class CatchUpFrom:
     """Proposer to local learner: catch up from `node`, which has all chosen slots up to `chosen_upto`.
 
-    If the proposer has only seen a later epoch, it sets `epoch`, and the learner catches up until it reaches that
-    epoch.
+    If the proposer knows only that a later epoch exists, it sets `epoch`, and the learner catches up until it reaches
+    that epoch.
     """
 
     node: int
@@ -486,12 +487,12 @@ class Progress:
     `membership` is set if these slots changed it. It must not be sent separately: a proposer that knew the slot but not
     the new epoch would start phase 1 after the change and keep proposing to the old members.
 
-    `voters` is a hint for the leader: the nodes whose votes chose the last slot, fastest first.
+    `voters` is a hint for the leader: the nodes whose votes decided the last slot, fastest first.
     """
 
     applied_upto: int
     saved_upto: int
-    ballot: Ballot = NO_BALLOT  # the highest ballot of an applied slot
+    ballot: Ballot = NO_BALLOT  # the highest ballot among the applied slots
     version: int = versions.FIRST  # the state version
     membership: Membership | None = None
     voters: tuple[int, ...] = ()
@@ -524,7 +525,7 @@ class WriteVote:
 
 @value
 class WriteWatermark:
-    """Journal: record that the votes under `ballot` are chosen up to `chosen_upto`, for use after a restart."""
+    """Journal: record that values accepted under `ballot` are chosen up to `chosen_upto`, for use after a restart."""
 
     ballot: Ballot
     chosen_upto: int

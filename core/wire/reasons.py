@@ -1,4 +1,4 @@
-"""Formats failures and claim endings as English text, from their codes and details.
+"""Turns codes and details into English text that explains why a request failed or a claim ended.
 
 The replicated state stores only codes, because text could differ between releases and Python versions. State version 1,
 however, stores exactly these strings, and 0.1.0 clients parse causes out of them, so they must never change.
@@ -38,7 +38,7 @@ CAUSE_MESSAGES: Final = {
     causes.FREE: FREE_REASON,
     causes.HELD: "it is held",
 }
-"""Text for the causes whose code is not self-explanatory ("expired" is)."""
+"""Text for each cause, except those whose code is self-explanatory, such as "expired"."""
 
 _TEMPLATES: Final = {
     "state_bytes": "the state takes {a} bytes and more: nothing can be added",

@@ -33,10 +33,10 @@ class Request:
 @wire(129)
 @value
 class Announce:
-    """Tells the gateway which state version's messages the client can decode (see `versions`).
+    """Tells the gateway the latest state version whose messages the client can decode (see `versions`).
 
-    Until then, the gateway uses the version 1 formats on the connection. There is no response, except that a node
-    running release 0.1.0 sends `Rejected` with number 0.
+    Until it receives this message, the gateway uses the version 1 formats on the connection. There is no response,
+    except that a node running release 0.1.0 sends `Rejected` with number 0.
     """
 
     version: int
@@ -47,7 +47,7 @@ class Announce:
 class Response:
     """The result of request `number`.
 
-    `clock_ms` is the lease clock of the request's batch, from which the client computes its deadlines. `cluster`
+    `clock_ms` is the lease clock as of the request's batch. The client computes its deadlines from it. `cluster`
     identifies the cluster that the clock belongs to. It is 0 if the cluster has no identity yet or the client has not
     sent `Announce`.
     """
@@ -61,12 +61,12 @@ class Response:
 @wire(112, added=2)
 @value
 class Redirect:
-    """This node is not the leader. The leader is `leader` at `endpoint`, or 0 and "" if it is unknown.
+    """This node is not the leader. `leader` and `endpoint` identify the leader, or are 0 and "" if none is known.
 
     `indefinite` means that the request was already submitted and may still take effect. Number 0 refers to no request:
     it tells a client that is waiting for a notification to contact the new leader.
 
-    `members` lists the stored endpoints of all members, followed by any different ones from this node's `--cluster`.
+    `members` lists the stored endpoints of all members, followed by any additional ones from this node's `--cluster`.
     `epoch` counts membership changes. Both are omitted before the first change.
     """
 
@@ -120,7 +120,7 @@ class StatusRequest:
 @wire(171)
 @value
 class TransferLeadership:
-    """Ask the leader to hand over to `successor`, or to the most up-to-date node if that is 0.
+    """Ask the leader to hand over to `successor`, or to the most up-to-date node if `successor` is 0.
 
     The response is a `StatusResponse` that names the leader at the time the request arrived.
     """
@@ -143,10 +143,10 @@ class ChangeKind(enum.IntEnum):
 class ChangeMember:
     """Ask the leader to add, remove or replace one member, or to update its address.
 
-    `endpoint` is the new node's client endpoint, or "" to reuse that of the node it replaces. `incarnation` identifies
-    its data directory. `epoch` is the latest epoch that the client knows, which makes retries idempotent. The response
-    is a `StatusResponse`, and the change is complete once its `epoch` is higher. Resend the request to poll its
-    `progress` or `refusal`.
+    `endpoint` is the new node's client endpoint, or "" to reuse the endpoint of the node being replaced. `incarnation`
+    identifies its data directory. `epoch` is the latest epoch that the client has seen; it makes retries idempotent.
+    The response is a `StatusResponse`, and the change is complete once its `epoch` is higher. Resend the request to
+    poll its `progress` or `refusal`.
     """
 
     number: int
@@ -162,8 +162,8 @@ class ChangeMember:
 class InitCluster:
     """Ask the node with the lowest ID to bootstrap a cluster from the members in its `--cluster`. All must be empty.
 
-    The response is a `StatusResponse`. Resend the request until that has an `identity`, which means that the cluster
-    exists.
+    The response is a `StatusResponse`. Resend the request until the response has an `identity`, which means that the
+    cluster exists.
     """
 
     number: int
@@ -175,8 +175,9 @@ class InitCluster:
 class FetchBackup:
     """Ask a node for the chunk at `offset` of its snapshot taken at `slot`.
 
-    With `slot` 0, ask for the first chunk of a snapshot that includes everything the node had applied when this
-    connection first asked. Building it takes a moment, so resend the request until there is a response.
+    If `slot` is 0, ask for the first chunk of a snapshot that includes everything the node had applied at the time of
+    this connection's first request. Building the snapshot takes a moment, so resend the request until there is a
+    response.
     """
 
     number: int
@@ -187,7 +188,7 @@ class FetchBackup:
 @wire(186)
 @value
 class BackupChunk:
-    """The response to `FetchBackup`: a chunk of the snapshot taken at `slot`. The whole snapshot has `total` bytes."""
+    """The response to `FetchBackup`: a chunk of the snapshot taken at `slot`. `total` is its full size in bytes."""
 
     number: int
     slot: int
@@ -224,7 +225,7 @@ class MemberStatus:
 @wire(220)
 @value
 class Condition:
-    """A problem with `node`, or with the whole cluster if that is 0. See docs/conditions.md.
+    """A problem with `node`, or with the whole cluster if `node` is 0. See docs/conditions.md.
 
     It carries its own text and level, so that a client can display conditions introduced by later releases.
     """
@@ -281,7 +282,7 @@ class StatusResponse:
     refusal: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""  # why a change or `InitCluster` was rejected
     incarnation: int = 0  # identifies the node's data directory
     last_token: int = 0
-    progress: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""  # what a change or `InitCluster` is awaiting
+    progress: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""  # what a change or `InitCluster` is waiting on
     conditions: Annotated[tuple[Condition, ...], MaxItems(64)] = ()  # most severe first
 
     def counter(self, name: str, default: int = 0) -> int:
@@ -311,7 +312,7 @@ class StatusResponse:
 @wire(119)
 @value
 class SessionStolen:
-    """A push notification that another client has attached the session, as attachment number `attach`. Only a hint."""
+    """A push notification that another client has taken over the session as attachment `attach`. Only a hint."""
 
     session: int
     attach: int

@@ -11,10 +11,10 @@ Name = Annotated[str, MaxBytes(limits.NAME_BYTES_MAX)]
 Path = Annotated[tuple[Name, ...], MaxItems(limits.PATH_SEGMENTS_MAX)]
 
 ALL_UNITS: Final = INT_MAX
-"""The number of units of a resource that is not a semaphore: unlimited."""
+"""The unit limit for a resource that is not a semaphore, which is effectively unlimited."""
 
 ALL_FREE: Final = INT_MAX - 1
-"""As a claim's count, requests all units that are currently free, and at least one."""
+"""A `count` value that requests all units that are currently free, with a minimum of one."""
 
 
 class Mode(enum.IntEnum):
@@ -25,7 +25,7 @@ class Mode(enum.IntEnum):
     READ = 1
     """Shared with other readers: takes one unit."""
     COUNT = 2
-    """Takes a number of a semaphore's units."""
+    """Takes `count` units from a semaphore."""
     OBSERVE = 3
     """Takes nothing and blocks no other claim; only waits until the current grants have ended."""
 
@@ -51,7 +51,7 @@ class Resource:
 
     @property
     def units(self) -> int:
-        """The number of shared units that this takes. An exclusive claim shares with nobody."""
+        """The number of units that this resource takes when shared. An exclusive claim never shares."""
         return self.count if self.mode == COUNT else 1
 
 

@@ -26,7 +26,7 @@ GONE, WAITING, HELD = ClaimPhase
 @wire(61)
 @value
 class SessionClosed:
-    """The session has ended, releasing this many grants."""
+    """The session has ended. `released` is the number of grants that ended with it."""
 
     released: int
 
@@ -59,7 +59,7 @@ class ClaimStatus:
 @wire(63)
 @value
 class Pong:
-    """The session is alive until at least `expires_at_ms`. `claims` has the status of the requested claims."""
+    """The session is alive until at least `expires_at_ms`. `claims` holds the status of each requested claim."""
 
     expires_at_ms: int
     claims: Annotated[tuple[ClaimStatus, ...], MaxItems(limits.CLAIMS_PER_PING_MAX)]
@@ -68,7 +68,7 @@ class Pong:
 @wire(131, added=1)
 @value
 class Tombstone:
-    """A lease that recently expired or was broken. Its name stays closed until `closed_until_ms`.
+    """A lease that recently expired or was broken. Its name stays blocked until `closed_until_ms`.
 
     `cause` and `reason` are as in `ClaimStatus`.
     """
@@ -88,8 +88,9 @@ class Tombstone:
 class Denied:
     """The claim was definitely not granted: another claim holds the resource or is ahead in the queue (P9).
 
-    If `holder` is empty, no single claim is responsible. With a tombstone, `paths` in `namespace` are closed until
-    `expires_at_ms` because that lease ended there. Without one, something under the only path is held or waited for.
+    If `holder` is empty, no single claim is responsible. In that case, if there is a tombstone, it blocks `paths` in
+    `namespace` until `expires_at_ms`. Otherwise `paths` contains a single path, and something below it has a holder or
+    a waiter.
     """
 
     holder: Holder
@@ -126,13 +127,13 @@ class NotHeld:
 @wire(68)
 @value
 class Released:
-    """The grant of this token was held and has now been released."""
+    """The grant with this token was held and has now been released."""
 
 
 def truncate_detail(text: str) -> str:
-    """Truncate text to fit in a response. It may quote a path that exceeds the limit.
+    """Truncate text to fit in a response. The text may quote a path that is longer than the limit.
 
-    An oversized response could be encoded but not decoded, and would stop any node that read it from a snapshot or from
+    An oversized response could be encoded but not decoded, and would halt any node that read it from a snapshot or from
     disk.
     """
     encoded = text.encode()
@@ -143,7 +144,7 @@ def truncate_detail(text: str) -> str:
 @wire(149)
 @value
 class Details:
-    """The specifics of a failure: the key of a template in `reasons`, and the name and numbers to fill into it."""
+    """The specifics of a failure: the key of a template in `reasons`, and the name and numbers to fill in."""
 
     kind: Annotated[str, MaxBytes(32)]
     name: Path = ()
@@ -186,7 +187,7 @@ class ClaimInfo:
 class SessionOpened:
     """The session's number, and when it expires on the lease clock unless it is kept alive.
 
-    A client that attaches a session also gets the first page of its claims, as in `ClaimPage`. This response is not
+    A client that attaches to a session also gets the first page of its claims, as in `ClaimPage`. This response is not
     cached, so a retry returns the current claims.
     """
 
@@ -202,8 +203,8 @@ class SessionOpened:
 class PathInfo:
     """Everything known about a path apart from its claims.
 
-    `limit` is 0 if there is no semaphore, and `version` is 0 if there is no register. `units` are those held by
-    counting or reading claims on exactly this path.
+    `limit` is 0 if there is no semaphore, and `version` is 0 if there is no register. `units` is the number of units
+    held by COUNT and READ claims on this exact path.
     """
 
     limit: int
@@ -218,10 +219,10 @@ class PathInfo:
 @wire(71)
 @value
 class ClaimPage:
-    """Claims in order. If `upto` is nonzero, more may follow after that claim, even if this page is empty.
+    """A page of claims, in order. If `upto` is nonzero, more may follow that claim, even if this page is empty.
 
     `waiting` counts the waiting claims: in the whole queue for `Describe`, or on this page for a listing. `revision` is
-    that of the last event before the read. `path_info` is set only for `Describe`.
+    the revision at the time of the read. `path_info` is set only for `Describe`.
     """
 
     claims: Annotated[tuple[ClaimInfo, ...], MaxItems(limits.LIST_PAGE_MAX)]
@@ -250,7 +251,7 @@ class Done:
 @wire(135)
 @value
 class ChainLink:
-    """One link of a deadlock: `holder` holds the grant of `token` on `path` and waits for the next link's grant."""
+    """One link of a deadlock: `holder` holds `path` under `token` and is waiting for the next link's grant."""
 
     holder: Holder
     namespace: Namespace
@@ -304,7 +305,7 @@ class Purged:
 @wire(139)
 @value
 class Valid:
-    """The grant is held, by this claim."""
+    """The grant is still held. `claim` describes it."""
 
     claim: ClaimInfo
 
@@ -340,7 +341,7 @@ class SessionInfo:
 @wire(142)
 @value
 class SemaphoreInfo:
-    """A persistent semaphore, with the number of units held and of claims waiting."""
+    """A persistent semaphore, with the number of units held and the number of waiting claims."""
 
     number: int
     namespace: Namespace
@@ -354,7 +355,7 @@ class SemaphoreInfo:
 @wire(143)
 @value
 class PinInfo:
-    """A pinned path and the entities that pin it."""
+    """A pinned path and the entities that have pinned it."""
 
     number: int
     namespace: Namespace
@@ -382,7 +383,7 @@ RECORD_KINDS: Final = ("namespaces", "sessions", "semaphores", "pins", "register
 @wire(145)
 @value
 class RecordPage:
-    """Records in order of number. If `upto` is nonzero, more may follow after it, even if this page is empty."""
+    """A page of records, sorted by number. If `upto` is nonzero, more may follow it, even if this page is empty."""
 
     records: Annotated[tuple[RecordInfo, ...], MaxItems(limits.LIST_PAGE_MAX)]
     upto: int
@@ -402,16 +403,16 @@ class EventPage:
 
 
 FREE_REASON: Final = "it is free"
-"""Why an observing claim ended once its path became free."""
+"""The reason given when an observing claim ends because its path has become free."""
 
 MAX_HOLD_REASON: Final = "it was held for as long as it may be"
-"""Why a grant expired despite being renewed."""
+"""The reason given when a grant reaches its maximum hold time and expires despite renewals."""
 
 UNPINNED_REASON: Final = "it was overdue, and its last pin is gone"
-"""Why a grant that only a pin kept alive expired."""
+"""The reason given when an overdue grant expires because its last pin was removed."""
 
 TAKEN_OVER_REASON: Final = "it was taken over"
-"""The prefix of the reason for a grant that another session adopted."""
+"""The prefix of the reason given when another session adopts a grant."""
 
 SESSION_EXPIRED = "session_expired"
 SESSION_STOLEN = "session_stolen"

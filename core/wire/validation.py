@@ -79,7 +79,7 @@ pattern takes milliseconds to compile, so it is compiled on first use."""
 
 
 def check_operation(operation: Operation) -> None:
-    """Validate an operation's names, sizes, counts and durations. Its fields may hold anything that a caller passed."""
+    """Validate an operation's names, sizes, counts and durations. Its fields may contain arbitrary values."""
     match operation:
         case Claim():
             _check_claim(operation)

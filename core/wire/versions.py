@@ -8,13 +8,13 @@ Version 1 (release 0.1.0) is the baseline. Each constant below names a feature a
 Versions 2 and 3 shipped in release 0.2.0, and version 4 in release 0.3.0. Two changes have no constant:
 
 - Version 2 gives the cluster an identity.
-- Version 3 allows a record that keeps all names closed for a while after a restore. An older node would grant them.
+- Version 3 allows a record that blocks all names for a while after a restore. An older node would grant them.
 """
 
 from typing import Final
 
 FIRST: Final = 1
-"""The version of a new state. Every release supports it."""
+"""The version that a new state starts at. Every release supports it."""
 
 WALL_CLOCK: Final = 2
 """Batches carry the leader's wall-clock time."""
@@ -26,7 +26,7 @@ HOLDER_NOTIFICATIONS: Final = 2
 """A holder is notified when another client renews, pins or amends its lease."""
 
 END_SESSION_BREAKS_LEASES: Final = 2
-"""When an operator ends a session, its leases are broken, so their names stay closed for a while."""
+"""When an operator ends a session, its leases are broken, so their names stay blocked for a while."""
 
 PERSISTENT_EVENTS: Final = 2
 """Nodes save recent events with the state and include them in snapshots. Release 0.1.0 would reject both the table and
@@ -45,7 +45,7 @@ INCARNATIONS: Final = 4
 """The state records every member's incarnation, and nodes no longer trust a peer on first contact."""
 
 INDIRECT_RIGHTS: Final = 4
-"""A command also requires rights on the claims that it reaches indirectly: through a claim number, a session, a
+"""A command also requires rights on the claims that it affects indirectly: through a claim number, a session, a
 semaphore, or the token that it writes under."""
 
 BYTE_QUOTAS: Final = 4
