@@ -1,1 +1,1 @@
-"""A node's actors, one per role. Each runs a batch of messages through its core, commits once, and then sends."""
+"""A node's actors, one per role. Each feeds a batch to its core, commits once, and then sends the output."""

@@ -25,14 +25,14 @@ from .inbox import Batch
 from .links import Links
 
 PROBE_INTERVAL_MS = 5_000
-"""How often to check the disk and the reachability of peers."""
+"""How often to check that the disk is healthy and the peers are reachable."""
 
 SLOW_COMMIT_US = 10_000
-"""After a commit this slow, the next one runs off the loop's thread. Peers with faster disks can form a quorum in the
-meantime."""
+"""If a commit takes this long, the next one runs on a separate thread, so that peers with faster disks can form a
+quorum in the meantime."""
 
 LATENCY_WINDOW = 16
-"""The number of recent commits whose median latency is reported. The median filters out one-off spikes."""
+"""The reported commit latency is the median of this many recent commits, which filters out one-off spikes."""
 
 
 class AcceptorShell(Shell):
@@ -116,7 +116,7 @@ class AcceptorShell(Shell):
     def _probe(self) -> int:
         """Record disk statistics and peer reachability for `lessor status`.
 
-        The acceptor does this because it can afford to block on a hung disk and it connects to every peer port.
+        This is the acceptor's job because it can afford to block on a hung disk and is connected to every peer port.
         """
         assert self.journal is not None
         self.journal.probe()

@@ -24,8 +24,8 @@ from .loop import Loop
 log = logging.getLogger("lessor.actors.shell")
 
 SavedState = tuple[int, int, int, Membership]
-"""What the learner loads from the lease tables for the other roles: the last applied slot, the slot of the last
-installed snapshot, the state version and the membership."""
+"""The state that the learner loads from the lease tables for the other roles: the last applied slot, the slot of the
+last installed snapshot, the state version and the membership."""
 
 
 class Supervisor:
@@ -40,7 +40,7 @@ class Supervisor:
         self.loop = Loop(partial(self.fail, "loop", starting=False))
         self.guards: list[Guard] = []
         self.is_stopping = False
-        """Whether the node is shutting down. A role that stops any earlier was stopped by outside code."""
+        """Whether the node is shutting down. If a role stops while this is False, outside code has stopped it."""
 
     def register_role(self) -> threading.Event:
         """Return an event for the role to set once it has stopped and closed its files and sockets."""
@@ -59,7 +59,7 @@ class Supervisor:
         self._ready.set()
 
     def wait_ready(self) -> Any:
-        """Wait for the most recently started role. Return its result, or raise its startup error."""
+        """Wait for the most recently launched role to be ready. Return its result, or raise its startup error."""
         self._ready.wait()
         self._ready.clear()
         if self._startup_error is not None:
@@ -67,7 +67,7 @@ class Supervisor:
         return self._startup_result
 
     def fail(self, role: str, error: BaseException, *, starting: bool) -> None:
-        """Report that a role has failed. The node must stop, or it would serve only some requests."""
+        """Report that a role has failed. The node must stop, since it could otherwise serve only some requests."""
         if starting:
             self._startup_error = error
             self._ready.set()
@@ -146,7 +146,7 @@ class Shell(pykka.ThreadingActor):
         return writes, sends
 
     def commit(self, writes: Sequence[Any]) -> None:
-        """Make the writes durable, atomically. Called before anything is sent."""
+        """Commit the writes atomically and durably. Called before anything is sent."""
         raise NotImplementedError(f"the {self.role_name} has no storage: {writes}")
 
     def send_all(self, sends: list[Send]) -> None:

@@ -75,7 +75,7 @@ class Embedded:
         self._remove_temporary_data()
 
     def _remove_temporary_data(self) -> None:
-        if self._temp_dir is not None and os.getpid() == self._owner_pid:  # never in a forked child
+        if self._temp_dir is not None and os.getpid() == self._owner_pid:  # a forked child must not delete it
             shutil.rmtree(self._temp_dir, ignore_errors=True)
 
     def __enter__(self) -> Self:

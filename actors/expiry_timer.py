@@ -1,4 +1,4 @@
-"""The expiry timer's shell. It wakes at the next deadline and asks the proposer for a batch."""
+"""The expiry timer's shell. It wakes up at the next deadline and asks the proposer to propose a batch."""
 
 from ..core.expiry_timer import ExpiryTimer
 from .base import Shell

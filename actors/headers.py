@@ -11,7 +11,7 @@ from ..transport.headers import Header, encode_header
 
 
 class Headers(PeerJournals):
-    """One per node, and thread-safe. Every role receives headers from peers and needs to see all of them."""
+    """Thread-safe and shared by a node's roles, since each of them needs to see the headers that the others receive."""
 
     def __init__(self, admission: Admission) -> None:
         self.admission = admission

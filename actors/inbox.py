@@ -13,12 +13,12 @@ from typing import Any, Final, Protocol
 from ..transport.sockets import Socket, is_readable
 
 DEFERRED_MAX: Final = 100
-"""An actor with more queued messages than this is due, even if they are all deferrable."""
+"""An actor with more than this many queued messages is due for a turn, even if they are all deferrable."""
 
 NEVER: Final = 2**62
 
 Reader = Callable[[list[Any]], bool | None]
-"""Appends a socket's pending messages to a batch. Returns True if it drained the socket, which saves a check."""
+"""Appends a socket's pending messages to a batch. Returns True if it drained the socket, which avoids a recheck."""
 
 
 class Envelope(Protocol):
@@ -45,9 +45,10 @@ class TurnEnded(BaseException):
 
 
 class Batch:
-    """The messages for one turn, empty if only a timer fired. A batch acts as its own envelope.
+    """The messages for one turn, which may be none if a timer triggered the turn. A batch acts as its own envelope.
 
-    `error` carries an exception from reading. Raising it inside the inbox would kill the loop's thread silently.
+    `error` holds any exception that occurred while reading. Raising it in the inbox would silently kill the loop's
+    thread.
     """
 
     __slots__ = ("error", "message", "messages", "reply_to")
@@ -67,14 +68,14 @@ class _PeriodicCall:
 
 
 class Inbox:
-    """A queue that also reads sockets. Any thread may call `put`; everything else belongs to the actor's turn."""
+    """A queue that also reads sockets. Any thread may call `put`; the rest is for use during the actor's turn."""
 
     scheduler: Scheduler
 
     def __init__(self) -> None:
         self.wake_at_ms: int | None = 0  # the first tick is due immediately
         self.deferrable: tuple[type, ...] = ()
-        """Message types that do not trigger a turn, but wait for the next one."""
+        """Message types that wait for the next turn instead of triggering one."""
         self.woken = False
         """Whether the actor needs a turn now."""
         self.due_ms = 0
@@ -118,7 +119,7 @@ class Inbox:
         """Run `callback` periodically during the actor's turns, whether or not messages arrive.
 
         The callback runs after the sockets have been read, and returns the delay in milliseconds until its next call.
-        If the actor takes a turn anyway, it may be called as early as halfway through that delay.
+        If the actor is taking a turn anyway, the callback may run as early as halfway through that delay.
         """
         self._calls.append(_PeriodicCall(callback))
         self._calls_earliest_ms = self._calls_due_ms = 0

@@ -61,7 +61,7 @@ T = TypeVar("T")
 class NodeConfig:
     node: int
     endpoints: dict[int, str]
-    """Each member's client endpoint. The other roles use the ports that follow it."""
+    """Each member's client endpoint. The other roles listen on the ports immediately after it."""
     data: Path
     cluster: str = "lessor"
     bind: str = ""
@@ -73,11 +73,11 @@ class NodeConfig:
     strict: bool = False
     """Require namespaces to be created before they are used."""
     joins: bool = False
-    """If the data directory is empty, wait for `lessor init` or for admission to a running cluster."""
+    """If the data directory is empty, wait for `lessor init` or wait to be admitted to a running cluster."""
     keys: Path | None = None
     """A key directory. If set, all connections are encrypted and only known keys are accepted."""
     store: PostgresqlUrl | None = None
-    """A database that holds the journal and the lease state instead of `data`."""
+    """If set, the journal and the lease state are stored in this database rather than in `data`."""
 
 
 class Node:
@@ -192,7 +192,7 @@ class Node:
         self._recipients[role].tell(ProxyCall(("report_to",), (callback,), {}))
 
     def stop(self) -> None:
-        """Stop the roles in reverse start order and close everything. Idempotent and thread-safe."""
+        """Stop the roles in the reverse of their startup order and close everything. Idempotent and thread-safe."""
         with self._lifecycle_lock:
             if self._stopped.is_set():
                 return
@@ -325,7 +325,8 @@ class Node:
 
 _nodes: "weakref.WeakSet[Node]" = weakref.WeakSet()
 _inherited_nodes: list[Node] = []
-"""Keeps a parent process's nodes alive. Collecting them would make ZeroMQ use threads that the child lacks."""
+"""Keeps the nodes inherited from a parent process alive. If they were garbage collected, ZeroMQ would try to use
+threads that do not exist in the child."""
 
 
 def _after_fork() -> None:

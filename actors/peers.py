@@ -12,11 +12,11 @@ REPEAT_MS = 30_000
 REPEAT_MS_MAX = 600_000
 
 MISMATCH_GRACE_MS = 2_000
-"""Report a mismatch only after this long without a valid packet. A hello can get lost, and forged packets must not
-flood the log."""
+"""Report a mismatch only after this long without a valid packet, because a hello can get lost and forged packets must
+not flood the log."""
 
 STALL_MS = 3_000
-"""A longer gap between checks means that this node was stalled, so it cannot tell whether its peers were silent."""
+"""If two checks are further apart than this, the node was stalled and cannot tell whether its peers were silent."""
 
 ONE_WAY_CHECKS = 2
 """Suspect a wrong address only after this many consecutive checks with traffic in just one direction. A peer that is
@@ -27,7 +27,7 @@ going down or coming back can look that way for a single check."""
 class _PeerStatus:
     endpoint: str
     last_seen_ms: int = 0
-    is_present: bool = False  # actually seen, as opposed to presumed alive after a start or a stall
+    is_present: bool = False  # actually seen, as opposed to presumed alive after startup or a stall
     last_connected_ms: int = 0
     one_way_checks: int = 0
     reported_problems: set[str] = field(default_factory=set)
@@ -51,7 +51,7 @@ class PeerHealth:
         self._foreign: dict[int, bool] = {}  # peer -> whether its configuration matches ours
 
     def on_packet(self, peer: int, *, current: bool = True) -> None:
-        """Record a valid packet. `current` is False if it comes from a boot that a later one has superseded."""
+        """Record a valid packet. `current` is False if it comes from an earlier, superseded boot of the peer."""
         (self._seen if current else self._superseded).add(peer)
 
     def on_foreign_packet(self, peer: int, *, same_config: bool = False) -> bool:
@@ -68,7 +68,7 @@ class PeerHealth:
         self._unknown_incarnations.add(peer)
 
     def get_recently_seen(self) -> tuple[int, ...]:
-        """Return the peers that had been seen within `SILENCE_MS` as of the last check."""
+        """Return the peers that were seen in the `SILENCE_MS` leading up to the last check."""
         return tuple(node for node, peer in self._peers.items() if peer.is_present)
 
     def check(self, now_ms: int, connected_peers: Iterable[int]) -> list[str]:
@@ -106,7 +106,7 @@ class PeerHealth:
         return lines
 
     def _diagnose(self, node: int, peer: _PeerStatus, now_ms: int) -> tuple[str, str]:
-        """Return the kind of problem that a peer has and its log line, or two empty strings if it is healthy."""
+        """Return a peer's problem and a log line describing it, or two empty strings if the peer is healthy."""
         silent_ms, disconnected_ms = now_ms - peer.last_seen_ms, now_ms - peer.last_connected_ms
         if self._foreign.get(node) and silent_ms >= MISMATCH_GRACE_MS:
             return "cluster_id_mismatch", (

@@ -20,11 +20,11 @@ from .links import Links, RemoteRef
 log = logging.getLogger(__name__)
 
 HELLO_INTERVAL_MS = 1_000
-"""How often to send a hello to each peer. Followers exchange no other messages, but each needs to know which peers
-are up and must notify any that has lost its data directory."""
+"""How often to send a hello to each peer. Followers exchange no other messages, but each one needs to know which
+peers are up and must notify any peer that has lost its data directory."""
 
 HELLO_INTERVAL_WAITING_MS = 250
-"""The interval while waiting for `lessor init`, which takes two rounds of hellos."""
+"""The hello interval while waiting for `lessor init`, which takes two rounds of hellos."""
 
 
 class ProposerShell(Shell):
@@ -65,7 +65,7 @@ class ProposerShell(Shell):
         self._update_monitors()
 
     def _update_monitors(self) -> None:
-        """Monitor the connections to exactly the current peers."""
+        """Monitor the connections to the current peers, and stop monitoring any others."""
         if self._monitored_routes is self.links.routes:
             return
         self._monitored_routes = routes = self.links.routes
@@ -92,7 +92,7 @@ class ProposerShell(Shell):
                 read_events(monitor)
                 return
             for event in self.links.read_monitor(ref, monitor):
-                # A disconnect that follows a failed handshake is not the loss of a connection.
+                # A disconnect that follows a failed handshake does not count as a lost connection.
                 disconnected |= event == zmq.EVENT_DISCONNECTED and not handshake_failed
                 handshake_failed = event in HANDSHAKE_FAILURE_EVENTS
                 connected |= event == zmq.EVENT_HANDSHAKE_SUCCEEDED
@@ -136,7 +136,7 @@ class ProposerShell(Shell):
         self.links.counters.set("batched_commands", self.core.counters.commands)
 
     def _to_proxy_call(self, check: Send) -> Send:
-        """Turn a liveness check into a call that the target runs between batches, so that a hung role never replies."""
+        """Turn a liveness check into a call that the target runs between batches. A hung role thus never replies."""
         assert isinstance(check.to, Address)
         reply = Send(Address(check.to.node, Role.PROPOSER), Alive(check.to.role))
         return Send(check.to, ProxyCall(("send_all",), ([reply],), {}))
@@ -147,7 +147,7 @@ class ProposerShell(Shell):
             log.info("node %d leads under ballot %s", node, leadership.ballot)
         elif leadership.leader:
             log.info("node %d is following node %d under ballot %s", node, leadership.leader, leadership.ballot)
-        else:  # log this only once, because without a quorum elections keep failing
+        else:  # log this only once, because elections keep failing as long as there is no quorum
             level = logging.DEBUG if self._leaderless else logging.INFO
             log.log(level, "node %d is %s; no leader is known", node, leadership.role)
         self._leaderless = not leadership.leader

@@ -13,18 +13,18 @@ Clock = Callable[[], int]
 """Returns nanoseconds since an arbitrary fixed point."""
 
 NOISE_NS: Final = 1_000_000
-"""A smaller gap between two clocks is just the delay between reading them. A system suspend always takes longer."""
+"""Below this, a difference between two clocks is just the delay between reading them. A suspend always lasts longer."""
 
 
 def select_clocks(time_module: Any) -> tuple[Clock, Clock]:
-    """Return the platform's best two clocks: one that excludes time spent suspended, and one that includes it."""
+    """Return the platform's two best clocks: one that excludes time spent suspended, and one that includes it."""
     raw, boottime = _find_clock(time_module, "CLOCK_MONOTONIC_RAW"), _find_clock(time_module, "CLOCK_BOOTTIME")
     if raw is None:
         # On Windows before Python 3.13, `monotonic` has a resolution of 16 ms, so a holder could trust a lease for that
-        # long past its deadline. The performance counter is precise, and on Windows it includes suspend.
+        # long past its deadline. The performance counter is precise, and on Windows it counts time spent suspended.
         steady: Clock = getattr(time_module, "perf_counter_ns", time_module.monotonic_ns)
         return steady, boottime or steady
-    if boottime is None:  # macOS, where CLOCK_MONOTONIC_RAW includes suspend
+    if boottime is None:  # macOS, where CLOCK_MONOTONIC_RAW counts time spent suspended
         return _find_clock(time_module, "CLOCK_UPTIME_RAW") or raw, raw
     # Avoid `monotonic_ns` if possible: users' tests may freeze it.
     monotonic = _find_clock(time_module, "CLOCK_MONOTONIC") or time_module.monotonic_ns
@@ -58,8 +58,8 @@ def _add_suspended_time(monotonic: Clock, boottime: Clock, raw: Clock) -> Clock:
     def read_ns() -> int:
         nonlocal suspended_ns
         # Read the raw clock first. Even if the thread is preempted or the system suspends between these reads, the
-        # result then lies within the call and never in the future. That is safe both for timestamping a send and for
-        # checking a deadline.
+        # result is then an instant during this call, never one in the future. That is safe both for timestamping a send
+        # and for checking a deadline.
         now = raw()
         awake = monotonic()
         if not -NOISE_NS < boottime() - awake - suspended_ns < NOISE_NS:

@@ -1,4 +1,4 @@
-"""Checks of the process's file descriptor and thread limits.
+"""Checks the process's limits on file descriptors and threads.
 
 ZeroMQ aborts the whole process if it cannot start its threads or open their descriptors, so callers verify that enough
 of both are available before they create a context or a socket.

@@ -22,13 +22,13 @@ from .subscriptions import Subscriptions
 _UNSUBSCRIBE, _SUBSCRIBE = b"\x00", b"\x01"
 
 POLL_INTERVAL_MS = 250
-"""How often an idle publisher reads subscriptions. ZeroMQ retains those of departed subscribers until it does."""
+"""How often an idle publisher reads subscriptions. Until then, ZeroMQ retains those from disconnected subscribers."""
 
 POLL_BACKLOG_INTERVAL_MS = 5
-"""The interval while more subscriptions may be pending."""
+"""The polling interval while more subscriptions may be pending."""
 
 TOPICS_MAX = 10_000
-"""The number of subscribed topics to track. Beyond it, all events are published regardless of subscribers."""
+"""The maximum number of subscribed topics to track. Above it, events are published even without subscribers."""
 
 _COMMON_FIELDS = 13
 """The number of leading items that both formats share. The first release's format adds only the reason text."""
@@ -129,7 +129,7 @@ class FeedPublisher:
         request throws this off, and ZeroMQ then confuses peers until the queue is drained. In that case no request is
         applied, and all subscribers are forced to reconnect.
         """
-        # In manual mode ZeroMQ does not report whether a topic has other subscribers left.
+        # In manual mode ZeroMQ does not report whether a topic has any remaining subscribers.
         self._publish_all = True
         self._out_of_sync |= any(frame.bytes[:1] not in (_SUBSCRIBE, _UNSUBSCRIBE) for frame in frames)
         request = frames[0]
@@ -186,7 +186,7 @@ class FeedSubscriber:
 
     @property
     def is_readable(self) -> bool:
-        """Whether a message is pending. The descriptor may not signal it again."""
+        """Whether a message is pending. The descriptor might not become readable again for that message."""
         return is_readable(self._socket)
 
     def drain(self) -> tuple[list[Event], bool]:

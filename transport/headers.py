@@ -26,7 +26,7 @@ class Header:
     """The cluster's random ID, or 0 if the sender does not know it yet."""
     journal: JournalPosition = UNKNOWN_POSITION
     joined: bool = False
-    """The sender was started to join a running cluster, so it is a member only if the log says so."""
+    """Whether the sender was started to join a running cluster. If so, it is a member only if the log says so."""
 
 
 def encode_header(header: Header) -> bytes:

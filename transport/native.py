@@ -37,7 +37,7 @@ class Thread(Protocol):
 
 
 def make_poller() -> Any:
-    """Return a native `select.poll` object, or a substitute where it is missing (on Windows and under eventlet)."""
+    """Return a native `select.poll` object, or a substitute if there is none (on Windows and under eventlet)."""
     return get_original("select", "poll")() if hasattr(select, "poll") else zmq.Poller()
 
 

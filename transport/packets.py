@@ -66,7 +66,7 @@ def split_into_packets(messages: Sequence[Any], encode: Callable[[Sequence[Any]]
 
 
 def extract_packet(frames: Sequence[bytes]) -> bytes:
-    """Return the packet from a multipart message, which is its last frame."""
+    """Return the packet, which is the last frame of a multipart message."""
     if len(frames) > limits.PACKET_FRAMES_MAX:
         raise Malformed(f"a packet must have at most {limits.PACKET_FRAMES_MAX} frames")
     return frames[-1]

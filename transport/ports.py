@@ -23,10 +23,10 @@ class AddressInUse(LessorError):
 
 
 class ReservedPorts:
-    """Free base ports, reserved until `close` against all other users of this class, across processes.
+    """A reservation of free base ports. Until it is closed, no other instance in any process can reserve them.
 
-    They lie outside the kernel's ephemeral range. Otherwise an outgoing connection could take the port of a node that
-    is down and prevent it from restarting.
+    The ports lie outside the kernel's ephemeral range. Otherwise an outgoing connection could take the port of a node
+    that is down and prevent it from restarting.
     """
 
     def __init__(self, count: int, host: str = "127.0.0.1") -> None:

@@ -1,4 +1,4 @@
-"""Ties the lifetimes of parent and child processes together with prctl(2). Has no effect outside Linux."""
+"""Ties the lifetimes of parent and child processes together with prctl(2). Has an effect only on Linux."""
 
 import ctypes
 import os

@@ -1,4 +1,4 @@
-"""Non-blocking host name resolution, and the choice of which address to connect to.
+"""Resolves host names without blocking, and chooses which address to connect to.
 
 A resolver takes about five seconds to retry a lost query. Each lookup therefore runs on its own thread, and lookups of
 the same name may overlap. All connections to a host share the results.
@@ -23,7 +23,7 @@ LOOKUP_INTERVAL_S: Final = 0.5
 """How often to resolve a name while its host is unreachable or unknown. A restarted container may get a new address."""
 
 CONCURRENT_LOOKUPS_MAX: Final = 10
-"""The limit per name. It allows lookups to keep starting while the first one waits for a lost response."""
+"""The limit per name. It is high enough for new lookups to start while the first is waiting for a lost response."""
 
 FIRST_LOOKUP_WAIT_S: Final = 0.02
 """How long a new connection waits for the first lookup. Most resolvers respond immediately."""
@@ -32,16 +32,17 @@ TIMEOUT_S: Final = 0.2
 """How long to try one address before moving on to the next. It doubles every round to accommodate distant hosts."""
 
 TIMEOUT_S_MAX: Final = 3.0
-"""The cap on that timeout, which also applies to an address that has worked before."""
+"""The upper limit for `TIMEOUT_S`. It is also the timeout for an address that has worked before."""
 
 REVALIDATE_S: Final = 10.0
-"""How often to resolve a name again while connected."""
+"""How often to re-resolve a name while connected."""
 
 REVALIDATE_MOVED_S: Final = 60.0
-"""The interval after revalidation has changed the address. A load balancer's name may resolve differently each time."""
+"""The longer interval used after revalidation changes the address, since a load balancer's name may resolve
+differently each time."""
 
 DIAGNOSIS_TIMEOUT_S: Final = 1.0
-"""The total time allowed for resolving names to explain a failure, while the user is waiting."""
+"""The total time allowed for resolving names when diagnosing a failure. It is short because the user is waiting."""
 
 
 def resolve_host(name: str) -> list[str]:

@@ -26,7 +26,7 @@ CHECK_MS: Final = 100
 """The interval between connection checks while any feed is disconnected."""
 
 CHECK_CONNECTED_MS: Final = 1_000
-"""The interval while all feeds are connected."""
+"""The interval between connection checks while all feeds are connected."""
 
 
 class Subscriptions:
@@ -46,7 +46,10 @@ class Subscriptions:
         self.check()
 
     def check(self) -> bool:
-        """Advance to the next address or retry a handshake where due. Return whether all named hosts are connected."""
+        """Perform any address switches and handshake retries that are due.
+
+        Return whether all endpoints that use a host name are connected.
+        """
         self._read_monitor()
         is_connected = [selector.address in self._connected for selector in self._selectors]
         new_addresses = [
@@ -98,9 +101,9 @@ class Subscriptions:
                 self._refused_at.setdefault(address, time.monotonic())
 
     def _update_connections(self, *retries: str) -> None:
-        """Connect to exactly the current address of every endpoint, and reconnect to those in `retries`.
+        """Connect to each endpoint's current address, drop all other connections, and reconnect to those in `retries`.
 
-        The addresses are reconciled as a set, because two names may swap theirs.
+        The addresses are reconciled as a set, because two host names may swap addresses.
         """
         targets = self._static_addresses.union(selector.address for selector in self._selectors if selector.address)
         self._attempts.update(retries)

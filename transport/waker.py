@@ -1,4 +1,4 @@
-"""Wakes a thread out of `poll`, by way of a descriptor that it polls alongside its sockets."""
+"""Wakes a thread that is blocked in `poll`, using a descriptor that the thread polls alongside its sockets."""
 
 import os
 import socket
@@ -29,7 +29,7 @@ class Waker(Protocol):
 
 
 class _Descriptor(int):
-    """A descriptor that closes with its last reference, and so never while another thread is writing to it."""
+    """A descriptor that is closed when its last reference is dropped, and thus never during a concurrent write."""
 
     # Calls `os.close(self)` without running any Python code. A Python `__del__` would swallow exceptions raised by
     # signal handlers, and could run after the interpreter has cleared this module at exit.
@@ -77,7 +77,7 @@ class _Pipe:
             if writer >= 0:
                 os.write(writer, b"\0")
         except (BlockingIOError, BrokenPipeError):
-            pass  # either full, so a wakeup is already pending, or just closed
+            pass  # either the pipe is full, so a wakeup is already pending, or it has just been closed
 
     def clear(self) -> None:
         try:
@@ -90,7 +90,7 @@ class _Pipe:
 
 
 class _Socket(socket.SocketType):
-    """A socket that closes with its last reference, like `_Descriptor`, without emitting a ResourceWarning."""
+    """Like `_Descriptor`, a socket that is closed when its last reference is dropped. It emits no ResourceWarning."""
 
     __del__ = socket.SocketType.close
 
@@ -103,7 +103,7 @@ class _SocketPair:
         reader.setblocking(False)
         writer.setblocking(False)
         if writer.family != getattr(socket, "AF_UNIX", None):
-            writer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # don't hold a wakeup until the last is ACKed
+            writer.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # send wakeups without waiting for an ACK
         self._reader: _Socket | None = reader
         self._writer: _Socket | None = writer
 
@@ -115,7 +115,7 @@ class _SocketPair:
             if (writer := self._writer) is not None:
                 writer.send(b"\0")
         except (BlockingIOError, ConnectionError):
-            pass  # either full, so a wakeup is already pending, or just closed
+            pass  # either the buffer is full, so a wakeup is already pending, or the socket has just been closed
 
     def clear(self) -> None:
         try:

@@ -43,8 +43,8 @@ def make_app(
         origins: origins that may send cross-origin requests, such as https://locks.example.com. Their host names are
             also accepted in the `Host` header.
         abandon_timeout: how long a Locktopus client's lock outlives its connection, unless the client overrides it.
-        stats_interval: how often to log Locktopus lock statistics. 0 disables them.
-        access_token: the token that scripts must send and browsers log in with. None disables authentication.
+        stats_interval: how often to log Locktopus lock statistics, or 0 to disable them.
+        access_token: the token that scripts must send and browser users log in with, or None to disable authentication.
         path_prefix: a path to serve everything under, such as /locks, for proxies that do not strip their prefix.
 
     Raises:

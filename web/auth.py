@@ -46,7 +46,7 @@ def validate_token(token: str) -> str:
 
 
 def read_token(path: str | None) -> str | None:
-    """Read the access token from `path` or, without a path, from the environment. Return None if there is none.
+    """Read the access token from `path`, or from the environment if `path` is None. Return None if there is no token.
 
     Raises:
         BadRequest: the file is unreadable or world-readable, or the token is malformed.
@@ -75,7 +75,7 @@ class Authenticator:
     def __init__(self, token: str, clock: Callable[[], float] = time.time) -> None:
         self._token = validate_token(token)
         self._clock = clock
-        # Browsers share cookies between all ports of a host, so services with different tokens need different names.
+        # Browsers share cookies across a host's ports, so services with different tokens need different cookie names.
         self._cookie_name = f"lessor-{self._sign('name')[:8]}"
         self._failed_attempts = 0
         self._last_warning_at = -math.inf

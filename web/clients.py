@@ -22,7 +22,7 @@ class _PoolEntry:
 
     @property
     def has_failed(self) -> bool:
-        """The pool removes an entry before closing its client, so a closed client in the pool must have failed."""
+        """Whether the client has failed. The pool never closes a client it still holds, so closed implies failed."""
         return self.client._connection.protocol.closed  # noqa: SLF001 - Client does not expose its state
 
 

@@ -1,4 +1,4 @@
-"""Error responses, and logging of unhandled exceptions."""
+"""Builds error responses and logs unhandled exceptions."""
 
 import logging
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""A minimal HTTP server for monitoring. It runs on its own thread and serves a fixed set of pages to GET and HEAD.
+"""A minimal HTTP server for monitoring. It runs on its own thread and serves a fixed set of pages via GET and HEAD.
 
 The number of connections and the duration of each are bounded, and no role ever waits for an HTTP client.
 """
@@ -21,7 +21,7 @@ REQUEST_TIMEOUT_S: Final = 10.0
 """The time allowed from accepting a connection to sending the last byte. It matches Prometheus's scrape timeout."""
 
 REQUEST_BYTES_MAX: Final = 16_384
-"""The limit for the request line and headers. Browsers and proxies send less than half of this."""
+"""The maximum combined size of the request line and headers. Browsers and proxies send less than half of this."""
 
 PLAIN_TEXT: Final = "text/plain; charset=utf-8"
 METHODS: Final = ("GET", "HEAD")
@@ -36,7 +36,7 @@ class Page(NamedTuple):
 
 
 class MonitoringServer:
-    """Serves pages until `close`."""
+    """Serves pages until it is closed."""
 
     def __init__(self, listener: socket.socket, pages: Mapping[str, Callable[[], Page]]) -> None:
         """Take ownership of a listening socket. `pages` maps each path to the function that renders it."""

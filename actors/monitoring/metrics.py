@@ -24,7 +24,7 @@ from ..learner import LearnerShell
 from ..links import NodeCounters
 
 CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
-"""The text format that all Prometheus versions support. Our names and labels need nothing newer."""
+"""The text format that all Prometheus versions support. Our names and labels do not require a newer one."""
 
 GAUGES: Final = {
     "disk_free_bytes": ("disk_free_bytes", "Free space on the node's data disk."),
@@ -41,7 +41,7 @@ COUNTERS: Final = {
     "connections_refused": ("connections_refused", "Connections closed for lack of file descriptors."),
     "handshakes_failed": ("handshakes_failed", "Connections that closed before completing the handshake."),
 }
-"""Monotonic node counters, mapped likewise."""
+"""Node counters that only increase, mapped to their metric name and help text."""
 
 # These names are part of the released interface, so they cannot be changed.
 REJECTION_COUNTERS: Final = (

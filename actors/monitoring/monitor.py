@@ -76,13 +76,13 @@ class Monitor:
         return _render_health("alive", self.hung_roles(LIVENESS_TIMEOUT_S))
 
     def ready(self) -> Page:
-        """Report whether the node is a member, knows the leader and keeps up with the log, and list its conditions."""
+        """Report whether the node is a member, knows the leader and is keeping up with the log. List its conditions."""
         conditions = self.conditions()
         reasons = [condition for condition in conditions if prevents_readiness(condition)]
         return _render_health("ready", reasons, [condition for condition in conditions if condition not in reasons])
 
     def metrics(self) -> Page:
-        """Return the metrics, once all roles have started."""
+        """Return the metrics, or status 503 if any role has not started yet."""
         if not self._health.started:
             return Page(b"the node is starting\n", HTTPStatus.SERVICE_UNAVAILABLE)
         return Page(self._metrics.render(), content_type=CONTENT_TYPE)

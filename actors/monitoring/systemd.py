@@ -10,7 +10,7 @@ class Notifier:
     """Sends notifications to the service manager. Best effort: it never blocks and never raises."""
 
     def __init__(self, address: str) -> None:
-        """`address` is the value of NOTIFY_SOCKET: a path, "@" plus an abstract name, or "" to send nothing."""
+        """`address` is the value of NOTIFY_SOCKET: a path, "@" followed by an abstract name, or "" to send nothing."""
         self._address = address
         self._socket: socket.socket | None = None
         self._warned = False

@@ -13,10 +13,10 @@ from .monitor import Monitor
 from .systemd import Notifier
 
 CHECK_INTERVAL_S: Final = 1.0
-"""Deadlines are measured in checks, so time during which the whole process is suspended does not count."""
+"""Timeouts are measured by counting checks, so they do not advance while the whole process is suspended."""
 
 LOG_AFTER: Final = 5
-"""A condition is logged after this many consecutive checks. Startups and elections cause transient ones."""
+"""Log a condition only once it has lasted this many checks, since startup and elections cause transient conditions."""
 
 log = logging.getLogger("lessor.actors.watchdog")
 

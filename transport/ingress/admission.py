@@ -1,6 +1,6 @@
 """Sheds new connections when file descriptors run short, leaving established connections alone.
 
-The kernel always assigns the lowest free descriptor, so a high one means that nearly all are in use. The topmost
+The kernel always assigns the lowest free descriptor, so a high number means that nearly all are in use. The highest
 descriptors are reserved for the node's own files and peers. A connection that lands in that range is temporary: it has
 time for a short request, such as `lessor status`, and is then closed. If the reserve runs low too, a socket filter
 makes the kernel drop new connections. Otherwise ZeroMQ would spin trying to accept them.
@@ -22,13 +22,13 @@ TEMPORARY_LIFETIME_S: Final = 0.5
 """How long a temporary connection may stay open."""
 
 EXHAUSTED_LIFETIME_S: Final = 0.05
-"""Its lifetime while no descriptor is free. ZeroMQ spins until it has drained the kernel's accept queue."""
+"""The shorter lifetime used when no descriptor is free, since ZeroMQ spins until the accept queue is drained."""
 
 RECOVERY_S: Final = 10.0
 """The shortage is considered over after this long without a temporary connection."""
 
 PEER_RESERVE_DIVISOR: Final = 4
-"""Peer ports divide the size of the reserve by this."""
+"""On peer ports, the reserve is smaller by this factor."""
 
 SO_ATTACH_FILTER: Final = 26
 SO_DETACH_FILTER: Final = 27
@@ -46,7 +46,7 @@ class AdmissionControl:
         self._port = port
         self._listeners = listeners
         self._reserve_divisor = PEER_RESERVE_DIVISOR if peers_only else 1
-        self._temporary: dict[int, float] = {}  # descriptor -> time of acceptance
+        self._temporary: dict[int, float] = {}  # descriptor -> when it was accepted
         self._last_temporary_at = 0.0
         self.has_shortage = False
         self.is_blocking = False
@@ -56,7 +56,7 @@ class AdmissionControl:
 
     @property
     def reserve_size(self) -> int:
-        """The size of the reserve. A connection to this port that gets one of these descriptors is temporary."""
+        """The number of reserved descriptors. A connection to this port that is assigned one of them is temporary."""
         return min(limits.DESCRIPTORS_RESERVED, get_fd_limit() // 8) // self._reserve_divisor
 
     @property

@@ -19,7 +19,7 @@ SILENT_LOG.setLevel(logging.CRITICAL + 1)
 
 
 class KeyAuthenticator(ThreadAuthenticator):
-    """Starts on construction. Call `stop` before terminating the context."""
+    """Starts running as soon as it is constructed. Call `stop` before terminating the context."""
 
     def __init__(self, context: SecureContext, keys: KeyDirectory, counters: CounterSink) -> None:
         super().__init__(context, log=SILENT_LOG)

@@ -24,7 +24,7 @@ class FeedGuard:
     """Disconnects subscribers that send too much."""
 
     def __init__(self, socket: Port, counters: CounterSink, on_failure: Callable[[BaseException], None]) -> None:
-        """Start the thread. If it dies of an exception, `on_failure` receives it."""
+        """Start the thread. If it fails, `on_failure` is called with the exception."""
         self._guard = Guard(socket, counters, total_max=limits.FEED_READER_BYTES_MAX)
         self._on_failure = on_failure
         self._closing = threading.Event()

@@ -41,35 +41,35 @@ CHECK_MS = 100
 """The interval between checks. Whatever a fast sender transmits in this time is buffered in memory."""
 
 CHECK_SUSPECT_MS = 5
-"""The interval while a suspect keeps sending."""
+"""The interval between checks while a suspect is still sending."""
 
 CHECK_CPU_SHARE = 0.02
 """The fraction of one core that checks may use. A slow check postpones the next one accordingly."""
 
 CHECK_SUSPECT_CPU_SHARE = 0.2
-"""The fraction while a suspect keeps sending, since it can fill 10 MB of memory in 10 ms."""
+"""The fraction that checks may use while a suspect is still sending, since it can fill 10 MB of memory in 10 ms."""
 
 CHECK_CONNECTIONS_MAX = 200
-"""The number of active connections covered by one check, which takes about 1 ms. The rest wait for the next check."""
+"""The maximum number of active connections per check, which takes about 1 ms. The rest wait for the next check."""
 
 ROUND_ROBIN_CONNECTIONS = 3
-"""The number of connections added to each check regardless of epoll, which misses new data from a peer that reads
-nothing we send."""
+"""The number of connections to include in each check even if epoll does not report them. Epoll misses new data from a
+peer that is not reading what we send."""
 
 BACKLOG_BYTES = 2 * 1024 * 1024
 """Once a connection has sent this much since the port was last drained, we track how much of it has been read."""
 
 FRAME_MEMORY_OVERHEAD = 64
-"""The bytes of memory that a buffered frame takes in addition to its payload."""
+"""The memory, in bytes, that a buffered frame occupies in addition to its payload."""
 
 FRAME_ENCRYPTION_OVERHEAD = 33
-"""The bytes that CURVE adds to each frame."""
+"""The number of bytes that CURVE adds to each frame."""
 
 TCP_INFO, TCP_INFO_BYTES, BYTES_RECEIVED = 11, 136, slice(128, 136)
 """Locates tcpi_bytes_received in struct tcp_info (linux/tcp.h). The struct has only ever been extended at the end."""
 
 DESCRIPTOR_SHORTAGE_COUNTER = "descriptors_short"
-"""The name of the counter of ports that are currently short of file descriptors."""
+"""The counter that tracks how many ports are currently running low on file descriptors."""
 
 
 class CounterSink(Protocol):
@@ -90,17 +90,17 @@ class ConnectionStats:
     """When the connection was accepted, or last became a suspect."""
     received: int = 0
     baseline: int = 0
-    """The value of `received` at the last complete message, or when the connection became a suspect."""
+    """The value of `received` as of the last complete message, or when the connection became a suspect."""
     over_limit_at: int | None = None
     """The port's message count when the connection exceeded the limit for an incomplete message."""
     consumed: int = 0
-    """A lower bound on the bytes that have been read."""
+    """A lower bound on the number of bytes that have been read."""
     mean_frame_bytes: float = math.inf
     """The mean size of recently read frames, if any were sampled."""
     sample: tuple[int, int] = (0, 0)
     """The bytes and frames read since the last check."""
     drain_count: int = 0
-    """The port's drain count at the last check."""
+    """The port's drain count as of the last check."""
     closed: bool = False
 
     @property
@@ -179,7 +179,7 @@ class Guard:
 
     def is_drained(self, count: int) -> bool:
         """Return whether the socket is known to be empty, given that `iter_messages` stopped after `count` messages."""
-        # On an encrypted port, dropped messages count toward the burst without being yielded.
+        # On an encrypted port, dropped messages count toward the burst limit but are not yielded.
         return count < limits.RECEIVE_BURST and self._identify is None
 
     def check(self) -> int:
@@ -277,7 +277,7 @@ class Guard:
             self._counters.increment(DESCRIPTOR_SHORTAGE_COUNTER, 1 if self._shortage_reported else -1)
         if self._total_max is not None and self.socket.revocations() != self._revocations:
             self._revocations = self.socket.revocations()
-            # We cannot tell which subscriber holds a revoked key, so drop them all. The others will reconnect.
+            # We cannot tell which subscriber holds a revoked key, so drop them all. Valid ones will reconnect.
             for fd in list(self._connections):
                 self._refuse(fd)
 
@@ -357,7 +357,8 @@ class Guard:
     def _has_had_turn(self, suspect: ConnectionStats) -> bool:
         """Return whether a complete message from this connection would have been read by now.
 
-        ZeroMQ fair-queues one message per connection. The margin covers closed connections that still have messages.
+        ZeroMQ fair-queues one message per connection. The margin allows for closed connections that still have
+        messages queued.
         """
         if suspect.over_limit_at is None:
             suspect.over_limit_at = self._message_count

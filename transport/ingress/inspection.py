@@ -14,7 +14,7 @@ FD_DIRECTORIES: Final = Path("/proc/self/fd"), Path("/dev/fd")
 def close_ports(ports: Iterable[int]) -> None:
     """Close every TCP socket, listening or connected, that is bound to one of these local ports.
 
-    This is safe only in a forked child, where ZeroMQ's threads do not run.
+    This is safe only in a forked child, where ZeroMQ's threads are not running.
     """
     port_set = set(ports)
     for fd in _list_open_fds():

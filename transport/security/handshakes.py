@@ -44,7 +44,7 @@ class HandshakeTracker:
 
     def __init__(self, endpoint: str, credentials: Credentials | None) -> None:
         self.refusal = ""
-        """Why the peer refuses the connection, if known."""
+        """Why the peer is refusing the connection, if known."""
         self.is_diagnosing = False
         """Whether the cause of a failed handshake is still being determined."""
         self._endpoint = endpoint

@@ -67,9 +67,9 @@ class Identity:
 
     name: str
     grants: tuple[Grant, ...] | None = None
-    """None means unrestricted access to the port."""
+    """The key's permissions, or None if it has unrestricted access to the port."""
     requests_max: int = field(default=0, compare=False)
-    """Requests per second, or 0 for no limit. Not compared, so that changing it does not close connections."""
+    """Requests per second, or 0 for no limit. Excluded from comparisons, so that changing it closes no connections."""
 
 
 def require_curve() -> None:
@@ -211,7 +211,7 @@ class KeyDirectory:
         self.credentials = read_client(path / f"{node_key_name(node)}{PRIVATE}")
         self._refresh_lock = threading.Lock()  # keeps a stale scan from overwriting a newer one and reviving a key
         self._files: dict[Path, _PublicFile] = {}
-        self._problems: set[str] = set()  # logged once each, until fixed
+        self._problems: set[str] = set()  # each is logged only once for as long as it persists
         self._names: dict[str, str] = {}  # public key -> name, from files
         self._rules: Mapping[str, AccessRule] = {}
         self._identities: dict[str, Identity] = {}  # public key -> identity, from the replicated state
@@ -224,8 +224,8 @@ class KeyDirectory:
     def require_member_keys(self, members: Iterable[int], *, has_state: bool = False) -> None:
         """Raise `BadRequest` if any member's public key is missing.
 
-        If the node already has state, a missing key is only logged. That member may have been removed while this node
-        was down, which it can learn only by running, and the others may need this node for a quorum.
+        If the node already has state, a missing key is only logged. The member may have been removed while this node
+        was down, and this node has to run to find that out. The other members may also need it for a quorum.
         """
         for member in members:
             if not self.has_node_key(member):
@@ -235,7 +235,7 @@ class KeyDirectory:
                 log.warning("%s; copy it there unless that node was removed", problem)
 
     def _warn_about_mismatches(self, service: Credentials) -> None:
-        """Log the leftovers of an incomplete rotation. They are not fatal, because peers may have different files."""
+        """Log mismatches left by an incomplete key rotation. They are not fatal: peers may have different files."""
         own = self.credentials
         with suppress(BadRequest):  # the node itself does not need the service's public file
             if warning := read_service_keys(self.path)[1]:
@@ -317,7 +317,7 @@ class _PublicFile:
     """A cached public key file."""
 
     keys: tuple[str, ...]
-    """Z85-encoded."""
+    """The public keys, Z85-encoded."""
     fingerprint: tuple[int, ...]
     """Changes when the file is written or replaced, or its permissions change."""
     is_settled: bool
@@ -326,7 +326,7 @@ class _PublicFile:
 def _read_if_changed(path: Path, cached: _PublicFile | None) -> _PublicFile:
     name, max_bytes = os.fsencode(path.stem), limits.KEY_NAME_BYTES_MAX
     if len(name) > max_bytes or name.decode(errors="replace") != path.stem:
-        # Commands carry the key's name, and no node could decode one with this name.
+        # Commands carry the key's name, and no node could decode a command containing this one.
         raise BadRequest(f"the name of key {str(path)!r} must be at most {max_bytes} bytes in UTF-8; rename the file")
     try:
         info = path.stat()

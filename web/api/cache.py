@@ -1,4 +1,4 @@
-"""A short-lived cache for responses that every open dashboard polls and that are expensive for the nodes to compute."""
+"""A short-lived cache for responses that are expensive for the nodes to compute and polled by every open dashboard."""
 
 import asyncio
 from collections.abc import Awaitable, Callable

@@ -104,7 +104,7 @@ def _parse_since(request: Request) -> int | None:
 
 
 def _format_checkpoint(comment: str, watch: Watch) -> str:
-    """Format an ID without data. Subscribers see no event, but resume from this ID after a disconnect."""
+    """Format a message that has an ID but no data. Subscribers see no event, but resume from this ID on reconnect."""
     return f": {comment}\nid: {watch.revision}\n\n"
 
 

@@ -49,14 +49,15 @@ from ..clients import ClientPool
 from .requests import AcquireParams
 
 NAMESPACE: Final = "lessor-web"
-"""Where keys are stored. In the lease's own namespace, their locks would conflict with a namespace-wide lock."""
+"""The namespace for idempotency keys. In the lease's own namespace, their locks would conflict with a namespace-wide
+lock."""
 
 MARKER_PREFIX: Final = ".idempotency"
 """The first path segment of every marker. Markers are claimed in read mode, so they do not block other claims."""
 
 SWEEP_INTERVAL_S: Final = 60
 SWEEP_BATCH_SIZE: Final = 32
-"""How many keys a sweep examines concurrently, so that it keeps up with incoming requests."""
+"""How many keys a sweep examines at once. Working concurrently lets it keep up with incoming requests."""
 
 LOCK_TTL_S: Final = limits.WEB_TTL_MS_MIN / 1000
 TAKEOVER_TIMEOUT_S: Final = LOCK_TTL_S + 5
@@ -126,7 +127,7 @@ class IdempotencyStore:
 
     def __init__(self, clients: ClientPool) -> None:
         self._clients = clients
-        self._key_count = 0  # an estimate: the count at the last sweep, plus this process's changes since
+        self._key_count = 0  # an estimate: the count as of the last sweep, plus this process's changes since then
         self._sweep_task: asyncio.Task[None] | None = None
         self._last_sweep_at = -math.inf
 
@@ -194,7 +195,7 @@ class IdempotencyStore:
             await asyncio.wait([self._sweep_task])
 
     async def _expire(self, key_client: Client, path: tuple[str, ...]) -> bool:
-        """Delete a key if it has expired. Return False if it is too recent, in which case all later keys are too."""
+        """Delete a key if it has expired. Return False if it is too recent, which implies that all later keys are."""
         register = await key_client.read_register(path)
         if not register:
             return True
@@ -249,7 +250,7 @@ async def _replay(client: Client, token: int) -> LeaseView:
     lease = await client.validate(token)
     if lease is None:
         raise GrantEnded(f"the lease for this Idempotency-Key (token {token}) has ended; retry with a new key")
-    # The caller relies on `expires_in` just as it would for a new grant, so apply the same clock drift margin.
+    # The caller relies on `expires_in` just as it does for a new grant, so apply the same clock drift margin.
     return replace(lease, expires_in=lease.expires_in * (1 - 2 * limits.CLOCK_RATE_DRIFT_PPM / 1e6))
 
 
@@ -281,7 +282,7 @@ async def _record_grant(key_client: Client, record: KeyRecord, lock: Lease, leas
     try:
         await key_client.write_register(lock.path, record.encode(), lock.token)
     except LessorError as error:
-        if not error.indefinite:  # an indefinite write may have succeeded, and a retry would then replay the grant
+        if not error.indefinite:  # otherwise the write may have succeeded, and a retry would then replay the grant
             await lease.release()
         raise
 

@@ -1,4 +1,4 @@
-"""Parsing and validation of query parameters and JSON bodies. Invalid input raises BadRequest, naming the field."""
+"""Parses and validates query parameters and JSON bodies. Invalid input raises a BadRequest that names the field."""
 
 import json
 from dataclasses import dataclass

@@ -108,7 +108,7 @@ class HttpApi:
         return JSONResponse(serialize_lease(lease))
 
     async def renew(self, request: Request) -> Response:
-        """Restart a lease's TTL, optionally with a new value."""
+        """Renew a lease, optionally with a new TTL."""
         body = await read_json_body(request, "ttl")
         ttl = get_seconds(body, "ttl") if "ttl" in body else None
         token = get_fencing_token(request)

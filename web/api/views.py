@@ -1,4 +1,4 @@
-"""JSON serializers for API responses. Each kind of object always has the same keys."""
+"""JSON serializers for API responses. Objects of the same kind always have the same keys."""
 
 from typing import Any
 

@@ -22,7 +22,7 @@ from .messages import ACQUIRED, ENQUEUED, LOCK, READY, RELEASE, encode_response,
 from .queue_poller import QueuePoller
 
 PROTOCOL_ERROR: Final = 3000
-"""The WebSocket close code after an error. The error message precedes it in a text frame."""
+"""The WebSocket close code used after an error. The error message is sent first, in a text frame."""
 
 log = logging.getLogger("lessor.web.locks")
 
@@ -56,7 +56,7 @@ class LocktopusConnection:
         self._resources: tuple[Resource, ...] = ()
         self._lease: Lease | None = None
         self._transition: asyncio.Task[Any] | None = None
-        """Completes on the next state change: the grant while enqueued, or the loss of the lease once acquired."""
+        """Completes on the next state change: when the lease is granted (if enqueued) or lost (if acquired)."""
 
     @property
     def state(self) -> str:
@@ -79,7 +79,7 @@ class LocktopusConnection:
                     receive_task = asyncio.create_task(self._receive())
                     await self._handle_message(text)
         except LessorError as error:
-            self._abandon()  # before sending, so that a client that stops reading cannot delay the abandon timeout
+            self._abandon()  # do this first, so that a client that stops reading cannot delay the abandon timeout
             await self._websocket.send_text(f"communication error: {error}")
             await self._websocket.close(PROTOCOL_ERROR)
         finally:

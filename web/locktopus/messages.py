@@ -1,4 +1,4 @@
-"""Locktopus protocol messages: JSON in text frames, parsed the same way as by the Locktopus server."""
+"""Locktopus protocol messages: JSON in text frames, parsed the same way the Locktopus server parses them."""
 
 import json
 from dataclasses import dataclass

@@ -122,7 +122,7 @@ class LocktopusService:
                     stats_log.info("namespace %r: %d held, %d waiting", namespace, held, waiting)
 
     def stop(self) -> None:
-        """Cancel pending releases. Those locks expire instead, and their TTL outlasts the remaining abandon timeout."""
+        """Cancel pending releases. Those locks expire instead, but not before their abandon timeout has elapsed."""
         for task in self._pending_releases:
             task.cancel()
 
