@@ -1,4 +1,4 @@
-"""Fetches a backup from a running cluster: a snapshot at a single slot that includes every acknowledged request."""
+"""Fetches a backup from a running cluster: a snapshot as of a single slot that includes every acknowledged request."""
 
 import time
 from collections.abc import Generator

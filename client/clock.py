@@ -9,11 +9,12 @@ from ..core import limits
 from ..transport.clock import awake_ns, continuous_ns
 
 DRIFT_MARGIN: Final = 2 * limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
-"""The maximum relative drift between two clocks that each err by the assumed bound, in opposite directions."""
+"""The maximum relative drift between two clocks, reached when both are off by the assumed bound in opposite
+directions."""
 
 JUMP_THRESHOLD_MS: Final = 100
-"""A lease clock that is ahead by this much plus a quarter of the elapsed time must be a different clock: NTP slews each
-side by at most a tenth.
+"""A lease clock that is ahead by this much plus a quarter of the elapsed time must be a different clock, since NTP
+slews each clock by at most 10%.
 """
 
 
@@ -54,7 +55,7 @@ class Anchor:
 
     def __init__(self) -> None:
         self._offset_ms: float | None = None
-        self._since_ms = 0  # send time of the request that the offset came from
+        self._since_ms = 0  # when the request that produced the offset was sent
         self._latest: tuple[int, int] = (0, 0)
 
     def update(self, sent_ms: int, received_ms: int, clock_ms: int) -> bool:
@@ -62,7 +63,7 @@ class Anchor:
 
         `sent_ms` is when the request was first sent, and `received_ms` when the response arrived, on the local clock.
         """
-        # the lease clock is truncated to milliseconds, so it may be almost 1 ms further along
+        # the lease clock is truncated to milliseconds, so its true value may be almost 1 ms higher
         offset = sent_ms - 1 - clock_ms * (1 - DRIFT_MARGIN)
         moved_earlier = False
         if self._offset_ms is None or offset > self._offset_ms or self._ahead_ms(received_ms, clock_ms) > 0:
@@ -92,7 +93,7 @@ class Anchor:
         return math.floor(self._offset_ms + expires_at_ms * (1 - DRIFT_MARGIN))
 
     def estimate_expiry_ms(self, expires_at_ms: int) -> int:
-        """Estimate the local time at which a lease expires. It may be later, because the lease clock can pause."""
+        """Estimate the local time at which a lease expires. It may expire later, because the lease clock can pause."""
         received_ms, clock_ms = self._latest
         return received_ms + int((expires_at_ms - clock_ms) * (1 + DRIFT_MARGIN)) + 1
 

@@ -1,6 +1,7 @@
 """Client exceptions.
 
-Each has an `indefinite` attribute: whether the request may have taken effect. A refusal is always definite (P9).
+Each has an `indefinite` attribute, which says whether the request may have taken effect. A refusal is always definite
+(P9).
 """
 
 from dataclasses import replace
@@ -85,7 +86,7 @@ class LeaseLost(LessorError):
 
 
 class ClientClosed(LessorError):
-    """The client was closed. `indefinite` says whether its request may have taken effect, or may still do so."""
+    """The client was closed. `indefinite` says whether the request may have taken effect, or may still do so."""
 
     def __init__(self, text: str, *, indefinite: bool = False) -> None:
         super().__init__(text)
@@ -147,7 +148,7 @@ class SessionStolen(Refused):
 class SessionExpired(Refused):
     """The session in the ticket has ended. Connect without the ticket to start a new one.
 
-    The session's leases have been released, or will expire with their TTL.
+    The session's leases have been released, or will expire when their TTLs run out.
     """
 
 

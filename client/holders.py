@@ -1,9 +1,9 @@
 """Juju-style leases, which are addressed by holder name instead of by token.
 
-This module does no I/O. Each call is a generator that yields operations, is sent their results, and returns the
+This module does no I/O. Each call is a generator that yields operations, receives their results, and returns the
 outcome. The service identifies a lease only by its token, so each call first looks up the holder's token. Because the
-operation that follows uses that token, it can never affect another holder's lease. If the lease changes between the two
-on every attempt, the call raises ServiceBusy.
+operation that follows uses that token, it can never affect another holder's lease. If the lease changes between the
+lookup and the operation on every attempt, the call raises ServiceBusy.
 """
 
 from typing import Final
@@ -23,7 +23,7 @@ ATTEMPTS_MAX: Final = 5
 class ClaimDenied(Refused):
     """The claim was definitely not granted (Juju's ErrClaimDenied).
 
-    `holder` is the current holder. It is empty if the lease is unavailable for another reason, which the message gives.
+    `holder` is the current holder. It is empty if the lease is unavailable for some other reason, given in the message.
     """
 
     def __init__(self, holder: str, why: str = "") -> None:

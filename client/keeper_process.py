@@ -43,7 +43,7 @@ def main() -> int:
         if lease is not None:
             record = lease._record  # noqa: SLF001 - internal to the client
             record.detached = True  # exiting must not release the lease
-            wait_ms = 0  # the parent is waiting for the first deadline, so publish it at once
+            wait_ms = 0  # the parent is waiting for the first deadline, so publish it immediately
             while not shared[ENDED] and not parent.wait_for_exit(wait_ms):
                 wait_ms = min(POLL_INTERVAL_MS_MAX, record.ttl_ms // POLLS_PER_TTL)
                 record.auto_renew = not shared[RENEW_UNTIL] or now_ms() < shared[RENEW_UNTIL]
@@ -86,7 +86,7 @@ class _Parent:
 
 
 def _open_pidfd(pid: int) -> int:
-    """Open a pidfd. Return -1 if that is unsupported, as on an old kernel or under a seccomp filter."""
+    """Open a pidfd. Return -1 if pidfds are unavailable, for example on an old kernel or under a seccomp filter."""
     try:
         return os.pidfd_open(pid) if hasattr(os, "pidfd_open") else -1
     except OSError:

@@ -1,4 +1,4 @@
-"""Normalizes instances of `str`, `int` and `bytes` subclasses, such as enums, to the built-in type.
+"""Normalizes instances of `str`, `int` and `bytes` subclasses, such as enums, to the underlying built-in type.
 
 A subclass can override formatting, comparison and hashing: `f"{Job.REPORT}"` is "Job.REPORT" even though the value is
 "report". Without normalization, two programs could take different locks for the same name.

@@ -67,7 +67,7 @@ T = TypeVar("T")
 InfoT = TypeVar("InfoT")
 
 Steps: TypeAlias = Generator[Operation, Result, T]
-"""A call made of several requests: it yields each operation, is sent the result, and returns the outcome."""
+"""A call made of several requests: it yields each operation, receives its result, and returns the outcome."""
 
 _UNREACHABLE_REVISION: Final = KEEP - 1
 """A revision that is never reached. Reading from it returns the latest revision and no events."""
@@ -167,7 +167,7 @@ class RegisterView:
 
 @frozen
 class Events:
-    """An ordered list of events, complete up to `revision`, except that events up to `missed` may have been dropped."""
+    """The events up to `revision`, in order. Those up to revision `missed` may have been dropped."""
 
     events: tuple[Event, ...]
     revision: int
@@ -277,7 +277,7 @@ def build_namespace_config(
     lock_delay: Duration | None,
     claims_max: int | None,
 ) -> NamespaceConfig:
-    """Convert settings to their wire form, in which `unset` stands for None."""
+    """Convert settings to their wire form, replacing None with `unset`."""
 
     def to_ms(duration: Duration | None, name: str) -> int:
         return unset if duration is None else to_milliseconds(duration, name)
@@ -371,11 +371,11 @@ class Transaction:
         return self._add_check(RegisterIs(self._namespace, to_path(name), version))
 
     def write(self, name: Name, data: bytes, token: int, version: int | None = None) -> "Transaction":
-        """Write a register under the token of a lease that covers it."""
+        """Write a register, using the token of a lease that covers it."""
         return self._add_step(write_register(self._namespace, name, token, data, version).operation)
 
     def erase(self, name: Name, token: int, version: int | None = None) -> "Transaction":
-        """Erase a register under the token of a lease that covers it."""
+        """Erase a register, using the token of a lease that covers it."""
         return self._add_step(erase_register(self._namespace, name, token, version).operation)
 
     def release(self, token: int) -> "Transaction":
@@ -439,7 +439,7 @@ def list_records(kind: str, namespace: str, info_type: type[InfoT], *, view: Cal
 
 
 def events_since(namespace: str, name: Name | None, revision: int, *, below: bool) -> PreparedRequest[Events]:
-    """Read the events on a name after `revision`."""
+    """Read the events for a name that occurred after `revision`."""
     check_flag("below", below)
     path = () if name is None else to_path(name)
     operation = ReadEvents(namespace, path, below or name is None, revision, limits.EVENT_PAGE_MAX)

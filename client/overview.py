@@ -13,7 +13,7 @@ LIST_LENGTH_MAX: Final = 20
 
 @frozen
 class Queue:
-    """The number of waiters for a path, and the longest wait among them in seconds."""
+    """The number of waiters for a path, and the longest that any of them has been waiting, in seconds."""
 
     namespace: str
     path: tuple[str, ...]

@@ -49,7 +49,7 @@ def serialize_event(event: Event, estimated_time: dt.datetime | None = None) -> 
 
 
 def summarize_event(event: Event) -> dict[str, Any]:
-    """Return the shorter form of the web API, in which a missing token or session is null instead of 0."""
+    """Return the shorter form used by the web API, in which a missing token or session is null instead of 0."""
     fields = serialize_event(event) | {"token": event.token or None, "session": event.session or None}
     return {key: fields[key] for key in _SUMMARY_KEYS}
 

@@ -55,7 +55,7 @@ class NodeStatus:
     rejection: str = ""
     """The node's reason for rejecting the request, if it did."""
 
-    # `lessor.testing.Cluster.status()` returns this class, so the field names of earlier releases stay readable.
+    # `lessor.testing.Cluster.status()` returns this class, so keep the field names from earlier releases as aliases.
     answer = property(attrgetter("response"))
     asked_ns = property(attrgetter("sent_ns"))
     answered_ns = property(attrgetter("received_ns"))
@@ -76,7 +76,7 @@ class ClusterStatus:
 
     @property
     def leader(self) -> int:
-        """The leader reported with the highest ballot, or 0 if no node knows of a leader."""
+        """The leader according to the node with the highest ballot, or 0 if no node knows of a leader."""
         with_leader = [response for response in self.answers if response.leader]
         return max(with_leader, key=lambda response: response.ballot).leader if with_leader else 0
 
@@ -149,7 +149,7 @@ class _Query:
                 status = replace(status, sent_ns=self._sent_ns, received_ns=awake_ns())
             self.status = status or self.status
         for event, _ in self.dealer.read_monitor(self.monitor):
-            if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:  # a retry worked, at another address or with another service key
+            if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:  # a retry with another address or service key succeeded
                 self._closed = self._disconnected = False
             self._closed |= event == zmq.EVENT_CLOSED
             self._disconnected |= event == zmq.EVENT_DISCONNECTED

@@ -44,13 +44,13 @@ class LeaseView:
         return clock.wall_ms(self.deadline_local_ms)
 
     def expire_time_with_safety_gap(self, gap: dt.timedelta) -> dt.datetime:
-        """Return the deadline *plus* `gap`. By then the lease has ended, unless it has since been renewed."""
+        """Return the deadline *plus* `gap`. By then the lease will have ended, unless it is renewed in the meantime."""
         return clock.to_datetime(self.expire_time_unsafe()) + validate_gap(gap)
 
 
 @frozen
 class Lapse:
-    """A lease that recently ended without being released by its holder.
+    """A lease that ended recently without having been released by its holder.
 
     Times are in seconds. `closed_for` is the remaining lock delay, during which the name cannot be granted.
     """

@@ -2,7 +2,7 @@
 
 Invariants:
 - An abandoned claim is withdrawn, and released if it was granted in the meantime.
-- A failed acquire is reported as definite only if none of its claims can still be granted (P9).
+- An acquire's failure is reported as definite only if none of its claims can still be granted (P9).
 - A queue position is given up only if the grant definitely arrived too late to be used (P7).
 """
 
@@ -39,7 +39,7 @@ class AcquireTable:
         self._session = session
         self._on_stale = on_stale
         self._pending: dict[int, Acquire] = {}
-        self._max_unknown_claim = 0  # the highest claim number reported while it was not in `waiting`
+        self._max_unknown_claim = 0  # the highest reported claim number that was not found in `waiting`
 
     def list_pending(self) -> list[Acquire]:
         return list(self._pending.values())
@@ -144,7 +144,7 @@ class AcquireTable:
         return waiting
 
     def requeue(self, acquires: list[Acquire]) -> None:
-        """Resend the claims, which join the back of their queues."""
+        """Resend the claims. Each goes to the back of its queue."""
         for acquire in acquires:
             self._enqueue(acquire)
 
@@ -172,8 +172,8 @@ class AcquireTable:
                 if result.claim <= self._max_unknown_claim or (
                     acquire.call is not None and acquire.call.copies_sent > 1
                 ):
-                    # The claim may have been granted since this response was produced: the notice overtook it, or was
-                    # lost with the old leader while a retry got the cached response.
+                    # The claim may have been granted since this response was produced: either the notice overtook the
+                    # response, or the notice was lost with the old leader and a retry got the cached response.
                     self._on_stale(result.claim)
         elif acquire.may_have_orphan:
             self._finish(
@@ -227,9 +227,9 @@ class AcquireTable:
             self._finish(acquire, lease)
         elif self._leases.expires_at_ms(lease) > self._requests.anchor.clock_ms:
             # The grant looks expired, but the anchor may predate a pause of the lease clock: a notice carries no
-            # anchor, and a response is anchored at the first attempt of its request. A fresh request may yield a better
-            # anchor and save the queue position (P7). This terminates: either a response arrives within the remaining
-            # time, or the lease clock has advanced past the expiry.
+            # anchor, and a response is anchored to the time its request was first sent. A fresh request may yield a
+            # better anchor and preserve the queue position (P7). This cannot loop forever: either a response arrives
+            # within the remaining time, or the lease clock advances past the expiry.
             acquire.claim, acquire.token = status.claim, status.token
             self.waiting[status.claim] = acquire
             self._poll_claim(status.claim)

@@ -21,10 +21,11 @@ UNKNOWN_KIND: Final = "unknown kind of message"
 """The rejection reason that first-release nodes give for an `Announce`. No other client message causes it."""
 
 UNIDENTIFIED_MAX: Final = 30
-"""The number of consecutive unidentified responses after which the cluster is assumed to have no identity.
+"""After this many consecutive unidentified responses, the cluster is assumed to have no identity.
 
-A node remembers a limited number of clients, and may forget this one before it responds. A whole burst of responses
-then lacks the identity, so a response counts only if its request was sent after the last counted response arrived.
+A node remembers only a limited number of clients, and may forget this one before it responds. A whole burst of
+responses then lacks the identity, so a response counts only if its request was sent after the last counted response
+arrived.
 """
 
 
@@ -69,7 +70,7 @@ class ClusterTracker:
         Args:
             cluster: the identity in the response; 0 if it has none.
             clock_ms: the lease clock in the response.
-            min_clock_ms: the lease clock known when the request was first sent; a valid response is never below it.
+            min_clock_ms: the known lease clock when the request was first sent; no valid response has a lower one.
             sent_ms: when the request was last sent.
             now_ms: when the response arrived.
             announced: whether every attempt of the request was preceded by an announcement.
@@ -96,7 +97,7 @@ class ClusterTracker:
 
 
 class LeaderLocator:
-    """Chooses the endpoint for the leader: a configured one that reaches it, or else the address in the redirect.
+    """Chooses how to reach the leader: through a configured endpoint if possible, or else the redirect's address.
 
     Nodes know each other by addresses that may be unreachable from outside their network, as with containers that
     publish their ports. A redirect contains such an address, but the same node may respond at a configured endpoint.
@@ -153,7 +154,7 @@ class LeaderLocator:
     def confirm(self, endpoint: str) -> None:
         """Record that the node at `endpoint` is the leader.
 
-        If the search was trying a different endpoint, this is another node that was elected in the meantime.
+        If the search was trying a different endpoint, another node must have been elected in the meantime.
         """
         if self._leader and endpoint == self._candidate:
             self._cache[self._leader] = endpoint

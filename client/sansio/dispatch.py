@@ -1,7 +1,7 @@
-"""Sends user requests, and keeps the client's own leases consistent with those that may end or renew them.
+"""Sends user requests, and updates the client's own leases when a request may end or renew them.
 
 Invariant: from the moment such a request is sent, a lease does not count as held until it is certain that the request
-did not end it (P3). The service sends a session no notice of its own releases, and any notice may be late.
+did not end it (P3). The service does not notify a session of its own releases, and any notice may arrive late.
 """
 
 from ...core.errors import LessorError
@@ -51,7 +51,7 @@ class Dispatcher:
     def _send_by_token(
         self, operation: Release | Renew | Validate, *, on_done: ResultCallback, deadline_ms: int | None
     ) -> None:
-        """Send a request about one token, which may belong to a lease of this client."""
+        """Send a request that refers to a single token, which may belong to one of this client's leases."""
 
         def done(result: ResultOrError) -> None:
             if isinstance(operation, Renew):

@@ -17,11 +17,12 @@ from ...transport.packets import encode_packet
 from ...transport.resolver import is_ip_literal
 
 CONNECT_WAIT_MS: Final = 200
-"""How long requests wait for an unconnected endpoint. It is measured from the first response of another endpoint, so it
-does not depend on the client's latency or load. Requests do not wait for an address that refuses the connection."""
+"""How long requests wait for an unconnected endpoint. It is measured from the first response from any other endpoint,
+so it does not depend on the client's latency or load. Requests do not wait for an address that refuses the
+connection."""
 
 RESPONSE_WAIT_MS: Final = 500
-"""How long requests wait for a connected endpoint, whose process must be running, or for the round's first response."""
+"""How long requests wait for a connected (and therefore running) endpoint, or for the round's first response."""
 
 ROUND_MS: Final = 2_000
 """How long a round continues after its first response. A conflict that is found late still blocks later requests."""
@@ -82,7 +83,7 @@ class EndpointProbes:
         return self._round_at_ms is None and not self._probes and len(self._identities) < 2
 
     def is_foreign(self, endpoint: str, cluster: int, now_ms: int) -> bool:
-        """Return whether an endpoint is outside `cluster`, while `cluster` itself may still be running."""
+        """Return whether an endpoint belongs to a different cluster while `cluster` may still be running."""
         if not cluster or self._identities.get(endpoint, cluster) == cluster:
             return False
         return cluster in self._identities.values() or now_ms < self._wait_until_ms()
@@ -133,7 +134,7 @@ class EndpointProbes:
             probe.send_at_ms, probe.retry_ms = now_ms + probe.retry_ms, min(2 * probe.retry_ms, REPEAT_MS)
 
     def mark_used(self, endpoint: str) -> None:
-        """Record that requests are sent to this endpoint, so that its connection stays open."""
+        """Record that requests are being sent to this endpoint, so that its connection stays open."""
         self._used.add(endpoint)
         self._probe_only.pop(endpoint, None)
 
@@ -145,7 +146,7 @@ class EndpointProbes:
             self.record_identity(endpoint, status.identity, cluster, now_ms)
 
     def record_identity(self, endpoint: str, identity: int, cluster: int, now_ms: int) -> None:
-        """Record the identity that any kind of response carries."""
+        """Record the cluster identity from a response of any kind."""
         if not self._enabled:
             return
         if identity and identity != self._identities.get(endpoint):
@@ -158,7 +159,7 @@ class EndpointProbes:
 
     def _begin_round(self, now_ms: int) -> None:
         self._round_at_ms, self._responded_at_ms = now_ms, None
-        self._identities.clear()  # a connection may be dead without having been detected yet
+        self._identities.clear()  # a connection may have died without the client noticing yet
         self._probes.clear()
         for endpoint in self._configured:
             self._probe(endpoint, now_ms)
@@ -190,7 +191,7 @@ class EndpointProbes:
     def take_unused(self, target: str) -> list[str]:
         """Remove and return the endpoints whose sockets were opened only for probes and are no longer needed.
 
-        Unless they are closed, every follower keeps a connection for each of the leader's clients.
+        If these sockets stayed open, every follower would keep a connection to each of the leader's clients.
         """
         if not self._probe_only or self._round_at_ms is not None or self.find_conflict():
             return []

@@ -2,8 +2,8 @@
 
 Invariants:
 - A lease is reported lost no later than its deadline on the client's own clock, whatever the network does (P8).
-- Every loss has a reason. After a suspend or a stall that outlasts the deadline, the loss is reported first.
-- A lease is *in doubt* while a request of this client that may end it, such as a transaction, is pending. It does not
+- Every loss has a reason. If a suspend or stall outlasts the deadline, the loss is the first thing reported.
+- A lease is *in doubt* while this client has a pending request that may end it, such as a transaction. It does not
   count as held until the response arrives (P3), but it can still expire or be lost.
 """
 
@@ -42,7 +42,7 @@ LOSS_BY_CAUSE: Final = {
     causes.NAMESPACE_DROPPED: Loss.BROKEN,
     causes.SEMAPHORE_DELETED: Loss.BROKEN,
 }
-"""The kind of loss for each cause. Any other cause, such as a release by another user of the token, is ENDED."""
+"""The kind of loss for each cause. Any other cause, such as someone else releasing the token, maps to ENDED."""
 
 STALL_MS = 500
 """A tick that is at least this late means that the process was paused."""
@@ -133,8 +133,7 @@ class HeldLeases:
     def _jeopardy_from_ms(self, lease: LeaseRecord, until_ms: int) -> int:
         """Return when a lease enters jeopardy, or its deadline if it is not being kept alive.
 
-        Renewal is due after a third of the TTL. Jeopardy starts when half of the remainder has passed, with a third
-        left.
+        Renewal is due after a third of the TTL. Jeopardy starts after two thirds, halfway from there to the deadline.
         """
         if lease.hold_until_ms and until_ms >= lease.hold_until_ms:
             return lease.hold_until_ms
@@ -254,7 +253,7 @@ class HeldLeases:
 
         Args:
             leases: the result of one `mark_in_doubt` call.
-            released: whether all of them have ended.
+            released: whether the request ended all of them.
             missing_token: a token that the service reported as not held, or 0.
             break_reason: why they ended, if they were broken rather than released.
         """
@@ -278,9 +277,9 @@ class HeldLeases:
         loss, reason = self.explain_expiry(lease, self._requests.now_ms)
         self.end(lease, LeaseState.LOST, reason, loss)
         if lease.pinned and lease.ttl_ms:
-            return  # the pin reserves the name, and the lease expires by itself once unpinned
+            return  # the pin reserves the name, and the lease expires on its own once it is unpinned
         if not lease.detached or loss is Loss.MAX_HOLD:
-            # If the lease clock was paused, the service still considers the lease held: indefinitely, if it has no TTL.
+            # If the lease clock was paused, the service still considers the lease held (forever, if it has no TTL).
             self._release_lost(lease)
 
     def explain_expiry(self, lease: LeaseRecord, now_ms: int) -> tuple[Loss, str]:
@@ -325,7 +324,7 @@ class HeldLeases:
         self._session.call(Release(lease.token), on_done=done, deadline_ms=deadline_ms)
 
     def _release_ended(self, lease: LeaseRecord, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
-        """Cancel the claim instead of releasing the token, which another client may have resumed from a ticket."""
+        """Cancel the claim rather than release the token, since another client may have resumed the lease."""
 
         def done(result: ResultOrError) -> None:
             on_done(NotHeld() if isinstance(result, Cancelled) else result)
@@ -343,7 +342,7 @@ class HeldLeases:
             self._session.release_in_background(lease.token)
 
     def close(self, deadline_ms: int) -> None:
-        """Release all but the detached leases. Only those from an earlier session need a request of their own."""
+        """Release all but the detached leases. Only those from an earlier session need a separate request."""
         for lease in self.list_all():
             if not lease.detached:
                 self.mark_released(lease, "the client was closed")

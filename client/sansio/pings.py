@@ -1,7 +1,7 @@
 """Keeps the session alive with pings, which also poll the client's claims in case a notice was lost.
 
 Invariants:
-- Every ping polls waiting claims. After a reconnect or a leader change, all of them are polled at once.
+- Every ping polls waiting claims. After a reconnect or a leader change, all of them are polled immediately.
 - With `auto_ping` off, no ping is sent automatically unless a claim is waiting.
 - Every `FULL_PING_INTERVAL`-th ping, and the first after a reconnect or a leader change, also polls held leases, so the
   client learns that a lease was broken or taken over even if the notice was lost.
@@ -53,7 +53,7 @@ class PingScheduler:
             self._requests.wake_by(self.due_at_ms)
 
     def poll_all_soon(self) -> None:
-        """Poll every claim on a new connection, since notices may have been lost with the old one."""
+        """Poll every claim after a reconnect, since notices may have been lost with the old connection."""
         self._poll_held = True
         self._stale = dict.fromkeys(self._acquires.waiting)
         self._expedite()
@@ -81,7 +81,7 @@ class PingScheduler:
         is_full = self._count % FULL_PING_INTERVAL == 0
         held: list[LeaseRecord] = []
         if is_full and self._requests.tracker.cluster:
-            self._requests.tracker.reannounce(self._requests.target)  # a node remembers a limited number of clients
+            self._requests.tracker.reannounce(self._requests.target)  # a node remembers only so many clients
         if self._poll_held or is_full:
             held = self._next_held()
             self._poll_held = False
@@ -102,7 +102,7 @@ class PingScheduler:
         self._requests.begin(Call(Ping((*claims, *[lease.claim for lease in held])), on_done=done))
 
     def send_manual(self, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
-        """Send a ping for the user. It polls held leases unless automatic pings do that."""
+        """Send a ping at the user's request. If automatic pings are off, it also polls held leases."""
         held = self._next_held() if not self._auto and self._requests.session else []
 
         def done(result: ResultOrError) -> None:

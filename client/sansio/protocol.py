@@ -1,6 +1,6 @@
-"""The sans-I/O client: it takes packets and the time, and returns the packets to send and when to wake it next.
+"""The sans-I/O client: given incoming packets and the time, it returns the packets to send and its next wake-up time.
 
-`Protocol` wires the components together, and orders their work when an event concerns several of them:
+`Protocol` wires the components together, and decides the order in which they handle events that affect several:
 
 - `RequestTable` numbers, retries and redirects requests;
 - `SessionManager` opens, attaches and closes the session;
@@ -33,7 +33,7 @@ from .session import CLOSED, Session, SessionManager, SessionTicket
 
 @dataclass(slots=True)
 class Recovery:
-    """The inherited leases that one call to `Protocol.recover` has taken."""
+    """The inherited leases returned by one call to `Protocol.recover`."""
 
     leases: list[LeaseRecord] = field(default_factory=list)
     abandoned: bool = False
@@ -61,7 +61,7 @@ class Protocol:
             endpoints: the addresses of the nodes' gateways.
             session_timeout_ms: how long the service keeps the session after its last request.
             generate_key: returns the random key for a new session.
-            random: returns a number in [0, 1), to jitter retries and renewals.
+            random: returns a number in [0, 1), used to add jitter to retries and renewals.
             description: describes the session to operators.
             namespace: the namespace whose settings apply to the session.
             ticket: identifies a session to take over instead of opening a new one.
@@ -90,8 +90,8 @@ class Protocol:
         self._acquires = AcquireTable(requests, session, leases, on_stale=lambda claim: self._pings.poll_soon(claim))  # noqa: PLW0108 - created below
         self._pings: PingScheduler = PingScheduler(requests, session, self._acquires, leases, auto=auto_ping)
         self._dispatcher = Dispatcher(requests, session, leases)
-        self._inherited: list[LeaseRecord] = []  # came with an attached session, and not yet recovered
-        self.deferred_callbacks: list[Callable[[], None]] = []  # no thread was available; the engine retries them
+        self._inherited: list[LeaseRecord] = []  # leases from an attached session that are not yet recovered
+        self.deferred_callbacks: list[Callable[[], None]] = []  # the engine retries these once it can start a thread
         self.on_session_end: list[Callable[[str], None]] = []  # called with the reason, unless the client was closed
         self.credentials: Credentials | None = None  # for the engine's sockets
 
@@ -124,7 +124,7 @@ class Protocol:
 
     @property
     def session_number(self) -> int:
-        """The number of the session; 0 while there is none."""
+        """The session number, or 0 if there is no session."""
         return self._requests.session
 
     @property
@@ -140,11 +140,11 @@ class Protocol:
     # --- requests ----------------------------------------------------------------------------------------------------
 
     def call(self, operation: Operation, *, on_done: ResultCallback, deadline_ms: int | None = None) -> Call:
-        """Send a request that cannot end a lease of this client."""
+        """Send a request that cannot end any of this client's leases."""
         return self._session.call(operation, on_done=on_done, deadline_ms=deadline_ms)
 
     def dispatch(self, operation: Operation, *, on_done: ResultCallback, deadline_ms: int | None = None) -> None:
-        """Send any user request. Leases of this client that it may end stop counting as held at once (P3)."""
+        """Send any user request. Any of this client's leases that it may end immediately stop counting as held (P3)."""
         self._dispatcher.dispatch(operation, on_done=on_done, deadline_ms=deadline_ms)
 
     def acquire(
@@ -174,7 +174,7 @@ class Protocol:
     def renew(
         self, lease: LeaseRecord, ttl_ms: int, *, on_done: ResultCallback, deadline_ms: int | None = None
     ) -> None:
-        """Extend a lease to at least `ttl_ms` from now (0: by its own TTL)."""
+        """Extend a lease to at least `ttl_ms` from now. If `ttl_ms` is 0, use the lease's own TTL."""
 
         def done(result: ResultOrError) -> None:
             self._leases.on_renew_result(lease, result)
@@ -199,7 +199,7 @@ class Protocol:
             self.renew(lease, ttl_ms, on_done=done, deadline_ms=deadline_ms)
 
     def hold(self, lease: LeaseRecord, terms: Terms) -> None:
-        """Start holding a resumed lease. If this client already held its token, the earlier record is lost."""
+        """Start holding a resumed lease. If this client already held its token, mark the earlier record as lost."""
         previous = self._leases.find(lease.token)
         if previous is not None:
             self._leases.end(previous, LeaseState.LOST, "this client resumed it again", Loss.TAKEN_OVER)
@@ -224,7 +224,7 @@ class Protocol:
         self._pings.send_manual(on_done=on_done, deadline_ms=deadline_ms)
 
     def session_ticket(self, *, on_done: Callback[SessionTicket], deadline_ms: int | None = None) -> None:
-        """Get the ticket of the session, after confirming that the session is alive."""
+        """Get the session's ticket, after confirming that the session is alive."""
 
         def done(result: ResultOrError) -> None:
             session = self.session
@@ -248,7 +248,7 @@ class Protocol:
         return recovery
 
     def abandon_recovery(self, recovery: Recovery) -> None:
-        """Leave the leases of an interrupted `recover` for the next call."""
+        """Put back the leases taken by an interrupted `recover`, so that the next call returns them."""
         recovery.abandoned = True
         self._inherited += recovery.leases
 
@@ -324,7 +324,7 @@ class Protocol:
         return self._requests.probes.take_unused(self.target)
 
     def wake_at_ms(self) -> int | None:
-        """Return when to call `tick` next, or None. It may be earlier than necessary; each tick recomputes it."""
+        """Return when to call `tick` next, or None. The time may be too early; each tick recomputes it."""
         return self._requests.wake_ms
 
     # --- events from the components ----------------------------------------------------------------------------------

@@ -34,7 +34,7 @@ DEFAULT_TERMS: Final = Terms()
 
 @dataclass(slots=True, eq=False)
 class LeaseRecord:
-    """A lease of this client. `expires_at_ms` is on the lease clock; without a TTL, the session's expiry applies."""
+    """One of this client's leases. `expires_at_ms` is on the lease clock. Without a TTL, it ends with the session."""
 
     namespace: str
     path: tuple[str, ...]
@@ -55,11 +55,11 @@ class LeaseRecord:
     renewed_ms: int = 0
     lateness_ms: int = 0
     hold_until_ms: int = 0
-    pinned: bool = False  # it cannot expire until it is unpinned, but the unpin notice may be lost
-    hold_limit_ms: int = 0  # when the service ends it regardless of renewals, on the lease clock; 0 for never
+    pinned: bool = False  # a pinned lease cannot expire, but the notice that it was unpinned may be lost
+    hold_limit_ms: int = 0  # the lease clock time at which the service ends it even if renewed; 0 means never
     progress_ms: int = 0
     progress_at_ms: int = 0
-    keeper_deadline: Callable[[int], int] | None = None  # extends a deadline to the keeper process's, if that is later
+    keeper_deadline: Callable[[int], int] | None = None  # returns the later of a given deadline and the keeper's
     on_change: Callable[["LeaseRecord"], None] | None = None
 
     resources: tuple[Resource, ...] = ()
@@ -102,16 +102,17 @@ class Acquire:
 
     @property
     def is_observer(self) -> bool:
-        """Whether it only waits for the name to become free."""
+        """Whether this acquire is only waiting for the name to become free."""
         return self.operation.resources[0].mode == Mode.OBSERVE
 
 
 @value
 class Waiting:
-    """A claim of this client that is waiting in a queue.
+    """One of this client's claims that is waiting in a queue.
 
-    `waiters_ahead` counts the claims queued before it on any of its paths, excluding holders. Counting is limited when
-    a client waits in many long queues: 1000 means at least that many, or not counted.
+    `waiters_ahead` counts the claims queued before it on any of its paths, excluding holders. The count is capped when
+    a client is waiting in many long queues: 1000 means either that there are at least that many or that they were not
+    counted.
     """
 
     name: str

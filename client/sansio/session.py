@@ -1,7 +1,7 @@
 """The session state machine: opens or attaches a session on demand, and restarts requests when it is lost.
 
 A request that needs a session is blocked until one is open. Request numbers are never reused across sessions, so a late
-response from an old session matches nothing.
+response from an old session cannot match a pending request.
 """
 
 from collections.abc import Callable
@@ -53,7 +53,7 @@ _ADDRESSED_BY_NAME: Final = (
     commands.AlterNamespace,
     commands.DropNamespace,
 )
-"""Requests that mean the same in any cluster, unlike those that refer to a session, a claim or a token."""
+"""Requests that mean the same thing in any cluster, unlike those that refer to a session, a claim or a token."""
 
 
 @value
@@ -124,7 +124,7 @@ class SessionManager:
         return self.current is not None and lease.session == self.current.number
 
     def expires_at_ms(self, number: int) -> int:
-        """Return when a session expires on the lease clock; 0 if it is not the current one."""
+        """Return when a session expires on the lease clock, or 0 if it is not the current session."""
         session = self.current  # user threads call this without a lock, and the session may end at any time
         return session.expires_at_ms if session is not None and session.number == number else 0
 
@@ -183,7 +183,7 @@ class SessionManager:
         return self._requests.forget(call)
 
     def explain_delay(self, call: Call) -> str:
-        """Explain why a request has no response; for a blocked request, why the session has not opened."""
+        """Explain why a request has had no response or, if it is blocked, why the session is not open yet."""
         return self._open_call.delay_reason if self._open_call is not None and not call.number else call.delay_reason
 
     def fail_overdue_calls(self) -> None:
@@ -237,7 +237,7 @@ class SessionManager:
         # If the client has since been closed, the leases end with the session and must not count as held (P3).
         self._on_attached([] if self.closed else leases)
         for claim in waiting:
-            self._blocked.insert(0, Call(Cancel(claim), on_done=ignore_result))  # its waiter was the previous owner
+            self._blocked.insert(0, Call(Cancel(claim), on_done=ignore_result))  # the previous owner was waiting on it
         self._finish_open(result.opened, self._ticket.key)
         self._ticket = None
 
@@ -316,7 +316,7 @@ class SessionManager:
                 case CloseSession():
                     call.on_done(SessionClosed(0))
                 case operation if call.indefinite and not isinstance(operation, Claim | Renew | Release | Adopt):
-                    # A retry could apply it twice: the service's cached responses ended with the session.
+                    # A retry could apply it twice: the service discarded its cached responses with the session.
                     call.on_done(Unavailable("the session ended before a response arrived", indefinite=True))
                 case _:
                     call.doubtful = call.indefinite
@@ -393,7 +393,7 @@ class SessionAttacher:
     """Takes over a session, and lists its claims before any other request is sent in it.
 
     Once the session is attached, requests from its previous owner have no effect, so the listing is complete. The
-    session gets a new key, which makes the service refuse a second client with the same ticket.
+    session gets a new key, so the service will refuse any other client that presents the same ticket.
     """
 
     def __init__(

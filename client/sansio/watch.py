@@ -1,6 +1,6 @@
 """The state machine of a watch: it decides when to poll, and yields each event once and in order.
 
-Events are always read from the service, which returns them in order and reports those that it no longer retains. The
+Events are always read from the service, which returns them in order and reports any that it has already discarded. The
 event feed only hints that there is something to read, so a lost feed message delays an event but never drops it.
 """
 
@@ -35,8 +35,8 @@ WatchEvent = Event | Missed
 """An item that a watch yields."""
 
 POLL_INTERVAL_MAX_S: Final = 5.0
-"""The longest interval between polls. A quiet feed proves nothing: the feed port of the only running node may be
-unreachable."""
+"""The longest interval between polls. Silence on the feed does not mean that nothing has happened: the only running
+node's feed port may be unreachable."""
 
 POLL_INTERVAL_MIN_S: Final = 0.1
 """The initial poll interval, which doubles each time. It is short because the feed may connect just too late for the
@@ -46,8 +46,8 @@ RETRY_S: Final = 0.5
 """How long to wait before retrying a failed request."""
 
 MIN_REQUEST_TIMEOUT_S: Final = 0.5
-"""The minimum timeout of a request, however short the caller's timeout is. Without it, repeated calls with a timeout of
-0 would never return an event."""
+"""The minimum timeout for a request, however short the caller's timeout is. Without it, repeated calls with a timeout
+of 0 would never return an event."""
 
 
 class WatchState:

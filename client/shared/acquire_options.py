@@ -34,7 +34,7 @@ class AcquireOptions(Generic[L]):
     keeper: bool
 
     def with_timeout(self, *, blocking: bool, timeout: Duration | None) -> Self:
-        """Apply the arguments of `Lock.acquire`, or raise BadRequest. A timeout of -1 keeps the lock's own."""
+        """Apply the arguments of `Lock.acquire`, or raise BadRequest. A timeout of -1 means the lock's default."""
         check_flag("blocking", blocking)
         if blocking:
             return self if timeout == -1 else replace(self, wait_ms=_wait_ms(timeout))

@@ -23,7 +23,7 @@ def run_callbacks(callbacks: Callbacks) -> None:
     """Run callbacks without an event loop."""
     for callback in callbacks:
         result = call_safely(callback)
-        if inspect.iscoroutine(result):  # a lambda or wrapper hid it from `check_callback`
+        if inspect.iscoroutine(result):  # `check_callback` cannot see through a lambda or wrapper
             result.close()
             log.error(
                 "a callback returned the coroutine %s, which the blocking client cannot run; use lessor.aio",

@@ -26,7 +26,7 @@ _lock = native.allocate_rlock()  # reentrant, because the garbage collector can 
 
 
 def _replace_lock() -> None:
-    global _lock  # noqa: PLW0603 - a thread in the parent may have held it
+    global _lock  # noqa: PLW0603 - a thread in the parent may have been holding it
     _lock = native.allocate_rlock()
 
 
@@ -61,11 +61,11 @@ class Feed:
         """Pass pending events to the watch."""
         events, undecodable = self._subscriber.drain()
         state.hint(events)
-        if undecodable:  # sent by a node of another version, and possibly relevant to this watch
+        if undecodable:  # sent by a node running a different version, and possibly relevant to this watch
             state.request_poll()
 
     def close(self) -> sockets.Context | None:
-        """Unsubscribe. If this was the context's last user, return it for the caller to terminate, which can block."""
+        """Unsubscribe. If the context is now unused, return it for the caller to terminate (which can block)."""
         if self._shared is None:
             return None
         self._subscriber.close()

@@ -1,7 +1,8 @@
 """Waiting primitives that block only the calling greenlet under gevent or eventlet, and the calling thread otherwise.
 
 The client always runs on a native thread (see `transport/native.py`), and these primitives let that thread wake either
-kind of waiter. The kind is detected on every wait, because gunicorn monkey-patches after loading the application.
+kind of waiter. The kind of waiter is detected on every wait, because gunicorn monkey-patches after loading the
+application.
 """
 
 import _thread
@@ -27,7 +28,7 @@ POLL_S_MAX: Final = 0.02
 """The initial and maximum polling interval for a greenlet that cannot be woken directly."""
 
 WAIT_SLICE_S: Final = 60.0
-"""Unbounded waits are split into slices of this length, because gevent exits a loop with no pending timer or socket."""
+"""Unbounded waits are split into slices of this length: gevent's loop exits if no timer or socket is pending."""
 
 
 def check_threads() -> None:
@@ -116,8 +117,8 @@ def wait_readable(descriptors: Sequence[int], timeout: float) -> None:
 class Latch:
     """A one-shot signal that any thread can open, for a single waiter.
 
-    It is a bare lock, whereas an Event needs two locks and a waiter list. With many threads, that overhead is a fifth
-    of the client's time.
+    It is a bare lock, whereas an Event needs two locks and a waiter list. With many threads, that overhead would
+    account for a fifth of the client's running time.
     """
 
     __slots__ = ("_closed", "_wake")
@@ -144,7 +145,7 @@ class Latch:
             return self._closed.acquire(True, timeout)
         if scheduler.__name__ == "gevent":
             woken = import_module("gevent.event").Event()
-            # set before the lock is checked, so that `open` either sees it or has already released the lock
+            # set this before checking the lock, so that `open` either sees it or has already released the lock
             self._wake = partial(scheduler.get_hub().loop.run_callback_threadsafe, woken.set)
             if self._closed.locked():
                 woken.wait(timeout)

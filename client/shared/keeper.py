@@ -3,10 +3,10 @@
 The parent and the keeper communicate through a few integers in shared memory. All times are milliseconds on the
 machine's clock, which is the same in every process. The keeper polls them several times per renewal interval, and:
 
-- renews the lease while the parent is alive and, if `progress_timeout` is set, reports progress;
-- publishes its deadline, so that the parent knows that it still holds the lease as soon as it runs again;
+- renews the lease as long as the parent is alive and (if `progress_timeout` is set) is reporting progress;
+- publishes its deadline, so that as soon as the parent runs again, it knows that it still holds the lease;
 - optionally signals the parent once both of their deadlines have passed;
-- exits when the parent does or the lease ends. It never releases the lease: if the holder dies, the lease expires.
+- exits when the parent exits or the lease ends. It never releases the lease: if the holder dies, the lease expires.
 """
 
 import json
@@ -28,8 +28,8 @@ from ..sansio.records import LeaseRecord
 log = logging.getLogger(__name__)
 
 KEEPER_DEADLINE, PARENT_DEADLINE, RENEW_UNTIL, HOLD_UNTIL, ENDED, SLOT_COUNT = range(6)
-"""Indexes into shared memory: the deadlines that the keeper and the parent have renewed the lease to, the times at
-which to stop renewing and holding it (0 for never), and a flag that is set when it has ended.
+"""Indexes into shared memory: the keeper's and the parent's deadlines for the lease, the times at which to stop
+renewing it and to stop holding it (0 means never), and a flag that is set once it has ended.
 """
 
 KEEPER_MODULE: Final = "lessor.client.keeper_process"
@@ -57,7 +57,7 @@ class Keeper:
             self.report_progress()
             key = str(protocol.credentials.path) if protocol.credentials else ""
             config = {"endpoints": protocol.endpoints, "ticket": ticket, "parent": os.getpid(), "signal": signum}
-            # not `subprocess.PIPE`: under gevent, only the thread that has opened such a pipe can close it
+            # avoid `subprocess.PIPE`: under gevent, only the thread that opened such a pipe can close it
             read_end, write_end = os.pipe()
             self._stdin = os.fdopen(write_end, "wb", buffering=0)
             try:
@@ -108,7 +108,7 @@ class Keeper:
         return self._process.pid
 
     def merge_deadline(self, parent_deadline_ms: int) -> int:
-        """Publish the parent's deadline, and return the later of it and the keeper's."""
+        """Publish the parent's deadline, and return that or the keeper's deadline, whichever is later."""
         self._shared[PARENT_DEADLINE] = max(self._shared[PARENT_DEADLINE], parent_deadline_ms)
         if now_ms() - self._polled_ms >= POLL_INTERVAL_MS_MAX:
             self._poll_process()
@@ -136,7 +136,7 @@ class Keeper:
         if record.has_ended and not self._shared[ENDED]:
             self._shared[ENDED] = 1
             self._stdin.close()
-            with suppress(RuntimeError):  # the interpreter is shutting down, and the keeper will follow
+            with suppress(RuntimeError):  # the interpreter is shutting down, so the keeper will exit too
                 native.start_thread(self._reap, "lessor-keeper-end")
 
     def _reap(self) -> None:

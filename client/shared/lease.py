@@ -89,7 +89,7 @@ class BaseLease:
 
     @property
     def token(self) -> int:
-        """The fencing token, which is greater than that of every earlier grant in this cluster (P5)."""
+        """The fencing token. It is greater than any token granted earlier in this cluster (P5)."""
         return self._record.token
 
     @property
@@ -104,7 +104,7 @@ class BaseLease:
 
     @property
     def held(self) -> bool:
-        """Whether the lease is definitely still held: it is neither released nor lost, nor past its deadline."""
+        """Whether the lease is definitely still held: it is not released, lost or past its deadline."""
         return self.remaining() > 0
 
     @property
@@ -275,7 +275,7 @@ class BaseLease:
         )
 
     def _start_keeper(self, signum: int) -> None:
-        """Start a keeper process that also renews the lease, and sends `signum` (0 for none) if it is lost."""
+        """Start a keeper process that also renews the lease. If the lease is lost, it sends `signum` (unless 0)."""
         from .keeper import Keeper  # noqa: PLC0415 - rarely needed and slow to import
 
         try:
@@ -331,7 +331,7 @@ class BaseLease:
         return clock.wall_ms(self._protocol.safe_until_ms(self._record))
 
     def expire_time_with_safety_gap(self, gap: dt.timedelta) -> dt.datetime:
-        """Return the deadline minus `gap`. Stop working by that time.
+        """Return the deadline minus `gap`. The holder should stop working by that time.
 
         The result is an aware datetime, so it cannot be accidentally compared with a number from another clock. Choose
         a gap at least as long as the longest stretch of work between two checks. Modeled on TrexLock's method of the

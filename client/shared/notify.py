@@ -33,7 +33,7 @@ MakeLease: TypeAlias = Callable[[BaseConnection, LeaseRecord], L]
 
 
 class LeaseNotifier(Generic[L]):
-    """Dispatches the state changes of one lease. The protocol calls it on every change.
+    """Dispatches the state changes of one lease. The protocol calls this object on every change.
 
     Events and hooks fire inline, as soon as the change is detected. Callbacks run where they cannot block the client,
     one at a time per lease and in the order of the changes. The notifier does not keep the client alive.

@@ -18,7 +18,7 @@ from ...transport import native, resolver
 W = TypeVar("W")
 
 _fork_hooks: list[Callable[[], None]] = [resolver.reset_after_fork]
-"""Hooks that run first in the child, mainly to replace locks that a thread in the parent may have held."""
+"""Hooks that run first in the child, mainly to replace locks that a thread in the parent may have been holding."""
 
 _fork_resets: "weakref.WeakKeyDictionary[Any, Callable[[Any], None]]" = weakref.WeakKeyDictionary()
 

@@ -43,7 +43,7 @@ _stopping_engines: set[Engine] = set()
 """The engines of garbage-collected clients that are still shutting down."""
 
 _registered_pids: set[int] = set()
-"""The PIDs, of this process or its ancestors, that have registered a `multiprocessing` finalizer."""
+"""The PIDs of the processes (this one or its ancestors) that have registered a `multiprocessing` finalizer."""
 
 
 def shutdown_at_exit(client: Client) -> None:
@@ -65,7 +65,7 @@ def register_worker_finalizer() -> None:
     """Make sure that open clients are also shut down when a `multiprocessing` worker exits.
 
     The package registers `shutdown_all` with `atexit`, but up to Python 3.14 `multiprocessing` workers skip those
-    handlers and run their own finalizers instead. So do the workers of `billiard`, Celery's fork of it.
+    handlers and run their own finalizers instead. The same goes for `billiard`, Celery's fork of `multiprocessing`.
     """
     if os.getpid() in _registered_pids:
         return
@@ -77,7 +77,7 @@ def register_worker_finalizer() -> None:
 
 
 def _shutdown_after_threads() -> None:
-    """Shut down all clients once the non-daemon threads finish. A worker joins them only after its finalizers."""
+    """Shut down all clients once non-daemon threads finish. Workers run finalizers before joining those threads."""
     others = [
         thread for thread in threading.enumerate() if thread is not threading.current_thread() and not thread.daemon
     ]
@@ -113,9 +113,9 @@ def shutdown_all() -> None:
 def _restore_exit_status() -> None:
     """Make sure that a program interrupted by Ctrl-C still dies of SIGINT, as shells expect.
 
-    CPython records an unhandled KeyboardInterrupt in a flag that every `exec` of a string resets. Shutting down a
-    client can run such an `exec`, because dataclasses and codecs are generated on first use. Raising KeyboardInterrupt
-    inside another `exec` sets the flag again.
+    CPython records an unhandled KeyboardInterrupt in a flag that is reset whenever `exec` runs a string. Shutting down
+    a client can run such an `exec`, because dataclasses and codecs are generated on first use. Raising
+    KeyboardInterrupt inside another `exec` sets the flag again.
     """
     interactive = hasattr(sys, "ps1")
     if type(getattr(sys, "last_value", None)) is KeyboardInterrupt and not interactive:

@@ -8,7 +8,7 @@ from ..sansio.protocol import Protocol
 from ..sansio.requests import Call
 
 FIRST_WARNING_MS: Final = 1_000
-"""The wait before the first warning. This is longer than a leader change takes."""
+"""The delay before the first warning, which is longer than a leader change takes."""
 
 BACKOFF_FACTOR: Final = 5
 """Warnings are logged after 1, 5, 25 and 125 seconds, and so on."""

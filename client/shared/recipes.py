@@ -27,8 +27,8 @@ LEASE_CHECK_INTERVAL_S: Final = 1.0
 """How often a party that is waiting for an event checks that it still holds its own lease."""
 
 LEAVE_TIMEOUT_S: Final = 1.0
-"""How long a party that gives up on a barrier waits for the gate in order to leave cleanly. The gate is held only
-briefly, unless its holder has died or someone holds the barrier's name.
+"""How long a party that is giving up on a barrier waits to acquire the gate so that it can leave cleanly. The gate is
+held only briefly, unless its holder has died or someone is holding the barrier's name.
 """
 
 TASK_RETRY_INTERVAL_S: Final = 10.0
@@ -155,7 +155,7 @@ def list_candidates(views: Iterable[LeaseView], name: Name) -> list[Leader]:
 
 
 def is_same_leader(first: Leader | None, second: Leader | None) -> bool:
-    """Return whether both are the same leadership or both are None, ignoring the proclaimed value."""
+    """Return whether both refer to the same term of leadership, or both are None. The proclaimed value is ignored."""
     return (first.token if first else 0) == (second.token if second else 0)
 
 
@@ -277,12 +277,12 @@ class LeaseStack(Generic[L]):
         return [entry for entry in list(self._entries) if not entry.scoped and not entry.releasers]
 
     def leave(self, entry: Entry[L]) -> bool:
-        """Mark an entry as exited. Return whether to release its lease, because its task has no other entry for it."""
+        """Mark an entry as exited. Return True if the lease should be released: its task has no other entry for it."""
         entry.exited = True
         return self.top(entry.task_id) is not entry.lease
 
     def last_scoped(self, task_id: int) -> Entry[L]:
-        """Return the task's innermost scoped entry, or another task's if it has none."""
+        """Return the task's innermost scoped entry, falling back to another task's if it has none."""
         scoped = [entry for entry in list(self._entries) if entry.scoped and not entry.exited]
         return _last_entry([entry for entry in scoped if entry.task_id == task_id] or scoped)
 
@@ -329,7 +329,7 @@ class TaskAllocator(Generic[L]):
             self._add_candidate(lease.path)
 
     def pop_candidates(self) -> list[Name]:
-        """Remove and return the tasks to try now, all concurrently. Return no tasks while at capacity."""
+        """Remove and return the tasks to try concurrently now. Return an empty list if the worker is at capacity."""
         if len(self.held) >= self.capacity:
             return []
         held_paths = {lease.path for lease in self.held}

@@ -1,4 +1,4 @@
-"""Wakes the threads whose responses arrived in the same packet one at a time, to avoid a thundering herd.
+"""Avoids a thundering herd: when one packet carries responses for several threads, they are woken one at a time.
 
 If they were woken together, they would all contend for the GIL, each waking every few milliseconds to request it again.
 With many threads that costs more than the requests themselves, so each thread wakes the next instead.
@@ -16,7 +16,7 @@ have been interrupted or starved.
 """
 
 BATCH_DELAY_MS: Final = 10
-"""How long new requests from woken threads are held back, so that they can share a packet with those of the rest."""
+"""How long new requests from woken threads are held back, so that they can share a packet with the other threads'."""
 
 
 class Waiter(Latch):
@@ -31,7 +31,7 @@ class Waiter(Latch):
 
 
 class Relay:
-    """Owned by the client's thread. Other threads never modify it, so interrupting them cannot corrupt it."""
+    """Wakes waiters in chains. Only the client's thread modifies it, so interrupting a waiter cannot corrupt it."""
 
     def __init__(self, *, on_finish: Callable[[], None]) -> None:
         """`on_finish` is called by the last thread in each chain of two or more."""

@@ -1,6 +1,6 @@
 """Pairs each `__exit__` call with its `__enter__` when several `with` statements use the same object.
 
-The thread or task cannot serve as the key, because a block may exit in a different one than it entered, as in a FastAPI
+The thread or task cannot serve as the key, because a block may be entered in one and exited in another, as in a FastAPI
 dependency that yields. However, Python looks up `__exit__` afresh for every `with` statement, always before it calls
 `__enter__`, and so does `contextlib.ExitStack`. The object returned by that lookup therefore identifies the statement.
 """
