@@ -1,4 +1,4 @@
-"""A tooz driver for groups, leader election and locks, at `lessor://host:port,host:port/namespace?timeout=5`."""
+"""A tooz driver for groups, leader election and locks. URL: `lessor://host:port,host:port/namespace?timeout=5`."""
 
 from __future__ import annotations  # tooz classes are not generic before version 9
 
@@ -77,7 +77,7 @@ def _parse_seconds(options: dict[str, Any], name: str, default: float | str) -> 
 
 @dataclass(slots=True)
 class _Membership:
-    """Membership in a group, from joining until leaving. If the lease is lost, the member rejoins."""
+    """Membership in a group. It lasts until the member leaves: if the lease is lost, the member rejoins."""
 
     group_id: bytes
     lease: Lease
@@ -111,7 +111,7 @@ class LessorLock(locking.Lock):
         return self._last_acquired() is not None
 
     def is_still_owner(self) -> bool:
-        """Return whether the lock is guaranteed to still be held."""
+        """Return whether the lock is known to still be held."""
         return any(lock.owned() for lock in list(self._locks))
 
     def acquire(self, blocking: bool = True, shared: bool = False, timeout: float | None = None) -> bool:  # noqa: FBT001, FBT002
@@ -157,8 +157,9 @@ class LessorLock(locking.Lock):
 class LessorDriver(coordination.CoordinationDriverCachedRunWatchers):
     """A tooz coordinator backed by a lessor cluster.
 
-    Memberships and leaderships last only while `heartbeat` keeps being called, e.g. by `start(start_heart=True)`. Each
-    heartbeat renews all of them in a single request and rejoins any group whose membership has expired.
+    Memberships and leaderships last only as long as `heartbeat` is called regularly, as with
+    `start(start_heart=True)`. Each heartbeat renews all of them in a single request and rejoins any group whose
+    membership has expired.
     """
 
     CHARACTERISTICS = (
@@ -200,7 +201,7 @@ class LessorDriver(coordination.CoordinationDriverCachedRunWatchers):
         pid = os.getpid()
         if pid not in self._states:
             state = _ProcessState()
-            if self._states.setdefault(pid, state) is state:  # atomic; an inherited lock could be stuck
+            if self._states.setdefault(pid, state) is state:  # atomic; a lock might have been inherited while held
                 self._states = {pid: state}
                 self._joined_groups = set()
                 self.heart = coordination.Heart(self)
@@ -220,7 +221,7 @@ class LessorDriver(coordination.CoordinationDriverCachedRunWatchers):
             )
 
     def start(self, start_heart: bool = False) -> None:  # noqa: FBT001, FBT002
-        """Connect. With `start_heart`, send heartbeats from a thread, including in forked children that use groups."""
+        """Connect. With `start_heart`, send heartbeats from a thread, here and in forked children that use groups."""
         super().start(start_heart)
         self._start_heart = start_heart
 
@@ -235,7 +236,7 @@ class LessorDriver(coordination.CoordinationDriverCachedRunWatchers):
         """Leave all groups and release all leaderships and locks."""
         if self._started:
             self._stopping = True
-            _ = self._state  # after a fork, replaces the parent's heart, whose thread tooz would wait for
+            _ = self._state  # after a fork, this replaces the parent's `Heart`, whose thread tooz would wait for
             self._joined_groups.clear()  # no need to leave each group: closing the client releases everything
         super().stop()
 
@@ -303,7 +304,7 @@ class LessorDriver(coordination.CoordinationDriverCachedRunWatchers):
     def _join(self, group: Group, group_id: bytes, data: bytes) -> _Membership:
         members, name = self._state.members, _decode_name(group_id)
         if name in members and not members[name].lease.held:
-            members[name].lease.release()  # may still exist: the cluster's clock stops during an outage
+            members[name].lease.release()  # it may not have expired, since the cluster's clock stops during an outage
         members[name] = _Membership(group_id, group.join(self._member_name, data, auto_renew=False))
         self._joined_groups.add(group_id)
         return members[name]
@@ -336,7 +337,7 @@ class LessorDriver(coordination.CoordinationDriverCachedRunWatchers):
             with state.members_lock:
                 membership = state.members.get(_decode_name(group_id))
                 if membership is not None and membership.rejoined and membership.lease.held:
-                    # The caller noticed the loss and is rejoining, unaware that a heartbeat already did so.
+                    # The caller noticed the loss and is rejoining, unaware that a heartbeat has already done so.
                     membership.lease.update(utils.dumps(capabilities))
                     membership.rejoined = False
                 else:

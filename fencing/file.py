@@ -1,4 +1,4 @@
-"""Fencing for files: the newest token is stored next to the file, and older tokens cannot replace its content."""
+"""Fencing for files: the newest token is stored next to the file, and writes with older tokens are rejected."""
 
 import hashlib
 import os
@@ -18,7 +18,7 @@ from .gate import GuardBusy, reject_if_stale, validate
 if sys.platform != "win32":
     import fcntl
 
-_POLL_INTERVAL_S: Final = 0.005  # much longer than a token check, yet too short for a user to notice
+_POLL_INTERVAL_S: Final = 0.005  # much longer than a token check takes, but too short for a user to notice
 _TOKEN_FILE_BYTES_MAX: Final = 20  # 19 digits and a newline
 
 
@@ -43,7 +43,7 @@ if hasattr(os, "register_at_fork"):
 
 
 class FileGate:
-    """A thread-safe gate that stores tokens in a directory, shared by the processes on one machine."""
+    """A thread-safe gate that stores tokens in a directory, which processes on the same machine can share."""
 
     def __init__(self, directory: str | Path, *, timeout: float = limits.FENCE_WAIT_MS / 1000) -> None:
         """Store tokens in `directory`, creating it on demand. Wait at most `timeout` seconds for other processes.
@@ -104,7 +104,7 @@ class FileGate:
         reject_if_stale(name, token, newest)
         if token > newest:
             path = self._path(name)
-            temp_path = path.with_suffix(".new")  # a fixed name is safe because the lock admits one writer
+            temp_path = path.with_suffix(".new")  # a fixed name is safe because the lock allows only one writer
             with temp_path.open("wb") as file:
                 file.write(b"%d\n" % token)
                 file.flush()
@@ -179,9 +179,9 @@ class FileGuard:
                 file.flush()
                 sync_file(file.fileno())
                 with self._gate.locked():
-                    # Check again, because the lock was released while the block ran, so that a suspended holder cannot
-                    # block everyone else. The token reaches the disk before the content, so stale tokens are still
-                    # rejected after a crash between the two.
+                    # The lock is not held while the block runs, so that a suspended holder cannot stall everyone else.
+                    # The token must therefore be checked again. It reaches the disk before the content does, so stale
+                    # tokens are still rejected after a crash between the two writes.
                     self._gate.admit_locked(name, token)
                     draft.replace(self._path)
                     sync_directory(self._path.parent)
@@ -198,7 +198,7 @@ class FileGuard:
         draft = self._fence_dir / f"{secrets.token_hex(8)}.draft"
         file = draft.open("xb")
         try:
-            # The lock dies with its process, so an unlocked draft must have been abandoned in a crash.
+            # The lock is released when its process exits, so an unlocked draft must have been left behind by a crash.
             fcntl.flock(file, fcntl.LOCK_EX)
             if self._path.exists():
                 os.fchmod(file.fileno(), self._path.stat().st_mode & 0o7777)

@@ -8,7 +8,7 @@ from ..core import limits
 from ..core.errors import BadRequest, LessorError
 
 TOKEN_MAX: Final = 2**63 - 1  # the largest integer that SQLite, PostgreSQL and lessor support
-NAME_BYTES_MAX: Final = 3 * limits.NAMESPACE_BYTES_MAX + 1 + limits.NAME_BYTES_MAX  # the longest result of resource_of
+NAME_BYTES_MAX: Final = 3 * limits.NAMESPACE_BYTES_MAX + 1 + limits.NAME_BYTES_MAX  # longest resource_of() result
 
 
 class StaleToken(LessorError):
@@ -25,7 +25,7 @@ class StaleToken(LessorError):
 
 
 class GuardBusy(LessorError):
-    """The guard timed out checking the token, or cannot track any more names. Nothing was written."""
+    """The guard timed out while checking the token, or cannot track any more names. Nothing was written."""
 
 
 class HasToken(Protocol):
@@ -49,7 +49,7 @@ class Gate(Protocol):
 
 
 class TokenGate:
-    """A thread-safe in-memory gate for up to `names_max` names. Use it for resources that die with the process."""
+    """A thread-safe in-memory gate for up to `names_max` names. Use it for resources that end with the process."""
 
     def __init__(self, names_max: int = limits.FENCED_NAMES_MAX) -> None:
         self._names_max = names_max
@@ -81,7 +81,7 @@ class TokenGate:
 
 
 def reject_if_stale(name: str, token: int, newest: int) -> None:
-    """Raise `StaleToken` if `token` is older than `newest`. An equal token passes, since a holder writes repeatedly."""
+    """Raise `StaleToken` if `token` is older than `newest`. An equal token passes, so a holder can keep writing."""
     if token < newest:
         raise StaleToken(name, token, newest)
 

@@ -18,8 +18,8 @@ SCOPE_KEY: Final = "lessor.token"
 """The key in the WSGI environ or ASGI scope under which handlers find the `Presented` token."""
 
 _SAFE_METHODS: Final = frozenset({"GET", "HEAD", "OPTIONS", "TRACE"})  # RFC 9110, 9.2.1: read-only methods
-# The header is a structured field (RFC 9651): an integer with two parameters. Structured strings are ASCII-only, while
-# names can be any Unicode, so names are percent-encoded.
+# The header is a structured field (RFC 9651): an integer with two parameters. Structured strings are ASCII-only, but
+# names can contain any Unicode character, so they are percent-encoded.
 _STRING: Final = r'"((?:[A-Za-z0-9_.~/:@!$&\'()*+,=-]|%[0-9A-Fa-f]{2})+)"'
 _HEADER: Final = re.compile(rf"([1-9][0-9]{{0,18}}); ?namespace={_STRING}; ?name={_STRING}")
 _HEADER_BYTES_MAX: Final = 64 + 3 * (limits.NAMESPACE_BYTES_MAX + limits.NAME_BYTES_MAX)
@@ -119,8 +119,8 @@ class _RequestChecker:
         try:
             self._gate.admit(resource_of(presented), presented.token)
         except StaleToken as error:
-            # The token is a precondition that failed, hence 412. A 409 would invite the client to resolve the conflict
-            # and resubmit, which some clients do automatically.
+            # Use 412, because a stale token is a failed precondition. A 409 would invite the client to resolve the
+            # conflict and resubmit, which some clients do automatically.
             tokens = {"token": error.token, "newest": error.newest}
             lease = {"namespace": presented.namespace, "name": presented.name}
             return _error_response(HTTPStatus.PRECONDITION_FAILED, "stale_token", str(error), **lease, **tokens)
@@ -144,7 +144,7 @@ class FencingMiddleware:
 
         Args:
             app: the WSGI application.
-            gate: where tokens are tracked: a `TokenGate`, `FileGate` or `SqlGate`.
+            gate: the `TokenGate`, `FileGate` or `SqlGate` that tracks the tokens.
             lease_of: returns the lease that protects a request. If None, the lease named in the client's header is
                 trusted, which stops a client with a stale token but not one that names a different lease.
             required: whether unsafe methods require a token. Ignored if `lease_of` is set.

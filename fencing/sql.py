@@ -20,8 +20,8 @@ _PLACEHOLDERS: Final[dict[str, str]] = {
 }
 _TABLE_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)?")
 
-# PostgreSQL locks the conflicting row even if the WHERE clause is false. An equal token, the common case, therefore
-# blocks other tokens until the transaction ends without writing a new row version.
+# PostgreSQL locks the conflicting row even if the WHERE clause is false. In the common case of an unchanged token, this
+# blocks other tokens until the transaction ends, without writing a new row version.
 _ADMIT: Final = (
     "INSERT INTO {table} AS seen (name, token) VALUES ({name}, {token}) "
     "ON CONFLICT (name) DO UPDATE SET token = excluded.token WHERE seen.token < excluded.token"
@@ -81,12 +81,12 @@ class SqlGuard:
 
     @classmethod
     def sqlite(cls, paramstyle: Paramstyle = "qmark", table: str = "lessor_fencing") -> "SqlGuard":
-        """Return a guard for SQLite 3.24 or newer, by default for the standard library's `sqlite3`."""
+        """Return a guard for SQLite 3.24 or newer. The defaults suit the standard library's `sqlite3`."""
         return cls("sqlite", paramstyle, table)
 
     @classmethod
     def postgresql(cls, paramstyle: Paramstyle = "pyformat", table: str = "lessor_fencing") -> "SqlGuard":
-        """Return a guard for PostgreSQL 10 or newer, by default for psycopg."""
+        """Return a guard for PostgreSQL 10 or newer. The defaults suit psycopg."""
         return cls("postgresql", paramstyle, table)
 
     def create_table(self, connection: DbApiConnection) -> None:
@@ -97,8 +97,8 @@ class SqlGuard:
     def admit(self, connection: DbApiConnection, name: str, token: int) -> None:
         """Check and record the token in the connection's current transaction.
 
-        This protects every write in the transaction, whether before or after the call, because no other token can be
-        accepted until the transaction ends. On SQLite, the call issues BEGIN IMMEDIATE if no transaction is open.
+        This protects every write in the transaction, whether it comes before or after the call, because no other token
+        can be accepted until the transaction ends. On SQLite, this issues BEGIN IMMEDIATE if no transaction is open.
 
         Raises:
             StaleToken: a newer token has been seen. The caller must roll back.
@@ -143,7 +143,7 @@ class SqlGate:
     """A gate for the HTTP middleware that stores tokens in a database, using one transaction per check."""
 
     def __init__(self, guard: SqlGuard, connect: Callable[[], DbApiConnection]) -> None:
-        """Each check calls `connect` for a new connection and closes it afterwards."""
+        """Each check opens a new connection by calling `connect`, and closes it afterwards."""
         self._guard = guard
         self._connect = connect
 
@@ -164,8 +164,8 @@ class SqlGate:
 def _begin_immediate(connection: Any) -> None:
     """Take the database's write lock before reading anything.
 
-    A deferred transaction that has already read cannot start writing once another connection has written. SQLite fails
-    it immediately, regardless of the busy timeout, because its snapshot is stale.
+    A deferred transaction that has already read cannot start writing once another connection has written. Its snapshot
+    is stale, so SQLite rejects the write immediately, regardless of the busy timeout.
     """
     if connection.in_transaction:
         return

@@ -2,7 +2,7 @@
 
 A database that was restored from a backup, or that failed over to a lagging standby, looks consistent but has fewer
 commits than this file records. The file is written after every commit and synced no later than the next save of the
-lease state, which happens twice a second. Peers remember any commits missing from the file after a power failure.
+lease state, which happens twice a second. If a power failure drops commits from the file, peers still remember them.
 """
 
 import os
@@ -16,11 +16,11 @@ from .fsync import sync_file
 
 _RECORD: Final = Struct(">QI")  # commit count, checksum
 _OFFSETS: Final = {"journal": 0, "leases": 512}
-"""File offset of each schema's record. They are in different sectors because different threads write them."""
+"""File offset of each schema's record. They are written by different threads, so each has its own sector."""
 
 
 class CommitMarks:
-    """The file of commit counts, with one record per schema kind."""
+    """The file that stores the commit counts, with one record per kind of schema."""
 
     def __init__(self, path: Path, node: int) -> None:
         self.path = path

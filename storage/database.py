@@ -29,11 +29,11 @@ PAGE_BYTES: Final = 4096
 
 @dataclass(frozen=True, slots=True)
 class Schema:
-    """One kind of database and its migrations. A released migration must never change.
+    """One kind of database and its migrations. A migration must never change once it has been released.
 
     Attributes:
-        irreplaceable: losing a transaction would break a promise, so the write-ahead log is verified as well.
-        exclusive: no other process reads the database while it is open.
+        irreplaceable: whether losing a transaction would break a promise. If so, the write-ahead log is verified too.
+        exclusive: whether this process is the database's only reader while it is open.
         deferred: the first migration that is postponed until `Database.upgrade`, so that older releases can still open
             the database.
         deferred_next: the first migration that is postponed until a second upgrade.
@@ -230,7 +230,7 @@ class Database(ABC):
 
     @abstractmethod
     def maybe_checkpoint(self, bytes_committed: int) -> None:
-        """Account for the approximate size of a commit, and checkpoint if enough has accumulated."""
+        """Account for the approximate size of a commit, and checkpoint once enough data has accumulated."""
 
     @abstractmethod
     def checkpoint(self) -> None:
@@ -297,7 +297,7 @@ class Database(ABC):
 
     @contextmanager
     def translating_errors(self, action: str) -> Iterator[None]:
-        """Translate driver errors as `reading` does. Also usable while the database is being opened."""
+        """Translate driver errors as `reading` does. This can also be used while the database is being opened."""
         try:
             yield
         except self.driver_errors as error:
@@ -339,13 +339,13 @@ class DatabaseClient:
 
 
 class Store(Protocol):
-    """A backend that holds a node's journal and lease tables."""
+    """A backend that stores a node's journal and lease tables."""
 
     def is_initialized(self) -> bool:
         """Return whether a node has already stored data here."""
 
     def create(self, schema: Schema, owner: Owner) -> Database:
-        """Create and open an empty database, discarding leftovers from this owner's interrupted initialization.
+        """Create and open an empty database, discarding anything left by this owner's interrupted initialization.
 
         Raises:
             ForeignDatabase: the store holds another owner's tables, which are left untouched.
@@ -356,7 +356,7 @@ class Store(Protocol):
         """Open an existing database.
 
         Raises:
-            ForeignDatabase: it is missing, has another owner, or was written by a newer release.
-            Corrupt: it is corrupt.
-            StorageFailed: it cannot be opened, read or written.
+            ForeignDatabase: the database is missing, belongs to another owner, or was written by a newer release.
+            Corrupt: the database is corrupt.
+            StorageFailed: the database cannot be opened, read or written.
         """

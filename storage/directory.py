@@ -1,9 +1,9 @@
 """A node's data directory: its identity, process lock and roster of peers, and the checks for missing files.
 
 The directory contains `lock`, `node.db`, `journal.db` and `leases.db`; the last two may live in PostgreSQL instead.
-Every database records the directory's incarnation, a random number chosen when the directory was created. This exposes
-a database that was lost or copied from another directory. It also exposes a peer that lost its directory and came back
-with an empty one, because that peer has a new incarnation.
+Every database records the directory's incarnation, a random number chosen when the directory was created. This makes it
+possible to detect a database that was lost or copied from another directory. It also reveals when a peer has lost its
+directory and come back with an empty one, because that peer then has a new incarnation.
 """
 
 import fcntl
@@ -30,7 +30,7 @@ from .postgresql_url import PostgresqlUrl
 from .sqlite import SqliteDatabase, SqliteStore
 
 JOINED, CHANGED = "[]", "{}"
-"""Sentinels stored instead of the member list when the node joined a running cluster, or after a membership change.
+"""Sentinels that replace the member list if the node joined a running cluster or the membership has changed.
 In both cases the membership comes from the lease state rather than from the command line."""
 
 SCHEMA: Final = define_schema("node", irreplaceable=True)
@@ -68,7 +68,7 @@ class DataDirectory:
         Args:
             path: the location of the directory.
             identity: the node that must own it.
-            joins: if the directory is new, the node does not vote until the log adds it as a member.
+            joins: if True and the directory is new, the node does not vote until a log entry makes it a member.
             store: an external database for the journal and the lease state.
 
         Raises:
@@ -112,7 +112,7 @@ class DataDirectory:
     def check_for_misplaced_files(self) -> None:
         """Raise `ForeignDatabase` if a subdirectory holds a node's files, as after `cp -r` into an existing directory.
 
-        Call this while the node has no state. It would otherwise start a new cluster instead of the intended one.
+        Call this if the node has no state. Otherwise it would start a new cluster instead of using those files.
         """
         for pattern in ("*/node.db", "*/node*/node.db"):
             for node_db in sorted(self.path.glob(pattern)):
@@ -233,8 +233,8 @@ class DataDirectory:
     def _read_roster(self) -> dict[int, int]:
         """Return the incarnation of every known node. The roster is empty if initialization never completed.
 
-        As in the journal, a sum of checksums detects stale pages. Without it, a lost write could make the directory
-        look uninitialized, and the node would delete its journal along with all its promises.
+        As in the journal, a sum of checksums is used to detect stale pages. Without it, a lost write could make the
+        directory look uninitialized, and the node would delete its journal along with all its promises.
         """
         roster: dict[int, int] = {}
         roster_sum = 0
@@ -335,8 +335,8 @@ def read_lock_holder(fd: int) -> str:
 def _take_lock(path: Path, node: int) -> int:
     """Lock the file and return its descriptor. Closing the descriptor releases the lock.
 
-    `flock` locks belong to the open file description. Unlike `fcntl` locks, they also exclude a second open from the
-    same process, and they survive when that second descriptor is closed.
+    `flock` locks belong to the open file description. Unlike `fcntl` locks, they conflict even if the same process
+    opens the file a second time, and they are not released when that second descriptor is closed.
     """
     fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     try:

@@ -1,8 +1,8 @@
 """Persists recent events in `leases.db`, so that readers can resume from a revision after a restart.
 
 Events are written in the same transaction as the state, so the table ends at the saved revision and journal replay
-continues from there. The state does not depend on them: if a row is corrupt or missing, its events and all earlier ones
-are reported to readers as missed.
+continues from there. The state does not depend on events: if a row is corrupt or missing, its events and all earlier
+ones are reported to readers as missed.
 """
 
 from typing import Final
@@ -17,7 +17,7 @@ from ..core.wire.events import Event
 from .database import StoreConnection, build_upsert, checksum
 
 EVENTS_PER_ROW: Final = 500
-"""Maximum batch size. Batching takes a third of the time and half the space of storing one event per row."""
+"""Maximum batch size. Compared with one event per row, batching takes a third of the time and half the space."""
 
 _UPSERT: Final = build_upsert("events", ("last", "count", "events", "checksum"))
 _SELECT_ALL: Final = "SELECT last, count, events, checksum FROM events ORDER BY last"

@@ -12,16 +12,16 @@ from ..core.errors import Corrupt, ForeignDatabase, LessorError
 
 
 class StorageFailed(LessorError):
-    """One of the node's files could not be read or written: a full disk, missing permissions or a failing device.
+    """One of the node's files could not be read or written, e.g. due to a full disk, permissions or a failing device.
 
-    The node stops, and the write in progress may or may not be present after a restart. A failed sync is never retried:
+    The node stops, and the write that was in progress may or may not survive a restart. A failed sync is never retried:
     the operating system reports a lost page only once, so the retry would appear to succeed.
     """
 
     indefinite = True
 
     cause = ""
-    """The message without the remedy, which only applies to a running node. Empty if not available separately."""
+    """The message without the remedy, which applies only to a running node. Empty if the two cannot be separated."""
 
 
 class StorageForbidden(StorageFailed):
@@ -29,7 +29,7 @@ class StorageForbidden(StorageFailed):
 
 
 class DirectoryInUse(ForeignDatabase):
-    """Another process has the data directory open, possibly a previous run of this node that is shutting down."""
+    """Another process has the data directory open, possibly a previous run of this node that is still exiting."""
 
 
 _DISK_FULL: Final = "the disk is full; free up space and restart the node"
@@ -38,7 +38,7 @@ _LOCKED: Final = "another program is using this file; stop it and restart the no
 
 _SQLITE_REMEDIES: Final = {
     sqlite3.SQLITE_FULL: _DISK_FULL,
-    sqlite3.SQLITE_IOERR_SHMSIZE: _DISK_FULL,  # how a full disk is reported at startup
+    sqlite3.SQLITE_IOERR_SHMSIZE: _DISK_FULL,  # this is how SQLite reports a full disk at startup
     sqlite3.SQLITE_IOERR: (
         "the disk reported an error, or a quota or file size limit was reached; check the kernel log, fix the cause "
         "and restart the node"
@@ -110,7 +110,7 @@ def translate_sqlite_error(error: BaseException, path: Path, node: int, action: 
 
 
 def translate_os_error(error: OSError, path: Path) -> StorageFailed:
-    """Convert an error from accessing the data directory into `StorageFailed`."""
+    """Convert an error raised while accessing the data directory into `StorageFailed`."""
     cause = f"cannot use the data directory {path}: {error.strerror}"
     alternative = "or point --data at another directory"
     if error.errno in _ACCESS_ERRNOS:

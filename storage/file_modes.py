@@ -1,6 +1,6 @@
 """Restricts a node's files to their owner, because they contain session keys.
 
-The directory's mode is not enough: the directory may be a mounted volume, or have been created by a service manager.
+Relying on the directory's mode is not enough, because it may be a mounted volume or be created by a service manager.
 """
 
 import logging
@@ -16,10 +16,10 @@ log = logging.getLogger(__name__)
 
 
 def restrict_to_owner(database: Path, *, create: bool) -> None:
-    """Make an SQLite database private before opening it, including one created by an earlier release.
+    """Make an SQLite database private before opening it, even if it was created by an earlier release.
 
-    With `create`, a missing file is created here so that it never exists with a looser mode. SQLite gives its
-    write-ahead log and index the same mode as the database. If the file is unusable, SQLite reports the reason later.
+    With `create`, a missing file is created here so that it never has looser permissions. SQLite gives its
+    write-ahead log and index the same mode as the database. If the file is unusable, SQLite will report why later.
     """
     real_path = os.path.realpath(database)
     if create:

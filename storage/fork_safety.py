@@ -13,7 +13,8 @@ from collections.abc import Iterable
 from typing import Any, Final, Self
 
 FORK_WAIT_S: Final = 1.0
-"""How long a fork waits for calls in progress. A slower call is blocked on disk I/O and does not hold the mutex."""
+"""How long a fork waits for calls in progress. Any call that takes longer is blocked on disk I/O and is not holding
+the mutex."""
 
 
 class ForkSafeConnection(sqlite3.Connection):
@@ -37,7 +38,7 @@ class ForkSafeConnection(sqlite3.Connection):
 
 
 class ForkSafeCursor(sqlite3.Cursor):
-    """A cursor that holds its connection's `call_lock` during every call, using itself as the context manager."""
+    """A cursor that holds its connection's `call_lock` during every call. `with self` takes the lock."""
 
     connection: ForkSafeConnection
 
@@ -106,7 +107,7 @@ def _after_fork() -> None:
 
 def _after_fork_in_child() -> None:
     _after_fork()
-    _connect_lock._at_fork_reinit()  # type: ignore[attr-defined]  # noqa: SLF001 - a parent thread may still hold it
+    _connect_lock._at_fork_reinit()  # type: ignore[attr-defined]  # noqa: SLF001 - a thread in the parent may hold it
     _connections.clear()
 
 

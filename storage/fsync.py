@@ -24,8 +24,8 @@ def sync_file(fd: int) -> None:
         try:
             fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
         except OSError as error:
-            # Network file systems do not support it. Any other error is fatal, because a second sync could succeed even
-            # though the data was lost.
+            # Network file systems do not support F_FULLFSYNC. Any other error is fatal, because a second sync could
+            # succeed even though the data was lost.
             if error.errno not in _UNSUPPORTED:
                 raise
         else:

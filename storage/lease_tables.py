@@ -1,8 +1,8 @@
 """A node's lease state on disk, in tables that an operator can inspect with the sqlite3 shell.
 
-Log entries applied since the last save are not included; the journal replays them. Every row ends with a checksum, and
-the header stores the row count and the sum of all checksums. This detects external modifications as well as lost page
-writes, which leave stale rows with valid checksums. Recent events have their own table; see `event_table.py`.
+Log entries applied since the last save are not included; they are replayed from the journal. Every row ends with a
+checksum, and the header stores the row count and the sum of all checksums. This detects external modifications as well
+as lost page writes, which leave stale rows with valid checksums. For recent events, see `event_table.py`.
 """
 
 import json
@@ -81,7 +81,7 @@ _ADDED_COLUMNS: Final[dict[str, dict[str, int | str]]] = {
     "pins": {"owner": ""},
     "registers": {"owner": ""},
 }
-"""Columns added by later state versions, with their defaults, by table. See `strip_defaults`."""
+"""For each table, the columns added by later state versions, with their defaults. See `strip_defaults`."""
 
 _to_json: Final = json.JSONEncoder(ensure_ascii=False).encode
 
@@ -151,20 +151,20 @@ def m003_events(db: sqlite_utils.Database) -> None:
 
 @SCHEMA.migrations()
 def m004_members(db: sqlite_utils.Database) -> None:
-    """Add the membership, which the log can change as of state version 3."""
+    """Add the membership column. As of state version 3, log entries can change the membership."""
     db.table("header").add_column("members", str, not_null_default="")
 
 
 @SCHEMA.migrations()
 def m005_owners(db: sqlite_utils.Database) -> None:
-    """Add the quota owner of sessions and claims, used as of state version 3."""
+    """Add the `owner` column to sessions and claims. Quotas use it as of state version 3."""
     for table in ("sessions", "claims"):
         db.table(table).add_column("owner", str, not_null_default="")
 
 
 @SCHEMA.migrations()
 def m006_byte_quotas(db: sqlite_utils.Database) -> None:
-    """Add the byte quota owner of the remaining record types, used as of state version 4."""
+    """Add the `owner` column to the remaining record types. Byte quotas use it as of state version 4."""
     for table in ("lapses", "semaphores", "pins", "registers"):
         db.table(table).add_column("owner", str, not_null_default="")
 
@@ -269,7 +269,7 @@ _REQUIRED_BY_VERSION: Final = {SCHEMA.deferred: versions.REASON_CODES, SCHEMA.de
 class LeaseTables(DatabaseClient):
     """The open lease tables. Other processes may read them concurrently.
 
-    New records reuse the space of deleted ones, so the file only grows to the peak size of the state, which is bounded.
+    New records reuse the space of deleted ones, so the file never outgrows the state's peak size, which is bounded.
     """
 
     def __init__(self, store: Store, owner: Owner) -> None:
@@ -300,7 +300,7 @@ class LeaseTables(DatabaseClient):
             database.checkpoint()
 
     def load(self) -> StateMachine:
-        """Verify the tables and return the state they hold. An inconsistent state also raises `Corrupt`."""
+        """Verify the tables and return the state they hold. Raise `Corrupt` if the rows or the state are invalid."""
         database = self._database
         self._rollback_uncommitted()
         database.check_integrity()
@@ -346,10 +346,10 @@ class LeaseTables(DatabaseClient):
         self._database.maybe_checkpoint(bytes_committed)
 
     def save_partial(self, state: StateMachine, count: int) -> None:
-        """Write up to `count` changed records and `count` events without committing, to shorten the next `save`.
+        """Write up to `count` changed records and `count` events without committing, to speed up the next `save`.
 
         Until then the database keeps the previously saved state, even across a crash. Records that change again are
-        rewritten, so the eventual commit reflects a single slot. Raises the same errors as `save`.
+        rewritten, so the final commit holds the state as of a single slot. Raises the same errors as `save`.
         """
         self._require_loaded(state)
         self._upgrade_if_needed(state)
@@ -359,7 +359,7 @@ class LeaseTables(DatabaseClient):
                 self._uncommitted_bytes += self._events.write(connection, state.history, count)
 
     def replace(self, state: StateMachine) -> None:
-        """Replace the contents with `state`, just restored from a snapshot. Storage errors are fatal, as in `save`."""
+        """Replace the contents with a state restored from a snapshot. As in `save`, storage errors are fatal."""
         self._rollback_uncommitted()
         self._upgrade_if_needed(state)
         self._reset_checksums()
@@ -407,7 +407,7 @@ class LeaseTables(DatabaseClient):
             yield row
 
     def _rollback_uncommitted(self) -> None:
-        """Roll back the writes of `save_partial`, and mark those records as changed again."""
+        """Roll back the writes made by `save_partial`, and mark those records as changed again."""
         self._database.rollback()
         for changes in self._uncommitted:
             for name, record_ids in changes.items():

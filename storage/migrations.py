@@ -12,7 +12,7 @@ from .database import Schema
 from .failures import corruption_error
 
 Layout = dict[str, tuple[tuple[str, str, int, int], ...]]
-"""Maps "<type> <name>" of each database object to its columns, as (name, type, not null, primary key)."""
+"""Maps each database object's "<type> <name>" to its columns, as (name, type, not null, primary key)."""
 
 
 def is_upgraded(schema: Schema, applied: AbstractSet[str], name: str, node: int) -> bool:
@@ -20,7 +20,7 @@ def is_upgraded(schema: Schema, applied: AbstractSet[str], name: str, node: int)
 
     Raises:
         ForeignDatabase: the database was written by a newer release.
-        Corrupt: the applied migrations match no release.
+        Corrupt: the applied migrations do not match any release.
     """
     known, _ = expected_layout(schema)
     if known < applied:  # a newer release applies all of our migrations, plus its own

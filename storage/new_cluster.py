@@ -17,9 +17,9 @@ def create_directories(
 ) -> dict[int, Path]:
     """Create a data directory under `target` for each member, and return the paths by node ID.
 
-    `members` maps node IDs to endpoints. They are recorded in `state` together with the new directories' incarnations,
-    so that peers reject a node that is accidentally started on an empty directory. The directories are built in
-    `staging` and moved into place once all of them are complete.
+    `members` maps node IDs to endpoints. The members are recorded in `state` together with the new directories'
+    incarnations, so that peers reject a node that is accidentally started with an empty directory. The directories are
+    built in `staging` and moved into place once all of them are complete.
 
     Raises:
         BadRequest: one of the directories already exists.

@@ -1,10 +1,10 @@
 """The PostgreSQL storage backend: one database per node, with a schema and a connection for each set of tables.
 
 Three rules protect the node's promises:
-- The node refuses a server that does not sync commits to disk.
+- The node refuses to use a server that does not sync commits to disk.
 - Each connection holds an advisory lock for its whole lifetime, so the next holder sees every commit made under that
   lock. Losing the connection may mean losing the lock, so the node stops instead of reconnecting.
-- Commits are counted both in the database and in the data directory, and a database that has lost any is refused.
+- Commits are counted both in the database and in the data directory, and a database that has lost any is rejected.
 """
 
 import json
@@ -88,7 +88,7 @@ _FAILURE_REMEDIES: Final = {
 """Remedies by SQLSTATE prefix. Access errors need operator intervention; a restart alone does not fix them."""
 
 _DISCONNECT_STATES: Final = ("08", "57P")
-"""The server sends these just before closing the connection, so libpq may not have seen it close yet."""
+"""SQLSTATE prefixes that the server sends just before it disconnects. libpq may not have noticed the disconnect yet."""
 
 _CORRUPTION_STATES: Final = ("XX001", "XX002")
 _READ_CORRUPTION_STATES: Final = ("XX", "22", "42")
@@ -107,7 +107,7 @@ def connect(url: PostgresqlUrl, **defaults: str) -> "psycopg.Connection[Any]":
 
 
 class PostgresqlStore:
-    """A `Store` backed by a PostgreSQL database, plus a file of commit counts in the data directory."""
+    """A `Store` backed by a PostgreSQL database, plus the commit counts kept in the data directory."""
 
     def __init__(self, url: PostgresqlUrl, marks_path: Path, node: int) -> None:
         self._url = url
@@ -134,7 +134,7 @@ class PostgresqlDatabase(Database):
     ) -> None:
         """Connect, take the advisory lock, and open or create the schema.
 
-        In addition to the errors of `Store.open`, this raises `ForeignDatabase` if commits have been lost, and
+        In addition to the errors listed in `Store.open`, this raises `ForeignDatabase` if commits have been lost, and
         `StorageFailed` if another process holds the lock.
         """
         super().__init__(f"{_DISPLAY_NAMES[schema.kind]} in {url}", schema, owner.node)
@@ -287,7 +287,7 @@ class PostgresqlDatabase(Database):
 
     def begin(self) -> None:
         if self._session.info.transaction_status == TransactionStatus.IDLE:
-            if self.schema.exclusive:  # peers wait on journal commits, so pipeline them into one round trip
+            if self.schema.exclusive:  # peers wait for journal commits, so pipeline each one into a single round trip
                 self._pipeline.enter_context(self._session.pipeline())
             self._session.execute("BEGIN")
 
@@ -309,7 +309,7 @@ class PostgresqlDatabase(Database):
                 self._session.execute("ROLLBACK")
 
     def translate_error(self, error: BaseException, action: str, *, reading: bool) -> LessorError:
-        """Convert a psycopg error. libpq never quotes the password, because the URL has been validated."""
+        """Convert a psycopg error. The URL has been validated, so libpq's messages never include the password."""
         if isinstance(error, OSError):
             return translate_os_error(error, self._marks.path)
         sqlstate = getattr(error, "sqlstate", None) or ""

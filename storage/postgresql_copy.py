@@ -1,6 +1,6 @@
 """Copies a stopped node's tables from PostgreSQL into SQLite files, using a read-only session.
 
-The session makes no promises, so the server may be a standby or have settings that a node would refuse.
+No Paxos promises depend on this session, so the server may be a standby or have settings that a node would reject.
 """
 
 from collections.abc import Iterable
@@ -55,7 +55,7 @@ def _copy_schema(session: "psycopg.Connection[Any]", url: PostgresqlUrl, schema:
     known, _ = expected_layout(schema)
     if applied - known:
         raise ForeignDatabase(f"{url} was written by a newer release of lessor; use that release")
-    stop_before = min(known - applied, default=None)  # migration names sort in order
+    stop_before = min(known - applied, default=None)  # migration names sort chronologically
     with closing(sqlite_utils.Database(path, execute_plugins=False)) as db:
         schema.migrations.apply(db, stop_before=stop_before)
         for qualified_name, columns in expected_layout(schema, stop_before)[1].items():

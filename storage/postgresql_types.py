@@ -1,7 +1,7 @@
 """psycopg type adapters that send integers as BIGINT and allow NUL characters in text.
 
-TEXT columns cannot store NUL, but unlike BYTEA they are human-readable. NUL is therefore escaped with a control
-character that never appears in names and rarely in descriptions.
+Strings are stored as TEXT rather than BYTEA to keep them human-readable. TEXT cannot store NUL, so NUL is escaped with
+a control character that never appears in names and is rare in descriptions.
 """
 
 import re

@@ -29,10 +29,10 @@ class PostgresqlUrl:
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Validate a URL. libpq accepts more forms, but its errors can quote part of an unescaped password.
+        """Validate a URL. This is stricter than libpq, whose error messages can leak part of an unescaped password.
 
         Raises:
-            BadRequest: the URL is invalid. The message does not quote it.
+            BadRequest: the URL is invalid. The message does not include the URL.
         """
         if _URL.fullmatch(text) is None or _INVALID_ESCAPE.search(text):
             raise BadRequest(

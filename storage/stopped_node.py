@@ -64,7 +64,7 @@ def read_stopped_node(path: Path, scratch: Path, url: PostgresqlUrl | None = Non
         raise BadRequest(f"{path} belongs to a node whose journal is in a PostgreSQL database; pass its URL in --store")
 
     def describe(error: LessorError) -> str:
-        """Refer to the original instead of the copy, and drop the remedy, which only applies to starting a node."""
+        """Reword an error to name the original, not the copy. Drop the remedy, which is meant for a starting node."""
         text = str(error).partition(". ")[0]
         for schema in SCHEMAS if url else ():
             text = text.replace(str(scratch / f"{schema.kind}.db"), f"the schema lessor_{schema.kind} in {url}")
@@ -111,7 +111,7 @@ def require_data_directory(path: Path) -> None:
 @contextmanager
 def _lock_directory(path: Path) -> Iterator[None]:
     """Prevent a node from starting in the directory. Raise `UnusableNode` if one is already running."""
-    if not (path / "lock").exists():  # a copy may have no lock file, and a node stops if its own is removed
+    if not (path / "lock").exists():  # a copy may have no lock file; a running node stops if it loses its lock file
         yield
         return
     with (path / "lock").open("rb") as lock:
@@ -152,8 +152,8 @@ def _replay(
 ) -> None:
     """Apply the entries that the node would apply on its next start, before contacting any peer.
 
-    The node's own vote is a quorum only in a single-node cluster, so assume that it has a peer if the initial members
-    are unknown.
+    The node's own vote forms a quorum only in a single-node cluster. If the initial members are unknown, assume that
+    the node has a peer.
     """
     learner = Learner(node, initial_members or (node, UNKNOWN_NODE), state)
     for vote in contents.votes:

@@ -1,11 +1,11 @@
 """Detects committed transactions lost from the middle of a write-ahead log, which SQLite does not check for.
 
-SQLite replays its log up to the first frame with a bad checksum and ignores the rest, on the assumption that a crash
-tore the last transaction. But every transaction is synced before the next one begins, so a bad frame that is followed
-by *another* transaction was once intact and acknowledged. Dropping such a vote would break a promise.
+SQLite replays its log up to the first frame with a bad checksum and ignores the rest, on the assumption that the last
+transaction was torn by a crash. But every transaction is synced before the next one begins, so a bad frame that is
+followed by *another* transaction was once intact and acknowledged. Dropping the votes in it would break a promise.
 
 Corruption in the very last transaction is indistinguishable from a torn write and is treated as one. The same can
-happen if the commit frame of the previous transaction is lost, which merges the two.
+happen if the previous transaction's commit frame is lost, because the last two transactions then look like one.
 
 File format: https://www.sqlite.org/fileformat2.html#the_write_ahead_log
 """

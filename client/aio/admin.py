@@ -34,11 +34,11 @@ class AdminClient:
         self._connection = connection
 
     async def create_semaphore(self, name: Name, limit: int, data: bytes = b"") -> None:
-        """Create a semaphore with `limit` units that exists until it is deleted.
+        """Create a semaphore with `limit` units. It exists until it is deleted.
 
         Raises:
             SemaphoreExists: the semaphore already exists; nothing was changed.
-            SemaphoreInUse: the name has holders or waiters, but no semaphore.
+            SemaphoreInUse: the name has holders or waiters, but is not a semaphore.
 
         >>> async def example(client):
         ...     await client.create_semaphore("workers", 4)
@@ -53,7 +53,7 @@ class AdminClient:
         await self._run(operations.create_semaphore(self.namespace, name, limit, data))
 
     async def update_semaphore(self, name: Name, data: bytes) -> bool:
-        """Replace a semaphore's data. Return False if the data was unchanged.
+        """Replace a semaphore's data. Return False if it already had this data.
 
         Raises:
             NoSuchSemaphore: the semaphore does not exist.
@@ -61,7 +61,7 @@ class AdminClient:
         return await self._run(operations.update_semaphore(self.namespace, name, data))
 
     async def resize_semaphore(self, name: Name, limit: int) -> bool:
-        """Change a semaphore's limit. Return False if the limit was unchanged.
+        """Change a semaphore's limit. Return False if it already had this limit.
 
         Current holders keep their units. If the limit is lowered, no more are granted until enough have been released.
 
@@ -113,18 +113,18 @@ class AdminClient:
     async def unpin(self, name: Name, entity: str) -> bool:
         """Remove `entity`'s pin. Return False if there was no such pin.
 
-        An unpinned lease that is past its TTL expires immediately.
+        Once it is no longer pinned, a lease that is past its TTL expires immediately.
         """
         return await self._run(operations.unpin(self.namespace, name, entity))
 
     async def claim(self, name: Name, holder: str, duration: Duration, data: bytes = b"") -> int:
-        """Acquire or extend a lease on behalf of `holder` until `duration` from now, and return its token.
+        """Acquire or extend a lease on behalf of `holder` so that it lasts for `duration`, and return its token.
 
         As in Juju, the lease is not tied to a session. Any client that knows the holder's name can extend it, and it
-        expires unless one does.
+        expires if none does.
 
         Raises:
-            ClaimDenied: the name has another holder. The denial is definite: nothing was acquired.
+            ClaimDenied: the name is held by someone else. The denial is definite: nothing was acquired.
 
         >>> async def example(client):
         ...     token = await client.claim("redis", "redis/0", 60)
@@ -142,7 +142,7 @@ class AdminClient:
         return lease.token
 
     async def extend(self, name: Name, holder: str, duration: Duration) -> int:
-        """Extend `holder`'s lease until `duration` from now, and return its token.
+        """Extend `holder`'s lease so that it lasts for `duration` from now, and return its token.
 
         As in Juju, this never shortens the lease.
 
@@ -158,7 +158,7 @@ class AdminClient:
         """Revoke `holder`'s lease, as in Juju. Return False if the name is not held.
 
         Raises:
-            NotHeldError: the name has another holder.
+            NotHeldError: the name is held by someone else.
         """
         return await self._run_steps(holders.revoke(self.namespace, to_path(name), normalize(holder)))
 
@@ -261,11 +261,11 @@ class AdminClient:
         return await self._run(operations.read_register(self.namespace, name))
 
     async def write_register(self, name: Name, data: bytes, token: int, *, version: int | None = None) -> Register:
-        """Write a name's fenced register, using the token of any held lease that covers the name.
+        """Write a name's fenced register, using the token of any current lease that covers the name.
 
         Raises:
             VersionConflict: the register's version is not `version`; nothing was written.
-            NotHeldError: no lease is held with this token.
+            NotHeldError: there is no current lease with this token.
             NotCovered: the lease does not cover `name` in write mode.
 
         >>> async def example(client):
@@ -291,7 +291,7 @@ class AdminClient:
 
         Raises:
             NotAllowed: this client's key lacks the `manage` right for the name.
-            VersionConflict: the version of a single register is not `version`; nothing was erased.
+            VersionConflict: only one register was named, and its version is not `version`; nothing was erased.
 
         >>> async def example(client):
         ...     async with client.lock("jobs") as lease:
@@ -324,7 +324,7 @@ class AdminClient:
         """Forcibly end the lease with this token. Its holder is notified and receives `reason`.
 
         Raises:
-            NotHeldError: no lease is held with this token.
+            NotHeldError: there is no current lease with this token.
 
         >>> async def example(client):
         ...     lease = await client.acquire("x", ttl=30)
@@ -430,7 +430,7 @@ class AdminClient:
         For each quota, None keeps the current value and 0 removes the limit.
 
         Args:
-            name: the key name. Several keys may have the same name, and then share its rights and quotas.
+            name: the key name. Several keys may have the same name, in which case they share its rights and quotas.
             key: the public key to add, if any.
             right: `see`, `hold`, `manage` or `operate`. Each right includes the preceding ones.
             namespace: the namespace to which the right applies, or None for all namespaces.
@@ -438,7 +438,8 @@ class AdminClient:
             sessions: the maximum number of open sessions.
             claims: the maximum number of leases held or waited for.
             requests: the maximum number of requests per second.
-            bytes: the maximum amount of stored data. If 0 while any other quota is set, a quarter of the state limit.
+            bytes: the maximum amount of stored data. If this is 0 and any other quota is set, the maximum is a quarter
+                of the state size limit.
 
         Raises:
             NotAllowed: this client's key lacks the `operate` right.

@@ -63,7 +63,7 @@ class AsyncConnection(BaseConnection):
         Args:
             start: starts the request.
             convert: turns the result into the return value.
-            on_abandon: called with the handle from `start` if this call or `convert` raises, such as on cancellation.
+            on_abandon: called with the handle from `start` if this call or `convert` raises, e.g. on cancellation.
         """
         engine = self._ensure_engine()
         future: asyncio.Future[R | LessorError] = engine.loop.create_future()
@@ -115,7 +115,7 @@ class AsyncConnection(BaseConnection):
     def _run_callbacks(self, callbacks: Iterator[Callable[[], object]]) -> None:
         for callback in callbacks:
             result = call_safely(callback)
-            # A future is already running, and a plain callback that returns one does not expect it to be awaited.
+            # Skip futures: they are already running, and a plain callback that returns one does not want it awaited.
             if inspect.isawaitable(result) and not asyncio.isfuture(result):
                 task = asyncio.ensure_future(result)
                 self._callback_tasks.add(task)
@@ -210,11 +210,11 @@ class _Event(asyncio.Event):
 
 
 async def _stop_after(ended: "asyncio.Future[None]", engine: LoopEngine) -> None:
-    """Stop the engine once its session has ended, which takes bounded time.
+    """Stop the engine once its session has ended. The wait is bounded.
 
     Under anyio, a `close` inside a cancelled scope is cancelled again immediately, and the program may exit right
     afterwards. `asyncio.run` then cancels this task and waits for it. Ignoring the cancellation keeps the loop alive
-    for the final requests.
+    long enough to send the final requests.
     """
     while not ended.done():
         with suppress(asyncio.CancelledError):

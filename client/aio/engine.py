@@ -37,7 +37,7 @@ class LoopEngine:
         self._turn_scheduled = False
         self._readers = ReaderSet(self.loop, on_readable=self._on_readable)
         self._timer: asyncio.Handle | None = None
-        self._timer_due = 0.0  # under uvloop, the handle of a timer that is already due has no `when`
+        self._timer_due = 0.0  # tracked here because uvloop's handle has no `when` if the timer is already due
         self._closing = False
         self._session_ended = False
 
@@ -86,8 +86,8 @@ class LoopEngine:
         """End the session within `timeout_ms` and then stop the engine, using a dedicated shutdown thread.
 
         This never blocks or takes a lock, because the garbage collector may call it at any point. It is also called at
-        interpreter exit and on a close from another loop. Even if the engine's loop is running, it may never iterate
-        again.
+        interpreter exit and when the client is closed from another loop. Even if the engine's loop is still running,
+        it may never run another iteration.
         """
         if self.ended:
             return
@@ -109,7 +109,7 @@ class LoopEngine:
     def _start_shutdown_thread(self, timeout_ms: int) -> None:
         if self.ended:
             return
-        if self._in_turn:  # the client was collected during a turn, which uses the sockets
+        if self._in_turn:  # the client was garbage collected mid-turn, while the sockets are in use
             self._retire_timeout_ms = timeout_ms
             return
         self._detach_from_loop()
@@ -148,7 +148,7 @@ class LoopEngine:
         try:
             self._process_io()
         except (KeyboardInterrupt, SystemExit):
-            self._pump.signal(self._pump.descriptors)  # the turn may have consumed their signals
+            self._pump.signal(self._pump.descriptors)  # the interrupted turn may have consumed their signals
             self.wake()
             raise
         except BaseException as error:
@@ -161,7 +161,7 @@ class LoopEngine:
             self._start_shutdown_thread(self._retire_timeout_ms)
 
     def _fail(self, error: BaseException) -> None:
-        """Fail all pending requests, retrying for as long as memory is exhausted."""
+        """Fail all pending requests. If this runs out of memory, retry later."""
         try:
             unavailable = Unavailable(f"the client's engine failed: {error!r}", indefinite=True)
             unavailable.__cause__ = error

@@ -25,7 +25,7 @@ OnLost = Callable[["Lease"], object] | Literal["terminate", "kill"]
 """What to do when a lease is lost: run a callback in the event loop, or send SIGTERM or SIGKILL to this process."""
 
 KEEPER_POLL_S: Final = 0.005
-"""How often an acquire checks whether its keeper is ready."""
+"""How often `acquire` checks whether the keeper process is ready."""
 
 
 class Lease(BaseLease):
@@ -62,7 +62,8 @@ class Lease(BaseLease):
         Callbacks run in the event loop, one at a time and in order. Exceptions that they raise are logged. If the
         lease has already ended, the callback is called immediately.
 
-        In asyncio, the callback may be a coroutine function. It runs as a task, and the next call waits for it.
+        In asyncio, the callback may be a coroutine function. It runs as a task, and the next call waits for it to
+        finish.
 
         >>> async def example(client):
         ...     states = []
@@ -73,7 +74,7 @@ class Lease(BaseLease):
         self._on_change(callback)
 
     async def renew(self, ttl: Duration | None = None) -> None:
-        """Extend the lease to `ttl` from now, which defaults to its own TTL. This never shortens the lease.
+        """Extend the lease to last for `ttl` from now (by default, its own TTL). This never shortens the lease.
 
         Raises:
             LeaseLost: the lease is no longer held.
@@ -123,9 +124,10 @@ class Lease(BaseLease):
             self._connection.release_in_background(self._record)
 
     async def _wait_for_keeper(self) -> None:
-        """Wait until the keeper process is renewing, because the caller may hog the GIL as soon as it has the lease.
+        """Wait until the keeper process has started renewing the lease.
 
-        Raise LeaseLost if the lease is lost first, or Unavailable if the keeper fails to start.
+        This is necessary because the caller may monopolize the GIL as soon as it has the lease. Raise LeaseLost if the
+        lease is lost first, or Unavailable if the keeper fails to start.
         """
         assert self._keeper is not None
         while not self._keeper.ready:
@@ -192,7 +194,7 @@ class Lease(BaseLease):
 
         Args:
             data: the new contents.
-            name: the name or path of the register. Defaults to the lease's own.
+            name: the name or path of the register. Defaults to the lease's own name.
             version: the expected current version, 0 if the register must not exist yet, or None to skip the check.
 
         Raises:

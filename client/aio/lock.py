@@ -51,7 +51,7 @@ class Acquisition:
         self.exited = False
         self.scope: CancelScope | None = None  # asyncio only
         self._lease: Lease | None = None
-        self._release_permit = [None]  # can be taken only once, because `list.pop` is atomic
+        self._release_permit = [None]  # only one caller can take it, because `list.pop` is atomic
         self._exit_claims: list[int] = []  # IDs of the competing exit calls; the first one wins
 
     @property
@@ -71,7 +71,7 @@ class Acquisition:
 
     @property
     def is_releasable(self) -> bool:
-        """Whether the lease still has to be released. It may have been lost."""
+        """Whether the lease still has to be released, even if it has been lost."""
         return self.is_active and bool(self._release_permit) and not was_released(self.lease)
 
     def claim_release(self) -> bool:
@@ -188,8 +188,8 @@ class Lock:
 
         Raises:
             LockMisused: this task already holds the lock and would deadlock.
-            AcquireTimeout: the service did not respond in time. The claim may still be granted: `indefinite` is true.
-            AcquireCancelled: `cancel` was called while waiting.
+            AcquireTimeout: the service did not respond in time. `indefinite` is set: the claim may yet be granted.
+            AcquireCancelled: `cancel` was called during the wait.
             Unavailable, ServiceBusy, BadRequest: see `Client.acquire`.
 
         >>> async def example(client):
@@ -219,7 +219,7 @@ class Lock:
 
         Leases acquired by the current task take precedence over those acquired by others.
 
-        If the service does not respond, the client keeps retrying in the background, and failing that, the lease
+        If the service does not respond, the client keeps retrying in the background. If it never succeeds, the lease
         expires. See `Lease.release` for `wait`, which defaults to the `wait_for_release` argument of `Client.lock`.
 
         Raises:
@@ -284,7 +284,7 @@ class Lock:
         Raises:
             LockMisused: this task already holds the lock and would deadlock.
             AcquireTimeout, Unavailable, ServiceBusy, BadRequest: see `Client.acquire`. The block does not run.
-            AcquireCancelled: `cancel` was called while waiting.
+            AcquireCancelled: `cancel` was called during the wait.
         """
         return await self._enter_statement(*current_statement())
 
@@ -314,7 +314,7 @@ class Lock:
 
         Raises:
             LeaseLost: the lease was lost inside the block.
-            LockMisused: called outside an `async with` statement with no unique matching lease; none is released.
+            LockMisused: this was called directly and there is no unique matching lease; nothing was released.
         """
         try:
             acquisition = self._find_for_exit(statement)
@@ -386,8 +386,8 @@ class Lock:
     def _check_self_deadlock(self, *, forever: bool, scoped: bool = False) -> None:
         """Raise LockMisused if the current task would wait forever for a lease that it holds itself.
 
-        If `scoped`, the caller is an `async with` statement. It may wait for a block that this task entered but is
-        not currently running, because that block may be exited from elsewhere.
+        If `scoped`, the caller is an `async with` statement. It is allowed to wait for a block that this task
+        entered but is not currently executing, because that block may be exited from elsewhere.
         """
         own = [
             entry for entry in list(self._acquisitions) if entry.is_releasable and entry.task_id == current_task_id()

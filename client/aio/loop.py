@@ -22,7 +22,7 @@ _NEEDS_ASYNCIO: Final = (
 
 
 def running_loop() -> asyncio.AbstractEventLoop:
-    """Return the running event loop, or raise a RuntimeError that explains the alternative."""
+    """Return the running event loop, or raise a RuntimeError that suggests using the blocking client."""
     try:
         return asyncio.get_running_loop()
     except RuntimeError:
@@ -30,7 +30,7 @@ def running_loop() -> asyncio.AbstractEventLoop:
 
 
 def check_not_trio() -> None:
-    """Raise RuntimeError if the caller is running under trio. Having no loop is fine: one may be started later."""
+    """Raise RuntimeError if the caller is running under trio. A missing loop is fine: one may be started later."""
     if (lowlevel := sys.modules.get("trio.lowlevel")) is None:
         return
     try:
@@ -78,7 +78,7 @@ class ReaderSet:
         self._thread.add(descriptor)
 
     def clear(self) -> None:
-        """Stop watching all descriptors. Call this before closing one."""
+        """Stop watching all descriptors. Call this before closing any of them."""
         descriptors, self._registered = self._registered, []
         if not self._loop.is_closed():
             for descriptor in descriptors:

@@ -60,7 +60,7 @@ class Watch:
     async def next(self, timeout: Duration | None = None) -> WatchEvent | None:  # noqa: ASYNC109 - mirrors the blocking API
         """Return the next event, or None if the timeout expires or the watch is closed.
 
-        While the service is unresponsive, a call may take half a second even if the timeout is shorter.
+        While the service is unresponsive, a call may take up to half a second even if the timeout is shorter.
 
         Raises:
             BadRequest: the name is invalid.
@@ -127,7 +127,7 @@ class Watch:
                 if not self._state.has_started:
                     await self._poll()
             except _Closed:
-                pass  # closed concurrently
+                pass  # the watch was closed concurrently
         return self
 
     async def __aexit__(
@@ -209,7 +209,7 @@ class Watch:
 
 
 class WatchSet:
-    """The watches of a client, which are closed with it."""
+    """A client's watches, which are closed when the client is closed."""
 
     def __init__(self) -> None:
         self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()

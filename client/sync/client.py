@@ -40,7 +40,7 @@ class Client(LeaseClient):
         return ReentrantLock(self, name, ttl=ttl)
 
     def election(self, name: Name, *, ttl: Duration | None = 30.0) -> Election:
-        """Return a leader election to campaign in or observe. See `lessor.recipes.Election`."""
+        """Return a leader election, which clients can join or observe. See `lessor.recipes.Election`."""
         return Election(self, name, ttl=ttl)
 
     def stable_leadership(self, name: Name) -> StableLeadership:

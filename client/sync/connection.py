@@ -30,7 +30,7 @@ JOIN_TIMEOUT_S = 5.0
 """How long `close` waits for the engine thread, in addition to the time allowed for ending the session."""
 
 ENGINE_CHECK_INTERVAL_S = 0.25 if sys.platform == "win32" else 5.0
-"""How often a waiter checks that the engine thread is alive. If it runs out of memory, it may die without notice.
+"""How often a waiter checks that the engine thread is alive. That thread may die silently if it runs out of memory.
 
 The interval is short on Windows, where Ctrl-C cannot interrupt a wait for a lock."""
 
@@ -90,7 +90,7 @@ class RequestJob(PendingResult[R], Generic[R, H]):
             if self._started and self.abandoned and self._on_abandon is not None:
                 on_abandon, self._on_abandon = self._on_abandon, None
                 on_abandon(self._handle)
-        except Exception as error:  # noqa: BLE001 - raised in the caller's thread, so that the engine survives
+        except Exception as error:  # noqa: BLE001 - re-raised in the caller's thread, so that the engine survives
             self.set(error)
 
 
@@ -115,7 +115,7 @@ class BlockingConnection(BaseConnection):
             start: starts the request, in the engine thread.
             convert: turns the result into the return value.
             on_abandon: called in the engine thread with the handle from `start` if this call or `convert` raises, even
-                from a signal handler.
+                if the exception comes from a signal handler.
         """
         return self._run(RequestJob(self, start, on_abandon=on_abandon), convert=convert)
 
@@ -157,13 +157,13 @@ class BlockingConnection(BaseConnection):
             engine.submit(job)
             return convert(self.wait(job, engine))
         except BaseException:
-            # Ctrl-C must leave neither a claim in the queue nor a grant without an owner.
+            # Ctrl-C must not leave a claim in the queue or a grant without an owner.
             job.abandoned = True
             engine.submit(job)
             raise
 
     def can_wait(self) -> bool:
-        """Return whether the current thread may block. Internal threads may not: see `internal_threads`."""
+        """Return whether the current thread may block. Internal threads must not; see `internal_threads`."""
         return not is_internal_thread()
 
     def run_step(self, step: Callable[[], object]) -> None:

@@ -50,7 +50,7 @@ class Acquisition:
         self.manual = manual  # `__enter__` was called directly
         self.exited = False
         self._lease: Lease | None = None
-        self._release_permit = [None]  # can be taken only once, because `list.pop` is atomic
+        self._release_permit = [None]  # only one caller can take it, because `list.pop` is atomic
         self._exit_claims: list[int] = []  # IDs of the competing exit calls; the first one wins
 
     @property
@@ -70,7 +70,7 @@ class Acquisition:
 
     @property
     def is_releasable(self) -> bool:
-        """Whether the lease still has to be released. It may have been lost."""
+        """Whether the lease still has to be released, even if it has been lost."""
         return self.is_active and bool(self._release_permit) and not was_released(self.lease)
 
     def claim_release(self) -> bool:
@@ -181,8 +181,8 @@ class Lock:
 
         Raises:
             LockMisused: this thread already holds the lock and would deadlock.
-            AcquireTimeout: the service did not respond in time. The claim may still be granted: `indefinite` is true.
-            AcquireCancelled: `cancel` was called while waiting.
+            AcquireTimeout: the service did not respond in time. `indefinite` is set: the claim may yet be granted.
+            AcquireCancelled: `cancel` was called during the wait.
             Unavailable, ServiceBusy, BadRequest: see `Client.acquire`.
 
         >>> lock, other = client.lock("x"), client.lock("x")
@@ -208,7 +208,7 @@ class Lock:
 
         Leases acquired by the current thread take precedence over those acquired by others.
 
-        If the service does not respond, the client keeps retrying in the background, and failing that, the lease
+        If the service does not respond, the client keeps retrying in the background. If it never succeeds, the lease
         expires. See `Lease.release` for `wait`, which defaults to the `wait_for_release` argument of `Client.lock`.
 
         Raises:
@@ -271,7 +271,7 @@ class Lock:
         Raises:
             LockMisused: this thread already holds the lock and would deadlock.
             AcquireTimeout, Unavailable, ServiceBusy, BadRequest: see `Client.acquire`. The block does not run.
-            AcquireCancelled: `cancel` was called while waiting.
+            AcquireCancelled: `cancel` was called during the wait.
         """
         return self._enter_statement(*current_statement())
 
@@ -298,7 +298,7 @@ class Lock:
 
         Raises:
             LeaseLost: the lease was lost inside the block.
-            LockMisused: called outside a `with` statement with no unique matching lease; none is released.
+            LockMisused: this was called directly and there is no unique matching lease; nothing was released.
         """
         try:
             acquisition = self._find_for_exit(statement)
@@ -368,8 +368,8 @@ class Lock:
     def _check_self_deadlock(self, *, forever: bool, scoped: bool = False) -> None:
         """Raise LockMisused if the current thread would wait forever for a lease that it holds itself.
 
-        If `scoped`, the caller is a `with` statement. It may wait for a block that this thread entered but is
-        not currently running, because that block may be exited from elsewhere.
+        If `scoped`, the caller is a `with` statement. It is allowed to wait for a block that this thread
+        entered but is not currently executing, because that block may be exited from elsewhere.
         """
         own = [
             entry for entry in list(self._acquisitions) if entry.is_releasable and entry.task_id == current_task_id()

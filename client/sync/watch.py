@@ -60,7 +60,7 @@ class Watch:
     def next(self, timeout: Duration | None = None) -> WatchEvent | None:
         """Return the next event, or None if the timeout expires or the watch is closed.
 
-        While the service is unresponsive, a call may take half a second even if the timeout is shorter.
+        While the service is unresponsive, a call may take up to half a second even if the timeout is shorter.
 
         Raises:
             BadRequest: the name is invalid.
@@ -135,7 +135,7 @@ class Watch:
                 if not self._state.has_started:
                     self._poll()
             except _Closed:
-                pass  # closed concurrently
+                pass  # the watch was closed concurrently
         return self
 
     def __exit__(
@@ -195,7 +195,7 @@ class Watch:
                 raise self._close_error or _Closed
             if self._source is None:
                 self._source = _WakeableFeed(Feed(self._connection, self._state))
-                # This does not run at interpreter exit, when a daemon thread may still be reading.
+                # The finalizer does not run at interpreter exit, when a daemon thread may still be reading.
                 self._finalizer = finalize(self, self._source.close)
             return self._source
 
@@ -206,7 +206,7 @@ class Watch:
             source.close()
 
 
-_watches_lock = native.allocate_rlock()  # reentrant: the garbage collector may close a client while it is held
+_watches_lock = native.allocate_rlock()  # reentrant, because the garbage collector may close a client at any point
 
 
 def _replace_lock() -> None:
@@ -218,7 +218,7 @@ register_fork_hook(_replace_lock)
 
 
 class WatchSet:
-    """The watches of a client, which are closed with it."""
+    """A client's watches, which are closed when the client is closed."""
 
     def __init__(self) -> None:
         self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()
@@ -235,7 +235,7 @@ class WatchSet:
 
 
 class _WakeableFeed:
-    """A feed, paired with a waker that interrupts waits for it."""
+    """A feed, paired with a waker that can interrupt a reader that is waiting on it."""
 
     def __init__(self, feed: Feed) -> None:
         self.feed = feed

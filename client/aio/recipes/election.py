@@ -31,7 +31,7 @@ class Leadership:
 
     @property
     def lost(self) -> asyncio.Event:
-        """An event that is set when leadership is lost, but not on resignation."""
+        """An event that is set when leadership is lost, but not when the leader resigns."""
         return self.lease.lost
 
     def check(self) -> None:
@@ -134,7 +134,7 @@ class Election:
         return list_candidates(await self._client.describe(self._name), self._name)
 
     def observe(self) -> Observation[Leader | None]:
-        """Return an iterator that yields the leader, or None, now and after each change. Close it after use."""
+        """Return an iterator that yields the current leader (or None) and then each change. Close it after use."""
         return Observation(self._client, self._name, fetch=self.leader)
 
     def stable(self) -> StableLeadership:

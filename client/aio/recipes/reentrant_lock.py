@@ -16,8 +16,8 @@ from ..task_id import current_task_id
 class ReentrantLock:
     """A lock that can be acquired again by the task that holds it.
 
-    Nested acquisitions return the same lease immediately, and the outermost release ends it. Reentrancy applies only to
-    acquisitions made through the same object.
+    Nested acquisitions return the same lease immediately, and only the outermost release ends it. Reentrancy applies
+    only to acquisitions made through the same object.
 
     >>> async def example(client):
     ...     lock = client.reentrant_lock("ledger")

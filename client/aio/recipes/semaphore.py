@@ -122,7 +122,7 @@ class Semaphore:
             return own_entries[-1]
         if not entries:
             raise LockMisused("nothing to release: no lease was acquired through this object")
-        # The release could be meant for any of these leases, so never free more units than the intended one may hold.
+        # The caller could mean any of these leases, so never risk freeing more units than the intended one holds.
         if lost_entries := [entry for entry in entries if not entry.lease.held]:
             return lost_entries[-1]
         if len({entry.lease.resources[0].count for entry in entries}) > 1:
@@ -147,7 +147,7 @@ class Semaphore:
 
         Raises:
             LeaseLost: the lease was lost inside the block.
-            LockMisused: called outside an `async with` statement with no unique matching lease; none is released.
+            LockMisused: this was called directly and there is no unique matching lease; nothing was released.
         """
         await self._unit_lock._exit_statement(exc_type, error, traceback, statement)  # noqa: SLF001 - package-private
 

@@ -24,7 +24,7 @@ _job_lease: Final[ContextVar[Lease]] = ContextVar("lessor_job_lease")
 
 
 def job_lease() -> Lease:
-    """Return the lease of the running singleton job, for example to pass on its token or check that it is held.
+    """Return the lease of the running singleton job, e.g. to get its token or to check that it is still held.
 
     This also works in functions that the job calls.
 
@@ -60,10 +60,10 @@ def singleton(
 
     Args:
         name: the name of the job, and of the lease held while it runs. A second lease, with the suffix ".started",
-            records the start.
+            records that the job has started.
         client: the client to use. By default, each call opens its own connection to LESSOR_ENDPOINTS.
         timeout: how long to wait if the job is running elsewhere or has just run. After that, the call is skipped and
-            returns SKIPPED. If the service becomes unreachable, it raises AcquireTimeout or Unavailable instead.
+            returns SKIPPED. If the service is unreachable, the call raises AcquireTimeout or Unavailable instead.
         min_hold: the minimum time between two starts, even if the job finishes or dies sooner. Choose a value greater
             than the clock skew between hosts and less than the interval between runs.
         ttl: the TTL of the lease, which is renewed while the function runs.

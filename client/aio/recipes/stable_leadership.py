@@ -22,8 +22,8 @@ class StableLeadership:
     When that happens, `changed` is set, `check` raises LeadershipChanged, and the block is cancelled, so that the
     `async with` statement raises LeadershipChanged too.
 
-    A new value proclaimed by the same leader does not count as a change. Detection depends on the service being
-    reachable. The leader itself should use `Leadership.lost`, which does not.
+    A new value proclaimed by the same leader does not count as a change. Changes are detected only while the service is
+    reachable. The leader itself should use `Leadership.lost`, which works even when the service is unreachable.
 
     >>> async def example(client):
     ...     leadership = await client.election("primary").campaign()
@@ -78,8 +78,8 @@ class StableLeadership:
         if self._observation is not None:
             await self._observation.close()
         # Do not swallow a concurrent cancellation from another source.
-        only_cause = self._cancelled and task is not None and task.uncancel() <= self._initial_cancelling
-        if only_cause and isinstance(error, asyncio.CancelledError):
+        cancelled_only_here = self._cancelled and task is not None and task.uncancel() <= self._initial_cancelling
+        if cancelled_only_here and isinstance(error, asyncio.CancelledError):
             raise self._change or leader_changed_error(self.leader) from error
         if error is None:
             self.check()

@@ -17,9 +17,10 @@ from ..lease_client import LeaseClient
 class Workers:
     """Takes up to `capacity` of the named tasks, and leaves the rest to other workers that use the same names.
 
-    The worker tries all potentially free tasks concurrently, and immediately releases any grants beyond its capacity.
-    Iterating yields the lease of each task that it wins. Iteration blocks while the worker is at capacity, and resumes
-    when this or another worker releases or loses a lease. Only one coroutine should take tasks from a worker.
+    The worker concurrently tries to acquire every task that might be free, and immediately releases any grants beyond
+    its capacity. Iterating yields the lease of each task that it wins. Iteration blocks while the worker is at
+    capacity, and resumes when this or another worker releases or loses a lease. Only one coroutine should take tasks
+    from a worker.
 
     Based on an example from YDB.
 
@@ -142,7 +143,7 @@ async def _release_all(leases: Iterable[Lease]) -> None:
         responses.append(loop.create_future())
         lease._begin_release(on_done=functools.partial(_resolve, responses[-1]))  # noqa: SLF001 - package-private
     if responses:
-        # Without a response, the client keeps retrying in the background, or the lease expires.
+        # If there is no response, the client keeps retrying in the background, or else the lease expires.
         await asyncio.wait(responses)
 
 

@@ -26,7 +26,7 @@ class Barrier:
     """A reusable barrier that blocks each party until all have arrived. All parties must pass the same `parties`.
 
     A party that dies while waiting counts as present until its lease expires. Once all parties have left, no state
-    remains in the service. If the last one gave up during an outage, the next round cleans up.
+    remains in the service. If the last party gives up during an outage, the next round cleans up after it.
 
     >>> barrier = client.barrier("loaded", 2)
     >>> other = threading.Thread(target=barrier.wait)
@@ -70,7 +70,7 @@ class Barrier:
             while True:
                 event = watch.next(timeout=deadline.remaining_at_most(LEASE_CHECK_INTERVAL_S))
                 if may_open_gate(event) and self._has_opened(round_id):
-                    return  # if this party lost its presence lease, `wait` raises on releasing it
+                    return  # if the presence lease was lost, `wait` will raise when it releases that lease
                 presence.check()
                 if event is None and deadline.expired:
                     self._withdraw(round_id, presence)
@@ -93,7 +93,8 @@ class Barrier:
                         gate.erase()
         if opened:
             return
-        # Without the gate, the outcome is indefinite: its holder may have counted this party and released the others.
+        # If the gate lock was not acquired, the outcome is indefinite: its holder may have counted this party and let
+        # the others through.
         raise AcquireTimeout(f"not all {self._parties} parties arrived in time", indefinite=gate is None)
 
     def _has_opened(self, round_id: bytes) -> bool:

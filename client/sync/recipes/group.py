@@ -100,5 +100,5 @@ class Group:
         return list_members(about.leases, self._members)
 
     def observe(self) -> Observation[list[Member]]:
-        """Return an iterator that yields the member list now and after each change. Close it after use."""
+        """Return an iterator that yields the current member list and then each new one. Close it after use."""
         return Observation(self._client, self._members, fetch=self.members)

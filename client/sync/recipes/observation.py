@@ -13,7 +13,7 @@ T = TypeVar("T")
 
 
 class Observation(Generic[T]):
-    """Yields the current value, and then each new value as it changes. Short-lived values may be skipped."""
+    """Yields the current value, and then the new value after each change. Short-lived values may be skipped."""
 
     def __init__(self, client: LeaseClient, name: Name, *, fetch: Callable[[], T]) -> None:
         self._watch = client.watch(name)

@@ -34,5 +34,5 @@ class Party:
         return list_members(self._client.describe(self._name), self._name)
 
     def observe(self) -> Observation[list[Member]]:
-        """Return an iterator that yields the member list now and after each change. Close it after use."""
+        """Return an iterator that yields the current member list and then each new one. Close it after use."""
         return Observation(self._client, self._name, fetch=self.members)

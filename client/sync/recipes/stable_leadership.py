@@ -25,8 +25,8 @@ class StableLeadership:
     When that happens, `changed` is set, and LeadershipChanged is raised by `check` and at the end of the `with`
     block.
 
-    A new value proclaimed by the same leader does not count as a change. Detection depends on the service being
-    reachable. The leader itself should use `Leadership.lost`, which does not.
+    A new value proclaimed by the same leader does not count as a change. Changes are detected only while the service is
+    reachable. The leader itself should use `Leadership.lost`, which works even when the service is unreachable.
 
     >>> leadership = client.election("primary").campaign()
     >>> with client.stable_leadership("primary") as scope:

@@ -24,9 +24,10 @@ Outcome = Lease | LessorError | None
 class Workers:
     """Takes up to `capacity` of the named tasks, and leaves the rest to other workers that use the same names.
 
-    The worker tries all potentially free tasks concurrently, and immediately releases any grants beyond its capacity.
-    Iterating yields the lease of each task that it wins. Iteration blocks while the worker is at capacity, and resumes
-    when this or another worker releases or loses a lease. Only one thread should take tasks from a worker.
+    The worker concurrently tries to acquire every task that might be free, and immediately releases any grants beyond
+    its capacity. Iterating yields the lease of each task that it wins. Iteration blocks while the worker is at
+    capacity, and resumes when this or another worker releases or loses a lease. Only one thread should take tasks
+    from a worker.
 
     Based on an example from YDB.
 
@@ -175,7 +176,7 @@ def _release_all(leases: Iterable[Lease]) -> None:
             if lease._connection.can_wait():  # noqa: SLF001 - package-private
                 responses.append((lease, response))
         for lease, response in responses:
-            # Without a response, the client keeps retrying in the background, or the lease expires.
+            # If there is no response, the client keeps retrying in the background, or else the lease expires.
             with suppress(Unavailable, ServiceBusy, ClientClosed):
                 lease._connection.wait(response)  # noqa: SLF001 - package-private
     except BaseException:
