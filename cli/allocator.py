@@ -11,7 +11,7 @@ def use_single_arena() -> None:
     """Let every thread reuse memory freed by the others. Must be called before any thread starts.
 
     By default glibc keeps freed memory in per-thread arenas. A node's loop moves to a new thread after each
-    long-running turn, so the node would retain the combined peak memory of many turns rather than that of one.
+    long-running turn, so the node would retain the peak memory of many turns combined instead of just one.
     """
     if sys.platform == "linux" and hasattr(libc := ctypes.CDLL(None), "gnu_get_libc_version"):
         libc.mallopt(M_ARENA_MAX, 1)

@@ -77,9 +77,9 @@ READ_ONLY_COMMANDS: Final = frozenset(
 
 
 def build_parser(only: str = "") -> Parser:
-    """Build a parser for the command `only`, or for all commands if there is no such command.
+    """Build the parser. If `only` names a command, register just that command.
 
-    Importing every command costs CPU time that a health check would take from its node every few seconds.
+    Importing every command is expensive, and health checks run the CLI on the node every few seconds.
     """
     from .. import __version__
 
@@ -100,7 +100,7 @@ def main(argv: Sequence[str] | None = None, on_loaded: Callable[[], object] = la
     try:
         try:
             return _run(argv, on_loaded)
-        finally:  # --help leaves through SystemExit
+        finally:  # --help exits by raising SystemExit
             sys.stdout.flush()
     except BrokenPipeError:
         _discard_output()

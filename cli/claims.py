@@ -18,8 +18,8 @@ NO_HOLDER = dict.fromkeys("holder token mode count ttl expires_in held_for sessi
 class PathClaims:
     """The claims that affect one path.
 
-    `holders` hold the path itself, `overlapping` hold an ancestor or a descendant, and `waiting` is the queue.
-    `observing` counts the clients that are waiting for the path to become free without joining the queue.
+    `holders` lists the leases on the path itself, `overlapping` lists the leases on its ancestors and descendants, and
+    `waiting` is the queue. `observing` counts the clients that are waiting outside the queue for the path to be freed.
     """
 
     path: Path
@@ -51,7 +51,7 @@ def claims_at(path: Path, views: Iterable[LeaseView]) -> PathClaims:
 
 
 def claims_by_path(views: Iterable[LeaseView]) -> list[tuple[str, PathClaims]]:
-    """Return the namespace and the claims of every path that has a holder or a waiter, sorted by namespace and path."""
+    """Return (namespace, claims) for every path that has a holder or a waiter, sorted by namespace and path."""
     by_path: dict[tuple[str, Path], list[LeaseView]] = {}
     for view in views:
         for resource in view.resources:
@@ -60,7 +60,7 @@ def claims_by_path(views: Iterable[LeaseView]) -> list[tuple[str, PathClaims]]:
 
 
 def describe_if_allowed(client: Client, path: Path) -> Description | None:
-    """Describe a path that the user did not name. Return None if the client's key has no access to it."""
+    """Describe a path that the user did not explicitly ask about. Return None if the client's key cannot access it."""
     try:
         return client.about(path)
     except NotAllowed:
@@ -68,7 +68,7 @@ def describe_if_allowed(client: Client, path: Path) -> Description | None:
 
 
 def find_closed_ancestors(client: Client, path: Path) -> dict[Path, Lapse]:
-    """Return the ancestors of a path that are in their lock delay, which blocks the path as well."""
+    """Return the path's ancestors that are under a lock delay. A delay on an ancestor also blocks the path."""
     ancestors = {path[:depth]: describe_if_allowed(client, path[:depth]) for depth in range(len(path))}
     return {prefix: info.lapse for prefix, info in ancestors.items() if info and info.lapse and info.lapse.closed_for}
 
@@ -86,7 +86,7 @@ def overlaps(left: Path, right: Path) -> bool:
 
 
 def conflicts_with(view: LeaseView, resource: Resource) -> bool:
-    """Return whether the claim conflicts with the resource, judging only by paths and modes."""
+    """Return whether the claim conflicts with the resource, based only on paths and modes."""
     return any(
         overlaps(other.path, resource.path) and not (other.mode == resource.mode == Mode.READ)
         for other in view.resources
@@ -134,7 +134,7 @@ def _mode_fields(resource: Resource) -> dict[str, Any]:
 
 
 def claims_to_json(namespace: str, claims: PathClaims) -> dict[str, Any]:
-    """Serialize the claims on a path. Every key is always present; the holder's fields are null if there is none."""
+    """Serialize the claims on a path. Every key is always present; holder fields are null if it is not held."""
     holders = [holder_to_json(view, claims.path) for view in claims.holders]
     return {
         "name": "/".join(claims.path),

@@ -1,4 +1,4 @@
-"""Loads and validates the TOML configuration file. Letter case, line endings and byte order marks do not matter."""
+"""Loads and validates the TOML configuration file. Tolerates any letter case, line endings or byte order mark."""
 
 import codecs
 import re
@@ -29,7 +29,7 @@ def load_config(path: str, root_parser: Parser) -> ConfigFile | None:
         command = commands[name]
         _check_keys(settings, set() if command.subcommands else command.parser.option_names(), f"`lessor {name}`", {})
     shared = {option for command in commands.values() for option in command.parser.shared_option_names()}
-    # Reversed, so that the first command with a given option is the one suggested.
+    # Iterate in reverse, so that the hint names the first command that has the option.
     sections = {option: name for name in reversed(commands) for option in commands[name].parser.option_names()}
     _check_keys(config.top_level, shared, "lessor", sections)
     return config

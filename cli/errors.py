@@ -44,7 +44,7 @@ class MissingExtra(Exception):
 def explain_error(error: Exception, endpoints: Sequence[str] = (), *, read_only: bool = False) -> str:
     """Build the message to print for an error.
 
-    If the request got no response, `endpoints` are queried to find out why. A `read_only` request has no side effects.
+    If the request got no response, query `endpoints` to find out why. Set `read_only` if it has no side effects.
     """
     text = str(error)
     if isinstance(error, KeyRefused):
@@ -62,7 +62,7 @@ def explain_error(error: Exception, endpoints: Sequence[str] = (), *, read_only:
 
 
 def diagnose_outage(endpoints: Sequence[str]) -> str:
-    """Query the nodes' status and explain why the service is unavailable. Return "" if it is available."""
+    """Query the nodes for their status and explain why the service is unavailable. Return "" if it is available."""
     try:
         cluster = ask_status(endpoints, STATUS_TIMEOUT_S)
     except NoDescriptors as error:
@@ -113,6 +113,6 @@ def guard_server_import(feature: str) -> Iterator[None]:
 
 
 def require_server(feature: str) -> None:
-    """Raise `MissingExtra` up front, rather than let a child process fail on the import."""
+    """Raise `MissingExtra` up front, instead of letting a child process fail with an import error."""
     with guard_server_import(feature):
         from ..actors import node  # noqa: F401 - the import is the check

@@ -1,7 +1,7 @@
 """Exit codes. Each code has the same meaning in every command.
 
-`lessor lock` passes on the exit code of the command it ran, so its own codes start at 120: above the range that most
-programs use, and below 128, where shells start to report signals.
+`lessor lock` propagates the exit code of the command it ran, so its own codes start at 120. That is above the range
+that most programs use, and below the range from 128 up that shells use to report signals.
 """
 
 from collections.abc import Iterable
@@ -20,7 +20,7 @@ NODE_FAILED: Final = 70
 """A node component failed or hung, or the data directory is in use. This may be transient, so a restart can help."""
 
 OUTPUT_ERROR: Final = 74
-"""The output could not be written, e.g. to a full disk. The result is lost, but any requested change was applied."""
+"""The output could not be written (e.g. the disk is full). The result is lost, but any requested change was applied."""
 
 NODE_UNUSABLE: Final = 78
 """The data directory is corrupt, missing or not writable, or belongs to another node. A restart will not help."""
@@ -50,7 +50,7 @@ BROKEN_PIPE: Final = SIGNALLED + 13
 
 
 def from_interrupt(interrupt: KeyboardInterrupt) -> int:
-    """Return the exit code for the signal number that the exception carries, or for Ctrl-C if it carries none."""
+    """Return the exit code for the signal number stored in the exception, defaulting to Ctrl-C."""
     return SIGNALLED + interrupt.args[0] if interrupt.args else INTERRUPTED
 
 
@@ -71,7 +71,7 @@ MEANINGS: Final = {
 
 
 def format_help(codes: Iterable[str], command: str, failure: str) -> str:
-    """Format the exit code table in the help of `command`. `failure`, if set, describes exit code 1."""
+    """Format the exit code table for the help text of `command`. `failure`, if set, describes exit code 1."""
     meanings = MEANINGS | {"1": failure or MEANINGS["1"]}
     return "\n".join(f"{code:7}{_strip_command_prefix(command, meanings[code])}" for code in codes)
 

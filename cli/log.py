@@ -52,7 +52,7 @@ def _format_time(record: logging.LogRecord) -> str:
 
 
 def _format_traceback(record: logging.LogRecord) -> str:
-    """Return the record's traceback, or "" if there is none. A `LessorError` is self-explanatory and gets none."""
+    """Return the record's traceback, or "" if there is none. It is omitted for a self-explanatory `LessorError`."""
     error = record.exc_info[1] if record.exc_info else None
     return "" if error is None or isinstance(error, LessorError) else "".join(traceback.format_exception(error))
 

@@ -4,7 +4,7 @@ import gc
 import os
 import sys
 
-TYPE_CHECKING = False  # importing `typing` for this would delay installing the SIGINT handler
+TYPE_CHECKING = False  # importing this from `typing` would delay installing the SIGINT handler
 if TYPE_CHECKING:
     from typing import NoReturn
 
@@ -45,7 +45,7 @@ def main() -> int:
 
 
 def _exit(_signum: int, _frame: object) -> "NoReturn":
-    # Exit directly: an exception raised during imports or interpreter shutdown can surface anywhere and get printed.
+    # Exit without raising. During imports or interpreter shutdown, an exception can surface anywhere and get printed.
     os._exit(INTERRUPTED)
 
 

@@ -1,4 +1,4 @@
-"""Parses the NAME argument, which is a single segment or, with --path, a path; and formats paths for output."""
+"""Parses the NAME argument (a single segment, or a full path with --path) and formats paths for output."""
 
 import argparse
 from typing import Any, Final
@@ -23,7 +23,7 @@ def add_name_argument(
     multiple: bool = False,
     runs_command: bool = False,
 ) -> None:
-    """Add the NAME argument and the `--path` switch, which controls how it is parsed."""
+    """Add the NAME argument and the `--path` switch, which controls how NAME is parsed."""
     parser.positional(help, *extra, required=required, multiple=multiple, runs_command=runs_command)
     parser.switch("--path", help="treat NAME as a path: users/42 is below users, and / is the whole namespace")
 

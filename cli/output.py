@@ -99,7 +99,7 @@ def print_list(
     numeric_columns: Iterable[str] = (),
     empty_message: str,
 ) -> int:
-    """Print `objects` under `key` with `--json`, or else `rows` as a table, and return the exit code.
+    """Print `rows` as a table or, if `--json` is set, print `objects` under `key`. Return the exit code.
 
     A leading NAMESPACE column is omitted unless `--all` is set.
     """

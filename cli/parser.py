@@ -63,12 +63,12 @@ class _Option(NamedTuple):
 
     @property
     def is_shared(self) -> bool:
-        """Whether the option means the same in every command that accepts it."""
+        """Whether the option has the same meaning in every command that accepts it."""
         return self.env_var.startswith(ENV_PREFIX)
 
 
 class Parser(argparse.ArgumentParser):
-    """The parser of one command, with environment and file fallbacks and one-line error messages.
+    """The parser for one command. Options fall back to the environment and the config file, and errors fit on one line.
 
     `codes` lists the exit codes to show in the help, and `failure` describes exit code 1 for this command.
     """
@@ -123,7 +123,7 @@ class Parser(argparse.ArgumentParser):
         Args:
             flags: the option strings, with the long form last.
             help: the help text, to which the default and the environment variable are appended.
-            default_text: how the help displays the default, if not as `str(default)`.
+            default_text: how to display the default in the help. Defaults to `str(default)`.
             required: whether the option must be set on the command line, in the environment or in the file.
             env_var: overrides the environment variable derived from the flag. Pass "" for none, which is needed
                 when another command gives that variable a different meaning.
@@ -175,7 +175,7 @@ class Parser(argparse.ArgumentParser):
     # --- parsing the command line ------------------------------------------------------------------------------------
 
     def assign_extra_args(self, args: argparse.Namespace, unknown: list[str]) -> None:
-        """Assign the positional arguments that argparse left over because they follow an option."""
+        """Assign the positional arguments that argparse did not consume because they follow an option."""
         if any(text.startswith("-") for text in unknown):
             self._reject_argument(next(text for text in unknown if text.startswith("-")))
         for text in unknown:
@@ -191,7 +191,7 @@ class Parser(argparse.ArgumentParser):
         """Assign the names that follow the first `--`, and return the command to run, if any."""
         missing = self._missing_positionals(args)
         if rest and self.runs_command and missing and rest[0].startswith("-") and rest[1:2] == ["--"]:
-            # Require the leading dash, so that part of the command is never taken for a NAME that the user forgot.
+            # Require the leading dash, so that part of the command is never mistaken for NAME if the user omitted it.
             args.name, rest = [rest[0]], rest[2:]
         elif rest and self._multiple_names and not self.runs_command and missing:
             args.name, rest = rest, None
@@ -244,7 +244,7 @@ class Parser(argparse.ArgumentParser):
         super()._check_value(action, value)
 
     def resolve_options(self, args: argparse.Namespace, config: ConfigFile | None = None) -> None:
-        """Fill in the options missing from the command line: from the environment, then the file, then the defaults."""
+        """Resolve options not given on the command line, trying the environment, then the file, then the default."""
         missing = []
         args.on_command_line = set()
         for option in self._options:
@@ -400,7 +400,7 @@ class _HelpFormatter(argparse.RawDescriptionHelpFormatter):
         super().__init__(prog, max_help_position=28, width=width)
 
     def add_argument(self, action: argparse.Action) -> None:
-        """Widen the first column for subcommands: argparse ignores their indentation and would wrap the longest."""
+        """Widen the first column for subcommands. argparse ignores their indentation and would wrap the longest one."""
         super().add_argument(action)
         if isinstance(action, Commands):
             self._action_max_length += self._indent_increment

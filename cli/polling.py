@@ -11,13 +11,13 @@ from .output import print_error
 POLL_INTERVAL_S: Final = 0.05
 
 POLL_TIMEOUT_S: Final = 2.0
-"""The timeout of each status poll. It is short because some nodes may be down."""
+"""The timeout for each status poll. It is short because some nodes may be down."""
 
 PROGRESS_INTERVAL_S: Final = 3.0
 
 
 def poll_members(endpoints: list[str]) -> ClusterStatus:
-    """Fetch the status of these endpoints, and of any other members that the responses list."""
+    """Fetch the status from these endpoints and from any other members listed in their responses."""
     cluster = ask_status(endpoints, POLL_TIMEOUT_S)
     if not cluster.answers:
         return cluster

@@ -9,7 +9,8 @@ from typing import Final
 STDIN, STDOUT, STDERR = range(3)
 
 REOPEN_FLAGS: Final = {STDIN: os.O_RDONLY, STDOUT: os.O_RDONLY, STDERR: os.O_WRONLY}
-"""How to reopen each standard stream if it is closed. stdout is read-only so that lost output is an error."""
+"""The flags for reopening a closed standard stream. stdout is opened read-only so that writes fail instead of being
+silently discarded."""
 
 
 def normalize_state() -> None:
@@ -19,7 +20,7 @@ def normalize_state() -> None:
     # Escape characters that the output encoding cannot represent, instead of raising.
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")
-    # Unbuffered, so that a failed write is not retried by the final flush, which would change the exit code.
+    # Make stderr unbuffered. Otherwise, the final flush would retry a failed write and change the exit code.
     sys.stderr = io.TextIOWrapper(
         io.FileIO(STDERR, "w", closefd=False),  # `python -u` does the same
         encoding=sys.stderr.encoding if sys.stderr else "utf-8",
@@ -29,7 +30,7 @@ def normalize_state() -> None:
 
 
 def _open_standard_streams() -> None:
-    """Point closed standard streams at /dev/null. Otherwise a socket could take the descriptor and receive output."""
+    """Point closed standard streams at /dev/null. Otherwise a socket could reuse the descriptor and receive output."""
     for fd, flags in REOPEN_FLAGS.items():
         try:
             os.fstat(fd)
@@ -54,7 +55,7 @@ def _reset_signals() -> None:
 
 
 def decode_argument(argument: str) -> str:
-    """Decode an argument as UTF-8 if the locale could not, so that a name is the same in a terminal and under cron."""
+    """Decode an argument as UTF-8 if the locale's encoding failed, so names match in a terminal and under cron."""
     try:
         argument.encode()
     except UnicodeEncodeError:  # undecodable bytes were preserved as surrogates

@@ -15,14 +15,15 @@ QUEUE_SIZE_MAX: Final = 10_000
 """How many writes (mostly single lines, 1–2 MB in total) may be queued. Further writes are dropped."""
 
 RESUME_THRESHOLD: Final = QUEUE_SIZE_MAX // 2
-"""Dropping continues until the queue is this short, so a slow reader sees a few long gaps, not many short ones."""
+"""Once dropping starts, it continues until the queue is below this size. That way, a slow reader sees a few long gaps
+instead of many short ones."""
 
 DRAIN_TIMEOUT_S: Final = 2.0
 """How long to wait at exit for queued output to be written."""
 
 
 class NonBlockingWriter(io.TextIOBase):
-    """A text stream that hands its writes to a background thread, and drops them rather than block.
+    """A text stream that hands its writes to a background thread, and drops them instead of blocking.
 
     `write` is safe to call from any thread and from a signal handler. `format_notice` receives the number of dropped
     lines and returns the line to write in their place.

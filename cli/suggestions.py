@@ -72,7 +72,7 @@ def suggest_option(word: str, candidates: Iterable[str]) -> str:
 
 
 def did_you_mean(word: str, candidates: Iterable[str], prefix: str = "") -> str:
-    """Suggest the closest of the candidates, or return "" if nothing is close.
+    """Suggest the closest candidate, or return "" if nothing is close.
 
     >>> did_you_mean("lok", ["lock", "ls"], "lessor "), did_you_mean("x", ["lock"])
     ('; did you mean `lessor lock`?', '')

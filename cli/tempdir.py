@@ -24,7 +24,7 @@ class TempDir:
 def temporary_directory(prefix: str, parent: Path | None = None) -> Iterator[TempDir]:
     """Create a directory and remove it when the block exits.
 
-    Inside the block, SIGTERM and SIGHUP raise KeyboardInterrupt as Ctrl-C does, with the signal number as its argument.
+    Inside the block, Ctrl-C, SIGTERM and SIGHUP all raise KeyboardInterrupt, with the signal number as its argument.
     Signals that are ignored or already have a handler are left alone.
     """
     previous = {signum: signal.getsignal(signum) for signum in TERMINATION_SIGNALS}

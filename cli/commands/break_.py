@@ -87,7 +87,7 @@ def _to_json(lease: LeaseView, reason: str) -> dict[str, Any]:
 
 
 def _find_lease(client: Client, options: argparse.Namespace) -> LeaseView | None:
-    """Return the lease to break. Unless exactly one matches, print an error and return None."""
+    """Return the lease to break. If there is not exactly one match, print an error and return None."""
     if options.token is not None:
         lease = client.validate(options.token)
         if lease is None:

@@ -114,7 +114,7 @@ def run_command(options: argparse.Namespace) -> int:
         return _run_and_report(options)
     except OSError as error:
         if error.filename is None:
-            raise  # a failed write to stdout, which is handled centrally
+            raise  # a write to stdout failed, which `app.main` handles
         print_error("chaos", f"cannot write {error.filename}: {error.strerror}")
         return exit_codes.OUTPUT_ERROR
 
@@ -145,7 +145,7 @@ def _run_and_report(options: argparse.Namespace) -> int:
 
 
 def validate_run_options(options: argparse.Namespace) -> None:
-    """Validate `--seconds`, `--clients` and `--report`, which `make chaos` also takes."""
+    """Validate `--seconds`, `--clients` and `--report`, which `make chaos` also accepts."""
     error = options.parser.error
     if options.seconds > SECONDS_MAX:
         error(f"--seconds must be at most {SECONDS_MAX:g}, got {options.seconds:g}")

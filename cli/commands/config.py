@@ -37,7 +37,7 @@ ALL_COMMANDS: Final = "all"
 """Shown in place of a command name when a setting applies to more than one command."""
 
 Row = tuple[str, str, Setting | None]
-"""A command, an option name and its setting, which is None if a required option is not set."""
+"""A (command, option name, setting) tuple. The setting is None if a required option is not set."""
 
 
 def register(commands: "Commands[Parser]") -> None:
@@ -81,7 +81,7 @@ def _list_options(command: CommandNode, config: ConfigFile | None) -> list[Row]:
 
 
 def _list_overrides(commands: Iterable[CommandNode], config: ConfigFile | None) -> list[Row]:
-    """List every setting that is not a default. A setting shared by several commands appears once."""
+    """List every setting that overrides a default. A setting shared by several commands appears only once."""
     commands_by_setting: dict[tuple[str, Setting], list[str]] = {}
     for command in commands:
         for name, option, setting in _list_options(command, config):

@@ -59,7 +59,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _hold(lease: Lease, options: argparse.Namespace, signals: SignalReceiver) -> int:
-    """Hold the lease until a signal arrives, then release it. Report the loss if it ends first."""
+    """Hold the lease until a signal arrives, then release it. If the lease is lost first, report that."""
     _print_event(lease, options, "granted", _format_grant(lease, options))
     while lease.held:
         received = signals.next(CHECK_INTERVAL_S)

@@ -75,7 +75,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _initialize(options: argparse.Namespace) -> tuple[ClusterStatus, bool]:
-    """Poll until the cluster is initialized. Return its status and whether this command initialized it."""
+    """Poll until the cluster is initialized. Return its status and whether it was this command that initialized it."""
     deadline, progress = time.monotonic() + options.request_timeout, Progress("init")
     request_sent = False
     while True:

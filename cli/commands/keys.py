@@ -219,7 +219,7 @@ def run_revoke(options: argparse.Namespace) -> int:
 def _update_rule(options: argparse.Namespace, changed_label: str, unchanged_label: str, **quota: int | None) -> int:
     is_allow, has_namespace = options.subcommand == "allow", "namespace" in options.on_command_line
     is_scoped = options.under or options.all or (has_namespace and not is_allow and not options.public)
-    # Ignoring a scope that does not apply would grant or revoke more than the user asked for.
+    # Reject a scope that does not apply. Ignoring it would grant or revoke more than the user asked for.
     if options.right is None and is_scoped:
         raise BadRequest("--namespace, --under and --all set the scope of a right, so they require --right")
     if options.right == "operate" and is_allow and has_namespace:

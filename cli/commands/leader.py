@@ -74,7 +74,7 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _check_transfer(cluster: ClusterStatus, successor: int | None) -> str:
-    """Return why leadership cannot be transferred, or "" if it can."""
+    """Return the reason why leadership cannot be transferred, or "" if it can."""
     if not cluster.healthy:
         return explain_unhealthy(cluster)
     responsive = {status.node for status in cluster.answers}
@@ -88,7 +88,7 @@ def _check_transfer(cluster: ClusterStatus, successor: int | None) -> str:
 
 
 def _describe_unreachable(cluster: ClusterStatus, node_id: int) -> str:
-    """Report that a node did not respond, and suggest its address if it is a member."""
+    """Return a message saying that a node did not respond. If the node is a member, suggest adding its address."""
     addresses = [member.endpoint for status in cluster.answers for member in status.members if member.node == node_id]
     hint = f"; try adding {addresses[0]}" if addresses else ""
     return f"node {node_id} did not respond at any of --endpoints{hint}"

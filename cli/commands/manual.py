@@ -121,7 +121,7 @@ def _render_examples(text: str) -> Iterator[str]:
 
 
 def _render_paragraphs(text: str) -> Iterator[str]:
-    """Render paragraphs. An indented line is either a list item or literal input."""
+    """Render paragraphs. An indented line is either a list item or text to be typed verbatim."""
     for paragraph in text.strip("\n").split("\n\n"):
         started = False
         for line in paragraph.splitlines():

@@ -163,8 +163,8 @@ def _build_request(options: argparse.Namespace, leader: StatusResponse) -> Chang
     if kind is not ChangeKind.REMOVE:
         endpoint = options.endpoint or (member.endpoint if member else "")
     if kind is ChangeKind.ADD and member and member.endpoint == endpoint:
-        incarnation = member.joined_as  # a node that has already been added need not be running
-    # Replacing a non-member needs no incarnation: the leader refuses it with a clearer error.
+        incarnation = member.joined_as  # a node that has already been added does not have to be running
+    # Skip the incarnation lookup when replacing a non-member. The leader will refuse with a clearer error.
     if not incarnation and (kind is ChangeKind.ADD or (kind is ChangeKind.REPLACE and member)):
         incarnation = _query_joining_node(node_id, endpoint, leader).joined_as
     return ChangeMember(1, kind, node_id, endpoint, incarnation, leader.epoch)
@@ -198,9 +198,9 @@ def _is_applied(request: ChangeMember, leader: StatusResponse) -> bool:
 def _wait_for_leader(
     endpoints: list[str], deadline: float, *, min_epoch: int = 0, ignore_node: int = 0
 ) -> tuple[StatusResponse, str]:
-    """Wait until the leader has reached `min_epoch` and every responding member except `ignore_node` is at its epoch.
+    """Wait until the leader has reached `min_epoch` and every responding member is at the same epoch as the leader.
 
-    Return the leader's status and endpoint.
+    `ignore_node` is left out of the comparison. Return the leader's status and endpoint.
     """
     while True:
         cluster = poll_members(endpoints)

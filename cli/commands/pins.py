@@ -1,4 +1,4 @@
-"""`lessor pin`, `unpin` and `pins`: manage pins, which keep the leases on a name from expiring."""
+"""`lessor pin`, `unpin` and `pins`: manage pins, which prevent the leases on a name from expiring."""
 
 import argparse
 from typing import Any

@@ -59,12 +59,12 @@ CODES: Final = "0 1 2 70 78"
 LOOPBACK: Final = "127.0.0.1"
 
 GC_THRESHOLDS: Final = (10_000, 4, 2_500)
-"""Garbage collector thresholds. The last makes full collections rare, since they would free almost nothing. The first
-two keep young collections short during snapshot installation, because a collection pauses every thread."""
+"""Garbage collector thresholds. The third makes full collections rare, since they would free almost nothing. The first
+two keep young-generation collections short during snapshot installation, because a collection pauses every thread."""
 
 SWITCH_INTERVAL_S: Final = 0.001
-"""How long a thread can hold the GIL while another waits for it. While another thread is busy, every system call in the
-event loop can be delayed by this much. Python's default of 5 ms would dominate request latency."""
+"""How long a thread can hold the GIL while another is waiting for it. Whenever another thread is busy, each system call
+in the event loop can be delayed by this much. Python's default of 5 ms would dominate request latency."""
 
 SIGNAL_POLL_S: Final = 0.5
 
@@ -291,7 +291,7 @@ def _abort(_role: str, error: BaseException) -> NoReturn:
 
 
 def _exit_code_for(error: BaseException) -> int:
-    from ...storage.failures import DirectoryInUse, StorageForbidden  # the server extra is installed by now
+    from ...storage.failures import DirectoryInUse, StorageForbidden  # the server extra is known to be present
 
     if isinstance(error, Corrupt | ForeignDatabase | StorageForbidden) and not isinstance(error, DirectoryInUse):
         return exit_codes.NODE_UNUSABLE

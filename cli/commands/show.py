@@ -1,4 +1,4 @@
-"""`lessor show`: prints the holders and waiters of a path, and whatever else keeps it from being acquired."""
+"""`lessor show`: prints the holders and waiters of a path, and anything else that is blocking it."""
 
 import argparse
 from typing import Any
@@ -50,7 +50,7 @@ HEADER = "HOLDER TOKEN MODE HELD EXPIRES TTL SESSION DATA".split()
 NUMERIC_COLUMNS = "TOKEN HELD EXPIRES TTL SESSION".split()
 LABEL_WIDTH = 13
 OTHER_NAMES_MAX = 10
-"""How many of the first waiter's other names to look up. Each one costs a request."""
+"""If the first waiter also requested other names, look up at most this many of them. Each lookup costs one request."""
 
 
 def register(commands: "Commands[Parser]") -> None:
@@ -93,7 +93,7 @@ def _remaining_lock_delay(info: Description, closed_ancestors: dict[Path, Lapse]
 
 
 def _find_blockers(client: Client, claims: PathClaims) -> list[tuple[Path, LeaseView]]:
-    """Return the claims that block the first waiter on its other names, all of which must be granted together."""
+    """Return the claims that are blocking the other names that the first waiter must acquire along with this one."""
     if not claims.waiting:
         return []
     first = claims.waiting[0]
@@ -259,7 +259,7 @@ def _print_waiter(position: int, view: LeaseView, path: Path) -> None:
 
 
 def _format_lapse(lapse: Lapse) -> str:
-    if not lapse.token:  # closed by a restore from backup, not by a lease
+    if not lapse.token:  # the delay was caused by a restore from backup, not by a lease ending
         return printable(lapse.why)
     reason = "it expired" if lapse.why == "expired" else printable(lapse.why)
     return f"token {lapse.token} of {printable(lapse.holder)} ended {format_duration(lapse.ended_ago)} ago: {reason}"

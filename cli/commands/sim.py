@@ -45,7 +45,7 @@ lessor sim --exhaustive --mutant no_phase_1        find the shortest trace that 
 
 DEFAULT_WORLDS: Final = 200
 FIRST_SEED: Final = 1
-"""The first seed when searching for a mutant. Matches tests/sim/test_mutants.py."""
+"""The first seed to try when testing a mutant. Matches tests/sim/test_mutants.py."""
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 
@@ -144,7 +144,7 @@ def _load_swarm(options: argparse.Namespace) -> Any:
 
 
 def _report_failure(options: argparse.Namespace, verdict: Any, overrides: dict[str, Any]) -> None:
-    """Print a failure and the command that reproduces it, then shrink it if requested."""
+    """Print a failure and the command that reproduces it, then shrink the failing world if requested."""
     mutant = options.mutant or ""
     command = _load("actors.swarm" if options.shells else "shrink").command(verdict.seed, overrides, mutant)
     print(f"FAILED  {verdict.failure}\nreproduce: {command}")

@@ -35,7 +35,7 @@ lessor status --json | jq '.nodes[] | select(.role == "leader") | .id'
 
 HEADER = "NODE ENDPOINT ROLE BALLOT LEADER CHOSEN APPLIED CLOCK HELD WAITING SESSIONS VERSION".split()
 OBJECT_COUNTS = ("namespaces", "semaphores", "pins", "registers")
-"""Status fields that count stored objects. Namespaces and semaphores count only if they were created explicitly."""
+"""Status fields that count stored objects. Namespaces and semaphores are counted only if created explicitly."""
 NUMERIC_COLUMNS = "CHOSEN APPLIED CLOCK HELD WAITING SESSIONS".split()
 
 

@@ -42,7 +42,7 @@ lessor watch --json | jq -c 'select(.kind == "expired")'
 """
 
 IDLE_TIMEOUT_S: Final = 2.0
-"""How long to go without an event before checking that the service is available."""
+"""How long to wait for an event before checking that the service is still available."""
 
 RETRY_INTERVAL_S: Final = 0.5
 """The delay between checks during an outage."""
@@ -180,7 +180,7 @@ def _describe_outage(cluster: ClusterStatus, endpoints: list[str]) -> str:
 
 
 class EventTimeEstimator:
-    """Estimates the wall-clock time of events from release 0.1 nodes, which carry only the lease clock."""
+    """Estimates wall-clock times for events from release 0.1 nodes. Such events carry only a lease clock reading."""
 
     def __init__(self, endpoints: Sequence[str]) -> None:
         self._endpoints = endpoints

@@ -35,7 +35,8 @@ LOCKTOPUS_PORT=9010 lessor web --log-locks yes               with Locktopus sett
 """
 
 ENV_PREFIX: Final = "LOCKTOPUS_"
-"""`LOCKTOPUS_OPTIONS` use Locktopus's environment variables. Kubernetes sets LESSOR_PORT to mean something else."""
+"""The options in `LOCKTOPUS_OPTIONS` use Locktopus's environment variables. LESSOR_PORT would clash with a variable
+that Kubernetes sets."""
 
 SHUTDOWN_TIMEOUT_S: Final = 3
 """How long shutdown waits for clients to close their connections."""

@@ -23,7 +23,7 @@ from ...tempdir import temporary_directory
 FORMAT_VERSION: Final = 1
 
 STANDARD_STREAM: Final = "-"
-"""The file name that stands for stdout or stdin."""
+"""The file name that means stdout or stdin."""
 
 MAGIC_LINE: Final = re.compile(rb"lessor backup (\d{1,9})\n")
 LINE_BYTES_MAX: Final = 4096
@@ -94,7 +94,7 @@ def _assemble(
     file: io.BufferedRandom | io.BytesIO, header: BackupHeader, chunks: Iterable[BackupChunk]
 ) -> BackupHeader:
     for chunk in chunks:
-        if not chunk.offset:  # the transfer starts, or restarts
+        if not chunk.offset:  # the transfer is starting or restarting
             header = replace(header, slot=chunk.slot, bytes=chunk.total)
             file.seek(0)
             file.truncate()

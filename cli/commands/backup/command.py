@@ -128,7 +128,7 @@ def _back_up_stopped_node(options: argparse.Namespace, destination: Destination)
         require_data_directory(data_dir)
     except OSError as error:
         raise UnusableNode(f"cannot read {data_dir}: {error.strerror}; run this command as the node's user") from None
-    # Prefer a scratch directory next to the file: in containers, /tmp is often small or read-only.
+    # Prefer a scratch directory next to the output file, because /tmp is often small or read-only in containers.
     parent = destination.directory or Path(os.path.realpath(tempfile.gettempdir()))
     if parent.is_relative_to(os.path.realpath(data_dir)):
         location = options.file if destination.directory else "TMPDIR"

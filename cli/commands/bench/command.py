@@ -54,7 +54,7 @@ class BenchFailed(LessorError):
 
 @dataclass(slots=True)
 class BenchResult:
-    """The result for one worker count, as printed by `--json`. A `cpu` value of 1.0 is one fully used core."""
+    """The result of one run, as printed by `--json`. A `cpu` value of 1.0 means that one core was fully used."""
 
     workers: int
     pairs_per_s: float

@@ -1,4 +1,4 @@
-"""A client process of `lessor bench`: each worker thread acquires and releases its own lease in a tight loop."""
+"""A client process for `lessor bench`. Each worker thread acquires and releases its own lease in a tight loop."""
 
 import json
 import sys

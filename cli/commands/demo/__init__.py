@@ -1,1 +1,1 @@
-"""`lessor demo`: four clients compete for a lock while the leader of three servers is killed and restarted."""
+"""`lessor demo`: four clients compete for a lock while a three-node cluster's leader is killed and restarted."""

@@ -47,19 +47,20 @@ CONTENDER_NAMES: Final = "ABCD"
 PRIMARY_LEASE: Final = "the-primary"
 """A lease that the demo itself holds from start to finish."""
 PRIMARY_TTL_MAX_S: Final = 10.0
-"""Long enough to survive stalls on a busy machine. In short runs the TTL is half the run time. Two thirds of the run
-remain after the kill, so the lease survives only if the new leader renews it."""
+"""Long enough to survive stalls on a busy machine. Short runs use half the run time as the TTL. Two thirds of the run
+remain after the leader is killed, so the lease survives only if the new leader renews it."""
 SECONDS_MIN: Final = 4.0
 SECONDS_MAX: Final = 40.0
 DEFAULT_SECONDS: Final = 12.0
 OVERALL_TIMEOUT_S: Final = int(SECONDS_MAX) + 18
 """The longest run plus time for startup and shutdown, so that the demo always exits within a minute."""
 FIRST_GRANT_TIMEOUT_S: Final = 20
-"""The clients are new processes, which take seconds to start on a busy machine."""
-FRESH_HOLD_NS: Final = 4_000_000
-"""A hold younger than this is still open when the signal reaches the leader: the work takes at least twice as long."""
+"""Allows for starting the client processes, which can take several seconds on a busy machine."""
+RECENT_GRANT_NS: Final = 4_000_000
+"""If the lock was acquired less than this long ago, it will still be held when the signal reaches the leader, because
+the holder's work takes at least twice as long."""
 
-# The sparklines of grants: the width of one bar, and the time spans shown live and around the kill.
+# Grant sparklines: the time covered by one bar, by the live view, and by the chart before and after the kill.
 BAR_NS: Final = 50_000_000
 LIVE_WINDOW_NS: Final = 3_000_000_000
 BEFORE_KILL_NS: Final = 1_300_000_000
@@ -160,7 +161,7 @@ class Contenders:
             self._processes[name] = spawn(command, directory / f"client{name}.log")
 
     def stop(self) -> None:
-        """Let each client finish its current hold, and wait for it to exit."""
+        """Let each client finish its current iteration, and wait for it to exit."""
         for process in self._processes.values():
             assert process.stdin is not None
             process.stdin.close()
@@ -244,9 +245,9 @@ class Demo:
     # --- killing and restarting the leader ---------------------------------------------------------------------------
 
     def _kill_leader(self) -> int:
-        """Kill the leader, if possible while the lock is held, and wait for a successor. Return the killed node."""
+        """Kill the leader, ideally while the lock is held, and wait for a new one. Return the killed node's ID."""
         victim = self.cluster.wait_for_leader()
-        deadline = time.monotonic() + 2  # on a busy machine we may never catch a fresh hold
+        deadline = time.monotonic() + 2  # on a busy machine, we may never observe a grant in time
         while not (is_held := self._was_just_acquired()) and time.monotonic() < deadline:
             time.sleep(0.0005)
         before_ns = time.monotonic_ns()
@@ -265,7 +266,7 @@ class Demo:
 
     def _was_just_acquired(self) -> bool:
         records = self.ledger.read()
-        return bool(records) and records[-1].kind == ENTER and time.monotonic_ns() - records[-1].at_ns < FRESH_HOLD_NS
+        return bool(records) and records[-1].kind == ENTER and time.monotonic_ns() - records[-1].at_ns < RECENT_GRANT_NS
 
     def _restart(self, node: int) -> None:
         restarted_at = time.monotonic()
@@ -334,7 +335,7 @@ def _is_still_held(client: Client, primary: Lease) -> bool:
 
 
 def _histogram(timestamps_ns: list[int], start_ns: int, end_ns: int) -> list[int]:
-    """Count the timestamps in each bar of an interval."""
+    """Split the interval into bars and count the timestamps that fall into each one."""
     # Align bars to multiples of their width, so that their heights stay constant as they scroll.
     first = start_ns // BAR_NS
     counts = [0] * (end_ns // BAR_NS - first + 1)

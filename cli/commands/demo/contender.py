@@ -1,4 +1,4 @@
-"""A client process of the demo. It repeatedly acquires the lock, works briefly and releases it."""
+"""A client process for the demo. It repeatedly acquires the lock, does a little work, and releases the lock."""
 
 import random
 import sys

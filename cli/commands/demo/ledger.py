@@ -1,8 +1,8 @@
 """The shared files that the demo's lock protects, and an audit that detects overlapping holders.
 
-Detection is independent of the lock. Each holder creates a marker file that must not already exist, and writes its
-token to a file that must not change until it leaves. It also appends a record to the ledger on entering and leaving the
-critical section. The audit checks both the order and the timestamps of those records.
+Detection does not rely on the lock. Each holder creates a marker file, which must not already exist, and writes its
+token to a second file, which must not change until the holder leaves the critical section. The holder also appends a
+record to the ledger on entry and on exit. The audit checks both the order and the timestamps of those records.
 """
 
 import os
@@ -62,7 +62,7 @@ class Ledger:
         self.record(LEAVE, token)
 
     def record(self, kind: str, token: int, detail: str = "") -> None:
-        """Append a record. O_APPEND makes the write of a short line atomic."""
+        """Append a record. With O_APPEND, writing a short line is atomic."""
         line = f"{kind} {token} {self._client} {time.monotonic_ns()} {detail}".strip()
         os.write(self._ledger_fd, line.encode() + b"\n")
 
@@ -75,7 +75,7 @@ class Ledger:
 
 
 class LedgerReader:
-    """Tails the ledger, which need not exist yet."""
+    """Tails the ledger, which may not exist yet."""
 
     def __init__(self, directory: Path) -> None:
         self._path = directory / "ledger"
@@ -128,8 +128,8 @@ class Audit:
 def audit_ledger(records: list[Record]) -> Audit:
     """Check the records, which must be in the order in which they were appended.
 
-    A hold counts as an overlap if it started while an earlier one was open, judging by either record order or
-    timestamps, or if its client detected a concurrent holder. A hold without a "leave" record stays open.
+    A critical section counts as an overlap if it started before an earlier one ended, according to either record order
+    or timestamps, or if its client detected a concurrent holder. A section with no "leave" record never ends.
     """
     audit = Audit()
     open_holds: dict[int, Record] = {}

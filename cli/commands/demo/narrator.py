@@ -55,7 +55,7 @@ class Narrator:
             self._progress_visible = False
 
     def sparkline(self, counts: Sequence[int]) -> str:
-        """Render counts as a row of bars. Heights are rounded up, so only zero is blank."""
+        """Render counts as a row of bars. Heights are rounded up, so only a count of zero is blank."""
         peak = max(counts, default=0)
         if not peak:
             return " " * len(counts)

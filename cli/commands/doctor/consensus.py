@@ -1,4 +1,4 @@
-"""Checks on leadership, peer connections, releases and replication lag."""
+"""Checks leadership, peer connections, releases and replication lag."""
 
 from typing import Final
 
@@ -10,7 +10,7 @@ from ...output import format_duration
 from .model import GOOD, Finding, ProbedCluster, format_nodes
 
 SETTLED_US: Final = 10_000_000
-"""A node with less uptime than this may not be connected to its peers yet, since it retries every five seconds."""
+"""A node with less uptime than this may not have connected to its peers yet, since it only retries every 5 seconds."""
 
 
 def check_leader(cluster: ProbedCluster) -> list[Finding]:
@@ -51,7 +51,7 @@ def _check_link(cluster: ProbedCluster, node_id: int, peer: MemberStatus) -> lis
             alternative = f"correct the address in --cluster on node {node_id}"
         return [Finding(FAULT, "peers", text, f"open these ports between them, or {alternative}", node_id)]
     reverse_link = next((member for member in cluster.statuses[peer.node].members if member.node == node_id), None)
-    if peer.heard or (reverse_link is not None and reverse_link.unreached):  # the latter is reported for the peer
+    if peer.heard or (reverse_link is not None and reverse_link.unreached):  # the peer's check reports the latter
         return []
     text = f"node {node_id} can connect to node {peer.node} but receives no messages from it"
     remedy = f"start both with the same --cluster and --cluster-name; see the log of node {node_id} for details"

@@ -39,7 +39,7 @@ _KINDS_BY_CHECK: Final = {
     "descriptors": (ConditionKind.NO_DESCRIPTORS, ConditionKind.FEW_DESCRIPTORS),
 }
 _CHECK_BY_KIND: Final[dict[str, str]] = {kind: check for check, kinds in _KINDS_BY_CHECK.items() for kind in kinds}
-"""Conditions that are not listed, including those from newer releases, are reported under "nodes"."""
+"""Conditions that are not listed here, including those from newer releases, are reported under "nodes"."""
 
 
 def check_conditions(cluster: ProbedCluster) -> list[Finding]:

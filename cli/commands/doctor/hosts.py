@@ -1,4 +1,4 @@
-"""Checks on the nodes' clocks, disks and file descriptors."""
+"""Checks the nodes' clocks, disks and file descriptors."""
 
 from typing import Final
 
@@ -10,10 +10,11 @@ from ...output import format_duration
 from .model import GOOD, Finding, ProbedCluster
 
 DRIFT_PPM_MAX: Final = 2 * limits.CLOCK_RATE_DRIFT_PPM
-"""Two clocks can drift in opposite directions. Beyond this bound, a lease can expire early or be granted too soon."""
+"""Twice the per-clock limit, because two clocks can drift in opposite directions. Beyond this bound, a lease can expire
+early or be granted too soon."""
 
 SKEW_MS_MAX: Final = 1_000
-"""More wall clock skew than this makes the order of events and log lines misleading. Leases are not affected."""
+"""Wall-clock skew above this makes events and log lines appear out of order. Leases are not affected."""
 
 
 def check_clocks(cluster: ProbedCluster) -> list[Finding]:
@@ -44,7 +45,10 @@ def check_clocks(cluster: ProbedCluster) -> list[Finding]:
 
 
 def _measure_drift(before: NodeStatus, after: NodeStatus) -> float:
-    """Return a node's minimum drift from the local clock in ppm (positive if fast), or 0 if it is within tolerance."""
+    """Return a node's drift from the local clock in ppm (positive if fast), or 0 if it is within tolerance.
+
+    The result is the smallest drift that is consistent with the two samples.
+    """
     assert before.response is not None
     assert after.response is not None
     elapsed_ns = 1_000 * (after.response.counter("uptime_us") - before.response.counter("uptime_us"))

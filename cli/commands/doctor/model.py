@@ -42,7 +42,7 @@ class Finding:
     node: int = 0
     endpoint: str = ""
     condition: str = ""
-    """The name of the condition in docs/conditions.md. Empty if the finding is only observable from this machine."""
+    """The condition's name in docs/conditions.md. Empty if the finding can only be observed from this machine."""
 
 
 class ProbedCluster:
@@ -56,11 +56,12 @@ class ProbedCluster:
         }
         groups: dict[str | int, list[NodeStatus]] = {}
         for node, status in responses:
-            # A node has no identity if it runs the first release or has not caught up. Fall back to the cluster name.
+            # A node reports no identity if it is running the first release or has not caught up yet. In that case,
+            # fall back to the cluster name.
             key = status.identity or identity_by_name.get(status.cluster, status.cluster)
             groups.setdefault(key, []).append(node)
         self.nodes = max(groups.values(), key=len, default=[])
-        """The nodes of this cluster that responded."""
+        """The nodes in this cluster that responded."""
         self.foreign_nodes = [node for node, _ in responses if node not in self.nodes]
         self._responses = [node.response for node in self.nodes if node.response is not None]
 
@@ -77,7 +78,7 @@ class ProbedCluster:
 
     @cached_property
     def members(self) -> dict[int, str]:
-        """The address of each member by node ID. Empty if every responding node runs the first release."""
+        """The address of each member by node ID. Empty if every responding node is running the first release."""
         if not self._responses:
             return {}
         return {member.node: member.endpoint for member in newest_status(self._responses).members}

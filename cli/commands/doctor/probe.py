@@ -15,7 +15,8 @@ from ....transport.resolver import find_unresolved_hosts
 from .model import ProbeResult
 
 SAMPLE_INTERVAL_S: Final = 1.0
-"""The minimum time between the two clock samples. A clock that is 1 % fast gains 10 ms, more than a round trip."""
+"""The minimum time between the two clock samples. In this time, a clock that runs 1% fast gains 10 ms, which is more
+than a round trip takes."""
 
 FEED_POLL_MS: Final = 20
 """How long to wait for one feed to connect before polling the next."""
@@ -47,7 +48,7 @@ def probe_cluster(endpoints: Sequence[str], timeout_s: float) -> ProbeResult:
 
 
 def _discover_members(responsive: Sequence[NodeStatus], queried: Iterable[str]) -> list[str]:
-    """Return the `--cluster` addresses of the members that have neither responded nor been queried there."""
+    """Return the `--cluster` addresses of members that have not responded, skipping addresses already queried."""
     statuses = [node.response for node in responsive if node.response is not None]
     node_ids = {status.node for status in statuses}
     members = [member for status in statuses for member in status.members]
@@ -55,7 +56,7 @@ def _discover_members(responsive: Sequence[NodeStatus], queried: Iterable[str]) 
 
 
 def _probe_feeds(endpoints: Sequence[str], timeout_s: float) -> list[str]:
-    """Return the endpoints whose event feed is reachable. Subscribes to a namespace that has no events."""
+    """Return the endpoints whose event feed is reachable. The probe subscribes to a namespace that has no events."""
     context = sockets.make_context(load_credentials())
     subscribers: dict[str, FeedSubscriber] = {}
     reachable: list[str] = []

@@ -31,7 +31,7 @@ QUERY_TIMEOUT_S: Final = 2.0
 class Acquisition:
     """Acquires the lease on a background thread, leaving the main thread free to receive signals.
 
-    Once `done` is set, `outcome` is the lease, an exception, or None if `--timeout 0` found the lease taken.
+    Once `done` is set, `outcome` is the lease, an exception, or None if the lease was taken and `--timeout` is 0.
     """
 
     def __init__(self, client: Client, options: argparse.Namespace, signals: SignalReceiver) -> None:
@@ -83,7 +83,7 @@ def report_not_granted(client: Client, options: argparse.Namespace) -> None:
     try:
         reason = _describe_blockers(client, options.resources)
     except LessorError:
-        reason = ""  # the outcome is already definite; this only adds detail
+        reason = ""  # the outcome is already known, and the lookup only adds detail
     status = "is not free" if options.timeout == 0 else f"was not granted within {format_duration(options.timeout)}"
     print_error(get_command_name(options), f"{format_names(options)} {status}{': ' + reason if reason else ''}")
 
@@ -113,7 +113,10 @@ def _diagnose_wait(options: argparse.Namespace) -> str:
 
 
 def _describe_blockers(client: Client, resources: Sequence[Resource]) -> str:
-    """Describe who holds the resources and how many clients are ahead in the queue. Return "" if nothing blocks."""
+    """Describe who holds the resources and how many clients are ahead in the queue.
+
+    Return "" if nothing is blocking the request.
+    """
     lapses: list[Lapse] = []
     holders: dict[int, str] = {}
     ahead: set[int] = set()
@@ -128,7 +131,7 @@ def _describe_blockers(client: Client, resources: Sequence[Resource]) -> str:
             lapses += filter(None, (info.lapse, *find_closed_ancestors(client, resource.path).values()))
     longest = max(lapses, key=lambda lapse: lapse.closed_for, default=None)
     if not holders and longest is not None and longest.closed_for:
-        if not longest.token:  # closed by a restore from backup, not by a lease
+        if not longest.token:  # the delay was caused by a restore from backup, not by a lease ending
             return f"closed for {format_duration(longest.closed_for)}: {printable(longest.why)}"
         return (
             f"closed for {format_duration(longest.closed_for)} after its last lease expired or was broken (lock delay)"

@@ -32,7 +32,8 @@ from .signals import FORWARDED, SignalReceiver
 PROGRESS_LOG: Final = logging.getLogger("lessor.client.shared.progress_log")
 RELEASE_TIMEOUT_S: Final = 2.0
 CHECK_INTERVAL_S: Final = 0.25
-"""How often to check the lease. A single timer would pause while the machine is suspended, but the lease does not."""
+"""How often to check the lease. A single long timer would not work: it would pause while the machine is suspended,
+whereas the lease keeps counting down."""
 
 LeaseCallback = Callable[[Lease, SignalReceiver], int]
 """Runs while the lease is held and returns the exit code, which is LEASE_LOST if the lease ended first."""

@@ -1,4 +1,4 @@
-"""The help, options and argument validation of `lessor lock`."""
+"""Help text, options and argument validation for `lessor lock`."""
 
 import argparse
 import os

@@ -14,7 +14,7 @@ KILL_ROUNDS_MAX: Final = 20
 """How many times to rescan for processes that were forked while the others were being killed."""
 
 PS_COMMAND: Final = ("/bin/ps", "-A", "-o", "pid=", "-o", "ppid=", "-o", "stat=", "-o", "lstart=")
-"""Lists processes on systems without /proc."""
+"""The command used to list processes on systems without /proc."""
 
 PS_TIMEOUT_S: Final = 2.0
 
@@ -38,7 +38,7 @@ class ProcessTree:
         self, command: Sequence[str], environment: Mapping[str, str], restore_signals: Callable[[], None]
     ) -> None:
         """Start the command, or raise OSError. `restore_signals` runs in the child before exec."""
-        # Become a subreaper, so that even the orphaned processes of a script can be found and stopped.
+        # Become a subreaper, so that even processes orphaned by a script can be found and stopped.
         adopt_orphans()
         self._descendants: list[ProcessId] = []
         parent = os.getpid()
@@ -60,7 +60,7 @@ class ProcessTree:
         )
 
     def poll(self) -> int | None:
-        """Reap exited children. Return the command's exit code as a shell would report it, or None if it is running."""
+        """Reap exited children. Return the command's exit code as a shell would report it, or None if still running."""
         while _LINUX and (pid := _peek_exited_child()) is not None:
             if pid == self._process.pid:
                 self._process.poll()
@@ -81,7 +81,8 @@ class ProcessTree:
 
     def kill(self) -> bool:
         """Send SIGKILL to the whole tree. Return False if permission was denied for any process."""
-        # The command must not run during the scan. Suspend it: killing it first would lose track of its children.
+        # The command must not run during the scan. Suspend it rather than kill it, or we would lose track of its
+        # children.
         self.send(signal.SIGSTOP)
         denied = {pid for pid in self._list_pids() if not _send_signal(pid, signal.SIGKILL)}
         for _ in range(KILL_ROUNDS_MAX):
@@ -92,14 +93,14 @@ class ProcessTree:
         return not denied
 
     def _list_pids(self) -> list[int]:
-        """Return the PIDs of the command, unless it has been reaped, and of all visible descendants."""
+        """Return the command's PID (unless it has been reaped) and the PIDs of all its visible descendants."""
         command = [self._process.pid] if self._process.returncode is None else []
         return list(dict.fromkeys([*command, *self._find_descendants()]))
 
     def _find_descendants(self) -> list[int]:
         """Return the PIDs of this process's live descendants.
 
-        Descendants from earlier scans are included even if their parent has since exited, because only Linux lets this
+        Descendants seen in past scans are included even if their parent has since exited, because only Linux lets this
         process adopt orphans.
         """
         parents = _scan_processes()
@@ -119,7 +120,7 @@ class ProcessTree:
 
 
 def diagnose_process_listing() -> str:
-    """Return why processes cannot be listed, or "" if they can."""
+    """Return the reason why processes cannot be listed, or "" if they can."""
     if _scan_processes():
         return ""
     return "/proc does not list them" if _LINUX else f"{PS_COMMAND[0]} does not list them"

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 TERMINATING: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGALRM)
 """Signals that abort the wait for a lease. SIGALRM is included because wrappers like `perl -e 'alarm 10; exec @ARGV'`
-enforce a timeout with an alarm that fires in this process."""
+enforce a timeout by setting an alarm, which then fires in this process."""
 
 FORWARDED: Final = (*TERMINATING, signal.SIGUSR1, signal.SIGUSR2)
 """Signals that are forwarded to the command."""
@@ -33,7 +33,7 @@ class ReceivedSignal(NamedTuple):
 
     @property
     def reached_command(self) -> bool:
-        """Whether the command also got this signal: a terminal sends Ctrl-C to the whole foreground process group."""
+        """Whether the command also received this signal. Ctrl-C goes to the whole foreground process group."""
         return self.from_terminal and self.number in KEYBOARD_SIGNALS
 
 
@@ -41,7 +41,7 @@ class SignalReceiver:
     """Receives signals in the main thread."""
 
     def __init__(self, numbers: Iterable[signal.Signals]) -> None:
-        """Take over these signals, except ignored ones: nohup ignores SIGHUP on purpose."""
+        """Start receiving these signals. Ignored signals stay ignored, because nohup ignores SIGHUP on purpose."""
         mask = {number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN} | {signal.SIGCHLD}
         self._source = _BlockedSignals(mask) if hasattr(signal, "sigtimedwait") else _PipedSignals(mask)
 
@@ -97,7 +97,7 @@ class _PipedSignals:
     """The fallback for macOS, which lacks `sigtimedwait`: reads signal numbers from Python's wakeup pipe."""
 
     def __init__(self, numbers: set[signal.Signals]) -> None:
-        # The pipe is never closed: a late `wake` could write to another file that reused the descriptor.
+        # Never close the pipe, or a late `wake` could write to an unrelated file that has reused the descriptor.
         self._read_fd, self._write_fd = os.pipe()
         os.set_blocking(self._write_fd, False)
         self._previous_wakeup_fd = signal.set_wakeup_fd(self._write_fd, warn_on_full_buffer=False)
@@ -109,11 +109,12 @@ class _PipedSignals:
         if not poll.poll(timeout * 1000):
             return None
         (number,) = os.read(self._read_fd, 1)
-        # The sender is unknown. If in doubt assume the terminal, since many programs abort on a second Ctrl-C.
+        # The sender is unknown. When in doubt, assume it was the terminal, since many programs abort on a second
+        # Ctrl-C.
         return ReceivedSignal(number, number in KEYBOARD_SIGNALS and _is_foreground())
 
     def wake(self) -> None:
-        with suppress(BlockingIOError):  # if the pipe is full, the reader wakes up anyway
+        with suppress(BlockingIOError):  # if the pipe is full, the reader will wake up anyway
             os.write(self._write_fd, b"\0")
 
     def restore(self) -> None:

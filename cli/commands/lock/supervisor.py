@@ -1,4 +1,4 @@
-"""Supervises the command: sends SIGTERM before the lease expires, and SIGKILL once it has."""
+"""Supervises the command: sends SIGTERM before the lease expires, and SIGKILL once it has expired."""
 
 import argparse
 import errno
@@ -44,7 +44,8 @@ def run_under_lease(lease: Lease, options: argparse.Namespace, signals: SignalRe
 def _supervise(command: ProcessTree, lease: Lease, options: argparse.Namespace, signals: SignalReceiver) -> int:
     """Forward signals until the command exits, and stop it if the lease is about to end."""
     name, grace = options.command_line[0], options.grace
-    # Use the lease's own clock. Other clocks may pause during a suspend, which would let the command outlive the lease.
+    # Use the lease's own clock. Other clocks may pause while the machine is suspended, which would let the command
+    # outlive the lease.
     deadline = _now() + lease.remaining()
     stopping = killed = False
     while (code := command.poll()) is None:
@@ -53,7 +54,8 @@ def _supervise(command: ProcessTree, lease: Lease, options: argparse.Namespace, 
             deadline = now + remaining
         if not stopping and remaining <= grace:
             stopping = True
-            # The service can report a loss long before the deadline. The command still gets only the grace period.
+            # The service can report a loss long before the deadline. Even then, the command gets only the grace
+            # period.
             deadline = min(deadline, now + grace)
             action = f"stopping {name}" if command.stop() else f"cannot stop {name}: {OTHER_USER_HINT}"
             report("lock", f"{_format_stop_reason(lease, remaining, options.max_hold)}; {action}")
@@ -61,7 +63,7 @@ def _supervise(command: ProcessTree, lease: Lease, options: argparse.Namespace, 
             permitted = command.kill()
             if not killed:
                 _report_kill(name, permitted=permitted)
-            # Delay the next attempt: `ps` exits with a SIGCHLD, which would otherwise make this loop spin.
+            # Delay the next attempt. Otherwise, the SIGCHLD we get when `ps` exits would make this loop spin.
             killed, deadline = True, now + CHECK_INTERVAL_S
         wait_until = deadline if stopping else deadline - grace
         received = signals.next(min(CHECK_INTERVAL_S, max(0.01, wait_until - now)))

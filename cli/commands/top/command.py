@@ -27,7 +27,8 @@ lessor top --once                             print once and exit
 """
 
 BACKOFF_FACTOR: Final = 5
-"""Pause at least this many times as long as the last poll took. With 100,000 leases, a poll keeps the leader busy."""
+"""The minimum pause between polls, as a multiple of the time the last poll took. With 100,000 leases, each poll puts
+significant load on the leader."""
 
 
 def register(commands: "Commands[Parser]") -> None:

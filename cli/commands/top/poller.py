@@ -29,7 +29,7 @@ class PollResult:
     overview: Overview | None
     """Holders and queues as of the last successful poll."""
     age_s: float
-    """The age of `overview`."""
+    """How long ago `overview` was fetched."""
     losses: tuple[Event, ...]
     """Leases that expired or were broken, newest first."""
     rate: float | None
@@ -65,7 +65,7 @@ class ClusterPoller:
         return PollResult(cluster, problem, self._overview, age_s, tuple(self._losses), rate)
 
     def _read_events(self) -> float | None:
-        """Record the losses since the previous poll and return the event rate per second."""
+        """Record the leases lost since the previous poll, and return the number of events per second."""
         revision, now = self._client.revision(), time.monotonic()
         if revision < self._cursor:  # the cluster was replaced
             self._losses.clear()

@@ -20,7 +20,7 @@ WIDE_LAYOUT_COLUMNS: Final = 120
 """Terminals at least this wide show holders and queues side by side."""
 
 ROWS_MIN: Final = 3
-"""Each list gets at least this many rows, even if they overflow the screen."""
+"""Each list gets at least this many rows, even if that overflows the screen."""
 
 FIXED_LINES: Final = 7
 """Lines taken up by the summary, the table headers and the blank lines between tables."""
@@ -111,7 +111,7 @@ def _render_losses(result: PollResult, limit: int | None) -> "Table":
 
 
 def _format_name(namespace: str, path: Path) -> str:
-    """Format a path, prefixed with its namespace unless that is the default."""
+    """Format a path, prefixed with its namespace unless it is in the default namespace."""
     return format_path(path) if namespace == DEFAULT_NAMESPACE else f"{printable(namespace)}: {format_path(path)}"
 
 
