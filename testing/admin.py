@@ -27,7 +27,7 @@ def end_session(endpoint: str, session: int, timeout: float, key: str = "") -> b
             sent = sent or sockets.send(socket, [request])
             if socket.poll(POLL_INTERVAL_MS):
                 responses = [message for frames in sockets.receive(socket) for message in decode_packet(frames[-1])]
-                # Any result confirms that the session is gone, even if it never existed. After anything else, such as
-                # a redirect to another leader, the caller must retry.
+                # Any result confirms that the session is gone, even if it never existed. On any other response, such
+                # as a redirect to another leader, the caller must retry.
                 return any(isinstance(response, Response) for response in responses)
         return False

@@ -27,7 +27,7 @@ POLL_INTERVAL_S: Final = 0.05
 
 
 class Cluster:
-    """A running cluster of nodes numbered 1 to `nodes`. Closing it leaves no thread, socket, process or file behind.
+    """A running cluster of nodes numbered 1 to `nodes`. Closing it leaves no threads, sockets, processes or files.
 
     Its methods are not thread-safe, but its clients can be shared between threads.
     """
@@ -117,7 +117,7 @@ class Cluster:
         return leader
 
     def restart(self, node: int) -> None:
-        """Start a node on its existing data. A running node is first shut down gracefully, as in an upgrade."""
+        """Start a node with its existing data. A running node is first shut down gracefully, as in an upgrade."""
         self._validate_node(node)
         if node in self.running:
             self.resume(node)
@@ -133,7 +133,7 @@ class Cluster:
         self._launcher.pause(node)
 
     def resume(self, node: int) -> None:
-        """Resume a paused node. Messages sent to it during the pause are delivered now."""
+        """Resume a paused node. It then receives the messages that were sent to it during the pause."""
         self._require_running(node)
         self._launcher.resume(node)
         self._network.resume(node)
@@ -141,7 +141,7 @@ class Cluster:
     def partition(
         self, *nodes: int, peers: bool = True, clients: bool = True, hears: bool = False, heard: bool = False
     ) -> None:
-        """Isolate these nodes until `heal`. As with packet loss, connections stay open but nothing is delivered.
+        """Isolate nodes until `heal` is called. As with packet loss, connections stay open but nothing is delivered.
 
         The isolated nodes can still reach each other. Partitions are cumulative.
 
@@ -162,7 +162,7 @@ class Cluster:
         self._network.block(directions)
 
     def heal(self) -> None:
-        """Remove all partitions. Delayed messages are delivered now, on connections that are still open."""
+        """Remove all partitions. Delayed messages are then delivered on any connections that are still open."""
         self._network.heal()
 
     def expire(self, session: BaseLease | LeaseView | int) -> int:
@@ -259,7 +259,7 @@ class Cluster:
         for attempt in range(1, BIND_ATTEMPTS + 1):
             try:
                 self._launcher.handles[node].start()
-            except AddressInUse:  # a child process reports this only after it was created
+            except AddressInUse:  # a child process reports this only after it has been spawned
                 if attempt == BIND_ATTEMPTS:
                     raise
                 self._create_node(node)
@@ -274,7 +274,7 @@ class Cluster:
         self.heal()
         for node in sorted(self._launcher.paused):
             self.resume(node)
-        # Close them in parallel: without a majority, each client waits for a timeout.
+        # Close them in parallel: without a majority, each `close` blocks until it times out.
         threads = [threading.Thread(target=client.close, name="lessor-close") for client in self._clients]
         self._clients = []
         for thread in threads:

@@ -1,6 +1,6 @@
 """Supervises the nodes of a cluster on this machine: tracks them, signals them and waits for a leader.
 
-`LocalCluster` runs `lessor serve` processes with it, and `Cluster` runs nodes behind a fault-injecting proxy.
+`LocalCluster` uses it to run `lessor serve` processes, and `Cluster` to run nodes behind a fault-injecting proxy.
 """
 
 import os
@@ -25,7 +25,7 @@ HOST: Final = "127.0.0.1"
 STATUS_TIMEOUT_S: Final = 1.0
 STOP_TIMEOUT_S: Final = 30.0
 WAIT_TIMEOUT_S: Final = 120.0
-"""Generous, because interpreters start slowly on a loaded machine. A node that crashes fails the wait immediately."""
+"""Generous, because interpreters start slowly on a loaded machine. If a node crashes, the wait fails immediately."""
 LOG_TAIL_LINES: Final = 5
 
 
@@ -34,14 +34,14 @@ class ClusterFailed(LessorError):
 
 
 class NodeHandle(Protocol):
-    """Controls one node, which runs in threads or in a child process."""
+    """Controls one node, which runs either in this process or in a child process."""
 
     endpoint: str
-    """Where the node itself listens, bypassing any proxy."""
+    """The node's own endpoint, which bypasses any proxy."""
 
     @property
     def failure(self) -> str:
-        """Why the node exited unexpectedly, or "" if it has not."""
+        """Why the node exited unexpectedly, or "" if it did not."""
 
     def kill(self) -> None:
         """Crash the node, like SIGKILL. Uncommitted writes are lost."""
@@ -161,7 +161,7 @@ class Launcher(Generic[Handle]):
         return self.directory / f"node{node}.log"
 
     def log_tail(self, *nodes: int) -> str:
-        """Return the last log lines of these nodes, formatted for the end of an error message."""
+        """Return the last lines of these nodes' logs, formatted for appending to an error message."""
         return "".join(
             f"\n  node {node}: {line}"
             for node in nodes
@@ -199,13 +199,13 @@ class Launcher(Generic[Handle]):
     # --- status ------------------------------------------------------------------------------------------------------
 
     def status(self, *nodes: int) -> ClusterStatus:
-        """Query the given nodes, or by default all that are started and not paused."""
+        """Query the given nodes, or by default all running nodes that are not paused."""
         endpoints = [self.handles[node].endpoint for node in nodes or sorted(self.handles.keys() - self.paused)]
         return ask_status(endpoints, STATUS_TIMEOUT_S, key=self.client_key)
 
     @property
     def leader(self) -> int:
-        """The leader that a majority follows, or 0."""
+        """The leader that a majority currently follows, or 0 if there is none."""
         return find_leader(self.status().answers, quorum(len(self.nodes)), self._is_reachable)
 
     def wait_for_leader(self, timeout: float = WAIT_TIMEOUT_S, *, other_than: int = 0) -> int:

@@ -20,7 +20,7 @@ class LocalCluster(Launcher[ProcessHandle]):
 
     The kernel kills a node when the *thread* that started it exits, so start nodes from a long-lived thread.
 
-    Until `close`, LESSOR_KEY names the client key of this cluster, or is unset if the cluster is not secure.
+    While the cluster is open, LESSOR_KEY points to its client key file, or is unset if the cluster is not secure.
     """
 
     def __init__(
@@ -48,7 +48,7 @@ class LocalCluster(Launcher[ProcessHandle]):
         return self.handles[node].process.pid
 
     def start(self, *nodes: int, env: Mapping[str, str] | None = None, options: tuple[str, ...] = ()) -> None:
-        """Start or restart the given nodes, or all of them, without waiting until they are ready.
+        """Start or restart the given nodes, or all of them, without waiting for them to become ready.
 
         `env` adds environment variables; the LESSOR_* variables of this process are not inherited. `options` are passed
         to `lessor serve`. Raise ClusterFailed if the loopback interface is unreachable.
@@ -86,7 +86,7 @@ class LocalCluster(Launcher[ProcessHandle]):
 def _check_loopback() -> None:
     """Fail early if there is no route to the nodes, as in a container without a loopback interface.
 
-    Binding succeeds even then, so only `connect` reveals the problem. On a datagram socket it sends nothing.
+    Binding succeeds even then, so only `connect` reveals the problem. Connecting a UDP socket sends no packets.
     """
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         try:

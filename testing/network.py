@@ -28,7 +28,7 @@ PEER_ROLES: Final = (Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
 
 READ_BYTES: Final = 64 * 1024
 BUFFER_BYTES: Final = 256 * 1024
-"""How much is buffered for a slow receiver before the sender sees backpressure, as on a real network."""
+"""The amount of data buffered for a slow receiver before the sender sees backpressure, as on a real network."""
 
 BIND_ATTEMPTS: Final = 20
 LINGER_RESET: Final = b"\x01\x00\x00\x00\x00\x00\x00\x00"
@@ -42,7 +42,7 @@ class Network:
     """The proxy ports of a cluster and the thread that serves them."""
 
     def __init__(self, nodes: Iterable[int]) -> None:
-        """Bind the ports, or raise AddressInUse. Every node is down until `up` provides its address."""
+        """Bind the ports, or raise AddressInUse. Each node is treated as down until `up` is called for it."""
         self._selector = selectors.DefaultSelector()
         self._blocked: set[Direction] = set()
         self._paused: set[int] = set()
@@ -269,7 +269,7 @@ class ProxyPort:
         self._set_reuse(False)
 
     def _set_reuse(self, reuse: bool) -> None:  # noqa: FBT001 - private
-        # Without this option, connections in TIME_WAIT would make `listen` fail.
+        # Without SO_REUSEADDR, connections in TIME_WAIT would make `listen` fail.
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, reuse)
 
     def _accept(self, _: int) -> None:
@@ -296,7 +296,7 @@ class Side:
 
 
 class ProxyConnection:
-    """A connection from a client or peer to a node, which forwards bytes between its two sockets."""
+    """A proxied connection from a client or peer to a node. Forwards bytes between its two sockets."""
 
     def __init__(
         self,
@@ -322,7 +322,7 @@ class ProxyConnection:
             self.upstream.socket.connect(address)
 
     def update(self) -> None:
-        """Update the selector to match the open directions and the buffered data."""
+        """Update the selector's event masks based on which directions are blocked and how much data is buffered."""
         if not self._closed:
             for side, other in ((self.downstream, self.upstream), (self.upstream, self.downstream)):
                 can_read = (
@@ -387,7 +387,7 @@ class ProxyConnection:
 
     @contextmanager
     def _closing_on_error(self) -> Iterator[None]:
-        """Reset the connection on error. Close it once one side has reached EOF and all its data is forwarded."""
+        """Reset the connection on error. Close it once one side has reached EOF and its data has been forwarded."""
         try:
             yield
         except BlockingIOError:

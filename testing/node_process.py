@@ -16,7 +16,7 @@ def main(config_literal: str) -> int:
     """Run a node until SIGTERM. `config_literal` is the repr of a dict of `NodeConfig` fields."""
     threading.Thread(target=_exit_on_eof, name="lessor-parent", daemon=True).start()
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})  # inherited by the node's threads, for `sigwait`
+    signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})  # for `sigwait`; the node's threads inherit the mask
     fields = ast.literal_eval(config_literal)
     config = NodeConfig(**fields | {"data": Path(fields["data"]), "keys": fields["keys"] and Path(fields["keys"])})
     try:

@@ -1,4 +1,4 @@
-"""The nodes behind the proxy of a `Cluster`: production nodes that run in threads or in child processes."""
+"""The nodes behind the proxy of a `Cluster`: production nodes that run in this process or in child processes."""
 
 import subprocess
 import threading
@@ -93,7 +93,7 @@ class ThreadNode:
         self._node.start()
 
     def kill(self) -> None:
-        """Stop immediately. A commit that is already in progress is the last one."""
+        """Stop immediately. A commit that is already in progress completes, but no new one starts."""
         self._node.state.kill()
         self._node.stop()
 

@@ -19,7 +19,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 @pytest.fixture
 def lessor_cluster(request: pytest.FixtureRequest) -> "Iterator[Cluster]":
-    """A three-node cluster with a leader. Configure it with `@pytest.mark.lessor(nodes=5, processes=True)`."""
+    """A three-node cluster with an elected leader. Configure it with `@pytest.mark.lessor(nodes=5, processes=True)`."""
     from . import Cluster  # noqa: PLC0415 - loaded only by tests that use it
 
     marker = request.node.get_closest_marker("lessor")

@@ -16,12 +16,12 @@ KEY_VARIABLE: Final = "LESSOR_KEY"
 
 
 def share_node(config: pytest.Config) -> None:
-    """Start a node for this test run, which `lessor.connect()` finds in every worker.
+    """Start a node for this test run. In every worker, `lessor.connect()` connects to it by default.
 
     Call this from `pytest_configure` in a conftest.py. If LESSOR_ENDPOINTS is already set, no node is started: the
     tests use that service, and share their locks with other runs.
 
-    SIGTERM then interrupts the run like Ctrl-C: every process tears down its fixtures, which releases their locks.
+    After this call, SIGTERM acts like Ctrl-C: every process tears down its fixtures, which releases their locks.
     """
     handler = _SigtermHandler()
     config.pluginmanager.register(handler, "lessor-shared-node")
@@ -52,12 +52,12 @@ class _SigtermHandler:
 
     @pytest.hookimpl(optionalhook=True)
     def pytest_xdist_newgateway(self, gateway: Any) -> None:
-        if gateway.spec.popen:  # the rest are remote
+        if gateway.spec.popen:  # all other workers are remote
             self._worker_pids.append(gateway._rinfo().pid)  # noqa: SLF001 - xdist does the same
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_sessionfinish(self) -> None:
-        self._worker_pids.clear()  # xdist stops them from here on, and their PIDs may be reused
+        self._worker_pids.clear()  # xdist is about to stop the workers, and their PIDs may be reused
 
     def interrupt(self, *_: object) -> None:
         signal.signal(signal.SIGTERM, signal.SIG_IGN)  # a second signal must not interrupt fixture teardown

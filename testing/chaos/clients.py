@@ -26,7 +26,7 @@ Processes = dict[str, subprocess.Popen[bytes]]
 
 
 class ClientProcesses:
-    """The clients and observers of a run. They exit with this process."""
+    """The clients and observers of a run. They exit when this process does."""
 
     def __init__(self, config: ProcessConfig, recorder: Recorder) -> None:
         self._config, self._recorder = config, recorder

@@ -77,7 +77,7 @@ class Release:
 
 @dataclass(frozen=True, slots=True)
 class Believed:
-    """An interval in which a client considered a lease held. It was checked at both ends, and a loss is final."""
+    """An interval in which a client considered a lease held. Checking both ends suffices, because a loss is final."""
 
     client: str
     token: int
@@ -87,7 +87,7 @@ class Believed:
 
 @dataclass(frozen=True, slots=True)
 class Lost:
-    """A lease loss, which the client library reported at or before the time `noticed`."""
+    """The loss of a lease. The client library reported it no later than `noticed`."""
 
     client: str
     token: int
@@ -134,7 +134,7 @@ class Put:
 
 @dataclass(frozen=True, slots=True)
 class Got:
-    """A successful read of a fenced register. Version 0 means that it was empty."""
+    """A successful read of a fenced register. Version 0 means that the register was empty."""
 
     client: str
     name: str
@@ -178,7 +178,7 @@ class Fault:
 
 @dataclass(frozen=True, slots=True)
 class Healed:
-    """The moment when all faults were healed and the service was granting leases again."""
+    """The time at which all faults had been healed and the service was granting leases again."""
 
     at: float
 

@@ -19,7 +19,7 @@ STATUS_TIMEOUT_S: Final = 0.3
 RECOVERY_TIMEOUT_S: Final = 60.0
 QUIET_PERIOD_S: Final = (0.5, 1.5)
 OVERLAP_PROBABILITY: Final = 0.3
-"""The chance that a second fault overlaps the first. Half of those wait for a new leader to be elected."""
+"""The probability that a second fault overlaps the first. Half the time, it waits for a new leader to be elected."""
 
 
 class Victim(enum.Enum):
@@ -41,11 +41,11 @@ class FaultType:
     heal: Callable[[int], object]
     duration_range: tuple[float, float] = (1.0, 3.0)
     exclusive: bool = False
-    """Never overlap with another fault, because healing this one requires the other nodes."""
+    """If set, this fault never overlaps another, because healing it requires the other nodes to be healthy."""
 
 
 def select_faults(fault_types: list[FaultType], pattern: str, nodes: int, clients: int) -> list[FaultType]:
-    """Return the applicable faults whose name contains `pattern`. Raise BadRequest if a pattern leaves none."""
+    """Return the applicable faults whose name contains `pattern`. Raise BadRequest if a pattern selects none."""
     matches = [fault for fault in fault_types if pattern in fault.name]
     if pattern and not matches:
         names = ", ".join(repr(fault.name) for fault in fault_types)
@@ -118,7 +118,7 @@ class Nemesis:
             self._inject(second)
         time.sleep(max(0.0, heal_at - now()))
         self._heal_all()
-        # Until every node follows the leader again, another fault could cost the cluster its majority.
+        # Until every node is following the leader again, another fault could cost the cluster its majority.
         self._wait_for_leader(now() + RECOVERY_TIMEOUT_S, min_followers=len(self._endpoints))
         time.sleep(self._rng.uniform(*QUIET_PERIOD_S))
 
@@ -150,7 +150,7 @@ class Nemesis:
         healthy = self._healthy_nodes()
         if victim is Victim.ALL:
             return healthy
-        # With no fault active there must be a leader, so if none is found, its response was merely late.
+        # If no fault is active, there must be a leader. Wait for it, since its response may just be late.
         leader = self._find_leader() if self._active else self._wait_for_leader(now() + RECOVERY_TIMEOUT_S)
         if victim is Victim.LEADER and leader in healthy:
             return [leader]
@@ -170,7 +170,7 @@ class Nemesis:
         return 0
 
     def _find_leader(self, min_followers: int = 0) -> int:
-        """Return the leader if a majority, and at least `min_followers` nodes, follow it. Otherwise return 0."""
+        """Return the leader if its followers form a majority and number at least `min_followers`, or else 0."""
         endpoints = [self._endpoints[node] for node in self._healthy_nodes()]
         if not endpoints:
             return 0

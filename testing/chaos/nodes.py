@@ -53,7 +53,7 @@ class ExternalNodes:
         return []
 
     def final_states(self) -> list[NodeState]:
-        """Return the state that each node reports, or nothing if other clients keep the cluster busy."""
+        """Return the state that each node reports, or an empty list if other clients are keeping the cluster busy."""
         return [NodeState(str(status.node), _summarize(status)) for status in _wait_for_convergence(self._endpoints)]
 
 
@@ -95,7 +95,7 @@ def stop_and_digest(
     """Wait for the nodes to converge, stop them together, and return a digest of each database.
 
     The service may append an internal log entry during shutdown, which leaves the nodes at different slots. In that
-    case they are restarted for another attempt.
+    case restart them and try again.
 
     Raises:
         ClusterFailed: the nodes did not converge in time.

@@ -45,14 +45,14 @@ def percentile(values: tuple[float, ...], fraction: float) -> float:
 def outages_by_fault(history: list[Record]) -> list[FaultOutages]:
     """Return the longest outage during each fault, grouped by type of fault.
 
-    The list is empty if the run injected no node faults, because any outages then have causes unknown to it.
+    The list is empty if the run injected no node faults, because the cause of any outage is then unknown.
     """
     faults = sorted(select(history, Fault), key=lambda fault: fault.began)
     if all(fault.what == PAUSE_CLIENT for fault in faults):
         return []
     grant_times, spans = _grant_times(history), _merge_overlapping(faults)
     durations: dict[str, list[float]] = defaultdict(list)
-    # Measure up to the start of the next fault, which waits for full recovery from this one.
+    # Measure up to the start of the next fault, which is injected only after the cluster has fully recovered.
     next_starts = [start for _, start, _ in spans[1:]] + [grant_times[-1] if grant_times else 0.0]
     for (name, start, end), next_start in zip(spans, next_starts, strict=False):
         longest, _ = max(_find_gaps(grant_times, start, max(next_start, end)))

@@ -1,4 +1,4 @@
-"""Progress output for a chaos run, timestamped on the same clock as its results."""
+"""Progress output for a chaos run, timestamped with the same clock as its results."""
 
 from .history import now
 

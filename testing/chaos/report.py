@@ -49,7 +49,7 @@ def render_report(result: RunResult, repeat_command: str) -> str:
         ("machine", escape(f"{os.cpu_count()} cores, {platform.system()} {platform.machine()}, load {load}")),
         ("Python", escape(platform.python_version())),
     ]
-    # The page may contain names chosen by other users, so the policy forbids loading or running anything.
+    # The page may contain names chosen by other users, so the CSP blocks all scripts and external resources.
     return f"""<!doctype html>
 <html lang="en">
 <meta charset="utf-8">

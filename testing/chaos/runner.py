@@ -1,4 +1,4 @@
-"""Orchestrates a chaos run: run the clients under faults, heal the cluster, then check the history."""
+"""Orchestrates a chaos run: runs the clients while injecting faults, heals the cluster, then checks the history."""
 
 import os
 import secrets
@@ -71,7 +71,7 @@ def run_chaos(config: RunConfig, nodes: Nodes, progress: ProgressPrinter) -> Run
 
     Raises:
         BadRequest: the fault pattern matches no fault that is possible in this run.
-        LessorError: the service does not grant a lease at the start.
+        LessorError: the service fails to grant a lease at the start of the run.
         OSError: a history file cannot be written.
     """
     with closing(Recorder(config.directory / "run.jsonl")) as recorder:
@@ -87,7 +87,7 @@ def run_chaos(config: RunConfig, nodes: Nodes, progress: ProgressPrinter) -> Run
 def _run_workload(
     config: RunConfig, nodes: Nodes, progress: ProgressPrinter, recorder: Recorder
 ) -> tuple[float, float]:
-    """Run the clients and the nemesis. Return when fault injection started and when all faults were healed."""
+    """Run the clients and the nemesis. Return the times at which fault injection began and all faults were healed."""
     with connect(config.endpoints, config.namespace, holder="chaos", request_timeout=REQUEST_TIMEOUT_S) as client:
         template = ProcessConfig(
             name="",

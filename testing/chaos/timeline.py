@@ -15,13 +15,13 @@ PIXELS_PER_S_MAX: Final = 40.0
 LANE_HEIGHT: Final = 16
 HISTOGRAM_HEIGHT: Final = 60
 CHAR_WIDTH: Final = 7
-"""Pixels per character of a label, slightly above the average of common fonts."""
+"""Pixels per character of a label, slightly above the average for common fonts."""
 PALETTE: Final = ("#4477aa", "#ee6677", "#228833", "#ccbb44", "#66ccee", "#aa3377", "#bbbbbb", "#994f00")
-"""Colour-blind safe. Colours are reused if there are more clients."""
+"""A colour-blind-safe palette. Colours are reused if there are more clients than colours."""
 
 
 def assign_colours(history: list[Record]) -> dict[str, str]:
-    """Map each client to a colour, in the order of their numbers."""
+    """Map each client to a colour, in order of client number."""
     clients = sorted({acquire.client for acquire in select(history, Acquire)}, key=lambda name: (len(name), name))
     return {client: PALETTE[index % len(PALETTE)] for index, client in enumerate(clients)}
 

@@ -17,15 +17,15 @@ from .store import FencedStore
 
 TIMEOUT_S: Final = 15.0
 LONG_HOLD_PROBABILITY: Final = 0.05
-"""The chance that a lock is held for longer than its TTL, which forces a renewal."""
+"""The probability that a lock is held for longer than its TTL, which forces a renewal."""
 STALE_WRITE_PROBABILITY: Final = 0.5
-"""The chance that a holder writes again after releasing, as a process would after a long pause."""
+"""The probability that a holder writes again after releasing its lock, as a process might after a long pause."""
 
 TREE: Final = (("users",), ("users", "1"), ("users", "1", "photo"), ("users", "2"), ("ledger",))
 
 
 class Worker:
-    """State shared by the tasks of one client. They run until `stopping` is set."""
+    """State shared by the tasks of one client. The tasks run until `stopping` is set."""
 
     def __init__(self, config: ProcessConfig, client: Client, recorder: Recorder) -> None:
         self.config, self.client, self.recorder = config, client, recorder

@@ -1,4 +1,4 @@
-"""A compose cluster for the chaos tests: its nodes and clients can be killed and restarted."""
+"""A Docker Compose cluster for the chaos tests, whose nodes and clients can be killed and restarted."""
 
 import atexit
 import json
@@ -21,12 +21,12 @@ from ..support.sockets import is_free
 from ..support.waiting import until
 
 ROOT = Path(__file__).resolve().parents[2]
-IMAGE = "lessor:chaos"  # not compose.yaml's default name: a test must not replace a user's image
+IMAGE = "lessor:chaos"  # differs from the default in compose.yaml, so tests never overwrite a user's image
 
 
 @cache
 def port_prefix() -> str:
-    """Return the first digits of the published ports. No other test gets these ports, even while a node is down."""
+    """Reserve the published ports and return their leading digits. They stay reserved even while a node is down."""
     for prefix in range(101, 320):
         ports = range(100 * prefix + 10, 100 * prefix + 60)
         with ExitStack() as stack:
@@ -39,7 +39,7 @@ def port_prefix() -> str:
 
 
 def compose_command() -> list[str]:
-    """Return the compose command, or skip the test and name what is missing on this machine."""
+    """Return the compose command, or skip the test if Docker or Compose is unavailable."""
     if not shutil.which("docker"):
         pytest.skip("no `docker` command on this machine")
     if run(["docker", "info"], check=False).returncode != 0:
@@ -62,7 +62,7 @@ def run(
 
 
 class Cluster:
-    """Three nodes in their own compose project, and one container in their network that runs `lessor` commands."""
+    """Three nodes in their own compose project, plus a container on their network for running `lessor` commands."""
 
     def __init__(self, project: str) -> None:
         self.project = project
@@ -71,7 +71,7 @@ class Cluster:
         self.clients: list[str] = []
 
     def silence_name_servers(self, container: str) -> None:
-        """Make lookups of names unknown to Docker hang in this container, for example that of a dead node."""
+        """Make DNS lookups in this container hang if Docker does not know the name, as with a dead node."""
         process = run(["docker", "inspect", "--format", "{{.State.Pid}}", container]).stdout.strip()
         rule = ["iptables", "-I", "OUTPUT", "-p", "udp", "--dport", "53", "!", "-d", "127.0.0.0/8", "-j", "DROP"]
         run(["nsenter", "--target", process, "--net", *rule])
@@ -86,34 +86,34 @@ class Cluster:
         self.speaker = self.client("speaker", "--entrypoint", "sleep", "client", "infinity")
 
     def init_result(self) -> str:
-        """Wait until the service `init` has ended, and return its exit code."""
+        """Wait for the `init` service to exit, and return its exit code."""
         return run(["docker", "wait", self.compose("ps", "--all", "-q", "init").strip()], timeout=150).stdout.strip()
 
     def remove(self) -> None:
-        """Remove everything and print the log, which pytest shows if the test failed."""
+        """Print the logs, which pytest shows if the test failed, and tear down the cluster."""
         print(self.compose("logs", "--no-color", "--tail", "100", check=False))
         for name in self.clients:
             run(["docker", "rm", "--force", "--volumes", name], check=False)
         self.compose("down", "--volumes", "--remove-orphans", "--timeout", "2", timeout=120)
 
     def client(self, name: str, *arguments: str) -> str:
-        """Start a long-running container in the nodes' network and return its name."""
+        """Start a long-running container on the nodes' network and return its name."""
         name = f"{self.project}-{name}"
         self.clients.append(name)
         self.compose("run", "--detach", "--no-deps", "--name", name, *arguments)
         return name
 
     def lessor(self, *arguments: str, timeout: float = 60) -> subprocess.CompletedProcess[str]:
-        """Run one `lessor` command to its end; the caller checks its exit code."""
+        """Run a `lessor` command to completion. The caller is responsible for checking the exit code."""
         return run(["docker", "exec", self.speaker, "lessor", *arguments], check=False, timeout=timeout)
 
     def from_outside(self, command: str, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """Run a `lessor` command on this machine, which reaches the nodes only through their published ports."""
+        """Run a `lessor` command on the host, which can reach the nodes only through their published ports."""
         endpoints = ",".join(f"tcp://127.0.0.1:{port_prefix()}{node}1" for node in self.nodes)
         return run([sys.executable, "-m", "lessor", command, "--endpoints", endpoints, *arguments], check=False)
 
     def ask(self, *arguments: str) -> Any:
-        """Run a `lessor` command that prints JSON; return None if it printed nothing."""
+        """Run a `lessor` command with `--json` and return the parsed output, or None if it printed no valid JSON."""
         try:
             return json.loads(self.lessor(*arguments, "--json").stdout)
         except json.JSONDecodeError:

@@ -1,4 +1,4 @@
-"""The nodes of a compose cluster, and the faults that Docker and the kernel can cause."""
+"""The nodes of a compose cluster, and the faults that can be injected through Docker and the kernel."""
 
 import json
 import os
@@ -24,18 +24,18 @@ from .loop_disks import LoopDisks
 
 HOUR_NS = 3_600 * 10**9
 IN_NODE = ROOT / "tests/chaos/in_node"
-ASKED = struct.Struct("qq")
-"""The faults that a node causes itself: see in_node/sitecustomize.py."""
-GRANT_S = 3.0
-"""How long a node may take to reach a grant before it is killed anyway: another fault may keep it from leading."""
+FAULT_FLAGS = struct.Struct("qq")
+"""The layout of the file that tells a node which faults to inject into itself. See in_node/sitecustomize.py."""
+GRANT_TIMEOUT_S = 3.0
+"""How long to wait for a grant before killing the node anyway, since another fault may be keeping it from leading."""
 
 MEMBERS_5 = ",4=tcp://node4:7411,5=tcp://node5:7411"
-STARVED = ("--cpu-period", "100000", "--cpu-quota", "3000")  # 3 % of a core
-LOSS = "0.2"
+CPU_THROTTLE = ("--cpu-period", "100000", "--cpu-quota", "3000")  # 3 % of a core
+PACKET_LOSS = "0.2"
 
 
 def skip_without_tools() -> None:
-    """Skip the test and name the missing tools for network and disk faults."""
+    """Skip the test unless it is running as root and the tools for network and disk faults are installed."""
     if os.geteuid() != 0:
         pytest.skip("only root can cut networks and make disks for containers")
     missing = [tool for tool in ("iptables", "nsenter", "losetup", "mkfs.ext4", "fsfreeze") if not shutil.which(tool)]
@@ -44,10 +44,10 @@ def skip_without_tools() -> None:
 
 
 def own_cpu_share() -> dict[str, Any]:
-    """Return the settings that give a node a share of the CPU of its own.
+    """Return the settings that give a node its own CPU share.
 
-    Without systemd, Docker gives all containers together one share. The nodes then wait for Docker, which cleans up
-    after the dead leader just while they elect the next one. A much larger share would let the clients wait instead.
+    Without systemd, Docker gives all containers a single combined share. The nodes then compete with Docker, which is
+    cleaning up the dead leader just as they are electing a new one. A much larger share would starve the clients.
     """
     driver = run(["docker", "info", "--format", "{{.CgroupDriver}}"]).stdout.strip()
     return {"cgroup_parent": "/", "cpu_shares": 2048} if driver == "cgroupfs" else {}
@@ -57,13 +57,13 @@ class ComposeNodes:
     """Three or five nodes in their own compose project. Faults affect only their containers and networks."""
 
     def __init__(self, project: str, size: int, directory: Path, bug: str = "") -> None:
-        """Start nothing yet.
+        """Prepare the project without starting any containers.
 
         Args:
-            project: its name.
-            size: 3 or 5 nodes.
-            directory: where the databases are copied to at the end.
-            bug: a mutant of the simulator to put into the nodes.
+            project: the name of the compose project.
+            size: the number of nodes, either 3 or 5.
+            directory: where the databases are copied at the end of the run.
+            bug: the name of a simulator mutant to apply to the nodes.
         """
         self.project, self._directory = project, directory
         self.endpoint_of: Mapping[int, str] = {
@@ -74,7 +74,7 @@ class ComposeNodes:
         self._disks = LoopDisks(directory, list(self.endpoint_of))
         self._fault_files = {} if bug else {node: directory / f"faults{node}" for node in self.endpoint_of}
         for file in self._fault_files.values():
-            file.write_bytes(bytes(ASKED.size))
+            file.write_bytes(bytes(FAULT_FLAGS.size))
         override = directory / "compose.json"
         self._bug = bug
         override.write_text(json.dumps({"services": self._services(), "volumes": self._volumes()}))
@@ -86,7 +86,7 @@ class ComposeNodes:
         self._containers: dict[int, str] = {}
 
     def _services(self) -> dict[str, Any]:
-        """Return the additions to the shipped compose file: CPU shares, and faults or a bug inside the nodes."""
+        """Return overrides for the shipped compose file: CPU shares, and the hooks that inject faults or a bug."""
         share = own_cpu_share()
         services = {f"node{node}": {"environment": {}, "volumes": [], **share} for node in self.endpoint_of}
         for node, file in self._fault_files.items():
@@ -110,25 +110,25 @@ class ComposeNodes:
         self._containers = {node: self._compose("ps", "-q", f"node{node}").strip() for node in self.endpoint_of}
         endpoints = list(self.endpoint_of.values())
         until(lambda: ask_status(endpoints).healthy, "a leader", timeout=120)
-        # A fault must not strike a founder that has yet to copy the first state.
+        # Do not inject faults until every initial member has copied the initial state.
         assert run(["docker", "wait", self._compose("ps", "--all", "-q", "init").strip()], timeout=120).stdout == "0\n"
 
     def remove(self, log: Path) -> None:
-        """Remove everything except the log."""
+        """Save the container logs to `log`, and tear down the cluster."""
         log.write_text(self._compose("logs", "--no-color", check=False))
         self._compose("down", "--volumes", "--remove-orphans", "--timeout", "2", timeout=120)
         self._disks.close()
 
     def fault_types(self) -> list[FaultType]:
-        """Return all faults; none for nodes with a bug, which may refuse their own state after a restart."""
+        """Return all fault types, or none if a bug is injected: such nodes may reject their own state on restart."""
         if self._bug:
             return []
         leader, follower = Victim.LEADER, Victim.FOLLOWER
         return [
-            FaultType("set the leader's wall clock", leader, self._set_clock, self._ask_for),
+            FaultType("set the leader's wall clock", leader, self._set_clock, self._set_node_faults),
             FaultType("the leader's disk hangs", leader, self._freeze, self._thaw, (2.0, 4.0)),
-            FaultType("the leader's disk is full", leader, self._fill, self._empty, (2.0, 4.0)),
-            FaultType("the leader's volume is lost", leader, self._lose_volume, self._find_volume, (6.0, 9.0)),
+            FaultType("the leader's disk is full", leader, self._fill, self._free_space, (2.0, 4.0)),
+            FaultType("the leader's volume is lost", leader, self._lose_volume, self._restore_volume, (6.0, 9.0)),
             FaultType("the leader's volume is replaced", leader, self._erase_volume, self._replace, exclusive=True),
             FaultType("kill the leader", leader, self._docker("kill"), self._docker("start")),
             FaultType("kill the leader during a grant", leader, self._kill_during_grant, self._start_after_grant),
@@ -136,11 +136,13 @@ class ComposeNodes:
             FaultType("stop the leader", leader, self._docker("stop"), self._docker("start")),
             FaultType("pause the leader", leader, self._signal(signal.SIGSTOP), self._signal(signal.SIGCONT)),
             FaultType("disconnect the leader", leader, self._disconnect, self._connect),
-            FaultType("the leader does not hear its peers", leader, self._cut("INPUT"), self._mend),
-            FaultType("the peers do not hear the leader", leader, self._cut("OUTPUT"), self._mend),
-            FaultType("partition the leader from its peers", leader, self._cut("INPUT", "OUTPUT"), self._mend),
-            FaultType("lose a fifth of the leader's packets", leader, self._lose, self._mend),
-            FaultType("starve the leader of CPU", leader, self._docker("update", *STARVED), self._feed),
+            FaultType("the leader does not hear its peers", leader, self._cut("INPUT"), self._flush_iptables),
+            FaultType("the peers do not hear the leader", leader, self._cut("OUTPUT"), self._flush_iptables),
+            FaultType(
+                "partition the leader from its peers", leader, self._cut("INPUT", "OUTPUT"), self._flush_iptables
+            ),
+            FaultType("lose a fifth of the leader's packets", leader, self._drop_packets, self._flush_iptables),
+            FaultType("starve the leader of CPU", leader, self._docker("update", *CPU_THROTTLE), self._feed),
             FaultType("restart all nodes", Victim.ALL, self._docker("kill"), self._docker("start"), (0.0, 0.5)),
         ]
 
@@ -157,14 +159,14 @@ class ComposeNodes:
         return lambda node: run(["docker", *command, self._containers[node]])
 
     def _signal(self, number: int) -> Callable[[int], None]:
-        """Return a function that sends a signal to all processes of a node.
+        """Return a function that sends a signal to all of a node's processes.
 
-        `docker pause` fails while one of them waits for the disk.
+        `docker pause` is not an option, because it fails while any of them is blocked on disk I/O.
         """
 
         def send(node: int) -> None:
             for process in run(["docker", "top", self._containers[node], "-o", "pid"]).stdout.split()[1:]:
-                with suppress(ProcessLookupError):  # a health check that has ended since
+                with suppress(ProcessLookupError):  # a health check that has since exited
                     os.kill(int(process), number)
 
         return send
@@ -196,17 +198,17 @@ class ComposeNodes:
     def _fill(self, node: int) -> None:
         self._disks.fill(self._mountpoint(node))
 
-    def _empty(self, node: int) -> None:
+    def _free_space(self, node: int) -> None:
         self._change_volume(node, "rm -f ballast")
         self._docker("restart")(node)
 
     def _lose_volume(self, node: int) -> None:
         self._docker("kill")(node)
-        # Two levels down: a node refuses to start if it finds its files one level down.
+        # Move the files two levels down, because a node refuses to start if it finds them in a direct subdirectory.
         self._change_volume(node, "mkdir -p kept/old && find . -maxdepth 1 -type f -exec mv -t kept/old {} +")
         self._docker("start")(node)
 
-    def _find_volume(self, node: int) -> None:
+    def _restore_volume(self, node: int) -> None:
         run(["docker", "stop", "--time", "1", self._containers[node]])
         self._change_volume(node, "find . -maxdepth 1 -type f -delete && mv kept/old/* . && rm -r kept")
         self._docker("start")(node)
@@ -222,30 +224,30 @@ class ComposeNodes:
         run(["docker", "exec", self._containers[node], *replace], timeout=120)
 
     def _change_volume(self, node: int, script: str) -> None:
-        """Run a script in a volume, which is mounted only while a container uses it."""
+        """Run a script on a node's volume. This needs a container, because the volume is mounted only while in use."""
         options = ["--rm", "--network", "none", "--volumes-from", self._containers[node], "--entrypoint", "sh"]
         run(["docker", "run", *options, IMAGE, "-c", script])
 
     def _set_clock(self, node: int) -> None:
-        self._ask_for(node, shift_hours=5 if node % 2 else -72)
+        self._set_node_faults(node, shift_hours=5 if node % 2 else -72)
 
     def _kill_during_grant(self, node: int) -> None:
         self._docker("update", "--restart", "no")(node)
-        self._ask_for(node, death=True)
+        self._set_node_faults(node, death=True)
         try:
-            run(["docker", "wait", self._containers[node]], timeout=GRANT_S)
+            run(["docker", "wait", self._containers[node]], timeout=GRANT_TIMEOUT_S)
         except subprocess.TimeoutExpired:
             run(["docker", "kill", self._containers[node]], check=False)  # it may have died just now
 
     def _start_after_grant(self, node: int) -> None:
-        self._ask_for(node)
+        self._set_node_faults(node)
         self._docker("start")(node)
         self._docker("update", "--restart", "unless-stopped")(node)
 
-    def _ask_for(self, node: int, *, shift_hours: int = 0, death: bool = False) -> None:
-        """Tell a node which faults to cause itself; by default none."""
-        with self._fault_files[node].open("r+b") as file:  # the node maps this file, so it must not be replaced
-            file.write(ASKED.pack(shift_hours * HOUR_NS, death))
+    def _set_node_faults(self, node: int, *, shift_hours: int = 0, death: bool = False) -> None:
+        """Tell a node which faults to inject into itself. The defaults clear all faults."""
+        with self._fault_files[node].open("r+b") as file:  # the node has mmapped it, so write in place
+            file.write(FAULT_FLAGS.pack(shift_hours * HOUR_NS, death))
 
     def _disconnect(self, node: int) -> None:
         run(["docker", "network", "disconnect", f"{self.project}_default", self._containers[node]])
@@ -259,20 +261,22 @@ class ComposeNodes:
 
         def cut(node: int) -> None:
             addresses = [self._address(peer) for peer in self._containers if peer != node]
-            for address in filter(None, addresses):  # a stopped node has none
+            for address in filter(None, addresses):  # a stopped node has no address
                 for chain in chains:
                     self._iptables(node, "-A", chain, "-s" if chain == "INPUT" else "-d", address, "-j", "DROP")
 
         return cut
 
-    def _lose(self, node: int) -> None:
-        self._iptables(node, "-A", "INPUT", "-m", "statistic", "--mode", "random", "--probability", LOSS, "-j", "DROP")
+    def _drop_packets(self, node: int) -> None:
+        self._iptables(
+            node, "-A", "INPUT", "-m", "statistic", "--mode", "random", "--probability", PACKET_LOSS, "-j", "DROP"
+        )
 
-    def _mend(self, node: int) -> None:
+    def _flush_iptables(self, node: int) -> None:
         self._iptables(node, "-F")
 
     def _iptables(self, node: int, *rule: str) -> None:
-        """Change the rules in the node's own network namespace."""
+        """Run iptables in the node's own network namespace."""
         process = self._inspect(node, "{{.State.Pid}}")
         run(["nsenter", "--target", process, "--net", "iptables", "-w", *rule])
 

@@ -1,4 +1,4 @@
-"""A chaos run on the compose cluster, started by `make chaos`: prints the verdicts and writes a report."""
+"""Entry point of `make chaos`. Runs a chaos test on the compose cluster, prints the verdicts and writes a report."""
 
 import argparse
 import os
@@ -25,7 +25,7 @@ ROOT = Path(__file__).resolve().parents[2]
 def chaos(
     seconds: float, seed: int, size: int, clients: int, directory: Path, bug: str = "", faults: str = ""
 ) -> RunResult:
-    """Start a cluster, test it under faults, and remove it; the histories and the log stay in the directory."""
+    """Start a cluster, run a chaos test on it, and tear it down. The histories and logs are left in `directory`."""
     progress = ProgressPrinter(quiet=False)
     nodes = ComposeNodes(f"lessor-chaos-{os.getpid()}", size, directory, bug)
     try:
@@ -51,7 +51,7 @@ def main() -> int:
     options = parser.parse_args()
     (ROOT / "build").mkdir(exist_ok=True)
     validate_run_options(options)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that its containers are removed then, too
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # remove the containers on SIGTERM too
     directory = ROOT / "build" / "chaos"
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir()

@@ -1,4 +1,4 @@
-"""Small separate disks for the nodes of a chaos run: files with a file system, which can hang or be full."""
+"""Small file-backed disks, one for each node of a chaos run, that can be frozen or filled up."""
 
 import os
 import subprocess
@@ -7,16 +7,16 @@ from pathlib import Path
 from .compose import run
 
 SIZE_BYTES = 256 << 20
-OWNER = "10001:10001"  # the user of the image
-THAW_S = 20
-"""A hanging disk recovers after this time, even if the test that froze it was killed."""
+OWNER = "10001:10001"  # the user that the image runs as
+AUTO_THAW_S = 20
+"""A frozen disk thaws automatically after this long, even if the test that froze it was killed."""
 
 
 class LoopDisks:
-    """A loop device for each node; Docker mounts it as the node's volume."""
+    """One loop device per node, which Docker mounts as the node's volume."""
 
     def __init__(self, directory: Path, nodes: list[int]) -> None:
-        """Create the disks; needs root."""
+        """Create the disks. Requires root."""
         self.device_of: dict[int, str] = {}
         self._guards: dict[int, subprocess.Popen[bytes]] = {}
         for node in nodes:
@@ -27,20 +27,20 @@ class LoopDisks:
             self.device_of[node] = run(["losetup", "--find", "--show", str(image)]).stdout.strip()
 
     def close(self) -> None:
-        """Release the devices, which are no longer mounted."""
+        """Detach the loop devices. They must already be unmounted."""
         for device in self.device_of.values():
             run(["losetup", "--detach", device], check=False)
 
     def freeze(self, node: int, mounted: str) -> None:
-        """Make every write hang."""
+        """Block all writes to the disk."""
         script = 'fsfreeze --freeze "$0" && sleep "$1"; fsfreeze --unfreeze "$0"'
-        command = ["sh", "-c", script, mounted, str(THAW_S)]
+        command = ["sh", "-c", script, mounted, str(AUTO_THAW_S)]
         self._guards[node] = subprocess.Popen(command, stderr=subprocess.DEVNULL)
 
     def thaw(self, node: int, mounted: str) -> None:
-        """Let writes continue."""
+        """Unblock writes to the disk."""
         guard = self._guards.pop(node, None)
-        run(["fsfreeze", "--unfreeze", mounted], check=False)  # it fails if the timer was faster
+        run(["fsfreeze", "--unfreeze", mounted], check=False)  # fails if the timer has already thawed it
         if guard is not None:
             guard.terminate()
             guard.wait()
@@ -56,4 +56,4 @@ class LoopDisks:
                 while file.write(b"\0" * 4096):
                     pass
             except OSError:
-                pass  # that was the last block
+                pass  # the disk is full

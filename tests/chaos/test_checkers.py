@@ -1,4 +1,4 @@
-"""Each checker accepts small correct histories and finds the single violation in each bad one."""
+"""Each checker accepts small valid histories, and finds exactly one violation in each invalid one."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -39,11 +39,11 @@ POOL = Claimed(("run", "pool"), UNITS, 1, 1)
 
 
 def got(client: str, token: int, at: float, *wanted: Claimed, ttl: float = 5.0) -> Acquire:
-    """A lease requested at a time and granted a tenth of a second later."""
+    """Return the record of a lease that was requested at time `at` and granted 0.1 s later."""
     return Acquire(client, wanted or (DOOR,), ttl, at, at + 0.1, OK, token)
 
 
-def not_got(client: str, outcome: str, wanted: Claimed = DOOR) -> Acquire:
+def not_granted(client: str, outcome: str, wanted: Claimed = DOOR) -> Acquire:
     return Acquire(client, (wanted,), 5.0, 0.0, 4.0, outcome)
 
 
@@ -59,10 +59,10 @@ def saw(data: str, version: int, at: float) -> Got:
     return Got("b", "r", at, at + 0.1, version, data)
 
 
-HANDED_OVER = [got("a", 1, 0.0), Release("a", 1, 2.0, 2.1, OK), got("b", 2, 0.5), Believed("a", 1, 0.1, 2.0)]
+HANDOVER = [got("a", 1, 0.0), Release("a", 1, 2.0, 2.1, OK), got("b", 2, 0.5), Believed("a", 1, 0.1, 2.0)]
 
 GOOD: dict[str, tuple[Checker, list[Record]]] = {
-    "one after the other": (leases.check_mutual_exclusion, [*HANDED_OVER, Believed("b", 2, 2.1, 3.0)]),
+    "one after the other": (leases.check_mutual_exclusion, [*HANDOVER, Believed("b", 2, 2.1, 3.0)]),
     "two readers": (
         leases.check_mutual_exclusion,
         [
@@ -74,11 +74,11 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
     ),
     "granted after a release": (
         feed.check_mutual_exclusion,
-        [*HANDED_OVER, told(1, "granted", 1), told(2, "released", 1), told(3, "granted", 2)],
+        [*HANDOVER, told(1, "granted", 1), told(2, "released", 1), told(3, "granted", 2)],
     ),
     "release event missed": (
         feed.check_mutual_exclusion,
-        [*HANDED_OVER, told(1, "granted", 1), Gap("o1", 2, 2), told(3, "granted", 2)],
+        [*HANDOVER, told(1, "granted", 1), Gap("o1", 2, 2), told(3, "granted", 2)],
     ),
     "lost at its end": (
         leases.check_lease_duration,
@@ -100,7 +100,7 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
     "in queue order": (
         feed.check_fairness,
         [
-            *HANDED_OVER,
+            *HANDOVER,
             got("c", 3, 0.6),
             *[told(1, "granted", 1), told(2, "queued", 0, 2), told(3, "queued", 0, 3)],
             *[told(4, "released", 1), told(5, "granted", 2), told(6, "released", 2), told(7, "granted", 3)],
@@ -108,11 +108,11 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
     ),
     "queue event missed": (
         feed.check_fairness,
-        [*HANDED_OVER, got("c", 3, 0.6), Gap("o1", 1, 2), told(3, "queued", 0, 3), told(4, "granted", 2)],
+        [*HANDOVER, got("c", 3, 0.6), Gap("o1", 1, 2), told(3, "queued", 0, 3), told(4, "granted", 2)],
     ),
     "a grant whose answer was lost": (
         feed.check_at_most_once,
-        [got("a", 1, 0.0), not_got("a", UNKNOWN), told(1, "granted", 1), told(2, "granted", 2)],
+        [got("a", 1, 0.0), not_granted("a", UNKNOWN), told(1, "granted", 1), told(2, "granted", 2)],
     ),
     "granted again since the first grant had expired before the answer": (
         feed.check_at_most_once,
@@ -142,7 +142,7 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
     ),
     "all ended": (
         suite.check_liveness,
-        [got("a", 1, 0.0), not_got("a", UNKNOWN), Healed(5.0), got("a", 2, 6.0), Ended("a")],
+        [got("a", 1, 0.0), not_granted("a", UNKNOWN), Healed(5.0), got("a", 2, 6.0), Ended("a")],
     ),
     "equal nodes": (suite.check_convergence, [NodeState("1", "x"), NodeState("2", "x")]),
 }
@@ -150,7 +150,7 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
 BAD: dict[str, tuple[Checker, list[Record], str]] = {
     "two clients hold it": (
         leases.check_mutual_exclusion,
-        [*HANDED_OVER, Believed("b", 2, 1.9, 3.0)],
+        [*HANDOVER, Believed("b", 2, 1.9, 3.0)],
         "a (token 1) and b (token 2) both held door",
     ),
     "a path and one below it": (
@@ -170,17 +170,17 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     ),
     "granted while it is held": (
         feed.check_mutual_exclusion,
-        [*HANDED_OVER, told(1, "granted", 1), told(2, "granted", 2)],
+        [*HANDOVER, told(1, "granted", 1), told(2, "granted", 2)],
         "door was granted under token 2 while 1 held it",
     ),
     "granted while it is held, after a gap": (
         feed.check_mutual_exclusion,
-        [*HANDED_OVER, Gap("o1", 1, 5), told(6, "granted", 1), told(7, "granted", 2)],
+        [*HANDOVER, Gap("o1", 1, 5), told(6, "granted", 1), told(7, "granted", 2)],
         "door was granted under token 2 while 1 held it",
     ),
     "granted while it is held by one who was not told": (
         feed.check_mutual_exclusion,
-        [not_got("a", UNKNOWN), got("b", 2, 0.0), told(1, "granted", 1), told(2, "granted", 2, holder="b")],
+        [not_granted("a", UNKNOWN), got("b", 2, 0.0), told(1, "granted", 1), told(2, "granted", 2, holder="b")],
         "door was granted under token 2 while 1 held it",
     ),
     "too many units by tokens": (
@@ -213,7 +213,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     "overtaken": (
         feed.check_fairness,
         [
-            *HANDED_OVER,
+            *HANDOVER,
             got("c", 3, 0.6),
             *[told(1, "granted", 1), told(2, "queued", 0, 2), told(3, "queued", 0, 3)],
             *[told(4, "released", 1), told(5, "granted", 3), told(6, "released", 3), told(7, "granted", 2)],
@@ -223,7 +223,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     "overtaken until it gave up": (
         feed.check_fairness,
         [
-            *[*HANDED_OVER, not_got("c", REFUSED)],
+            *[*HANDOVER, not_granted("c", REFUSED)],
             *[told(1, "granted", 1), told(2, "queued", 0, 2, holder="c"), told(3, "queued", 0, 3, holder="b")],
             *[told(4, "released", 1), told(5, "granted", 2, 3, holder="b"), told(6, "timed_out", 0, 2, holder="c")],
         ],
@@ -232,7 +232,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     "granted twice": (
         feed.check_at_most_once,
         [
-            *[got("a", 1, 0.0), not_got("b", UNKNOWN), not_got("a", UNKNOWN, POOL)],
+            *[got("a", 1, 0.0), not_granted("b", UNKNOWN), not_granted("a", UNKNOWN, POOL)],
             *[told(1, "granted", 1), told(2, "granted", 2)],
         ],
         "door was granted to a more often than requested: 1",
@@ -362,7 +362,7 @@ def test_a_history_is_read_back_as_written(tmp_path: Path) -> None:
         recorder.add(record)
     recorder.close()
     with (tmp_path / "history.jsonl").open("a", encoding="utf-8") as file:
-        file.write('{"kind": "Ended", "pro')  # as after a kill
+        file.write('{"kind": "Ended", "pro')  # truncated, as if the process had been killed
     assert read_history([tmp_path / "history.jsonl"]) == written
 
 

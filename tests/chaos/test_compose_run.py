@@ -1,4 +1,4 @@
-"""Chaos runs on the compose cluster hit the moment of a grant, report a known bug, and refuse wrong arguments."""
+"""Chaos runs on the compose cluster: killing the leader mid-grant, detecting a known bug, and validating arguments."""
 
 import re
 from pathlib import Path
@@ -11,14 +11,14 @@ from lessor.testing.chaos.history import Acquire, Fault, select
 from ..support.waiting import until
 from .compose_run import chaos, main
 
-pytestmark = [pytest.mark.chaos, pytest.mark.timeout(600)]  # an image may have to be built
+pytestmark = [pytest.mark.chaos, pytest.mark.timeout(600)]  # the image may need to be built first
 
 
 @pytest.mark.deep
 def test_the_next_leader_answers_with_the_grant_that_the_dead_one_made(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
-    """P6. On a machine that stalls, the grant may expire first. Then the run is repeated."""
+    """P6. If the machine stalls, the grant may expire before it is delivered, in which case the run is repeated."""
 
     def answered_later() -> set[int]:
         directory = tmp_path_factory.mktemp("chaos")

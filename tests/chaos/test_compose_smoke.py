@@ -1,4 +1,4 @@
-"""The shipped image and compose file when the leader is killed while a lock is held."""
+"""Smoke test for the shipped image and compose file: kill the leader while a lock is held."""
 
 import os
 from collections.abc import Iterator
@@ -11,8 +11,8 @@ from .compose import Cluster, run
 pytestmark = [
     pytest.mark.chaos,
     pytest.mark.deep,
-    pytest.mark.timeout(600),
-]  # building an image takes longer than any other test may
+    pytest.mark.timeout(600),  # building the image can exceed the default timeout
+]
 
 NAME = "smoke"
 TTL_S = 10
@@ -36,7 +36,7 @@ def test_a_held_lock_survives_the_death_of_the_leader(cluster: Cluster) -> None:
     holder = cluster.client("holder", "client", "lock", NAME, "--ttl", str(TTL_S), "--", "sleep", "infinity")
     before = until(lambda: held(cluster), "the lock is held")
 
-    # as without a reachable name server: looking up the names of dead containers takes ten seconds and more
+    # Simulate an unreachable name server, so that resolving a dead container's name takes ten seconds or more.
     for container in (holder, cluster.speaker, *(cluster.container(node) for node in cluster.nodes if node != leader)):
         cluster.silence_name_servers(container)
     cluster.kill(leader)
@@ -45,7 +45,7 @@ def test_a_held_lock_survives_the_death_of_the_leader(cluster: Cluster) -> None:
     after = until(lambda: cluster.ask("show", NAME), "the new leader answers")
     assert (after["token"], after["holder"]) == (before["token"], before["holder"])
     assert cluster.lessor("lock", NAME, "--timeout", "1", "--", "true").returncode != 0
-    # Longer than the ttl: it is still held only because its holder has renewed it with the new leader.
+    # Wait longer than the TTL, so the lock stays held only if its holder renews it with the new leader.
     assert cluster.lessor("lock", NAME, "--timeout", str(TTL_S + 2), "--", "true").returncode != 0
     assert cluster.ask("show", NAME)["token"] == before["token"]
 

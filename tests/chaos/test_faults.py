@@ -1,4 +1,4 @@
-"""Which nodes and clients a chaos run targets."""
+"""Tests for how a chaos run selects faults and their targets."""
 
 from contextlib import closing
 from pathlib import Path
@@ -14,8 +14,8 @@ from lessor.testing.chaos.nemesis import FaultType, Nemesis, Victim, select_faul
 
 from ..support.machine import FakeClocks
 
-TWO_FAULTS = 2
-"""With this seed a second fault joins the first one."""
+OVERLAP_SEED = 2
+"""A seed for which a second fault overlaps the first."""
 
 
 @pytest.mark.parametrize(("clients", "expected"), [(1, 0), (2, 1), (3, 2)])
@@ -28,7 +28,7 @@ def test_one_client_always_goes_on(
     recorder = Recorder(tmp_path / "run.jsonl")
     paused: set[int] = set()
     kind = FaultType(PAUSE_CLIENT, Victim.CLIENT, paused.add, paused.remove, duration_range=(0.0, 0.0))
-    Nemesis([kind], {}, clients, Random(TWO_FAULTS), recorder, lambda _: None).run_until(machine.true_time + 0.1)
+    Nemesis([kind], {}, clients, Random(OVERLAP_SEED), recorder, lambda _: None).run_until(machine.true_time + 0.1)
     recorder.close()
     records = read_history([tmp_path / "run.jsonl"])
     assert (len(records), paused) == (expected, set())
@@ -73,7 +73,7 @@ def test_an_interruption_ends_all_faults_even_if_one_has_only_half_begun(
 
     kind = FaultType(PAUSE_CLIENT, Victim.CLIENT, pause, paused.remove, duration_range=(0.0, 0.0))
     with closing(Recorder(tmp_path / "run.jsonl")) as recorder, pytest.raises(KeyboardInterrupt):
-        Nemesis([kind], {}, 3, Random(TWO_FAULTS), recorder, lambda _: None).run_until(machine.true_time + 0.1)
+        Nemesis([kind], {}, 3, Random(OVERLAP_SEED), recorder, lambda _: None).run_until(machine.true_time + 0.1)
     assert not paused
 
 

@@ -1,4 +1,4 @@
-"""`lessor chaos --local` as users run it: it finds nothing in the product, and reports each known bug."""
+"""End-to-end tests of `lessor chaos --local`: it finds no violations in the real code, and detects each known bug."""
 
 import json
 import os
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.deep
 
 
 def chaos(*arguments: str, bug: str = "") -> tuple[int, dict[str, Any]]:
-    """Run the command and return its exit code and its output."""
+    """Run the command and return its exit code and parsed JSON output."""
     variables = build_environment()
     if bug:
         path = os.pathsep.join([str(KNOWN_BUG), str(ROOT), variables["PYTHONPATH"]])
@@ -62,7 +62,7 @@ def test_an_interrupted_run_leaves_nothing_behind() -> None:
         command = [sys.executable, "-m", "lessor", "chaos", "--endpoints", cluster.endpoints, "--seconds", "1h"]
         with lessor.connect(cluster.endpoints) as client, subprocess.Popen(command) as running:
             until(client.registers, "the first writes")
-            running.terminate()  # scripts start programs with `&` so that they ignore SIGINT
+            running.terminate()  # not SIGINT, which a script's background jobs ignore
             assert running.wait(60) == 128 + signal.SIGTERM
             assert client.registers() == []
             until(lambda: not client.leases(all_namespaces=True), "the end of the last leases")

@@ -1,4 +1,4 @@
-"""The readable results of a chaos run: times without a grant, and a page without scripts or external files."""
+"""Tests for the output of a chaos run: outage statistics, and a self-contained HTML report without scripts."""
 
 import re
 
@@ -19,7 +19,7 @@ def granted(at: float, token: int, client: str = "a") -> Acquire:
     return Acquire(client, (Claimed(("run", "door")),), 5.0, at - 0.01, at, OK, token)
 
 
-EVERY_TENTH = [granted(place / 10, place + 1) for place in range(100) if not 20 < place < 35]
+GRANTS_WITH_GAP = [granted(place / 10, place + 1) for place in range(100) if not 20 < place < 35]
 
 
 @pytest.mark.parametrize(
@@ -34,12 +34,12 @@ EVERY_TENTH = [granted(place / 10, place + 1) for place in range(100) if not 20 
 def test_the_longest_time_without_a_grant_is_attributed_to_the_active_fault(
     faults: list[Fault], expected: dict[str, float]
 ) -> None:
-    found = outages_by_fault([*EVERY_TENTH, *faults])
+    found = outages_by_fault([*GRANTS_WITH_GAP, *faults])
     assert {each.fault: round(each.longest, 1) for each in found} == expected
 
 
 def test_without_faults_in_nodes_the_longest_times_without_a_grant_are_shown_with_their_begin() -> None:
-    history: list[Record] = [*EVERY_TENTH, Fault(PAUSE_CLIENT, "1", 1.0, 5.0)]
+    history: list[Record] = [*GRANTS_WITH_GAP, Fault(PAUSE_CLIENT, "1", 1.0, 5.0)]
     result = RunResult(1.0, 12.0, 9.9, history, [])
     assert re.search(r"^1\.5s +1\.0 s$", format_result(result), re.MULTILINE)
     assert '<td>1.5s</td><td class="number">1.0 s</td>' in render_report(result, "lessor chaos")

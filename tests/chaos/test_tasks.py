@@ -1,4 +1,4 @@
-"""What the clients of a chaos run do."""
+"""Tests for the client workload of a chaos run."""
 
 from contextlib import closing
 from pathlib import Path
@@ -10,7 +10,7 @@ from lessor.testing.chaos.workload import Worker, probe_availability
 
 
 def test_a_client_that_stalled_until_the_end_still_asks_for_a_lease(tmp_path: Path) -> None:
-    """Otherwise the service is blamed because this client got none after everything had healed."""
+    """Otherwise the liveness check would blame the service for not granting this client a lease after healing."""
     file = tmp_path / "client.jsonl"
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client, closing(Recorder(file)) as recorder:
         worker = Worker(

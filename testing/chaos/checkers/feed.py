@@ -14,7 +14,7 @@ CLAIM_END_EVENTS: Final = frozenset({"cancelled", "timed_out"}) | LEASE_END_EVEN
 
 
 class _ClaimIndex:
-    """Maps events back to client requests: an event names only one path, and the client may never learn the token."""
+    """Maps events to client requests. An event names only one path, and its token may never have reached the client."""
 
     def __init__(self, history: list[Record]) -> None:
         acquires = select(history, Acquire)
@@ -27,7 +27,7 @@ class _ClaimIndex:
                 self._weakest[key] = min(weakest, resource, key=lambda claimed: (claimed.mode != READ, claimed.count))
 
     def resources(self, event: Told) -> tuple[Claimed, ...]:
-        """Return the resources behind an event. For an unknown token, assume the holder's weakest claim on the path."""
+        """Return an event's resources. If its token is unknown, assume the holder's weakest claim on the path."""
         if event.token in self._grants:
             return self._grants[event.token].wanted
         weakest = self._weakest.get((event.holder, event.path))
@@ -121,8 +121,8 @@ def check_at_most_once(history: list[Record]) -> Verdict:
 def _find_unexplained_grants(events: list[Told], acquires: list[Acquire]) -> Iterator[Violation]:
     """Find grants that no client learned of and that no request accounts for.
 
-    A request can cause grants that its response does not mention: one if it failed, and one for each time a grant
-    expired before the client learned of it, which makes the client retry.
+    A request can cause grants that its response does not mention: one if the request failed, plus one for each retry
+    after a grant expired before the client learned of it.
     """
     known_tokens = index_by_token(acquires)
     allowance: Counter[tuple[str, tuple[str, ...]]] = Counter()
@@ -137,7 +137,7 @@ def _find_unexplained_grants(events: list[Told], acquires: list[Acquire]) -> Ite
 
 
 def check_completeness(history: list[Record]) -> Verdict:
-    """Check that all observers receive the same events, once and in order, apart from gaps reported to them."""
+    """Check that all observers receive the same events, once and in order, except in reported gaps."""
     events_by_observer: dict[str, list[Told]] = {
         record.process: [] for record in select(history, Ended) if record.process.startswith(OBSERVER_PREFIX)
     }
@@ -169,7 +169,7 @@ def check_completeness(history: list[Record]) -> Verdict:
 
 
 def _find_unpublished(history: list[Record], by_revision: dict[int, Told]) -> Iterator[Violation]:
-    """Find successful requests that have no event."""
+    """Find successful requests for which no observer received an event."""
     tokens = {event.token for event in by_revision.values() if event.event == "granted"}
     for acquire in select(history, Acquire):
         if acquire.token and acquire.token not in tokens and not is_probe(acquire.wanted[0].path):
@@ -192,7 +192,7 @@ def _group_by_observer(history: list[Record]) -> dict[str, list[Told]]:
 
 
 def _gapless_segments(history: list[Record]) -> list[list[Told]]:
-    """Return the events of the observer that received the most, split at its gaps."""
+    """Take the observer that received the most events, and split its events into segments at each gap."""
     events_by_observer = _group_by_observer(history)
     if not events_by_observer:
         return []

@@ -1,4 +1,4 @@
-"""Checks of leases from the clients' point of view: mutual exclusion, duration and token order."""
+"""Checks leases from the clients' point of view: mutual exclusion, duration and token order."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
@@ -10,7 +10,7 @@ from ..history import OK, UNITS, Acquire, Believed, Lost, Record, Release, Renew
 from .verdict import Verdict, Violation, count_units, find_conflict, format_path, index_by_token
 
 DELIBERATE_LOSSES: Final = frozenset(loss.value for loss in (Loss.BROKEN, Loss.TAKEN_OVER, Loss.STOLEN, Loss.MAX_HOLD))
-"""Losses that someone requested, and that may therefore end a lease early."""
+"""Losses that were explicitly requested, and are therefore allowed to end a lease early."""
 
 # A client considers its lease lost slightly early, to allow for clock drift and rounding.
 DRIFT_RATE: Final = 0.002
@@ -59,7 +59,7 @@ def check_lease_duration(history: list[Record]) -> Verdict:
 
 
 def _unexpected_losses(history: list[Record], released_at: dict[int, float]) -> Iterator[Lost]:
-    """Yield the losses that nobody requested, whether noticed before the release or revealed by its response."""
+    """Yield unrequested losses, whether the client noticed them before releasing or from the release response."""
     lost_tokens = set()
     for lost in select(history, Lost):
         lost_tokens.add(lost.token)

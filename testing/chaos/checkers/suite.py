@@ -1,4 +1,4 @@
-"""The list of all checkers, and the two that examine the end of a run."""
+"""The list of all checkers, plus the liveness and convergence checks, which examine the end of a run."""
 
 from typing import Final
 
@@ -8,7 +8,7 @@ from .verdict import Checker, Verdict, Violation, format_path
 
 
 def check_liveness(history: list[Record]) -> Verdict:
-    """Check that after healing every request completes and every client is granted a lease."""
+    """Check that once all faults are healed, every request completes and every client is granted a lease."""
     exits = select(history, Ended)
     violations = [Violation(0.0, f"{record.process}: {record.missing}") for record in exits if record.missing]
     acquires = select(history, Acquire)

@@ -8,7 +8,7 @@ from ..history import READ, UNITS, Acquire, Claimed, Record
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """A violated guarantee. `at` is its time in the history, or 0 if it has no particular time."""
+    """A violated guarantee. `at` is the time of the violation, or 0 if no specific time applies."""
 
     at: float
     message: str
@@ -31,7 +31,7 @@ Checker = Callable[[list[Record]], Verdict]
 
 
 def find_conflict(first: Iterable[Claimed], second: Iterable[Claimed]) -> Claimed | None:
-    """Return a resource of the first claim that cannot be held together with the second claim, if there is one.
+    """Return a resource in the first claim that conflicts with the second claim, or None.
 
     Units of the same semaphore never conflict here. Use `count_units` to check them against the limit.
 

@@ -1,4 +1,4 @@
-"""Checks of fenced writes, both to the external store and to the service's own registers."""
+"""Checks fenced writes, both to the external store and to the service's own registers."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator
@@ -10,7 +10,7 @@ from .verdict import Verdict, Violation
 
 
 def check_fenced_store(history: list[Record]) -> Verdict:
-    """Check that the store rejects exactly the stale writes, and neither loses, duplicates nor invents any."""
+    """Check that the store rejects exactly the stale writes, and never loses, duplicates or fabricates a write."""
     rows = sorted(select(history, Stored), key=lambda row: row.place)
     writes = {write.value: write for write in select(history, StoreWrite)}
     violations: list[Violation] = []
@@ -52,8 +52,8 @@ class _RegisterOperation(NamedTuple):
 def check_registers(history: list[Record]) -> Verdict:
     """Check that register operations are linearizable, and that writes are fenced.
 
-    Versions already put the writes in a total order, so no search is needed. It suffices that no operation returns an
-    older version than one that completed before it started, and that a write returns a strictly newer one.
+    Versions already put the writes in a total order, so no search is needed. It is enough to check that each operation
+    returns a version at least as new as any that was returned before it started, and strictly newer if it is a write.
     """
     puts, reads = select(history, Put), select(history, Got)
     violations: list[Violation] = []
@@ -71,7 +71,7 @@ def check_registers(history: list[Record]) -> Verdict:
         if not read.version:
             continue
         if read.version not in applied[read.name] and read.data in indefinite:
-            applied[read.name][read.version] = indefinite.pop(read.data)  # it may take effect once, at any time
+            applied[read.name][read.version] = indefinite.pop(read.data)  # may take effect late, but only once
         source = applied[read.name].get(read.version)
         if source is None or source.data != read.data:
             reason = "no such write exists" if source is None else f"that version is {source.data!r}"

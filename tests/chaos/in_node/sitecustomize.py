@@ -1,10 +1,10 @@
-"""Runs at the start of a node of a chaos run, and causes the faults that the two numbers in /faults ask for.
+"""Runs at startup in each node of a chaos run, and injects the faults selected by the two integers in /faults.
 
-The first is added to the wall clock, in nanoseconds. libfaketime does that for any program, but it also takes part in
-each read of the monotonic clock. That slowed the nodes so much that they were busy with few clients.
+The first is a wall clock offset in nanoseconds. libfaketime can do this for any program, but it also intercepts every
+read of the monotonic clock, which slowed the nodes so much that a few clients saturated them.
 
-If the second is not 0, the node dies when its next grant has been chosen, before the client is answered. A signal from
-outside would hit that moment only by chance.
+If the second is non-zero, the node kills itself once its next grant has been chosen, before responding to the client.
+An external signal would hit that window only by chance.
 """
 
 import mmap
@@ -14,10 +14,10 @@ import sys
 import time
 from pathlib import Path
 
-real_ns = time.time_ns
+real_time_ns = time.time_ns
 with Path("/faults").open("rb") as file:
     asked = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)).cast("q")
-time.time_ns = lambda: real_ns() + asked[0]
+time.time_ns = lambda: real_time_ns() + asked[0]
 time.time = lambda: time.time_ns() / 1e9
 
 if "serve" in sys.orig_argv:  # not a health check
@@ -28,11 +28,11 @@ if "serve" in sys.orig_argv:  # not a health check
 
     answer = Gateway._handle_applied
 
-    def answer_or_die(gateway: Gateway, applied: Applied, effects: Effects) -> None:
+    def respond_or_crash(gateway: Gateway, applied: Applied, effects: Effects) -> None:
         for _, result in applied.responses if asked[1] and gateway.is_leader else ():
             if isinstance(result, ClaimStatus) and result.token:
                 os.write(2, f"killed before answering with token {result.token}\n".encode())
                 os.kill(os.getpid(), signal.SIGKILL)
         answer(gateway, applied, effects)
 
-    Gateway._handle_applied = answer_or_die
+    Gateway._handle_applied = respond_or_crash

@@ -1,11 +1,11 @@
-"""Runs at the start of each process of a chaos run and applies the bug named by CHAOS_KNOWN_BUG."""
+"""Runs at startup in each process of a chaos run, and injects the bug named by CHAOS_KNOWN_BUG."""
 
 import os
 
 from lessor.fencing import SqlGuard
 
 UNFENCED = "unfenced"
-"""The protected store accepts every token. Any other name is that of a simulator mutant."""
+"""A bug that makes the fenced store accept every token. Any other name refers to a simulator mutant."""
 
 
 def accept_every_token(_guard: SqlGuard, connection: object, _name: str, _token: int) -> None:
@@ -18,5 +18,5 @@ if bug == UNFENCED:
 else:
     from tests.sim.mutants.registry import MUTANTS
 
-    patched = MUTANTS[bug].patched()  # kept, since the last reference to it ends the patch
+    patched = MUTANTS[bug].patched()  # keep a reference: garbage collection would undo the patch
     patched.__enter__()
