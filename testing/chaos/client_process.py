@@ -9,7 +9,7 @@ from typing import Final
 from ...client.sync.client import connect
 from ...transport.prctl import exit_with_parent
 from .config import ProcessConfig
-from .history import Ended, Recorder, now, run_main
+from .history import ProcessExit, Recorder, now, run_main
 from .workload import TASKS, TIMEOUT_S, Worker
 
 DRAIN_TIMEOUT_S: Final = 3 * TIMEOUT_S
@@ -36,7 +36,7 @@ def main(arguments: list[str]) -> int:
             thread.join(max(0.0, deadline - now()))
         stuck = [thread.name for thread in threads if thread.is_alive()]
         failures += [f"{name}: no response within {DRAIN_TIMEOUT_S:g} s" for name in stuck]
-        recorder.add(Ended(config.name, "; ".join(failures)))
+        recorder.add(ProcessExit(config.name, "; ".join(failures)))
     return 0
 
 

@@ -13,7 +13,7 @@ from ...client.interpreter import build_command
 from ..launcher import spawn
 from .client_process import DRAIN_TIMEOUT_S
 from .config import CLIENT_PREFIX, OBSERVER_PREFIX, PAUSE_CLIENT, TTL_S, ProcessConfig
-from .history import Ended, Recorder
+from .history import ProcessExit, Recorder
 from .nemesis import FaultType, Victim
 from .observer_process import CATCH_UP_TIMEOUT_S
 
@@ -76,13 +76,13 @@ class ClientProcesses:
             try:
                 code = process.wait(timeout)
             except subprocess.TimeoutExpired:
-                self._recorder.add(Ended(name, f"did not exit within {timeout:g} s"))
+                self._recorder.add(ProcessExit(name, f"did not exit within {timeout:g} s"))
             else:
                 if code == os.EX_IOERR:
                     path = replace(self._config, name=name).history_path
                     raise OSError(errno.EIO, "the write failed in a child process. Is the disk full?", str(path))
                 if code:
-                    self._recorder.add(Ended(name, f"failed with exit code {code}; see {name}.log"))
+                    self._recorder.add(ProcessExit(name, f"failed with exit code {code}; see {name}.log"))
 
     def _pause(self, number: int) -> None:
         os.kill(self._clients[f"{CLIENT_PREFIX}{number}"].pid, signal.SIGSTOP)

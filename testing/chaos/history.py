@@ -1,7 +1,7 @@
 """The history of a chaos run: timestamped records of every operation, event and fault.
 
-Each process writes its own file of JSON lines. The class and field names below appear in those files, so renaming them
-changes the format. Timestamps are in seconds, on a clock that all processes on the machine share.
+Each process writes its own file of JSON lines. The field names below and the strings in `RECORD_KINDS` appear in those
+files, so changing them changes the format. Timestamps are in seconds, on a clock shared by all local processes.
 """
 
 import json
@@ -28,7 +28,7 @@ UNITS: Final = "units"
 
 
 @dataclass(frozen=True, slots=True)
-class Claimed:
+class ClaimedResource:
     """One resource of a claim. `count` and `limit` apply only to semaphores."""
 
     path: tuple[str, ...]
@@ -42,7 +42,7 @@ class Acquire:
     """An acquire request for the resources in `wanted`. `token` is 0 if the lease was not granted."""
 
     client: str
-    wanted: tuple[Claimed, ...]
+    wanted: tuple[ClaimedResource, ...]
     ttl: float
     called: float
     returned: float
@@ -76,7 +76,7 @@ class Release:
 
 
 @dataclass(frozen=True, slots=True)
-class Believed:
+class HeldInterval:
     """An interval in which a client considered a lease held. Checking both ends suffices, because a loss is final."""
 
     client: str
@@ -86,7 +86,7 @@ class Believed:
 
 
 @dataclass(frozen=True, slots=True)
-class Lost:
+class LeaseLoss:
     """The loss of a lease. The client library reported it no later than `noticed`."""
 
     client: str
@@ -109,7 +109,7 @@ class StoreWrite:
 
 
 @dataclass(frozen=True, slots=True)
-class Stored:
+class StoreRow:
     """A write that the fenced store accepted. `place` is its position in commit order."""
 
     place: int
@@ -119,7 +119,7 @@ class Stored:
 
 
 @dataclass(frozen=True, slots=True)
-class Put:
+class RegisterWrite:
     """An attempt to write unique `data` to a fenced register. `version` comes from the response."""
 
     client: str
@@ -133,7 +133,7 @@ class Put:
 
 
 @dataclass(frozen=True, slots=True)
-class Got:
+class RegisterRead:
     """A successful read of a fenced register. Version 0 means that the register was empty."""
 
     client: str
@@ -145,7 +145,7 @@ class Got:
 
 
 @dataclass(frozen=True, slots=True)
-class Told:
+class FeedEvent:
     """A feed event, as received by one observer."""
 
     observer: str
@@ -158,7 +158,7 @@ class Told:
 
 
 @dataclass(frozen=True, slots=True)
-class Gap:
+class FeedGap:
     """A range of revisions, from `first` to `last`, that an observer missed."""
 
     observer: str
@@ -177,14 +177,14 @@ class Fault:
 
 
 @dataclass(frozen=True, slots=True)
-class Healed:
+class FaultsHealed:
     """The time at which all faults had been healed and the service was granting leases again."""
 
     at: float
 
 
 @dataclass(frozen=True, slots=True)
-class Ended:
+class ProcessExit:
     """The exit of a process. `missing` describes any failures, such as requests that never completed."""
 
     process: str
@@ -203,20 +203,38 @@ Record = (
     Acquire
     | Renew
     | Release
-    | Believed
-    | Lost
+    | HeldInterval
+    | LeaseLoss
     | StoreWrite
-    | Stored
-    | Put
-    | Got
-    | Told
-    | Gap
+    | StoreRow
+    | RegisterWrite
+    | RegisterRead
+    | FeedEvent
+    | FeedGap
     | Fault
-    | Healed
-    | Ended
+    | FaultsHealed
+    | ProcessExit
     | NodeState
 )
-RECORD_TYPES: Final[dict[str, type[Any]]] = {cls.__name__: cls for cls in Record.__args__}
+RECORD_KINDS: Final[dict[type[Record], str]] = {
+    Acquire: "Acquire",
+    Renew: "Renew",
+    Release: "Release",
+    HeldInterval: "Believed",
+    LeaseLoss: "Lost",
+    StoreWrite: "StoreWrite",
+    StoreRow: "Stored",
+    RegisterWrite: "Put",
+    RegisterRead: "Got",
+    FeedEvent: "Told",
+    FeedGap: "Gap",
+    Fault: "Fault",
+    FaultsHealed: "Healed",
+    ProcessExit: "Ended",
+    NodeState: "NodeState",
+}
+"""The `kind` that identifies each record type in a history file. Do not change these when renaming a class."""
+RECORD_TYPES: Final = {kind: record_type for record_type, kind in RECORD_KINDS.items()}
 
 T = TypeVar("T")
 
@@ -230,7 +248,7 @@ class Recorder:
 
     def add(self, record: Record) -> None:
         """Append a record and flush it, because the process may be killed at any moment."""
-        line = json.dumps({"kind": type(record).__name__} | asdict(record), separators=(",", ":"))
+        line = json.dumps({"kind": RECORD_KINDS[type(record)]} | asdict(record), separators=(",", ":"))
         with self._lock, filename_in_errors(self._path):
             self._file.write(line + "\n")
             self._file.flush()
@@ -274,8 +292,8 @@ def read_history(paths: Iterable[Path]) -> list[Record]:
 def select(history: Iterable[Record], record_type: type[T]) -> list[T]:
     """Return the records of one type.
 
-    >>> select([Gap("a", 1, 2), Ended("b")], Ended)
-    [Ended(process='b', missing='')]
+    >>> select([FeedGap("a", 1, 2), ProcessExit("b")], ProcessExit)
+    [ProcessExit(process='b', missing='')]
     """
     return [record for record in history if isinstance(record, record_type)]
 
@@ -292,6 +310,5 @@ def _decode_record(kind: str, fields: dict[str, Any]) -> Record:
     if "path" in fields:
         fields["path"] = tuple(fields["path"])
     if "wanted" in fields:
-        fields["wanted"] = tuple(Claimed(**item | {"path": tuple(item["path"])}) for item in fields["wanted"])
-    record: Record = RECORD_TYPES[kind](**fields)
-    return record
+        fields["wanted"] = tuple(ClaimedResource(**item | {"path": tuple(item["path"])}) for item in fields["wanted"])
+    return RECORD_TYPES[kind](**fields)

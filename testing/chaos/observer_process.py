@@ -9,7 +9,7 @@ from ...client.sansio.watch import Missed
 from ...client.sync.client import connect
 from ...transport.prctl import exit_with_parent
 from .config import ProcessConfig
-from .history import Ended, Gap, Recorder, Told, now, run_main
+from .history import FeedEvent, FeedGap, ProcessExit, Recorder, now, run_main
 
 POLL_INTERVAL_S: Final = 0.5
 CATCH_UP_TIMEOUT_S: Final = 60.0
@@ -30,17 +30,19 @@ def main(arguments: list[str]) -> int:
         while not final or watch.revision < final[0]:
             event = watch.next(timeout=POLL_INTERVAL_S)
             if isinstance(event, Missed):
-                recorder.add(Gap(config.name, event.first, event.last))
+                recorder.add(FeedGap(config.name, event.first, event.last))
             elif event is not None:
                 recorder.add(
-                    Told(config.name, event.revision, event.kind, event.path, event.token, event.claim, event.holder)
+                    FeedEvent(
+                        config.name, event.revision, event.kind, event.path, event.token, event.claim, event.holder
+                    )
                 )
             if final and not deadline:
                 deadline = now() + CATCH_UP_TIMEOUT_S
             if deadline and now() > deadline:
                 break
         failure = f"the feed stalled at revision {watch.revision} of {final[0]}" if watch.revision < final[0] else ""
-        recorder.add(Ended(config.name, failure))
+        recorder.add(ProcessExit(config.name, failure))
     return 0
 
 

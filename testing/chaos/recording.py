@@ -6,7 +6,19 @@ from typing import Final
 from ...client.states import LeaseState
 from ...client.sync.client import Lease
 from ...core.errors import LessorError
-from .history import OK, REFUSED, UNKNOWN, Acquire, Believed, Claimed, Lost, Recorder, Release, Renew, now
+from .history import (
+    OK,
+    REFUSED,
+    UNKNOWN,
+    Acquire,
+    ClaimedResource,
+    HeldInterval,
+    LeaseLoss,
+    Recorder,
+    Release,
+    Renew,
+    now,
+)
 
 ERROR_CHARS_MAX: Final = 200
 
@@ -33,7 +45,7 @@ class RecordedLease:
             if not self._loss_recorded and self.lease.state is LeaseState.LOST:
                 self._loss_recorded = True
                 loss = self.lease.loss
-                self._recorder.add(Lost(self._client, self.lease.token, loss.value if loss else "", now()))
+                self._recorder.add(LeaseLoss(self._client, self.lease.token, loss.value if loss else "", now()))
             return False
         # The interval starts after the first check and ends before the last, so it is never overstated.
         self._held_since = self._held_since or now()
@@ -52,7 +64,7 @@ class RecordedLease:
     def release(self) -> None:
         self.check_held()
         if self._held_until > self._held_since:
-            self._recorder.add(Believed(self._client, self.lease.token, self._held_since, self._held_until))
+            self._recorder.add(HeldInterval(self._client, self.lease.token, self._held_since, self._held_until))
         called, held, outcome = now(), False, OK
         try:
             held = self.lease.release()
@@ -62,7 +74,7 @@ class RecordedLease:
 
 
 def record_acquire(
-    recorder: Recorder, client: str, resources: tuple[Claimed, ...], ttl: float, acquire: Callable[[], Lease]
+    recorder: Recorder, client: str, resources: tuple[ClaimedResource, ...], ttl: float, acquire: Callable[[], Lease]
 ) -> RecordedLease | None:
     """Call `acquire` and record the outcome. Return None if the lease was not granted."""
     called = now()

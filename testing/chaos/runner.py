@@ -16,7 +16,7 @@ from .checkers.suite import check_history
 from .checkers.verdict import Verdict
 from .clients import ClientProcesses
 from .config import CLIENT_PREFIX, REGISTER_COUNT, TTL_S, ProcessConfig
-from .history import Acquire, Ended, Fault, Healed, Record, Recorder, now, read_history
+from .history import Acquire, Fault, FaultsHealed, ProcessExit, Record, Recorder, now, read_history
 from .nemesis import Nemesis, select_faults
 from .nodes import Nodes
 from .progress import ProgressPrinter
@@ -115,7 +115,7 @@ def _run_workload(
             with _record_failure(recorder, "the service"):
                 client.acquire(template.probe_path("healed"), TTL_S, timeout=READY_TIMEOUT_S).release()
             healed_at = now()
-            recorder.add(Healed(healed_at))
+            recorder.add(FaultsHealed(healed_at))
             progress("all faults healed")
             time.sleep(COOLDOWN_S)
             processes.stop_clients()
@@ -144,7 +144,7 @@ def _record_failure(recorder: Recorder, component: str) -> Iterator[None]:
     try:
         yield
     except LessorError as error:
-        recorder.add(Ended(component, f"{type(error).__name__}: {error}"))
+        recorder.add(ProcessExit(component, f"{type(error).__name__}: {error}"))
 
 
 def _wait_for_clients(config: RunConfig) -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from ...fencing import SqlGuard, StaleToken
-from .history import Stored
+from .history import StoreRow
 
 BUSY_TIMEOUT_S: Final = 60.0
 
@@ -32,10 +32,10 @@ class FencedStore:
             return False
         return True
 
-    def accepted_writes(self) -> list[Stored]:
+    def accepted_writes(self) -> list[StoreRow]:
         """Return all accepted writes in commit order."""
         rows = self._connection.execute("SELECT place, name, token, value FROM writes ORDER BY place")
-        return [Stored(*row) for row in rows]
+        return [StoreRow(*row) for row in rows]
 
     def close(self) -> None:
         self._connection.close()

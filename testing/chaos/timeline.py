@@ -7,7 +7,7 @@ from typing import Final
 
 from .checkers.verdict import format_path, index_by_token
 from .config import is_probe
-from .history import UNITS, WRITE, Acquire, Believed, Claimed, Fault, Record, select
+from .history import UNITS, WRITE, Acquire, ClaimedResource, Fault, HeldInterval, Record, select
 from .runner import RunResult
 
 WIDTH_MAX: Final = 6000
@@ -97,8 +97,8 @@ class Timeline:
     def _draw_leases(self, history: list[Record]) -> None:
         colours = assign_colours(history)
         acquires = index_by_token(select(history, Acquire))
-        lanes: dict[str, list[Believed]] = defaultdict(list)
-        for span in sorted(select(history, Believed), key=lambda span: span.since):
+        lanes: dict[str, list[HeldInterval]] = defaultdict(list)
+        for span in sorted(select(history, HeldInterval), key=lambda span: span.since):
             acquire = acquires.get(span.token)
             for resource in acquire.wanted if acquire else ():
                 for label in _pick_lanes(resource, lanes, span):
@@ -116,7 +116,7 @@ class Timeline:
                 self._elements.append(f'<path class="held" stroke="{colours[client]}" d="{"".join(parts)}"/>')
 
 
-def _pick_lanes(resource: Claimed, lanes: dict[str, list[Believed]], span: Believed) -> Iterator[str]:
+def _pick_lanes(resource: ClaimedResource, lanes: dict[str, list[HeldInterval]], span: HeldInterval) -> Iterator[str]:
     """Yield the labels of the lanes for a held resource: one for a write lock, or one per semaphore unit."""
     if is_probe(resource.path):
         return

@@ -11,7 +11,19 @@ from ...client.resources import read, write
 from ...client.sync.client import Client, Lease
 from ...core.errors import LessorError
 from .config import LOCK_COUNT, REGISTER_COUNT, SEMAPHORE_LIMIT, TTL_S, ProcessConfig
-from .history import OK, READ, REFUSED, UNITS, WRITE, Claimed, Got, Put, Recorder, StoreWrite, now
+from .history import (
+    OK,
+    READ,
+    REFUSED,
+    UNITS,
+    WRITE,
+    ClaimedResource,
+    Recorder,
+    RegisterRead,
+    RegisterWrite,
+    StoreWrite,
+    now,
+)
 from .recording import RecordedLease, classify_error, record_acquire
 from .store import FencedStore
 
@@ -34,11 +46,11 @@ class Worker:
     def make_rng(self, task: str) -> Random:
         return Random(f"{self.config.seed}/{self.config.name}/{task}")  # noqa: S311 - must be reproducible
 
-    def acquire(self, resources: tuple[Claimed, ...], acquire: Callable[[], Lease]) -> RecordedLease | None:
+    def acquire(self, resources: tuple[ClaimedResource, ...], acquire: Callable[[], Lease]) -> RecordedLease | None:
         return record_acquire(self.recorder, self.config.name, resources, TTL_S, acquire)
 
     def lock(self, path: tuple[str, ...]) -> RecordedLease | None:
-        return self.acquire((Claimed(path),), partial(self.client.acquire, path, TTL_S, timeout=TIMEOUT_S))
+        return self.acquire((ClaimedResource(path),), partial(self.client.acquire, path, TTL_S, timeout=TIMEOUT_S))
 
     def hold(self, grant: RecordedLease, seconds: float) -> None:
         """Hold a lease for a while, checking it periodically as a careful application would."""
@@ -81,7 +93,7 @@ def use_semaphore(worker: Worker) -> None:
     semaphore = worker.client.semaphore(path, SEMAPHORE_LIMIT, ttl=TTL_S)
     while not worker.stopping.is_set():
         count = rng.choice((1, 1, 2))
-        resource = Claimed(path, UNITS, count, SEMAPHORE_LIMIT)
+        resource = ClaimedResource(path, UNITS, count, SEMAPHORE_LIMIT)
         if grant := worker.acquire((resource,), partial(semaphore.acquire, count, timeout=TIMEOUT_S)):
             worker.hold(grant, rng.uniform(0.01, 0.2))
             grant.release()
@@ -95,7 +107,9 @@ def use_path_sets(worker: Worker) -> None:
         paths = rng.sample(TREE, rng.choice((1, 2, 2)))
         if any(parent is not child and child[: len(parent)] == parent for parent in paths for child in paths):
             paths = paths[:1]  # claiming a path together with its ancestor is pointless
-        resources = tuple(Claimed(worker.config.path("tree", *path), rng.choice((READ, WRITE))) for path in paths)
+        resources = tuple(
+            ClaimedResource(worker.config.path("tree", *path), rng.choice((READ, WRITE))) for path in paths
+        )
         claims = [read(*resource.path) if resource.mode == READ else write(*resource.path) for resource in resources]
         if grant := worker.acquire(resources, partial(worker.client.acquire, claims, TTL_S, timeout=TIMEOUT_S)):
             worker.hold(grant, rng.uniform(0.0, 0.05))
@@ -109,7 +123,7 @@ def use_election(worker: Worker) -> None:
     election = worker.client.election(path, ttl=TTL_S)
     value = worker.config.name.encode()
     while not worker.stopping.is_set():
-        if grant := worker.acquire((Claimed(path),), lambda: election.campaign(value, timeout=TIMEOUT_S).lease):
+        if grant := worker.acquire((ClaimedResource(path),), lambda: election.campaign(value, timeout=TIMEOUT_S).lease):
             worker.hold(grant, rng.uniform(0.1, 0.6))
             grant.renew(TTL_S)
             grant.release()
@@ -126,7 +140,9 @@ def use_registers(worker: Worker) -> None:
         called = now()
         try:
             register = worker.client.read_register(path)
-            worker.recorder.add(Got(config.name, name, called, now(), register.version, register.data.decode()))
+            worker.recorder.add(
+                RegisterRead(config.name, name, called, now(), register.version, register.data.decode())
+            )
         except LessorError:
             pass  # a failed read gives the checkers no information
         if rng.random() < 0.5 and (grant := worker.lock(path)):
@@ -146,7 +162,7 @@ def _write_register(worker: Worker, lease: Lease, name: str, data: str) -> None:
         version = lease.write(data.encode()).version
     except LessorError as error:
         outcome = classify_error(error)
-    worker.recorder.add(Put(worker.config.name, name, lease.token, data, called, now(), outcome, version))
+    worker.recorder.add(RegisterWrite(worker.config.name, name, lease.token, data, called, now(), outcome, version))
 
 
 def probe_availability(worker: Worker) -> None:

@@ -15,61 +15,61 @@ from lessor.testing.chaos.history import (
     UNITS,
     UNKNOWN,
     Acquire,
-    Believed,
-    Claimed,
-    Ended,
-    Gap,
-    Got,
-    Healed,
-    Lost,
+    ClaimedResource,
+    FaultsHealed,
+    FeedEvent,
+    FeedGap,
+    HeldInterval,
+    LeaseLoss,
     NodeState,
-    Put,
+    ProcessExit,
     Record,
     Recorder,
+    RegisterRead,
+    RegisterWrite,
     Release,
     Renew,
-    Stored,
+    StoreRow,
     StoreWrite,
-    Told,
     read_history,
 )
 
-DOOR = Claimed(("run", "door"))
-POOL = Claimed(("run", "pool"), UNITS, 1, 1)
+DOOR = ClaimedResource(("run", "door"))
+POOL = ClaimedResource(("run", "pool"), UNITS, 1, 1)
 
 
-def got(client: str, token: int, at: float, *wanted: Claimed, ttl: float = 5.0) -> Acquire:
+def got(client: str, token: int, at: float, *wanted: ClaimedResource, ttl: float = 5.0) -> Acquire:
     """Return the record of a lease that was requested at time `at` and granted 0.1 s later."""
     return Acquire(client, wanted or (DOOR,), ttl, at, at + 0.1, OK, token)
 
 
-def not_granted(client: str, outcome: str, wanted: Claimed = DOOR) -> Acquire:
+def not_granted(client: str, outcome: str, wanted: ClaimedResource = DOOR) -> Acquire:
     return Acquire(client, (wanted,), 5.0, 0.0, 4.0, outcome)
 
 
-def told(revision: int, event: str, token: int, claim: int = 0, observer: str = "o1", holder: str = "a") -> Told:
-    return Told(observer, revision, event, DOOR.path, token, claim or token, holder)
+def told(revision: int, event: str, token: int, claim: int = 0, observer: str = "o1", holder: str = "a") -> FeedEvent:
+    return FeedEvent(observer, revision, event, DOOR.path, token, claim or token, holder)
 
 
-def put(data: str, version: int, at: float, outcome: str = OK, token: int = 1) -> Put:
-    return Put("a", "r", token, data, at, at + 0.1, outcome, version)
+def put(data: str, version: int, at: float, outcome: str = OK, token: int = 1) -> RegisterWrite:
+    return RegisterWrite("a", "r", token, data, at, at + 0.1, outcome, version)
 
 
-def saw(data: str, version: int, at: float) -> Got:
-    return Got("b", "r", at, at + 0.1, version, data)
+def saw(data: str, version: int, at: float) -> RegisterRead:
+    return RegisterRead("b", "r", at, at + 0.1, version, data)
 
 
-HANDOVER = [got("a", 1, 0.0), Release("a", 1, 2.0, 2.1, OK), got("b", 2, 0.5), Believed("a", 1, 0.1, 2.0)]
+HANDOVER = [got("a", 1, 0.0), Release("a", 1, 2.0, 2.1, OK), got("b", 2, 0.5), HeldInterval("a", 1, 0.1, 2.0)]
 
 GOOD: dict[str, tuple[Checker, list[Record]]] = {
-    "one after the other": (leases.check_mutual_exclusion, [*HANDOVER, Believed("b", 2, 2.1, 3.0)]),
+    "one after the other": (leases.check_mutual_exclusion, [*HANDOVER, HeldInterval("b", 2, 2.1, 3.0)]),
     "two readers": (
         leases.check_mutual_exclusion,
         [
-            got("a", 1, 0.0, Claimed(("run", "x"), READ)),
-            got("b", 2, 0.0, Claimed(("run", "x", "y"), READ)),
-            Believed("a", 1, 0.1, 2.0),
-            Believed("b", 2, 0.1, 2.0),
+            got("a", 1, 0.0, ClaimedResource(("run", "x"), READ)),
+            got("b", 2, 0.0, ClaimedResource(("run", "x", "y"), READ)),
+            HeldInterval("a", 1, 0.1, 2.0),
+            HeldInterval("b", 2, 0.1, 2.0),
         ],
     ),
     "granted after a release": (
@@ -78,11 +78,11 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
     ),
     "release event missed": (
         feed.check_mutual_exclusion,
-        [*HANDOVER, told(1, "granted", 1), Gap("o1", 2, 2), told(3, "granted", 2)],
+        [*HANDOVER, told(1, "granted", 1), FeedGap("o1", 2, 2), told(3, "granted", 2)],
     ),
     "lost at its end": (
         leases.check_lease_duration,
-        [got("a", 1, 0.0), Lost("a", 1, "expired", 5.0), got("b", 2, 5.0)],
+        [got("a", 1, 0.0), LeaseLoss("a", 1, "expired", 5.0), got("b", 2, 5.0)],
     ),
     "given back early": (
         leases.check_lease_duration,
@@ -90,7 +90,7 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
     ),
     "ended by an operator": (
         leases.check_lease_duration,
-        [got("a", 1, 0.0), Lost("a", 1, Loss.BROKEN.value, 1.5), got("b", 2, 1.0)],
+        [got("a", 1, 0.0), LeaseLoss("a", 1, Loss.BROKEN.value, 1.5), got("b", 2, 1.0)],
     ),
     "over before its release": (
         leases.check_lease_duration,
@@ -108,7 +108,7 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
     ),
     "queue event missed": (
         feed.check_fairness,
-        [*HANDOVER, got("c", 3, 0.6), Gap("o1", 1, 2), told(3, "queued", 0, 3), told(4, "granted", 2)],
+        [*HANDOVER, got("c", 3, 0.6), FeedGap("o1", 1, 2), told(3, "queued", 0, 3), told(4, "granted", 2)],
     ),
     "a grant whose answer was lost": (
         feed.check_at_most_once,
@@ -129,7 +129,7 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
             StoreWrite("a", "s", 1, "v1", 0.0, 0.1, OK),
             StoreWrite("b", "s", 2, "v2", 1.0, 1.1, OK),
             StoreWrite("a", "s", 1, "v3", 2.0, 2.1, REFUSED),
-            *[Stored(1, "s", 1, "v1"), Stored(2, "s", 2, "v2")],
+            *[StoreRow(1, "s", 1, "v1"), StoreRow(2, "s", 2, "v2")],
         ],
     ),
     "a write without an answer is read": (
@@ -138,11 +138,11 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
     ),
     "what was missed is reported": (
         feed.check_completeness,
-        [told(1, "granted", 1), told(2, "released", 1), told(2, "released", 1, observer="o2"), Gap("o2", 1, 1)],
+        [told(1, "granted", 1), told(2, "released", 1), told(2, "released", 1, observer="o2"), FeedGap("o2", 1, 1)],
     ),
     "all ended": (
         suite.check_liveness,
-        [got("a", 1, 0.0), not_granted("a", UNKNOWN), Healed(5.0), got("a", 2, 6.0), Ended("a")],
+        [got("a", 1, 0.0), not_granted("a", UNKNOWN), FaultsHealed(5.0), got("a", 2, 6.0), ProcessExit("a")],
     ),
     "equal nodes": (suite.check_convergence, [NodeState("1", "x"), NodeState("2", "x")]),
 }
@@ -150,22 +150,27 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
 BAD: dict[str, tuple[Checker, list[Record], str]] = {
     "two clients hold it": (
         leases.check_mutual_exclusion,
-        [*HANDOVER, Believed("b", 2, 1.9, 3.0)],
+        [*HANDOVER, HeldInterval("b", 2, 1.9, 3.0)],
         "a (token 1) and b (token 2) both held door",
     ),
     "a path and one below it": (
         leases.check_mutual_exclusion,
         [
-            got("a", 1, 0.0, Claimed(("run", "x"), READ)),
-            got("b", 2, 0.0, Claimed(("run", "x", "y"))),
-            Believed("a", 1, 0.1, 2.0),
-            Believed("b", 2, 1.0, 2.0),
+            got("a", 1, 0.0, ClaimedResource(("run", "x"), READ)),
+            got("b", 2, 0.0, ClaimedResource(("run", "x", "y"))),
+            HeldInterval("a", 1, 0.1, 2.0),
+            HeldInterval("b", 2, 1.0, 2.0),
         ],
         "both held x",
     ),
     "too many units": (
         leases.check_mutual_exclusion,
-        [got("a", 1, 0.0, POOL), got("b", 2, 0.0, POOL), Believed("a", 1, 0.1, 2.0), Believed("b", 2, 0.1, 2.0)],
+        [
+            got("a", 1, 0.0, POOL),
+            got("b", 2, 0.0, POOL),
+            HeldInterval("a", 1, 0.1, 2.0),
+            HeldInterval("b", 2, 0.1, 2.0),
+        ],
         "2 units of pool were held, more than 1",
     ),
     "granted while it is held": (
@@ -175,7 +180,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     ),
     "granted while it is held, after a gap": (
         feed.check_mutual_exclusion,
-        [*HANDOVER, Gap("o1", 1, 5), told(6, "granted", 1), told(7, "granted", 2)],
+        [*HANDOVER, FeedGap("o1", 1, 5), told(6, "granted", 1), told(7, "granted", 2)],
         "door was granted under token 2 while 1 held it",
     ),
     "granted while it is held by one who was not told": (
@@ -190,7 +195,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     ),
     "lost too early": (
         leases.check_lease_duration,
-        [got("a", 1, 0.0), Renew("a", 1, 5.0, 2.0, 2.1, OK), Lost("a", 1, "expired", 6.0)],
+        [got("a", 1, 0.0), Renew("a", 1, 5.0, 2.0, 2.1, OK), LeaseLoss("a", 1, "expired", 6.0)],
         "a lost token 1 (expired) 0.985 s too early",
     ),
     "lost too early, as its release shows": (
@@ -239,7 +244,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     ),
     "written twice": (
         feed.check_at_most_once,
-        [Put("a", "door", 1, "x", 1.0, 1.1, OK, 2), told(2, "written", 1), told(3, "written", 1)],
+        [RegisterWrite("a", "door", 1, "x", 1.0, 1.1, OK, 2), told(2, "written", 1), told(3, "written", 1)],
         "2 writes of register door took effect, but only 1 were requested",
     ),
     "an old token is accepted": (
@@ -247,7 +252,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         [
             StoreWrite("b", "s", 2, "v2", 1.0, 1.1, OK),
             StoreWrite("a", "s", 1, "v3", 2.0, 2.1, OK),
-            *[Stored(1, "s", 2, "v2"), Stored(2, "s", 1, "v3")],
+            *[StoreRow(1, "s", 2, "v2"), StoreRow(2, "s", 1, "v3")],
         ],
         "s accepted a write with token 1 after one with token 2",
     ),
@@ -256,7 +261,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         [
             StoreWrite("a", "s", 2, "v2", 1.0, 1.1, OK),
             StoreWrite("a", "s", 2, "v3", 2.0, 2.1, REFUSED),
-            Stored(1, "s", 2, "v2"),
+            StoreRow(1, "s", 2, "v2"),
         ],
         "s rejected a write with token 2 without having seen a newer one",
     ),
@@ -302,7 +307,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     ),
     "an observer was told nothing": (
         feed.check_completeness,
-        [told(1, "granted", 1), Ended("observer-1")],
+        [told(1, "granted", 1), ProcessExit("observer-1")],
         "observer-1 never received revision 1 (granted)",
     ),
     "a write without an event": (
@@ -315,15 +320,15 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         [told(1, "granted", 1), got("a", 2, 0.0)],
         "no observer received the grant of token 2 to a",
     ),
-    "no answer": (suite.check_liveness, [Ended("a", "it has not ended")], "a: it has not ended"),
+    "no answer": (suite.check_liveness, [ProcessExit("a", "it has not ended")], "a: it has not ended"),
     "no lease after the last fault": (
         suite.check_liveness,
-        [got("a", 1, 0.0), Healed(1.0), Ended("a")],
+        [got("a", 1, 0.0), FaultsHealed(1.0), ProcessExit("a")],
         "a got no lease after all faults were healed",
     ),
     "a free name is not granted after the last fault": (
         suite.check_liveness,
-        [Healed(1.0), got("a", 1, 2.0), Acquire("a", (POOL,), 5.0, 2.0, 17.0, REFUSED), Ended("a")],
+        [FaultsHealed(1.0), got("a", 1, 2.0), Acquire("a", (POOL,), 5.0, 2.0, 17.0, REFUSED), ProcessExit("a")],
         "a failed to acquire pool after all faults were healed",
     ),
     "unequal nodes": (
@@ -368,6 +373,6 @@ def test_a_history_is_read_back_as_written(tmp_path: Path) -> None:
 
 def test_a_history_that_cannot_be_written_is_named() -> None:
     recorder = Recorder(Path("/dev/full"))
-    for write in (lambda: recorder.add(Ended("a")), recorder.close):
+    for write in (lambda: recorder.add(ProcessExit("a")), recorder.close):
         with pytest.raises(OSError, match="/dev/full"):
             write()

@@ -8,7 +8,7 @@ from lessor.cli.commands.chaos import format_result, result_to_json
 from lessor.testing.chaos import progress
 from lessor.testing.chaos.checkers.suite import check_history
 from lessor.testing.chaos.config import PAUSE_CLIENT
-from lessor.testing.chaos.history import OK, Acquire, Believed, Claimed, Fault, Record, Release
+from lessor.testing.chaos.history import OK, Acquire, ClaimedResource, Fault, HeldInterval, Record, Release
 from lessor.testing.chaos.outages import OVERLAPPING, latencies_by_request, longest_outages, outages_by_fault
 from lessor.testing.chaos.report import render_report
 from lessor.testing.chaos.runner import RunResult
@@ -16,7 +16,7 @@ from lessor.testing.chaos.timeline import Timeline
 
 
 def granted(at: float, token: int, client: str = "a") -> Acquire:
-    return Acquire(client, (Claimed(("run", "door")),), 5.0, at - 0.01, at, OK, token)
+    return Acquire(client, (ClaimedResource(("run", "door")),), 5.0, at - 0.01, at, OK, token)
 
 
 GRANTS_WITH_GAP = [granted(place / 10, place + 1) for place in range(100) if not 20 < place < 35]
@@ -74,8 +74,8 @@ def test_names_in_the_report_are_escaped_and_nothing_is_loaded() -> None:
     history: list[Record] = [
         granted(1.0, 1, client=name),
         granted(1.1, 2, client=name),
-        Believed(name, 1, 1.0, 1.5),
-        Believed(name, 2, 1.1, 1.5),
+        HeldInterval(name, 1, 1.0, 1.5),
+        HeldInterval(name, 2, 1.1, 1.5),
         Fault(name, "1", 1.0, 2.0),
     ]
     shown = render_report(RunResult(0.5, 3.0, 2.0, history, check_history(history)), f"lessor chaos {name}")

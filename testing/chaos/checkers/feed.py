@@ -6,7 +6,20 @@ from collections.abc import Iterator
 from typing import Final
 
 from ..config import OBSERVER_PREFIX, is_probe
-from ..history import OK, READ, UNITS, UNKNOWN, Acquire, Claimed, Ended, Gap, Put, Record, Told, select
+from ..history import (
+    OK,
+    READ,
+    UNITS,
+    UNKNOWN,
+    Acquire,
+    ClaimedResource,
+    FeedEvent,
+    FeedGap,
+    ProcessExit,
+    Record,
+    RegisterWrite,
+    select,
+)
 from .verdict import Verdict, Violation, count_units, find_conflict, format_path, index_by_token
 
 LEASE_END_EVENTS: Final = frozenset({"released", "expired", "broken"})
@@ -19,14 +32,14 @@ class _ClaimIndex:
     def __init__(self, history: list[Record]) -> None:
         acquires = select(history, Acquire)
         self._grants = index_by_token(acquires)
-        self._weakest: dict[tuple[str, tuple[str, ...]], Claimed] = {}
+        self._weakest: dict[tuple[str, tuple[str, ...]], ClaimedResource] = {}
         for acquire in acquires:
             for resource in acquire.wanted:
                 key = (acquire.client, resource.path)
                 weakest = self._weakest.get(key, resource)
                 self._weakest[key] = min(weakest, resource, key=lambda claimed: (claimed.mode != READ, claimed.count))
 
-    def resources(self, event: Told) -> tuple[Claimed, ...]:
+    def resources(self, event: FeedEvent) -> tuple[ClaimedResource, ...]:
         """Return an event's resources. If its token is unknown, assume the holder's weakest claim on the path."""
         if event.token in self._grants:
             return self._grants[event.token].wanted
@@ -44,7 +57,7 @@ def check_mutual_exclusion(history: list[Record]) -> Verdict:
     violations: list[Violation] = []
     checked = 0
     for segment in _gapless_segments(history):
-        held: dict[int, tuple[Claimed, ...]] = {}
+        held: dict[int, tuple[ClaimedResource, ...]] = {}
         for event in segment:
             if event.event in LEASE_END_EVENTS:
                 held.pop(event.token, None)
@@ -75,7 +88,7 @@ def check_fairness(history: list[Record]) -> Verdict:
     checked = 0
     for segment in _gapless_segments(history):
         resources = {event.claim: index.resources(event) for event in segment if event.event in {"queued", "granted"}}
-        queue: dict[int, tuple[Claimed, ...]] = {}
+        queue: dict[int, tuple[ClaimedResource, ...]] = {}
         for event in segment:
             if event.event in CLAIM_END_EVENTS:
                 queue.pop(event.claim, None)
@@ -93,7 +106,7 @@ def check_fairness(history: list[Record]) -> Verdict:
     return Verdict("first come, first served", checked, tuple(violations))
 
 
-def _are_competing(first: tuple[Claimed, ...], second: tuple[Claimed, ...]) -> bool:
+def _are_competing(first: tuple[ClaimedResource, ...], second: tuple[ClaimedResource, ...]) -> bool:
     semaphores = {resource.path for resource in first if resource.mode == UNITS}
     share_semaphore = any(resource.mode == UNITS and resource.path in semaphores for resource in second)
     return share_semaphore or find_conflict(first, second) is not None
@@ -101,7 +114,7 @@ def _are_competing(first: tuple[Claimed, ...], second: tuple[Claimed, ...]) -> b
 
 def check_at_most_once(history: list[Record]) -> Verdict:
     """Check that no request takes effect twice, which would show up as more grants or writes than requests."""
-    acquires, puts = select(history, Acquire), select(history, Put)
+    acquires, puts = select(history, Acquire), select(history, RegisterWrite)
     events = [event for segment in _gapless_segments(history) for event in segment]
     grants = Counter(event.token for event in events if event.event == "granted")
     violations = [
@@ -118,7 +131,7 @@ def check_at_most_once(history: list[Record]) -> Verdict:
     return Verdict("each request takes effect once", len(acquires) + len(puts), tuple(dict.fromkeys(violations)))
 
 
-def _find_unexplained_grants(events: list[Told], acquires: list[Acquire]) -> Iterator[Violation]:
+def _find_unexplained_grants(events: list[FeedEvent], acquires: list[Acquire]) -> Iterator[Violation]:
     """Find grants that no client learned of and that no request accounts for.
 
     A request can cause grants that its response does not mention: one if the request failed, plus one for each retry
@@ -138,15 +151,15 @@ def _find_unexplained_grants(events: list[Told], acquires: list[Acquire]) -> Ite
 
 def check_completeness(history: list[Record]) -> Verdict:
     """Check that all observers receive the same events, once and in order, except in reported gaps."""
-    events_by_observer: dict[str, list[Told]] = {
-        record.process: [] for record in select(history, Ended) if record.process.startswith(OBSERVER_PREFIX)
+    events_by_observer: dict[str, list[FeedEvent]] = {
+        record.process: [] for record in select(history, ProcessExit) if record.process.startswith(OBSERVER_PREFIX)
     }
     events_by_observer |= _group_by_observer(history)
-    gaps: dict[str, list[Gap]] = defaultdict(list)
-    for gap in select(history, Gap):
+    gaps: dict[str, list[FeedGap]] = defaultdict(list)
+    for gap in select(history, FeedGap):
         gaps[gap.observer].append(gap)
     violations: list[Violation] = []
-    by_revision: dict[int, Told] = {}
+    by_revision: dict[int, FeedEvent] = {}
     for observer, events in events_by_observer.items():
         previous = 0
         for event in events:
@@ -168,37 +181,37 @@ def check_completeness(history: list[Record]) -> Verdict:
     return Verdict("the event feed is complete", sum(map(len, events_by_observer.values())), tuple(violations))
 
 
-def _find_unpublished(history: list[Record], by_revision: dict[int, Told]) -> Iterator[Violation]:
+def _find_unpublished(history: list[Record], by_revision: dict[int, FeedEvent]) -> Iterator[Violation]:
     """Find successful requests for which no observer received an event."""
     tokens = {event.token for event in by_revision.values() if event.event == "granted"}
     for acquire in select(history, Acquire):
         if acquire.token and acquire.token not in tokens and not is_probe(acquire.wanted[0].path):
             message = f"no observer received the grant of token {acquire.token} to {acquire.client}"
             yield Violation(acquire.returned, message)
-    for put in select(history, Put):
+    for put in select(history, RegisterWrite):
         if put.outcome == OK and put.version not in by_revision:
             yield Violation(put.returned, f"no observer received revision {put.version}, a write of {put.name}")
 
 
-def _payload(event: Told) -> tuple[object, ...]:
+def _payload(event: FeedEvent) -> tuple[object, ...]:
     return event.event, event.path, event.token, event.claim, event.holder
 
 
-def _group_by_observer(history: list[Record]) -> dict[str, list[Told]]:
-    groups: dict[str, list[Told]] = defaultdict(list)
-    for event in select(history, Told):
+def _group_by_observer(history: list[Record]) -> dict[str, list[FeedEvent]]:
+    groups: dict[str, list[FeedEvent]] = defaultdict(list)
+    for event in select(history, FeedEvent):
         groups[event.observer].append(event)
     return groups
 
 
-def _gapless_segments(history: list[Record]) -> list[list[Told]]:
+def _gapless_segments(history: list[Record]) -> list[list[FeedEvent]]:
     """Take the observer that received the most events, and split its events into segments at each gap."""
     events_by_observer = _group_by_observer(history)
     if not events_by_observer:
         return []
     observer = max(events_by_observer, key=lambda name: len(events_by_observer[name]))
-    gap_ends = sorted(gap.last for gap in select(history, Gap) if gap.observer == observer)
-    segments: list[list[Told]] = [[] for _ in range(len(gap_ends) + 1)]
+    gap_ends = sorted(gap.last for gap in select(history, FeedGap) if gap.observer == observer)
+    segments: list[list[FeedEvent]] = [[] for _ in range(len(gap_ends) + 1)]
     for event in events_by_observer[observer]:
         segments[bisect_left(gap_ends, event.revision)].append(event)
     return segments

@@ -6,7 +6,7 @@ from itertools import pairwise
 from typing import Final
 
 from ....client.states import Loss
-from ..history import OK, UNITS, Acquire, Believed, Lost, Record, Release, Renew, Told, select
+from ..history import OK, UNITS, Acquire, FeedEvent, HeldInterval, LeaseLoss, Record, Release, Renew, select
 from .verdict import Verdict, Violation, count_units, find_conflict, format_path, index_by_token
 
 DELIBERATE_LOSSES: Final = frozenset(loss.value for loss in (Loss.BROKEN, Loss.TAKEN_OVER, Loss.STOLEN, Loss.MAX_HOLD))
@@ -22,9 +22,11 @@ NODE_CLOCK_RESOLUTION_S: Final = 0.001
 def check_mutual_exclusion(history: list[Record]) -> Verdict:
     """Check that clients never consider conflicting leases held at the same time, or exceed a semaphore's limit."""
     claims = {token: acquire.wanted for token, acquire in index_by_token(select(history, Acquire)).items()}
-    spans = sorted((span for span in select(history, Believed) if span.token in claims), key=lambda span: span.since)
+    spans = sorted(
+        (span for span in select(history, HeldInterval) if span.token in claims), key=lambda span: span.since
+    )
     violations: list[Violation] = []
-    active: list[Believed] = []
+    active: list[HeldInterval] = []
     for span in spans:
         active = [other for other in active if other.until > span.since]
         for other in active:
@@ -52,26 +54,26 @@ def check_lease_duration(history: list[Record]) -> Verdict:
             deadlines[renew.token] = max(deadlines[renew.token], renew.called + renew.ttl)
     released_at = {release.token: release.called for release in select(history, Release)}
     # A client notices a deliberate loss only after the fact, so such a lease may have ended at any time.
-    revoked_at = {lost.token: 0.0 for lost in select(history, Lost) if lost.loss in DELIBERATE_LOSSES}
+    revoked_at = {lost.token: 0.0 for lost in select(history, LeaseLoss) if lost.loss in DELIBERATE_LOSSES}
     violations = list(_find_early_losses(_unexpected_losses(history, released_at), acquires, renewals))
     violations += _find_early_grants(acquires, deadlines, released_at | revoked_at)
     return Verdict("a lease lasts as long as promised", len(acquires), tuple(violations))
 
 
-def _unexpected_losses(history: list[Record], released_at: dict[int, float]) -> Iterator[Lost]:
+def _unexpected_losses(history: list[Record], released_at: dict[int, float]) -> Iterator[LeaseLoss]:
     """Yield unrequested losses, whether the client noticed them before releasing or from the release response."""
     lost_tokens = set()
-    for lost in select(history, Lost):
+    for lost in select(history, LeaseLoss):
         lost_tokens.add(lost.token)
         if lost.loss not in DELIBERATE_LOSSES and lost.noticed <= released_at.get(lost.token, lost.noticed):
             yield lost
     for release in select(history, Release):
         if release.outcome == OK and not release.held and release.token not in lost_tokens:
-            yield Lost(release.client, release.token, "noticed on release", release.returned)
+            yield LeaseLoss(release.client, release.token, "noticed on release", release.returned)
 
 
 def _find_early_losses(
-    losses: Iterable[Lost], acquires: dict[int, Acquire], renewals: dict[int, list[Renew]]
+    losses: Iterable[LeaseLoss], acquires: dict[int, Acquire], renewals: dict[int, list[Renew]]
 ) -> Iterator[Violation]:
     for lost in losses:
         acquire = acquires.get(lost.token)
@@ -122,7 +124,9 @@ def check_token_order(history: list[Record]) -> Verdict:
         if first is not grant:
             message = f"{first.client} and {grant.client} both got token {grant.token}"
             violations.append(Violation(grant.returned, message))
-    token_by_revision = {event.revision: event.token for event in select(history, Told) if event.event == "granted"}
+    token_by_revision = {
+        event.revision: event.token for event in select(history, FeedEvent) if event.event == "granted"
+    }
     violations += [
         Violation(0.0, f"token {token} was granted after token {earlier}")
         for (_, earlier), (_, token) in pairwise(sorted(token_by_revision.items()))

@@ -2,18 +2,18 @@
 
 from typing import Final
 
-from ..history import Acquire, Ended, Healed, NodeState, Record, select
+from ..history import Acquire, FaultsHealed, NodeState, ProcessExit, Record, select
 from . import feed, leases, writes
 from .verdict import Checker, Verdict, Violation, format_path
 
 
 def check_liveness(history: list[Record]) -> Verdict:
     """Check that once all faults are healed, every request completes and every client is granted a lease."""
-    exits = select(history, Ended)
+    exits = select(history, ProcessExit)
     violations = [Violation(0.0, f"{record.process}: {record.missing}") for record in exits if record.missing]
     acquires = select(history, Acquire)
     clients = {acquire.client for acquire in acquires}
-    for healed in select(history, Healed):
+    for healed in select(history, FaultsHealed):
         late = [acquire for acquire in acquires if acquire.called > healed.at]
         starved = sorted(clients - {acquire.client for acquire in late if acquire.token})
         violations += [Violation(healed.at, f"{name} got no lease after all faults were healed") for name in starved]

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
-from ..history import READ, UNITS, Acquire, Claimed, Record
+from ..history import READ, UNITS, Acquire, ClaimedResource, Record
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,14 +30,14 @@ class Verdict:
 Checker = Callable[[list[Record]], Verdict]
 
 
-def find_conflict(first: Iterable[Claimed], second: Iterable[Claimed]) -> Claimed | None:
+def find_conflict(first: Iterable[ClaimedResource], second: Iterable[ClaimedResource]) -> ClaimedResource | None:
     """Return a resource in the first claim that conflicts with the second claim, or None.
 
     Units of the same semaphore never conflict here. Use `count_units` to check them against the limit.
 
-    >>> find_conflict([Claimed(("a",))], [Claimed(("a", "b"), READ)]).path
+    >>> find_conflict([ClaimedResource(("a",))], [ClaimedResource(("a", "b"), READ)]).path
     ('a',)
-    >>> find_conflict([Claimed(("a",), READ)], [Claimed(("a", "b"), READ)]) is None
+    >>> find_conflict([ClaimedResource(("a",), READ)], [ClaimedResource(("a", "b"), READ)]) is None
     True
     """
     others = list(second)
@@ -52,7 +52,7 @@ def find_conflict(first: Iterable[Claimed], second: Iterable[Claimed]) -> Claime
     return None
 
 
-def count_units(path: tuple[str, ...], claims: Iterable[tuple[Claimed, ...]]) -> int:
+def count_units(path: tuple[str, ...], claims: Iterable[tuple[ClaimedResource, ...]]) -> int:
     resources = (resource for claim in claims for resource in claim)
     return sum(resource.count for resource in resources if resource.mode == UNITS and resource.path == path)
 

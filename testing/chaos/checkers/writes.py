@@ -5,16 +5,16 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import NamedTuple
 
-from ..history import OK, REFUSED, UNKNOWN, Got, Put, Record, Release, Stored, StoreWrite, select
+from ..history import OK, REFUSED, UNKNOWN, Record, RegisterRead, RegisterWrite, Release, StoreRow, StoreWrite, select
 from .verdict import Verdict, Violation
 
 
 def check_fenced_store(history: list[Record]) -> Verdict:
     """Check that the store rejects exactly the stale writes, and never loses, duplicates or fabricates a write."""
-    rows = sorted(select(history, Stored), key=lambda row: row.place)
+    rows = sorted(select(history, StoreRow), key=lambda row: row.place)
     writes = {write.value: write for write in select(history, StoreWrite)}
     violations: list[Violation] = []
-    newest: dict[str, Stored] = {}
+    newest: dict[str, StoreRow] = {}
     for row in rows:
         previous = newest.get(row.name)
         if previous is not None and row.token < previous.token:
@@ -55,10 +55,10 @@ def check_registers(history: list[Record]) -> Verdict:
     Versions already put the writes in a total order, so no search is needed. It is enough to check that each operation
     returns a version at least as new as any that was returned before it started, and strictly newer if it is a write.
     """
-    puts, reads = select(history, Put), select(history, Got)
+    puts, reads = select(history, RegisterWrite), select(history, RegisterRead)
     violations: list[Violation] = []
     operations: dict[str, list[_RegisterOperation]] = defaultdict(list)
-    applied: dict[str, dict[int, Put]] = defaultdict(dict)  # writes that took effect, by register and version
+    applied: dict[str, dict[int, RegisterWrite]] = defaultdict(dict)  # writes that took effect, by register and version
     for put in puts:
         if put.outcome == OK:
             if put.version in applied[put.name]:
@@ -84,7 +84,7 @@ def check_registers(history: list[Record]) -> Verdict:
     return Verdict("registers are linearizable", len(puts) + len(reads), tuple(violations))
 
 
-def _find_stale_writes(name: str, puts: list[Put], history: list[Record]) -> Iterator[Violation]:
+def _find_stale_writes(name: str, puts: list[RegisterWrite], history: list[Record]) -> Iterator[Violation]:
     """Find writes that were accepted under a superseded or released token."""
     for earlier, put in pairwise(puts):
         if put.token < earlier.token:

@@ -1,0 +1,85 @@
+"""History files keep their released format, regardless of what the record classes are called."""
+
+from contextlib import closing
+from pathlib import Path
+from typing import get_args
+
+from lessor.testing.chaos.history import (
+    OK,
+    REFUSED,
+    UNITS,
+    UNKNOWN,
+    Acquire,
+    ClaimedResource,
+    Fault,
+    FaultsHealed,
+    FeedEvent,
+    FeedGap,
+    HeldInterval,
+    LeaseLoss,
+    NodeState,
+    ProcessExit,
+    Record,
+    Recorder,
+    RegisterRead,
+    RegisterWrite,
+    Release,
+    Renew,
+    StoreRow,
+    StoreWrite,
+    read_history,
+)
+
+RELEASED_FORMAT = """\
+{"kind":"Acquire","client":"a","wanted":[{"path":["p"],"mode":"units","count":1,"limit":3}],\
+"ttl":3.0,"called":1.0,"returned":2.0,"outcome":"ok","token":7,"error":""}
+{"kind":"Renew","client":"a","token":7,"ttl":3.0,"called":1.0,"returned":2.0,"outcome":"unknown"}
+{"kind":"Release","client":"a","token":7,"called":1.0,"returned":2.0,"outcome":"ok","held":false}
+{"kind":"Believed","client":"a","token":7,"since":1.0,"until":2.0}
+{"kind":"Lost","client":"a","token":7,"loss":"expired","noticed":2.0}
+{"kind":"StoreWrite","client":"a","name":"s","token":7,"value":"v","called":1.0,"returned":2.0,"outcome":"refused"}
+{"kind":"Stored","place":1,"name":"s","token":7,"value":"v"}
+{"kind":"Put","client":"a","name":"r","token":7,"data":"x","called":1.0,"returned":2.0,"outcome":"ok","version":4}
+{"kind":"Got","client":"a","name":"r","called":1.0,"returned":2.0,"version":4,"data":"x"}
+{"kind":"Told","observer":"o","revision":4,"event":"granted","path":["p","q"],"token":7,"claim":5,"holder":"a"}
+{"kind":"Gap","observer":"o","first":2,"last":3}
+{"kind":"Fault","what":"kill the leader","node":"1","began":1.0,"ended":2.0}
+{"kind":"Healed","at":2.0}
+{"kind":"Ended","process":"a","missing":"no response"}
+{"kind":"NodeState","node":"1","digest":"abc"}
+"""
+RECORDS: list[Record] = [
+    Acquire("a", (ClaimedResource(("p",), UNITS, 1, 3),), 3.0, 1.0, 2.0, OK, 7),
+    Renew("a", 7, 3.0, 1.0, 2.0, UNKNOWN),
+    Release("a", 7, 1.0, 2.0, OK, held=False),
+    HeldInterval("a", 7, 1.0, 2.0),
+    LeaseLoss("a", 7, "expired", 2.0),
+    StoreWrite("a", "s", 7, "v", 1.0, 2.0, REFUSED),
+    StoreRow(1, "s", 7, "v"),
+    RegisterWrite("a", "r", 7, "x", 1.0, 2.0, OK, 4),
+    RegisterRead("a", "r", 1.0, 2.0, 4, "x"),
+    FeedEvent("o", 4, "granted", ("p", "q"), 7, 5, "a"),
+    FeedGap("o", 2, 3),
+    Fault("kill the leader", "1", 1.0, 2.0),
+    FaultsHealed(2.0),
+    ProcessExit("a", "no response"),
+    NodeState("1", "abc"),
+]
+
+
+def test_the_released_format_still_loads(tmp_path: Path) -> None:
+    path = tmp_path / "history.jsonl"
+    path.write_text(RELEASED_FORMAT, encoding="utf-8")
+    assert read_history([path]) == RECORDS
+
+
+def test_records_are_written_in_the_released_format(tmp_path: Path) -> None:
+    path = tmp_path / "history.jsonl"
+    with closing(Recorder(path)) as recorder:
+        for record in RECORDS:
+            recorder.add(record)
+    assert path.read_text(encoding="utf-8") == RELEASED_FORMAT
+
+
+def test_every_record_type_is_covered() -> None:
+    assert {type(record) for record in RECORDS} == set(get_args(Record))
