@@ -276,7 +276,9 @@ def _check_availability(
         yield ConditionKind.NO_MAJORITY.create(0, cause, f"{remedy}. {RECOVERY_HINT}")
     elif not leader:
         remedy = "check again, as an election takes about a second; then check the ports between the nodes"
-        yield ConditionKind.NO_LEADER.create(0, f"no leader is known, though {count} of {size} nodes respond", remedy)
+        activity = "respond" if len(statuses) >= count else "were seen in the last few seconds"
+        cause = f"no leader is known, though {count} of {size} nodes {activity}"
+        yield ConditionKind.NO_LEADER.create(0, cause, remedy)
     elif count == needed < size:
         cause = f"only {count} of {size} nodes are running: if one more fails, nothing can be acquired"
         yield ConditionKind.NO_SPARE.create(0, cause, "bring the others back")

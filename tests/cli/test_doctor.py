@@ -106,6 +106,11 @@ def test_a_node_that_only_this_machine_cannot_reach_is_not_down() -> None:
     assert finding.remedy == "allow connections from this machine to port 7411"
 
 
+def test_an_outdated_service_key_is_not_blamed_on_the_network() -> None:
+    result = probe(status(1), status(2), "tcp://h3:7411 has another service key")
+    expect_problem(result, FAULT, "endpoints", "add the new `service` line")
+
+
 def test_node_that_has_just_exited_may_still_count_as_seen() -> None:
     finding = expect_problem(
         probe(status(1), status(2), UNREACHABLE_ERROR), FAULT, "endpoints", "nodes 1 and 2 recently heard from it"

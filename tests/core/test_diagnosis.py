@@ -52,7 +52,7 @@ NODE_CASES = [
     ({"node": 4}, "removed", "`lessor member add 4 ENDPOINT`"),
     ({"disowned_by": 2}, "disowned", "node 2 has a different data directory on record for node 1"),
     ({"configured": ((2, "tcp://new:1"),)}, "address_differs", "`lessor member update 2 tcp://new:1`"),
-    ({"leader": 0}, "no_leader", "though 3 of 3 nodes respond"),
+    ({"leader": 0}, "no_leader", "though 3 of 3 nodes were seen in the last few seconds"),
     ({"unheard": (5,), "size": 5}, "member_down", "member node 5 is unreachable at tcp://h5:1"),
     ({"closed_until_ms": 3_500}, "closed_after_restore", "at most 3 s more"),
     ({"state_bytes": limits.STATE_BYTES_MAX - 1_000}, "state_full", "511 MiB of at most 512 MiB"),

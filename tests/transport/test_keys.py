@@ -44,6 +44,11 @@ def test_a_private_file_that_others_can_read_is_refused(keys: Path, caplog: pyte
         read_client(file)
 
 
+def test_a_public_file_is_not_mistaken_for_a_readable_private_one(keys: Path) -> None:
+    with pytest.raises(BadRequest, match=r"is a public key; use the private key, .*alice\.key"):
+        read_client(keys / "alice.pub")
+
+
 def test_a_key_is_not_overwritten_unless_asked_to(keys: Path) -> None:
     before = (keys / "alice.pub").read_text()
     with pytest.raises(BadRequest, match="has a key named 'alice'; --replace generates a new one"):

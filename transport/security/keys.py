@@ -164,6 +164,8 @@ def make_keys(directory: Path, nodes: Iterable[int]) -> Path:
 def read_private(path: Path) -> Credentials:
     """Read a private key file. Raise `BadRequest` if it is unreadable, malformed or world-readable."""
     require_curve()
+    if path.suffix == PUBLIC:  # checked first, because its file mode would be the reported problem
+        raise BadRequest(f"{path} is a public key; use the private key, {path.with_suffix(PRIVATE)}")
     malformed = f"{path} is not a private key file written by `lessor keys new`"
     fields: dict[str, list[str]] = {"name": [], "secret": [], SERVICE: []}
     for line in _read_lines(path, private=True):

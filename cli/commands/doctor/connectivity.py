@@ -25,7 +25,7 @@ def check_endpoints(cluster: ProbedCluster) -> list[Finding]:
             endpoints_by_node.setdefault(member.node, []).append(node.endpoint)
     for node_id, endpoints in endpoints_by_node.items():
         if len(endpoints) > 1:
-            text = f"{' and '.join(endpoints)} refer to the same node {node_id}"
+            text = f"{' and '.join(endpoints)} refer to the same node (node {node_id})"
             findings.append(Finding(WARNING, "endpoints", text, "list each node only once", node_id))
     return findings or [Finding(GOOD, "endpoints", f"{pluralize(len(cluster.nodes), 'node')} can be reached from here")]
 
@@ -39,7 +39,9 @@ def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
         remedy = "correct the endpoint or check this machine's name server"
     elif cluster.members and not node_id and not cluster.unresponsive:
         cause = f"{node.error}, and no member of this cluster has this address"
-        remedy = f"correct or remove the endpoint; all members respond, at {', '.join(cluster.members.values())}"
+        remedy = f"correct or remove the endpoint; all members are responding at {', '.join(cluster.members.values())}"
+    elif "another service key" in node.error:
+        cause, remedy = node.error, "add the new `service` line to that file, or correct the endpoint"
     elif peers := cluster.peers_in_contact(node_id):
         cause = f"{node.error}, although {format_nodes(peers)} recently heard from it"
         remedy = f"allow connections from this machine to port {parse(endpoint)[1]}"
@@ -51,8 +53,6 @@ def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
     elif node.error.startswith("no response"):
         cause = f"{node.error}, so either the node is hung or a firewall is dropping packets"
         remedy = f"check the node's log, or open port {parse(endpoint)[1]} to this machine"
-    elif "another service key" in node.error:
-        cause, remedy = node.error, "add the new `service` line to that file, or correct the endpoint"
     else:
         cause, remedy = node.error, "correct the endpoint: another program is listening there"
     symptom = f"node {node_id} is not responding at {endpoint}" if node_id else f"{endpoint} is not responding"
