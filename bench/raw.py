@@ -9,7 +9,7 @@ from typing import Any
 
 import zmq
 
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core.errors import BadRequest
 from lessor.core.wire.commands import OpenSession, Operation, derive_proof
 from lessor.core.wire.requests import Busy, Redirect, Rejected, Request, Response
@@ -110,7 +110,7 @@ class RawClient:
     def _find_leader(self) -> str:
         deadline = time.monotonic() + TIMEOUT_S
         while time.monotonic() < deadline:
-            cluster = ask_status(self._endpoints, RESEND_TIMEOUT_S)
+            cluster = query_status(self._endpoints, RESEND_TIMEOUT_S)
             for node in cluster.nodes:
                 if node.response and node.response.node == cluster.leader and node.response.role == "leader":
                     return node.endpoint

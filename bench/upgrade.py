@@ -112,7 +112,7 @@ class Load:
 
 def state_versions(cluster: LocalCluster) -> list[int]:
     """Return the state version of each running node."""
-    return [status.state_version for status in cluster.status().answers]
+    return [status.state_version for status in cluster.status().responses]
 
 
 def upgrade(cluster: LocalCluster, load: Load) -> Iterator[tuple[int, bool, float]]:

@@ -14,7 +14,7 @@ from ..client.errors import (
     SemaphoreExists,
     Unavailable,
 )
-from ..client.status import ask_status
+from ..client.status import query_status
 from ..core.diagnostics.conditions import ConditionKind, find_outage
 from ..core.diagnostics.diagnosis import RECOVERY_HINT
 from ..transport.fd_limits import NoDescriptors
@@ -64,12 +64,12 @@ def explain_error(error: Exception, endpoints: Sequence[str] = (), *, read_only:
 def diagnose_outage(endpoints: Sequence[str]) -> str:
     """Query the nodes for their status and explain why the service is unavailable. Return "" if it is available."""
     try:
-        cluster = ask_status(endpoints, STATUS_TIMEOUT_S)
+        cluster = query_status(endpoints, STATUS_TIMEOUT_S)
     except NoDescriptors as error:
         return str(error)
-    if cluster.answers and cluster.leader:
+    if cluster.responses and cluster.leader:
         return ""
-    if cluster.answers:
+    if cluster.responses:
         outage = find_outage(cluster.conditions, leader=0)
         if outage is not None and outage.name not in (ConditionKind.NO_MAJORITY, ConditionKind.NO_LEADER):
             return printable(str(outage))

@@ -4,7 +4,7 @@ import sys
 import time
 from typing import Final
 
-from ..client.status import ClusterStatus, ask_status
+from ..client.status import ClusterStatus, query_status
 from ..core.endpoints import is_valid
 from .output import print_error
 
@@ -18,14 +18,14 @@ PROGRESS_INTERVAL_S: Final = 3.0
 
 def poll_members(endpoints: list[str]) -> ClusterStatus:
     """Fetch the status from these endpoints and from any other members listed in their responses."""
-    cluster = ask_status(endpoints, POLL_TIMEOUT_S)
-    if not cluster.answers:
+    cluster = query_status(endpoints, POLL_TIMEOUT_S)
+    if not cluster.responses:
         return cluster
-    responders = {response.node for response in cluster.answers}
-    newest = max(cluster.answers, key=lambda response: response.epoch)
+    responders = {response.node for response in cluster.responses}
+    newest = max(cluster.responses, key=lambda response: response.epoch)
     remaining = [member.endpoint for member in newest.members if member.node not in responders]
     usable = [endpoint for endpoint in remaining if endpoint not in endpoints and is_valid(endpoint)]
-    return ClusterStatus((*cluster.nodes, *ask_status(usable, POLL_TIMEOUT_S).nodes)) if usable else cluster
+    return ClusterStatus((*cluster.nodes, *query_status(usable, POLL_TIMEOUT_S).nodes)) if usable else cluster
 
 
 class Progress:

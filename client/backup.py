@@ -12,7 +12,7 @@ from ..transport.packets import decode_packet, encode_packet
 from .errors import NotAllowed, Unavailable
 from .sansio.cluster import UNKNOWN_KIND
 from .shared.credentials import load_credentials
-from .status import ask_status
+from .status import query_status
 from .sync.client import Client
 
 RETRY_INTERVAL_S: Final = 0.5
@@ -49,15 +49,15 @@ def fetch_state(client: Client, endpoints: list[str], timeout: float) -> Generat
 def find_source(client: Client, endpoints: list[str], timeout: float) -> tuple[str, StatusResponse]:
     """Return the endpoint and status of a leader that has applied every acknowledged request, or raise Unavailable."""
     for _ in range(LEADER_ATTEMPTS_MAX):
-        before = ask_status(endpoints, timeout)
+        before = query_status(endpoints, timeout)
         client.validate(1)  # a barrier: like every read, it goes through the log
-        after = ask_status(endpoints, timeout)
+        after = query_status(endpoints, timeout)
         if not before.leader or (before.leader, before.ballot) != (after.leader, after.ballot):
             continue
         for node in after.nodes:
             if node.response is not None and node.response.node == after.leader:
                 return node.endpoint, node.response
-        status = next(response for response in after.answers if response.leader == after.leader)
+        status = next(response for response in after.responses if response.leader == after.leader)
         return status.leader_endpoint, status
     raise Unavailable("the leader keeps changing", indefinite=False)
 

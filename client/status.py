@@ -69,26 +69,28 @@ class ClusterStatus:
 
     nodes: tuple[NodeStatus, ...]
 
+    answers = property(attrgetter("responses"))  # its name in earlier releases
+
     @property
-    def answers(self) -> list[StatusResponse]:
+    def responses(self) -> list[StatusResponse]:
         """The responses that were received."""
         return [node.response for node in self.nodes if node.response is not None]
 
     @property
     def leader(self) -> int:
         """The leader according to the node with the highest ballot, or 0 if no node knows of a leader."""
-        with_leader = [response for response in self.answers if response.leader]
+        with_leader = [response for response in self.responses if response.leader]
         return max(with_leader, key=lambda response: response.ballot).leader if with_leader else 0
 
     @property
     def ballot(self) -> Ballot:
         """The leader's ballot."""
-        return max((response.ballot for response in self.answers if response.leader), default=NO_BALLOT)
+        return max((response.ballot for response in self.responses if response.leader), default=NO_BALLOT)
 
     @property
     def majority(self) -> bool:
         """Whether a majority of the queried nodes responded."""
-        return len(self.answers) >= quorum(len(self.nodes))
+        return len(self.responses) >= quorum(len(self.nodes))
 
     @property
     def healthy(self) -> bool:
@@ -101,9 +103,12 @@ class ClusterStatus:
         return diagnose_cluster({node.endpoint: node.response for node in self.nodes})
 
 
-def ask_status(endpoints: Sequence[str], timeout: float = 2.0, key: KeyFile = None) -> ClusterStatus:
+def query_status(endpoints: Sequence[str], timeout: float = 2.0, key: KeyFile = None) -> ClusterStatus:
     """Query all endpoints in parallel, waiting up to `timeout` seconds. `key` is the same as for `connect`."""
     return _query(list(endpoints), StatusRequest(1), timeout, key)
+
+
+ask_status = query_status  # its name in earlier releases
 
 
 def change_member(leader: str, change: ChangeMember, timeout: float = 2.0) -> NodeStatus:

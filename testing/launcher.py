@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final, Generic, Protocol, Self, TypeVar
 
 from ..client.interpreter import build_environment
-from ..client.status import ClusterStatus, ask_status
+from ..client.status import ClusterStatus, query_status
 from ..core.ballot import quorum
 from ..core.errors import LessorError
 from ..core.wire.requests import StatusResponse
@@ -201,12 +201,12 @@ class Launcher(Generic[Handle]):
     def status(self, *nodes: int) -> ClusterStatus:
         """Query the given nodes, or by default all running nodes that are not paused."""
         endpoints = [self.handles[node].endpoint for node in nodes or sorted(self.handles.keys() - self.paused)]
-        return ask_status(endpoints, STATUS_TIMEOUT_S, key=self.client_key)
+        return query_status(endpoints, STATUS_TIMEOUT_S, key=self.client_key)
 
     @property
     def leader(self) -> int:
         """The leader that a majority currently follows, or 0 if there is none."""
-        return find_leader(self.status().answers, quorum(len(self.nodes)), self._is_reachable)
+        return find_leader(self.status().responses, quorum(len(self.nodes)), self._is_reachable)
 
     def wait_for_leader(self, timeout: float = WAIT_TIMEOUT_S, *, other_than: int = 0) -> int:
         """Wait until a majority follows a leader, and return its node ID."""
@@ -219,10 +219,10 @@ class Launcher(Generic[Handle]):
 
     def wait_until_caught_up(self, node: int, timeout: float = WAIT_TIMEOUT_S) -> None:
         """Wait until a node knows the leader and has applied every entry that had been applied when the wait began."""
-        target = max((status.applied_upto for status in self.status().answers), default=0)
+        target = max((status.applied_upto for status in self.status().responses), default=0)
 
         def has_caught_up() -> bool:
-            return any(status.leader and status.applied_upto >= target for status in self.status(node).answers)
+            return any(status.leader and status.applied_upto >= target for status in self.status(node).responses)
 
         self.wait_until(has_caught_up, f"node {node} to catch up", timeout)
 

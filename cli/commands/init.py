@@ -57,7 +57,7 @@ def _parse_token(text: str) -> int:
 
 def run(options: argparse.Namespace) -> int:
     cluster, created = _initialize(options)
-    latest = max(cluster.answers, key=lambda status: status.applied_upto)
+    latest = max(cluster.responses, key=lambda status: status.applied_upto)
     if latest.last_token < options.tokens_above:
         raise _InitFailed(
             f"the cluster already exists and its last token is {latest.last_token}, which is below --tokens-above "
@@ -81,8 +81,8 @@ def _initialize(options: argparse.Namespace) -> tuple[ClusterStatus, bool]:
     while True:
         cluster = poll_members(options.endpoints)
         _validate_endpoints(cluster)
-        joined = [status for status in cluster.answers if status.applied_upto]
-        if joined and (not request_sent or (cluster.leader and len(joined) == len(cluster.answers))):
+        joined = [status for status in cluster.responses if status.applied_upto]
+        if joined and (not request_sent or (cluster.leader and len(joined) == len(cluster.responses))):
             return cluster, request_sent
         if joined:
             message = "the cluster is initialized, but not all nodes have joined yet; run `lessor doctor`"
@@ -108,9 +108,9 @@ def _request_init(cluster: ClusterStatus, tokens_above: int) -> tuple[str, bool]
 
     Return a progress message and whether the request may have been accepted.
     """
-    if not cluster.answers:
+    if not cluster.responses:
         return "no node is responding; start the nodes with `lessor serve --join` and check --endpoints", False
-    reference = cluster.answers[0]
+    reference = cluster.responses[0]
     _validate_members(cluster, reference)
     coordinator = min(reference.members, key=lambda member: member.node)
     endpoint = next(
@@ -146,4 +146,4 @@ def _validate_members(cluster: ClusterStatus, reference: StatusResponse) -> None
 
 def _was_initialized_concurrently(cluster: ClusterStatus) -> bool:
     """Query the nodes again to see whether another `lessor init` won the race."""
-    return any(status.applied_upto for status in poll_members([node.endpoint for node in cluster.nodes]).answers)
+    return any(status.applied_upto for status in poll_members([node.endpoint for node in cluster.nodes]).responses)

@@ -4,7 +4,7 @@ import argparse
 import time
 from typing import Final
 
-from ...client.status import ClusterStatus, ask_status, transfer_leadership
+from ...client.status import ClusterStatus, query_status, transfer_leadership
 from .. import exit_codes
 from ..options import add_group, positive_int, setup_cluster_command
 from ..output import print_error, print_json
@@ -47,7 +47,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    before = ask_status(options.endpoints, options.request_timeout)
+    before = query_status(options.endpoints, options.request_timeout)
     if problem := _check_transfer(before, options.to):
         print_error("leader transfer", problem)
         return exit_codes.FAILED
@@ -77,19 +77,19 @@ def _check_transfer(cluster: ClusterStatus, successor: int | None) -> str:
     """Return the reason why leadership cannot be transferred, or "" if it can."""
     if not cluster.healthy:
         return explain_unhealthy(cluster)
-    responsive = {status.node for status in cluster.answers}
+    responsive = {status.node for status in cluster.responses}
     if cluster.leader not in responsive:
         return f"cannot reach the leader: {_describe_unreachable(cluster, cluster.leader)}"
     if successor and successor not in responsive:
         return _describe_unreachable(cluster, successor)
-    if not successor and all(len(status.members) == 1 for status in cluster.answers):
+    if not successor and all(len(status.members) == 1 for status in cluster.responses):
         return "the cluster has only one node"
     return ""
 
 
 def _describe_unreachable(cluster: ClusterStatus, node_id: int) -> str:
     """Return a message saying that a node did not respond. If the node is a member, suggest adding its address."""
-    addresses = [member.endpoint for status in cluster.answers for member in status.members if member.node == node_id]
+    addresses = [member.endpoint for status in cluster.responses for member in status.members if member.node == node_id]
     hint = f"; try adding {addresses[0]}" if addresses else ""
     return f"node {node_id} did not respond at any of --endpoints{hint}"
 
@@ -98,7 +98,7 @@ def _wait_for_new_leader(options: argparse.Namespace, before: ClusterStatus) -> 
     """Wait for a leader with a higher ballot. Return its ID, or 0 on timeout."""
     deadline = time.monotonic() + options.request_timeout
     while (remaining := deadline - time.monotonic()) > 0:
-        cluster = ask_status(options.endpoints, min(remaining, 1.0))
+        cluster = query_status(options.endpoints, min(remaining, 1.0))
         if cluster.leader and cluster.ballot > before.ballot:
             return cluster.leader
         time.sleep(POLL_S)

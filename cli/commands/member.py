@@ -4,7 +4,7 @@ import argparse
 import time
 from typing import Any, Final
 
-from ...client.status import ClusterStatus, ask_status, change_member
+from ...client.status import ClusterStatus, change_member, query_status
 from ...core.endpoints import parse
 from ...core.errors import BadRequest, LessorError
 from ...core.wire.requests import ChangeKind, ChangeMember, MemberStatus, StatusResponse
@@ -115,10 +115,10 @@ def run(options: argparse.Namespace) -> int:
 
 def _fetch_membership(options: argparse.Namespace) -> StatusResponse:
     """Return the status of the node with the highest membership epoch."""
-    cluster = ask_status(options.endpoints, options.request_timeout)
-    if not cluster.answers:
+    cluster = query_status(options.endpoints, options.request_timeout)
+    if not cluster.responses:
         raise _MemberError(explain_unhealthy(cluster))
-    return max(cluster.answers, key=lambda status: status.epoch)
+    return max(cluster.responses, key=lambda status: status.epoch)
 
 
 def _change_membership(options: argparse.Namespace) -> StatusResponse:
@@ -176,7 +176,7 @@ def _find_member(status: StatusResponse, node_id: int) -> MemberStatus | None:
 
 def _query_joining_node(node_id: int, endpoint: str, leader: StatusResponse) -> StatusResponse:
     """Return the status of the node at `endpoint` after checking that it is waiting to join this cluster."""
-    status = ask_status([endpoint], POLL_TIMEOUT_S).nodes[0].response if endpoint else None
+    status = query_status([endpoint], POLL_TIMEOUT_S).nodes[0].response if endpoint else None
     if status is None:
         raise _MemberError(f"node {node_id} is not responding at {endpoint}; start it with --join")
     if status.node != node_id:
@@ -229,7 +229,7 @@ def _describe_lag(cluster: ClusterStatus, leader: StatusResponse, min_epoch: int
     """Describe the first member that has not applied the latest membership change, or return "" if all have."""
     if leader.epoch < min_epoch:
         return f"the leader, node {leader.node}, has not applied the change yet"
-    for status in cluster.answers:
+    for status in cluster.responses:
         if status.node != ignore_node and leader.includes(status) and status.epoch != leader.epoch:
             return (
                 f"node {status.node} has not applied the latest membership change yet; "

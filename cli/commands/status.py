@@ -4,7 +4,7 @@ import argparse
 from dataclasses import asdict, replace
 from typing import Any
 
-from ...client.status import ClusterStatus, NodeStatus, ask_status
+from ...client.status import ClusterStatus, NodeStatus, query_status
 from ...core.diagnostics.conditions import ConditionKind, find_condition, find_outage
 from ...core.diagnostics.diagnosis import RECOVERY_HINT
 from ...core.wire import versions
@@ -56,13 +56,13 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    cluster = _mark_unresolved(ask_status(options.endpoints, options.request_timeout))
+    cluster = _mark_unresolved(query_status(options.endpoints, options.request_timeout))
     if options.json:
         nodes = [node_to_json(node) for node in cluster.nodes]
         print_json({"nodes": nodes, "conditions": [condition.as_json() for condition in cluster.conditions]})
     else:
         print(_format_nodes(cluster))
-        if cluster.answers:
+        if cluster.responses:
             print(_format_state_summary(cluster))
             for condition in cluster.conditions:
                 print(printable(f"{condition.level}: {condition}"))
@@ -149,7 +149,7 @@ def _node_to_row(node: NodeStatus) -> list[Any]:
 
 def _format_state_summary(cluster: ClusterStatus) -> str:
     """Format the object counts and state version reported by the most up-to-date node."""
-    latest = max(cluster.answers, key=lambda status: status.applied_upto)
+    latest = max(cluster.responses, key=lambda status: status.applied_upto)
     counts = ", ".join(pluralize(getattr(latest, name), name.removesuffix("s")) for name in OBJECT_COUNTS)
     version = f"state version {latest.state_version}"
     if latest.state_version < versions.LATEST:
@@ -158,9 +158,9 @@ def _format_state_summary(cluster: ClusterStatus) -> str:
 
 
 def _print_counters(cluster: ClusterStatus) -> None:
-    columns = [{counter.name: counter.value for counter in status.counters} for status in cluster.answers]
+    columns = [{counter.name: counter.value for counter in status.counters} for status in cluster.responses]
     names = sorted({name for column in columns for name in column})
-    header = ["COUNTER", *[f"NODE {status.node}" for status in cluster.answers]]
+    header = ["COUNTER", *[f"NODE {status.node}" for status in cluster.responses]]
     print()
     print(format_table(header, [[name, *[column.get(name, 0) for column in columns]] for name in names], header[1:]))
 
@@ -183,5 +183,5 @@ def find_cluster_conflict(cluster: ClusterStatus) -> str:
 def explain_unhealthy(cluster: ClusterStatus) -> str:
     if outage := find_outage(cluster.conditions, leader=cluster.leader):
         return printable(str(outage))
-    responded = f"only {len(cluster.answers)} of {len(cluster.nodes)} endpoints responded"
+    responded = f"only {len(cluster.responses)} of {len(cluster.nodes)} endpoints responded"
     return f"{responded}; a majority is required. {RECOVERY_HINT}"

@@ -11,7 +11,7 @@ from typing import Final
 from ...client.errors import ServiceBusy, Unavailable
 from ...client.sansio.watch import Missed
 from ...client.serialization import serialize_event
-from ...client.status import ClusterStatus, ask_status
+from ...client.status import ClusterStatus, query_status
 from ...client.sync.client import Client
 from ...client.sync.watch import Watch
 from ...core.wire.events import Event
@@ -148,7 +148,7 @@ class OutageMonitor:
 
     def poll_revision(self) -> int | None:
         """Return the current revision. During an outage, report the cause, sleep briefly and return None."""
-        outage = _describe_outage(ask_status(self._endpoints, STATUS_TIMEOUT_S), self._endpoints)
+        outage = _describe_outage(query_status(self._endpoints, STATUS_TIMEOUT_S), self._endpoints)
         if not outage:
             try:
                 revision = self._client.revision()
@@ -172,7 +172,7 @@ class OutageMonitor:
 
 
 def _describe_outage(cluster: ClusterStatus, endpoints: list[str]) -> str:
-    if not cluster.answers:
+    if not cluster.responses:
         return f"no response from {', '.join(endpoints)}"
     if not cluster.leader:
         return "no leader is known, so no events can occur"
@@ -190,7 +190,7 @@ class EventTimeEstimator:
     def estimate(self, event: Event) -> dt.datetime | None:
         """Estimate the event's time, assuming that the lease clock never paused. Return None if no node responds."""
         if time.monotonic() >= self._synced_at + IDLE_TIMEOUT_S:
-            clocks = [response.clock_ms for response in ask_status(self._endpoints).answers]
+            clocks = [response.clock_ms for response in query_status(self._endpoints).responses]
             self._clock_origin = dt.datetime.now(dt.UTC) - dt.timedelta(milliseconds=max(clocks)) if clocks else None
             self._synced_at = time.monotonic()
         return self._clock_origin and self._clock_origin + dt.timedelta(milliseconds=event.clock_ms)

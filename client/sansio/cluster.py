@@ -63,7 +63,15 @@ class ClusterTracker:
         self._announced.discard(endpoint)
 
     def classify(
-        self, cluster: int, clock_ms: int, *, min_clock_ms: int, sent_ms: int, now_ms: int, announced: bool, leapt: bool
+        self,
+        cluster: int,
+        clock_ms: int,
+        *,
+        min_clock_ms: int,
+        sent_ms: int,
+        now_ms: int,
+        announced: bool,
+        clock_jumped: bool,
     ) -> Verdict:
         """Decide whether a response comes from the known cluster, and adopt the new identity if it has changed.
 
@@ -74,7 +82,7 @@ class ClusterTracker:
             sent_ms: when the request was last sent.
             now_ms: when the response arrived.
             announced: whether every attempt of the request was preceded by an announcement.
-            leapt: whether the lease clock has advanced further than clock drift can explain.
+            clock_jumped: whether the lease clock has advanced further than clock drift can explain.
         """
         if cluster == self.cluster != 0 and clock_ms >= min_clock_ms:
             self._unidentified = 0
@@ -87,7 +95,7 @@ class ClusterTracker:
             if announced and sent_ms > self._counted_at_ms:
                 self._unidentified, self._counted_at_ms = self._unidentified + 1, now_ms
             verdict = Verdict.REPLACED if self._unidentified >= UNIDENTIFIED_MAX else Verdict.UNIDENTIFIED
-        elif not self.cluster and leapt:
+        elif not self.cluster and clock_jumped:
             verdict = Verdict.REPLACED  # without the jump, it could be the same cluster with a new identity
         else:
             verdict = Verdict.OURS

@@ -380,7 +380,7 @@ class Learner:
             state.header.version,
             state.header.cluster,
             state.header.last_token,
-            state.tombstones.all_closed_until_ms,
+            state.tombstones.all_blocked_until_ms,
         )
 
     def _save(self, effects: Effects, *, force: bool) -> None:

@@ -85,7 +85,7 @@ class Claims:
         if refusal is not None:
             self.drop_queues_if_empty(namespace)
             return refusal
-        if self._tombstones.closed_by_namespace:
+        if self._tombstones.blocking_by_namespace:
             self._close_after_restore(namespace)
         if len(resources) > 1:
             resources = drop_covered(resources)
@@ -147,8 +147,8 @@ class Claims:
 
     def _close_after_restore(self, namespace: str) -> None:
         """Block a namespace on first use if leases from before a restore may still be held (P3)."""
-        if self._tombstones.all_closed and (tombstone := self._tombstones.close_namespace(namespace)):
-            self.close_paths(tombstone)
+        if self._tombstones.all_blocked and (tombstone := self._tombstones.block_namespace(namespace)):
+            self.block_paths(tombstone)
             self._deadlines.add(tombstone.closed_until_ms, NAME_OPENS, tombstone.number)
 
     def _check_claim(self, operation: Claim, config: NamespaceConfig, strict: bool) -> Failed | None:  # noqa: FBT001
@@ -159,11 +159,11 @@ class Claims:
         if config.ttl_max_ms and operation.ttl_ms > config.ttl_max_ms:
             return _ttl_too_long(operation.ttl_ms, config.ttl_max_ms)
         # Blocking tombstones cannot be evicted, so they count as claims to keep the state bounded (P10).
-        closed_count = tombstones.closed_count if tombstones.closed_by_namespace else 0
-        if len(self.by_number) + closed_count >= limits.CLAIMS_MAX:
+        blocking_count = tombstones.blocking_count if tombstones.blocking_by_namespace else 0
+        if len(self.by_number) + blocking_count >= limits.CLAIMS_MAX:
             return failed(TOO_MANY, "claims", limits.CLAIMS_MAX)
         claims_max, claim_counts = config.claims_max, self._namespaces.claim_counts
-        if claims_max and claim_counts.get(namespace, 0) + tombstones.count_closed_in(namespace) >= claims_max:
+        if claims_max and claim_counts.get(namespace, 0) + tombstones.count_blocking_in(namespace) >= claims_max:
             return failed(TOO_MANY, "claims_in_namespace", claims_max, name=(namespace,))
         if context.owner and (
             refusal := context.check_count_quota("claims_of_key", context.quota.claims, self.count_by_owner)
@@ -412,7 +412,7 @@ class Claims:
         elif queues.is_empty():
             del self.queues[namespace]
 
-    def close_paths(self, tombstone: TombstoneRecord) -> None:
+    def block_paths(self, tombstone: TombstoneRecord) -> None:
         """Block the paths of a restored tombstone. If it has no token, block its entire namespace."""
         self._tokens[tombstone.claim] = tombstone.token
         queues = self.ensure_queues(tombstone.namespace)
@@ -552,7 +552,7 @@ class Claims:
     def is_held(self, namespace: str, path: tuple[str, ...]) -> bool:
         """Return whether any overlapping path is held, or blocked by a tombstone."""
         queues = self.queues.get(namespace)
-        return self._tombstones.all_closed or (queues is not None and queues.is_held(path))
+        return self._tombstones.all_blocked or (queues is not None and queues.is_held(path))
 
     def expires_at_ms(self, claim: ClaimRecord) -> int:
         """Return when a grant will end unless it is renewed, or 0 for a waiting claim."""

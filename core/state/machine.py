@@ -370,7 +370,7 @@ class StateMachine:
             if kind == SESSION_ENDS:
                 self._expire_session_if_due(number, deadline_ms)
             elif kind == NAME_OPENS:
-                tombstone = self.tombstones.reopen(number)
+                tombstone = self.tombstones.unblock(number)
                 if tombstone is not None and tombstone.namespace != ALL_NAMESPACES:
                     self.claims.release_resources(tombstone.claim, tombstone.namespace, tombstone.resources)
             else:
@@ -605,7 +605,7 @@ class StateMachine:
             if isinstance(record, ClaimRecord):
                 self.claims.add(record)
             else:
-                self.claims.close_paths(record)
+                self.claims.block_paths(record)
         for claim in claims:
             if not claim.token:
                 self.claims.add(claim)

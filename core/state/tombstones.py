@@ -29,11 +29,11 @@ period gets its own copy."""
 class Tombstones:
     def __init__(self, context: Context) -> None:
         self.changed: dict[int, None] = {}
-        self.closed_by_namespace: dict[str, int] = {}
+        self.blocking_by_namespace: dict[str, int] = {}
         """The number of blocking tombstones in each namespace. Usually empty."""
         self._context = context
         self._records: dict[int, TombstoneRecord] = {}  # by number, which is the order in which the leases ended
-        self._open: list[int] = []  # sorted numbers of the non-blocking tombstones
+        self._non_blocking: list[int] = []  # sorted numbers of the non-blocking tombstones
         self._by_key: dict[Key, dict[int, None]] = {}
         self._by_claim: dict[int, int] = {}
 
@@ -41,24 +41,24 @@ class Tombstones:
         return len(self._records)
 
     @property
-    def closed_count(self) -> int:
-        return len(self._records) - len(self._open)
+    def blocking_count(self) -> int:
+        return len(self._records) - len(self._non_blocking)
 
-    def count_closed_in(self, namespace: str) -> int:
-        return self.closed_by_namespace.get(namespace, 0)
+    def count_blocking_in(self, namespace: str) -> int:
+        return self.blocking_by_namespace.get(namespace, 0)
 
     @property
-    def all_closed(self) -> bool:
+    def all_blocked(self) -> bool:
         """Whether every path is blocked because the cluster was recently restored from a backup."""
-        return ALL_NAMESPACES in self.closed_by_namespace
+        return ALL_NAMESPACES in self.blocking_by_namespace
 
     @property
-    def all_closed_until_ms(self) -> int:
+    def all_blocked_until_ms(self) -> int:
         """The time at which the global tombstone stops blocking, or 0 if it is not in effect."""
         record = self._find_restore_tombstone(ALL_NAMESPACES)
         return 0 if record is None else record.closed_until_ms
 
-    def close_namespace(self, namespace: str) -> TombstoneRecord | None:
+    def block_namespace(self, namespace: str) -> TombstoneRecord | None:
         """Copy the global tombstone into a namespace and return the copy, or None if no new copy is needed."""
         template = self._find_restore_tombstone(namespace)
         if template is None or template.namespace == namespace:
@@ -106,16 +106,16 @@ class Tombstones:
         """Add a record. Its number must be higher than all previous ones."""
         self._records[record.number] = record
         if record.closed_until_ms:
-            self.closed_by_namespace[record.namespace] = self.count_closed_in(record.namespace) + 1
+            self.blocking_by_namespace[record.namespace] = self.count_blocking_in(record.namespace) + 1
         else:
-            self._open.append(record.number)
+            self._non_blocking.append(record.number)
         self._context.size.add(record)
         self._by_claim[record.claim] = record.number
         for resource in record.resources:
             self._by_key.setdefault((record.namespace, resource.path), {})[record.number] = None
         self.changed[record.number] = None
 
-    def reopen(self, number: int) -> TombstoneRecord | None:
+    def unblock(self, number: int) -> TombstoneRecord | None:
         """Mark a tombstone as non-blocking and return it. Return None if it is missing or already non-blocking."""
         record = self._records.get(number)
         if record is None or not record.closed_until_ms:
@@ -124,10 +124,10 @@ class Tombstones:
         record.closed_until_ms, record.owner = 0, ""
         self._context.size.add(record)
         self.changed[number] = None
-        remaining = self.closed_by_namespace.pop(record.namespace) - 1
+        remaining = self.blocking_by_namespace.pop(record.namespace) - 1
         if remaining:
-            self.closed_by_namespace[record.namespace] = remaining
-        bisect.insort(self._open, number)
+            self.blocking_by_namespace[record.namespace] = remaining
+        bisect.insort(self._non_blocking, number)
         self._evict_oldest()
         return record
 
@@ -141,15 +141,15 @@ class Tombstones:
     def sweep(self) -> None:
         """Delete the non-blocking tombstones whose retention period has passed."""
         cutoff_ms = self._context.clock_ms - limits.TOMBSTONE_RETENTION_MS
-        while self._open and self._records[self._open[0]].ended_at_ms <= cutoff_ms:
-            self._drop(self._records[self._open[0]])
+        while self._non_blocking and self._records[self._non_blocking[0]].ended_at_ms <= cutoff_ms:
+            self._drop(self._records[self._non_blocking[0]])
 
     def find(self, namespace: str, path: tuple[str, ...]) -> Tombstone | None:
         """Describe the most recent tombstone on a path, if any."""
         numbers = self._by_key.get((namespace, path))
         if numbers:
             return describe_tombstone(self._records[max(numbers)])
-        record = self._find_restore_tombstone(namespace) if self.all_closed and not path else None
+        record = self._find_restore_tombstone(namespace) if self.all_blocked and not path else None
         return describe_tombstone(record) if record is not None else None
 
     def for_claim(self, claim: int) -> TombstoneRecord | None:
@@ -168,13 +168,13 @@ class Tombstones:
         return list(self._records.values())
 
     def _evict_oldest(self) -> None:
-        while len(self._open) > limits.TOMBSTONES_MAX:
-            self._drop(self._records[self._open[0]])
+        while len(self._non_blocking) > limits.TOMBSTONES_MAX:
+            self._drop(self._records[self._non_blocking[0]])
 
     def _drop(self, record: TombstoneRecord) -> None:
         """Delete a tombstone, which must be non-blocking."""
         del self._records[record.number]
-        del self._open[bisect.bisect_left(self._open, record.number)]
+        del self._non_blocking[bisect.bisect_left(self._non_blocking, record.number)]
         self._context.size.remove(record)
         self.changed[record.number] = None
         del self._by_claim[record.claim]

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
-from ...client.status import ask_status
+from ...client.status import query_status
 from ...core.ballot import quorum
 from ...core.errors import BadRequest
 from ..launcher import find_leader
@@ -174,5 +174,5 @@ class Nemesis:
         endpoints = [self._endpoints[node] for node in self._healthy_nodes()]
         if not endpoints:
             return 0
-        statuses = ask_status(endpoints, STATUS_TIMEOUT_S).answers
+        statuses = query_status(endpoints, STATUS_TIMEOUT_S).responses
         return find_leader(statuses, max(min_followers, quorum(len(self._endpoints))))

@@ -9,7 +9,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final, Protocol
 
-from ...client.status import ask_status
+from ...client.status import query_status
 from ...core.wire.requests import StatusResponse
 from ..launcher import ClusterFailed
 from ..local_cluster import LocalCluster
@@ -117,7 +117,7 @@ def _wait_for_convergence(endpoints: Sequence[str]) -> list[StatusResponse]:
     """Return every node's status once all have stayed at the same slot for a second, or an empty list on timeout."""
     deadline, stable_polls, previous_slot = now() + CONVERGENCE_TIMEOUT_S, 0, -1
     while now() < deadline:
-        statuses = ask_status(endpoints).answers
+        statuses = query_status(endpoints).responses
         slots = {status.applied_upto for status in statuses}
         is_stable = len(statuses) == len(endpoints) and slots == {previous_slot}
         stable_polls = stable_polls + 1 if is_stable else 0

@@ -14,7 +14,7 @@ import zmq
 
 import lessor
 from lessor.client.backup import fetch_state
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Role
 from lessor.core.endpoints import for_role
@@ -93,7 +93,7 @@ def test_known_node_cannot_impersonate_another(tmp_path: Path) -> None:
         until(lambda: send(socket, [packet]), "the connection")
         until(lambda: victim.counters.counts["packets_foreign"] > before, "the packet to be refused")
         assert cluster.take()
-        assert ask_status([cluster.endpoints[1]], 60, cluster.key("alice")).ballot < Ballot(99, 3)
+        assert query_status([cluster.endpoints[1]], 60, cluster.key("alice")).ballot < Ballot(99, 3)
         monitor.close()
 
 
@@ -112,7 +112,7 @@ def test_client_error_explains_why_its_key_was_refused(single: Keyed, owner: str
             with pytest.raises(lessor.KeyRefused, match=reason) as caught:
                 client.acquire("x", timeout=None)
             assert not caught.value.indefinite
-    assert [node.error for node in ask_status([single.endpoints[1]], 300, key).nodes if reason in node.error]
+    assert [node.error for node in query_status([single.endpoints[1]], 300, key).nodes if reason in node.error]
 
     async def connect() -> None:
         async with lessor.aio.connect(single.connect_to, key=key, request_timeout=300) as client:
@@ -215,7 +215,7 @@ def test_service_key_is_rotated_node_by_node(tmp_path: Path) -> None:
             next_token = cluster.take()
             assert next_token > token
             token = next_token
-        assert len(ask_status(list(cluster.endpoints.values()), 60, cluster.key("alice")).answers) == 3
+        assert len(query_status(list(cluster.endpoints.values()), 60, cluster.key("alice")).responses) == 3
 
 
 @pytest.fixture
@@ -229,7 +229,7 @@ def rotating_key(single: Keyed, tmp_path: Path) -> Path:
 
 
 def test_status_works_during_a_rotation(single: Keyed, rotating_key: Path) -> None:
-    assert [ask_status([single.endpoints[1]], 60, rotating_key).nodes[0].error for _ in range(10)] == [""] * 10
+    assert [query_status([single.endpoints[1]], 60, rotating_key).nodes[0].error for _ in range(10)] == [""] * 10
 
 
 def test_a_backup_works_during_a_rotation(single: Keyed, rotating_key: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -292,7 +292,7 @@ def test_only_a_new_node_needs_the_key_of_every_member_to_start(tmp_path: Path) 
         cluster.stop()
         (cluster.keys / "node-2.pub").unlink()
         cluster.start(1)
-        assert ask_status([cluster.endpoints[1]], 60, cluster.key("alice")).answers
+        assert query_status([cluster.endpoints[1]], 60, cluster.key("alice")).responses
         cluster.stop()
         shutil.rmtree(tmp_path / "data1")
         with pytest.raises(lessor.BadRequest, match="no public key for node 2"):

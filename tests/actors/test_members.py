@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import lessor
 from lessor.actors.node import Node, NodeConfig
-from lessor.client.status import ask_status, change_member
+from lessor.client.status import change_member, query_status
 from lessor.core.wire.requests import ChangeKind, ChangeMember, StatusResponse
 
 from ..support.elections import leading_ballot
@@ -15,7 +15,7 @@ from .conftest import Nodes
 
 def fetch_status(endpoint: str) -> StatusResponse:
     """Return a node's status in the current wire format."""
-    response = ask_status([endpoint], 20).nodes[0].response
+    response = query_status([endpoint], 20).nodes[0].response
     assert response is not None
     return response
 
@@ -30,7 +30,7 @@ def request_change(nodes: Nodes, request: ChangeMember) -> str:
 
     def try_request() -> StatusResponse | None:
         """Return None if the node is no longer the leader."""
-        leader = ask_status([nodes.endpoints[node] for node in nodes.running], 60).leader
+        leader = query_status([nodes.endpoints[node] for node in nodes.running], 60).leader
         if leader not in nodes.running:
             return None
         result = change_member(nodes.endpoints[leader], request, 60)

@@ -10,7 +10,7 @@ import zmq
 
 import lessor
 from lessor.client.backup import fetch_state
-from lessor.client.status import ask_status, transfer_leadership
+from lessor.client.status import query_status, transfer_leadership
 from lessor.core.effects import Role
 from lessor.core.endpoints import for_role
 from lessor.transport.feed import FeedSubscriber, encode_topic, restrict_topic
@@ -86,7 +86,7 @@ def test_leader_transfer_and_backup_require_the_operate_right(
     monkeypatch.setenv("LESSOR_KEY", str(register_key(single, operator, "hal", "manage")))
     refused = transfer_leadership(single.endpoints[1], 0, 60)
     assert "may not operate the cluster" in refused.error
-    assert ask_status([single.endpoints[1]], 60).healthy
+    assert query_status([single.endpoints[1]], 60).healthy
     with lessor.connect(single.connect_to, request_timeout=60) as hal:
         with pytest.raises(lessor.NotAllowed, match="may not operate the cluster"):
             list(fetch_state(hal, [single.endpoints[1]], 60))
@@ -214,7 +214,7 @@ def test_the_command_sets_and_shows_quotas(
 
 
 def busy_count(single: Keyed) -> int:
-    (node,) = ask_status([single.endpoints[1]], 60).nodes
+    (node,) = query_status([single.endpoints[1]], 60).nodes
     assert node.response is not None
     return {counter.name: counter.value for counter in node.response.counters}["requests_busy"]
 
@@ -318,7 +318,7 @@ def test_rights_survive_restarts_and_reach_every_node(tmp_path: Path) -> None:
             cluster.start(node)
             assert cluster.take(key=key)
         for endpoint in cluster.endpoints.values():
-            until(lambda endpoint=endpoint: ask_status([endpoint], 10, key).answers, "each node to know the key")
+            until(lambda endpoint=endpoint: query_status([endpoint], 10, key).responses, "each node to know the key")
 
 
 def test_a_wider_subscription_is_narrowed_to_the_rights() -> None:

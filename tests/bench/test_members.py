@@ -33,7 +33,7 @@ def lose_disk(cluster: LocalCluster, node: int) -> None:
     cluster.kill(node)
     shutil.rmtree(cluster.data_dir(node))
     cluster.start(node, options=("--join",))
-    until(lambda: cluster.status(node).answers, "the new node answers")
+    until(lambda: cluster.status(node).responses, "the new node answers")
 
 
 @pytest.mark.timeout(900)
@@ -57,7 +57,7 @@ def test_nodes_killed_while_the_members_change_lose_nothing(program: Program, rn
             lose_disk(cluster, node)
             where = ("--endpoints", cluster.endpoints, "--request-timeout", "120")
             command = lessor_process("member", "replace", str(node), *where, "--json")
-            until(lambda epoch=epoch: any(a.epoch == epoch for a in cluster.status().answers), "the change")  # type: ignore[misc]
+            until(lambda epoch=epoch: any(a.epoch == epoch for a in cluster.status().responses), "the change")  # type: ignore[misc]
             victim = rng.choice(cluster.nodes)
             cluster.kill(victim)
             cluster.start(victim)
@@ -65,5 +65,7 @@ def test_nodes_killed_while_the_members_change_lose_nothing(program: Program, rn
             assert (done.code, done.err) == (0, "")
             assert done.json["epoch"] == epoch
             # Losing the next disk before the victim knows the change would be the loss of two nodes at once.
-            until(lambda epoch=epoch: [a.epoch for a in cluster.status().answers] == 3 * [epoch], "all know the change")
+            until(
+                lambda epoch=epoch: [a.epoch for a in cluster.status().responses] == 3 * [epoch], "all know the change"
+            )
     assert load.violations == []

@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.testing.chaos.history import NodeState
 from lessor.testing.chaos.nemesis import FaultType, Victim
 from lessor.testing.chaos.nodes import stop_and_digest
@@ -109,7 +109,7 @@ class ComposeNodes:
         self._compose("up", "--detach", timeout=120)
         self._containers = {node: self._compose("ps", "-q", f"node{node}").strip() for node in self.endpoint_of}
         endpoints = list(self.endpoint_of.values())
-        until(lambda: ask_status(endpoints).healthy, "a leader", timeout=120)
+        until(lambda: query_status(endpoints).healthy, "a leader", timeout=120)
         # Do not inject faults until every initial member has copied the initial state.
         assert run(["docker", "wait", self._compose("ps", "--all", "-q", "init").strip()], timeout=120).stdout == "0\n"
 
@@ -219,7 +219,7 @@ class ComposeNodes:
         self._docker("start")(node)
 
     def _replace(self, node: int) -> None:
-        until(lambda: ask_status([self.endpoint_of[node]]).answers, f"node {node} waits to be replaced")
+        until(lambda: query_status([self.endpoint_of[node]]).responses, f"node {node} waits to be replaced")
         replace = ["lessor", "member", "replace", str(node), "--request-timeout", "60"]
         run(["docker", "exec", self._containers[node], *replace], timeout=120)
 

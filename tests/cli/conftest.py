@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 
 from ..support.sockets import free_port
 from ..support.waiting import until
@@ -27,8 +27,8 @@ def service() -> Iterator[str]:
     with lessor.embedded() as node:
 
         def is_ready() -> bool:  # the status lags behind the log entry that assigns the cluster ID
-            status = ask_status([node.endpoints])
-            return status.healthy and status.answers[0].identity != 0
+            status = query_status([node.endpoints])
+            return status.healthy and status.responses[0].identity != 0
 
         until(is_ready, "the node leads, and reports its cluster's identity")
         yield node.endpoints

@@ -16,7 +16,7 @@ from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.cli.commands.backup import archive
 from lessor.client.backup import fetch_state
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.storage.directory import DataDirectory
@@ -66,7 +66,7 @@ def test_restored_cluster_keeps_its_state_and_issues_higher_tokens(
         assert new.acquire("never seen before", timeout=60).token > result.json["tokens_above"]
         assert new.try_acquire("nightly") is None, "its lease in the backup lasts 30 s"
         assert [semaphore.name for semaphore in new.semaphores()] == ["workers"]
-        (status,) = ask_status([node.endpoints], timeout=60).answers
+        (status,) = query_status([node.endpoints], timeout=60).responses
         assert status.identity == result.json["cluster_id"]
 
 
@@ -90,7 +90,7 @@ def test_three_nodes_start_from_a_backup_of_another_cluster(backup: Path, run: R
         with lessor.connect(list(endpoints.values()), request_timeout=60) as new:
             assert new.acquire("free").held
             until(
-                lambda: len({status.applied_upto for status in ask_status(list(endpoints.values())).answers}) == 1,
+                lambda: len({status.applied_upto for status in query_status(list(endpoints.values())).responses}) == 1,
                 "all agree",
             )
 
@@ -205,7 +205,7 @@ def test_backup_is_readable_only_by_its_owner(backup: Path) -> None:
 
 
 def test_second_line_of_a_backup_describes_its_contents(backup: Path, service: str) -> None:
-    (status,) = ask_status([service], timeout=60).answers
+    (status,) = query_status([service], timeout=60).responses
     header = json.loads(backup.read_bytes().split(b"\n")[1])
     assert (header["cluster"], header["cluster_id"]) == (status.cluster, status.identity)
 

@@ -14,7 +14,7 @@ import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.cli.commands.backup.archive import read_backup
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core.ballot import Ballot
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import encode
@@ -94,7 +94,7 @@ def test_the_survivor_of_three_nodes_becomes_a_new_cluster(save: Save, file: Pat
     try:
         token = write_register(",".join(endpoints.values()))
         until(
-            lambda: [status.registers for status in ask_status([endpoints[1]]).answers] == [1],
+            lambda: [status.registers for status in query_status([endpoints[1]]).responses] == [1],
             "node 1 has the register",
         )
     finally:

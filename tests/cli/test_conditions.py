@@ -23,7 +23,7 @@ from lessor.actors.monitoring.systemd import Notifier
 from lessor.actors.monitoring.watchdog import Watchdog
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core.diagnostics import capacity
 from lessor.core.effects import Role
 from lessor.storage.journal import Journal
@@ -118,7 +118,7 @@ def test_replacement_waiting_for_admission(deployment: Deployment) -> None:
 @pytest.mark.deep
 def test_a_removed_node_and_then_a_lost_majority(deployment: Deployment) -> None:
     deployment.bootstrap()
-    leader = until(lambda: ask_status(deployment.endpoints).leader, "a leader")
+    leader = until(lambda: query_status(deployment.endpoints).leader, "a leader")
     removed, other = (node for node in deployment.running if node != leader)
     assert deployment.command("member", "remove", str(removed), "--request-timeout", "60").code == exit_codes.OK
     deployment.expect_condition(removed, "removed", f"node {removed} is no longer a member", ready=False)
@@ -156,7 +156,7 @@ def test_a_second_cluster_at_the_address_of_a_member(deployment: Deployment, mon
 
 def test_names_that_are_closed_after_a_restore(deployment: Deployment) -> None:
     deployment.start(1, size=1)
-    until(lambda: ask_status(deployment.endpoints).healthy, "a leader")
+    until(lambda: query_status(deployment.endpoints).healthy, "a leader")
     backup = str(deployment.root / "backup")
     assert deployment.command("backup", backup).code == exit_codes.OK
     deployment.stop(1)
@@ -173,7 +173,7 @@ def test_a_store_that_hangs(deployment: Deployment, monkeypatch: pytest.MonkeyPa
     unblock, commit = threading.Event(), Journal.commit
     journals = []
     deployment.running[3][0].request_report(Role.ACCEPTOR, lambda shell: journals.append(vars(shell)["journal"]))
-    until(lambda: journals and ask_status(deployment.endpoints).healthy, "a leader")
+    until(lambda: journals and query_status(deployment.endpoints).healthy, "a leader")
 
     def hanging(journal: Journal, writes: Any) -> None:
         if journal in journals:
@@ -248,7 +248,7 @@ def test_resource_shortage(
 def test_a_store_that_hangs_while_the_cluster_is_idle(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(acceptor, "PROBE_INTERVAL_MS", 100)
     deployment.start(1, size=1)
-    until(lambda: ask_status(deployment.endpoints).healthy, "a leader")
+    until(lambda: query_status(deployment.endpoints).healthy, "a leader")
     unblock = threading.Event()
     monkeypatch.setattr(Journal, "probe", lambda _: unblock.wait())
     try:

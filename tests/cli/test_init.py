@@ -8,7 +8,7 @@ import pytest
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
-from lessor.client.status import ask_status, change_member
+from lessor.client.status import change_member, query_status
 from lessor.core import limits
 from lessor.core.errors import ForeignDatabase
 from lessor.core.wire.requests import ChangeKind, ChangeMember
@@ -119,7 +119,7 @@ def test_another_cluster_with_a_wrong_address_does_not_stop_an_established_one(d
     for node in (1, 2, 3):
         deployment.start(node)
     until(
-        lambda: all(status.identity for status in ask_status(deployment.endpoints.split(","), 60).answers),
+        lambda: all(status.identity for status in query_status(deployment.endpoints.split(","), 60).responses),
         "all have met",
     )
     elsewhere = free_endpoints(2)

@@ -9,7 +9,7 @@ import pytest
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
-from lessor.client.status import ask_status, transfer_leadership
+from lessor.client.status import query_status, transfer_leadership
 from lessor.core.ballot import Ballot
 from lessor.core.endpoints import parse
 from lessor.core.wire import versions
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.system
 
 
 def fetch_status(endpoint: str) -> StatusResponse:
-    return ask_status([endpoint], 60).answers[0]
+    return query_status([endpoint], 60).responses[0]
 
 
 class Members:
@@ -63,7 +63,7 @@ class Members:
         until(lambda: self._run(*transfer).code == exit_codes.OK, f"node {node} leads")
 
     def leader(self) -> int:
-        return until(lambda: ask_status(list(self.endpoints.values()), 60).leader, "a leader")
+        return until(lambda: query_status(list(self.endpoints.values()), 60).leader, "a leader")
 
     def follower(self) -> int:
         return self.leader() % 3 + 1
@@ -125,7 +125,7 @@ def test_a_leader_that_never_met_a_lost_node_replaces_it(make_cluster: Callable[
     """It must not mistake the new node for the lost one: only a node with an empty log can be admitted."""
     members = make_cluster(5)
     until(
-        lambda: ask_status([members.endpoints[1]], 60).answers[0].state_version >= versions.MEMBERSHIP_CHANGES,
+        lambda: query_status([members.endpoints[1]], 60).responses[0].state_version >= versions.MEMBERSHIP_CHANGES,
         "upgrade",
     )
     for lost in (4, 5):
@@ -137,7 +137,7 @@ def test_a_leader_that_never_met_a_lost_node_replaces_it(make_cluster: Callable[
     counts = members.nodes[4].counters.counts
 
     def has_requested_log() -> bool:
-        has_log = ask_status([members.endpoints[5]], 60).answers[0].applied_upto > 0
+        has_log = query_status([members.endpoints[5]], 60).responses[0].applied_upto > 0
         return has_log or counts.get("packets_of_strangers", 0) > 20
 
     until(has_requested_log, "node 5 has asked node 4 for the log")
@@ -149,7 +149,7 @@ def test_the_old_disk_of_a_replaced_node_is_no_longer_a_member(members: Members)
     node = members.follower()
     address = members.endpoints[node]
     until(
-        lambda: ask_status([address], 60).answers[0].state_version >= versions.MEMBERSHIP_CHANGES,
+        lambda: query_status([address], 60).responses[0].state_version >= versions.MEMBERSHIP_CHANGES,
         "all have run this release",
     )
     members.nodes.pop(node).stop()
@@ -299,7 +299,7 @@ def test_with_keys_the_others_must_know_the_key_of_a_new_node(
         assert "copy node-4.pub to every node first" in run("member", "add", "4", endpoint, *target_args).err
         shutil.copy(own_keys / "node-4.pub", cluster.keys)
         until(lambda: run("member", "add", "4", endpoint, *target_args).code == exit_codes.OK, "the nodes read the key")
-        lost = ask_status(list(cluster.endpoints.values()), 60).leader % 3 + 1
+        lost = query_status(list(cluster.endpoints.values()), 60).leader % 3 + 1
         cluster.stop(lost)
         config = NodeConfig(lost, cluster.endpoints, tmp_path / "new", keys=cluster.keys, joins=True)
         cluster.nodes[lost] = Node(config).start()

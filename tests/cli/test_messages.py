@@ -80,7 +80,7 @@ def test_a_lack_of_file_descriptors_is_reported(monkeypatch: pytest.MonkeyPatch)
     def no_descriptors(*_: object) -> None:
         raise NoDescriptors("this process has no file descriptors left")
 
-    monkeypatch.setattr("lessor.cli.errors.ask_status", no_descriptors)
+    monkeypatch.setattr("lessor.cli.errors.query_status", no_descriptors)
     message = explain_error(lessor.Unavailable("no answer", indefinite=False), [DEAD_ENDPOINT])
     assert message == "the service is unavailable: this process has no file descriptors left"
 
@@ -109,7 +109,7 @@ def test_exhausted_system_resource_is_named(
 def test_without_a_leader_the_missing_nodes_are_named(run: Run) -> None:
     with LocalCluster(3) as cluster:
         cluster.start(1)
-        until(lambda: cluster.status().answers, "a node answers")
+        until(lambda: cluster.status().responses, "a node answers")
         target_args = ("--endpoints", cluster.endpoints, *SHORT)
         listing = run("ls", *target_args)
         missing = f"{cluster.endpoint_of[2]}, {cluster.endpoint_of[3]} are not responding"

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.transport.security.keys import read_client, read_private
 
 from ..support.project import ROOT
@@ -73,7 +73,7 @@ class Deployment:
         until(lambda: self.count_accepting("alice") == 3, "all nodes answer")
 
     def count_accepting(self, name: str) -> int:
-        return len(ask_status(list(self.endpoints.values()), 60, self.root / "keys" / f"{name}.key").answers)
+        return len(query_status(list(self.endpoints.values()), 60, self.root / "keys" / f"{name}.key").responses)
 
 
 @pytest.fixture

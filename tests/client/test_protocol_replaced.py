@@ -68,7 +68,7 @@ def test_a_cluster_that_gets_an_identity_counts_as_the_same() -> None:
 
 
 def judged(origin: ClusterTracker, cluster: int, sent_ms: int) -> Verdict:
-    how = {"min_clock_ms": 132, "announced": True, "leapt": False}
+    how = {"min_clock_ms": 132, "announced": True, "clock_jumped": False}
     return origin.classify(cluster, 170, sent_ms=sent_ms, now_ms=sent_ms + 1, **how)
 
 

@@ -1,4 +1,4 @@
-"""`ask_status` against healthy nodes, unreachable nodes and servers that are not lessor."""
+"""`query_status` against healthy nodes, unreachable nodes and servers that are not lessor."""
 
 import socket
 import threading
@@ -9,7 +9,7 @@ from dataclasses import replace
 import zmq
 
 import lessor
-from lessor.client.status import ClusterStatus, NodeStatus, ask_status
+from lessor.client.status import ClusterStatus, NodeStatus, query_status
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.wire.requests import Rejected, StatusResponse
 from lessor.transport.packets import encode_packet
@@ -48,13 +48,13 @@ def answering(frame: bytes) -> Iterator[str]:
 
 def test_a_node_reports_its_status() -> None:
     with lessor.embedded() as node:
-        found = ask_status([node.endpoints], timeout=60)
+        found = query_status([node.endpoints], timeout=60)
         assert found.nodes[0].endpoint == node.endpoints
-        assert [answer.node for answer in found.answers] == [1]
+        assert [answer.node for answer in found.responses] == [1]
 
 
 def test_an_unreachable_node_is_reported_before_the_timeout() -> None:
-    found = ask_status(["tcp://127.0.0.1:9"], timeout=60)
+    found = query_status(["tcp://127.0.0.1:9"], timeout=60)
     assert found.nodes == (NodeStatus("tcp://127.0.0.1:9", None, "cannot be reached"),)
 
 
@@ -62,9 +62,9 @@ def test_a_silent_node_costs_one_timeout_and_hides_no_other_node() -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent, lessor.embedded() as node:
         endpoint = f"tcp://127.0.0.1:{silent.getsockname()[1]}"
         for timeout in escalating_timeouts(0.3):
-            found = ask_status([endpoint, node.endpoints], timeout)
+            found = query_status([endpoint, node.endpoints], timeout)
             assert found.nodes[0] == NodeStatus(endpoint, None, f"no response in {timeout:g} s")
-            if found.answers:
+            if found.responses:
                 return
     raise AssertionError("the other is hidden")
 
@@ -77,15 +77,15 @@ def test_an_answer_in_another_protocol_is_reported_as_an_error() -> None:
         (encode_packet([Rejected(1, "never heard of it")]), "never heard of it"),
     ):
         with answering(frame) as endpoint:
-            node = ask_status([endpoint], timeout=60).nodes[0]
+            node = query_status([endpoint], timeout=60).nodes[0]
         assert node.response is None
         assert words in node.error
 
 
 def test_an_endpoint_given_twice_is_listed_twice() -> None:
     with lessor.embedded() as node:
-        found = ask_status([node.endpoints, node.endpoints], timeout=60)
-        assert len(found.answers) == 2
+        found = query_status([node.endpoints, node.endpoints], timeout=60)
+        assert len(found.responses) == 2
 
 
 def test_the_leader_is_the_one_of_the_highest_ballot() -> None:

@@ -10,7 +10,7 @@ import pytest
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 
 from ..cli.commands import run_main
 from ..support.sockets import free_endpoints
@@ -35,7 +35,9 @@ def nodes(tmp_path: Path) -> Iterator[list[Node]]:
         configs = [NodeConfig(1, free_endpoints(1), tmp_path / name) for name in "ab"]
         nodes = [stack.enter_context(Node(config)).start() for config in configs]
         endpoints = [node.endpoints for node in nodes]
-        until(lambda: len({one.identity for one in ask_status(endpoints).answers} - {0}) == 2, "both have an identity")
+        until(
+            lambda: len({one.identity for one in query_status(endpoints).responses} - {0}) == 2, "both have an identity"
+        )
         yield nodes
 
 
@@ -75,4 +77,4 @@ def test_the_asyncio_client_closes_the_connections_of_its_probes(tmp_path: Path)
     with ExitStack() as stack:
         for node in endpoints:
             stack.enter_context(Node(NodeConfig(node, endpoints, tmp_path / str(node)))).start()
-        asyncio.run(use(endpoints[until(lambda: ask_status(list(endpoints.values())).leader, "a node leads")]))
+        asyncio.run(use(endpoints[until(lambda: query_status(list(endpoints.values())).leader, "a node leads")]))

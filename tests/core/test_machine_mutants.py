@@ -116,7 +116,7 @@ def pins_ignored(_: Around, *__: Any) -> bool:
     return False
 
 
-@patches(Tombstones, "reopen")
+@patches(Tombstones, "unblock")
 def closed_name_never_reopens(_: Around, *__: Any) -> None:
     return None
 

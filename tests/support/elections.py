@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core.ballot import Ballot
 
 from .waiting import until
@@ -13,7 +13,7 @@ def leading_ballot(endpoints: Iterable[str]) -> Ballot:
     addresses = list(endpoints)
 
     def known() -> Ballot | None:
-        status = ask_status(addresses, 60)
+        status = query_status(addresses, 60)
         return status.ballot if status.healthy else None
 
     return until(known, "a majority that knows a leader")

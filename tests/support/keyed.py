@@ -6,7 +6,7 @@ from pathlib import Path
 
 import lessor
 from lessor.actors.node import Node, NodeConfig
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core.wire import versions
 from lessor.transport.security.keys import make_key, read_client
 from lessor.transport.sockets import Context, make_context
@@ -49,7 +49,7 @@ class Keyed:
 
     def is_upgraded(self) -> bool:
         """Return whether the state has the newest version. Before that, events do not say whose key it was."""
-        answers = ask_status(list(self.endpoints.values()), 60, self.key("alice")).answers
+        answers = query_status(list(self.endpoints.values()), 60, self.key("alice")).responses
         return {answer.state_version for answer in answers} == {versions.LATEST}
 
     def counted(self, name: str) -> int:

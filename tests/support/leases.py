@@ -318,7 +318,7 @@ def check_consistent(state: StateMachine) -> None:
             key: list(numbers) for key, numbers in other._by_key.items()
         }
         assert (mine._by_claim, list(mine._records)) == (other._by_claim, list(other._records))
-        assert (mine._open, mine.closed_by_namespace) == (other._open, other.closed_by_namespace)
+        assert (mine._non_blocking, mine.blocking_by_namespace) == (other._non_blocking, other.blocking_by_namespace)
     taken = state.context.size.total_bytes
     assert taken == restored.context.size.total_bytes, "the counted size follows from the records (P1)"
     assert taken + 200 >= len(state.snapshot()), "no snapshot is larger than counted, except for its header (P10)"

@@ -141,4 +141,4 @@ def test_a_node_that_was_paused_catches_up(cluster: LocalCluster, client: lessor
         client.acquire(f"n-{number}", ttl=600)
     cluster.resume(follower)
     cluster.wait_until_caught_up(follower)
-    until(lambda: len(cluster.status().answers) == len(cluster.nodes), "all nodes to answer")
+    until(lambda: len(cluster.status().responses) == len(cluster.nodes), "all nodes to answer")

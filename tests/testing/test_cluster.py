@@ -16,7 +16,7 @@ import pytest
 import lessor
 from lessor.actors.acceptor import AcceptorShell
 from lessor.actors.learner import LearnerShell
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core.effects import Effects
 from lessor.core.endpoints import parse
 from lessor.core.paxos.acceptor import Acceptor
@@ -137,7 +137,7 @@ def cut_off_leader(cluster: Cluster) -> int:
     while True:
         leader = cluster.wait_for_leader()
         cluster.partition(leader, clients=False)
-        if any(answer.node == leader and answer.role == "leader" for answer in cluster.status().answers):
+        if any(answer.node == leader and answer.role == "leader" for answer in cluster.status().responses):
             return leader
         cluster.heal()
 
@@ -364,7 +364,7 @@ def test_a_secure_cluster_accepts_only_its_key_and_has_the_same_faults(*, proces
     with Cluster(3 if not processes else 1, processes=processes, secure=True) as cluster:
         client = cluster.client(request_timeout=60)
         lease = client.acquire("job", ttl=60)
-        (stranger,) = ask_status([cluster.endpoint_of(1)], 60, key="").nodes
+        (stranger,) = query_status([cluster.endpoint_of(1)], 60, key="").nodes
         assert "accepts only clients with a key" in stranger.error
         cluster.restart(cluster.kill_leader())
         cluster.wait_for_leader()
@@ -412,7 +412,7 @@ def process_of(cluster: Cluster, node: int) -> "subprocess.Popen[bytes]":
 
 def _follows(cluster: Cluster, node: int) -> bool:
     leader = cluster.leader
-    return any(answer.node == node and answer.leader == leader != node for answer in cluster.status().answers)
+    return any(answer.node == node and answer.leader == leader != node for answer in cluster.status().responses)
 
 
 def _takes_part(cluster: Cluster, node: int) -> bool:
@@ -494,6 +494,7 @@ def test_node_processes_end_with_the_process_that_started_them() -> None:
 
 def test_status_keeps_its_released_attributes() -> None:
     with Cluster(1) as cluster:
-        (node,) = until(lambda: [node for node in cluster.status().nodes if node.answer], "the node to respond")
-    assert (node.answer.node, node.refused, node.rejected) == (1, False, "")
+        status = until(lambda: (status := cluster.status()).responses and status, "the node to respond")
+    (node,) = status.nodes
+    assert (status.answers, node.refused, node.rejected) == ([node.answer], False, "")
     assert 0 < node.asked_ns <= node.answered_ns

@@ -13,7 +13,7 @@ import uvicorn
 from websockets.sync.client import ClientConnection, connect
 
 import lessor
-from lessor.client.status import ask_status
+from lessor.client.status import query_status
 from lessor.core import limits
 from lessor.web import make_app
 
@@ -25,7 +25,7 @@ from ..support.waiting import until
 @pytest.fixture(scope="module")
 def service() -> Iterator[str]:
     with lessor.embedded() as node:
-        until(lambda: ask_status([node.endpoints]).healthy, "the node is the leader")
+        until(lambda: query_status([node.endpoints]).healthy, "the node is the leader")
         yield node.endpoints
 
 

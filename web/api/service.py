@@ -12,7 +12,7 @@ from starlette.routing import BaseRoute, Route
 from ...client.aio.client import Lease
 from ...client.errors import AcquireTimeout, LessorError, NotHeldError, Refused, ServiceBusy, Unavailable
 from ...client.overview import build_overview
-from ...client.status import ask_status
+from ...client.status import query_status
 from ...client.views import LeaseView
 from ...core import limits
 from ...core.errors import BadRequest
@@ -147,7 +147,7 @@ class HttpApi:
         return JSONResponse(build_spec())
 
     async def _fetch_nodes(self) -> dict[str, Any]:
-        cluster = await asyncio.to_thread(ask_status, self._clients.endpoints, STATUS_TIMEOUT_S)
+        cluster = await asyncio.to_thread(query_status, self._clients.endpoints, STATUS_TIMEOUT_S)
         nodes = [serialize_node(node, cluster.leader) for node in cluster.nodes]
         conditions = [condition.as_json() for condition in cluster.conditions]
         return {"healthy": cluster.healthy, "leader": cluster.leader or None, "nodes": nodes, "conditions": conditions}

@@ -12,7 +12,7 @@ from typing import Any, Final
 
 from ....client.errors import Unavailable
 from ....client.interpreter import build_command, build_environment
-from ....client.status import ask_status
+from ....client.status import query_status
 from ....core import limits
 from ....core.errors import LessorError
 from ....testing.local_cluster import LocalCluster
@@ -174,7 +174,7 @@ def _describe_service(options: argparse.Namespace, filesystem: str | None) -> st
 def _open_service(options: argparse.Namespace) -> Iterator[tuple[list[str], dict[str, int], Path | None]]:
     """Yield the endpoints to measure and, if a local cluster was started, its PIDs and data directory."""
     if options.endpoints:
-        if not ask_status(options.endpoints).answers:
+        if not query_status(options.endpoints).responses:
             raise Unavailable(f"no node is responding at {','.join(options.endpoints)}", indefinite=False)
         yield options.endpoints, {}, None
         return
@@ -252,8 +252,8 @@ def _read_report(client: "subprocess.Popen[str]", timeout: float) -> Any:
 
 def _query_leader_counters(endpoints: list[str]) -> tuple[int, dict[str, int]]:
     """Return the leader's node ID and its counters."""
-    cluster = ask_status(endpoints)
-    status = next((status for status in cluster.answers if status.node == cluster.leader), None)
+    cluster = query_status(endpoints)
+    status = next((status for status in cluster.responses if status.node == cluster.leader), None)
     return cluster.leader, {counter.name: counter.value for counter in status.counters} if status else {}
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from ....client.shared.credentials import load_credentials
-from ....client.status import NodeStatus, ask_status
+from ....client.status import NodeStatus, query_status
 from ....core.effects import Role
 from ....core.endpoints import for_role
 from ....transport import sockets
@@ -27,7 +27,7 @@ def probe_cluster(endpoints: Sequence[str], timeout_s: float) -> ProbeResult:
 
     Each of the three steps takes at most `timeout_s`. Everything else takes a few seconds at most.
     """
-    latest = {node.endpoint: node for node in ask_status(endpoints, timeout_s).nodes}
+    latest = {node.endpoint: node for node in query_status(endpoints, timeout_s).nodes}
     responsive = [node for node in latest.values() if node.response is not None]
     feeds: list[str] = []
     if responsive:
@@ -35,7 +35,7 @@ def probe_cluster(endpoints: Sequence[str], timeout_s: float) -> ProbeResult:
         feeds = _probe_feeds([node.endpoint for node in responsive], timeout_s)
         time.sleep(max(0.0, start + SAMPLE_INTERVAL_S - time.monotonic()))
         targets = dict.fromkeys([*(node.endpoint for node in responsive), *_discover_members(responsive, latest)])
-        latest |= {node.endpoint: node for node in ask_status(list(targets), timeout_s).nodes}
+        latest |= {node.endpoint: node for node in query_status(list(targets), timeout_s).nodes}
     unresponsive = [endpoint for endpoint, node in latest.items() if node.response is None]
     return ProbeResult(
         user_endpoints=tuple(endpoints),

@@ -8,7 +8,7 @@ from typing import Final
 
 from ....client.errors import ServiceBusy, Unavailable
 from ....client.overview import LIST_LENGTH_MAX, Overview, build_overview
-from ....client.status import ClusterStatus, ask_status
+from ....client.status import ClusterStatus, query_status
 from ....client.sync.client import Client
 from ....core.wire.events import Event
 from ..status import explain_unhealthy
@@ -50,7 +50,7 @@ class ClusterPoller:
 
     def poll(self) -> PollResult:
         """Poll the cluster. An unresponsive node delays this by up to a second."""
-        cluster = ask_status(self._endpoints, STATUS_TIMEOUT_S)
+        cluster = query_status(self._endpoints, STATUS_TIMEOUT_S)
         problem = "" if cluster.healthy else explain_unhealthy(cluster)
         rate = None
         if not problem:
