@@ -254,7 +254,7 @@ class Node:
             self.counters,
             self.context,
             self._recipients,
-            self._on_disowned,
+            self._on_incarnation_mismatch,
             endpoint_overrides={advertised[node]: endpoint for node, endpoint in peers.items()},
         )
 
@@ -269,7 +269,7 @@ class Node:
             self._recipients[role].bind(ref)
             return result
 
-    def _on_disowned(self, peer: int, age_ms: int) -> None:
+    def _on_incarnation_mismatch(self, peer: int, age_ms: int) -> None:
         """Handle a peer that has a different data directory on record for this node ID."""
         node, admission = self.config.node, self._headers.admission
         if admission.must_yield(age_ms):

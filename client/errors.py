@@ -220,10 +220,12 @@ _ERRORS_BY_CODE: Final[dict[str, type[LessorError]]] = {
 }
 
 
-def failure_to_error(failed: Failed, *, doubtful: bool = False) -> LessorError:
-    """Return the exception for a failed request. `doubtful` means that an earlier attempt may have taken effect."""
+def failure_to_error(failed: Failed, *, outcome_unknown: bool = False) -> LessorError:
+    """Return the exception for a failed request. If `outcome_unknown`, an earlier attempt may have taken effect."""
     text = format_reason(failed)
-    return Unavailable(text, indefinite=True) if doubtful else _ERRORS_BY_CODE.get(failed.code, ServiceBusy)(text)
+    return (
+        Unavailable(text, indefinite=True) if outcome_unknown else _ERRORS_BY_CODE.get(failed.code, ServiceBusy)(text)
+    )
 
 
 _RESULTS_WITHOUT_REASON: Final = (results.ClaimStatus, results.Released, results.Renewed)

@@ -27,7 +27,8 @@ class ClaimDenied(Refused):
     """
 
     def __init__(self, holder: str, why: str = "") -> None:
-        super().__init__(f"{holder!r} holds it" if holder else f"it is not free{why and f': {why}'}")
+        detail = f": {why}" if why else ""
+        super().__init__(f"the lease is held by {holder!r}" if holder else f"the lease is unavailable{detail}")
         self.holder = holder
 
 

@@ -12,7 +12,7 @@ import sys
 
 from .clock import now_ms
 from .errors import LeaseLost, LessorError
-from .sansio.records import Terms
+from .sansio.records import LeaseTerms
 from .shared.keeper import (
     ENDED,
     HOLD_UNTIL,
@@ -35,7 +35,7 @@ def main() -> int:
     description = f"keeper of process {config['parent']}"
     with connect(config["endpoints"], description=description, key=config["key"]) as client:
         try:
-            lease = client._resume(parse_ticket(config["ticket"]), Terms(), on_lost=None, adopt=False)  # noqa: SLF001
+            lease = client._resume(parse_ticket(config["ticket"]), LeaseTerms(), on_lost=None, adopt=False)  # noqa: SLF001
         except LeaseLost:
             lease = None
         except LessorError:

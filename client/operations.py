@@ -28,18 +28,18 @@ from ..core.wire.commands import (
     ListRecords,
     NamespaceConfig,
     Operation,
+    PathIsFree,
     Pin,
     PurgeRegisters,
     PutRegister,
     ReadEvents,
-    RegisterIs,
+    RegisterHasVersion,
     Release,
     Renew,
     ResizeSemaphore,
     Step,
     TokenHeld,
     Transact,
-    Unheld,
     Unpin,
     UpdateSemaphore,
 )
@@ -200,7 +200,7 @@ def to_semaphore(info: SemaphoreInfo) -> Semaphore:
 
 def shrink(claim: int, count: int) -> PreparedRequest[ClaimStatus]:
     """Reduce the number of units that a claim holds."""
-    operation = Amend(claim, normalize(count), to_read=False, wait_ms=KEEP, new_data=False, data=b"")
+    operation = Amend(claim, normalize(count), to_read=False, wait_ms=KEEP, replace_data=False, data=b"")
     check_operation(operation)  # fail before the lease lowers its local count
     return PreparedRequest(operation, parse=_parse_claim_status)
 
@@ -208,13 +208,13 @@ def shrink(claim: int, count: int) -> PreparedRequest[ClaimStatus]:
 def share(claim: int) -> PreparedRequest[ClaimStatus]:
     """Downgrade a claim from write mode to read mode."""
     return PreparedRequest(
-        Amend(claim, KEEP, to_read=True, wait_ms=KEEP, new_data=False, data=b""), parse=_parse_claim_status
+        Amend(claim, KEEP, to_read=True, wait_ms=KEEP, replace_data=False, data=b""), parse=_parse_claim_status
     )
 
 
 def update(claim: int, data: bytes) -> PreparedRequest[ClaimStatus]:
     return PreparedRequest(
-        Amend(claim, KEEP, to_read=False, wait_ms=KEEP, new_data=True, data=data), parse=_parse_claim_status
+        Amend(claim, KEEP, to_read=False, wait_ms=KEEP, replace_data=True, data=data), parse=_parse_claim_status
     )
 
 
@@ -364,11 +364,11 @@ class Transaction:
 
     def if_free(self, name: Name) -> "Transaction":
         """Require that nobody holds the name, or any path above or below it."""
-        return self._add_check(Unheld(self._namespace, to_path(name)))
+        return self._add_check(PathIsFree(self._namespace, to_path(name)))
 
     def if_version(self, name: Name, version: int) -> "Transaction":
         """Require that the register is at this version. Pass 0 to require that it does not exist."""
-        return self._add_check(RegisterIs(self._namespace, to_path(name), version))
+        return self._add_check(RegisterHasVersion(self._namespace, to_path(name), version))
 
     def write(self, name: Name, data: bytes, token: int, version: int | None = None) -> "Transaction":
         """Write a register, using the token of a lease that covers it."""

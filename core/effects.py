@@ -27,7 +27,7 @@ class ClientConnection:
 
     identity: bytes
     key_name: str = field(default="", compare=False)  # "" if keys are not in use
-    limited: bool = field(default=False, compare=False)  # restricted by the key's access rule
+    restricted: bool = field(default=False, compare=False)  # restricted by the key's access rule
     requests_max: int = field(default=0, compare=False)  # per second; 0 means unlimited
     address: str = field(default="", compare=False)  # the client's network address, if it has a key
 

@@ -242,8 +242,8 @@ DECLARATIONS: Final[dict[type, Declaration]] = {
     commands.Transact: _transact,
     commands.HeldBy: _on_path(Right.SEE),
     commands.TokenHeld: _on_lease(Right.SEE),
-    commands.Unheld: _on_path(Right.SEE),
-    commands.RegisterIs: _on_path(Right.SEE),
+    commands.PathIsFree: _on_path(Right.SEE),
+    commands.RegisterHasVersion: _on_path(Right.SEE),
     # queries
     commands.Describe: _on_path(Right.SEE),
     commands.GetRegister: _on_path(Right.SEE),

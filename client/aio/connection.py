@@ -13,7 +13,7 @@ from ...core.wire.commands import Claim
 from ..clock import now_ms
 from ..errors import ClientClosed, LessorError
 from ..sansio.protocol import Protocol
-from ..sansio.records import AcquireResult, LeaseRecord, Terms
+from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms
 from ..shared.callbacks import Callbacks, call_safely
 from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
 from ..shared.process import check_fork, finalize, retain_for_parent
@@ -79,7 +79,7 @@ class AsyncConnection(BaseConnection):
             raise
 
     async def acquire(
-        self, claim: Claim, terms: Terms, *, convert: Callable[[AcquireResult], T], wait: Wait | None = None
+        self, claim: Claim, terms: LeaseTerms, *, convert: Callable[[AcquireResult], T], wait: Wait | None = None
     ) -> T:
         """Send a claim and return the converted result. If this raises, the claim is withdrawn or released."""
         start = partial(self._start_acquire, claim, terms, wait or Wait())

@@ -18,7 +18,7 @@ from ...core.wire.results import FREE_REASON, GONE, HELD, Cancelled, ClaimStatus
 from ..errors import AcquireTimeout, ClientClosed, Unavailable, to_error
 from ..states import LeaseState, Loss
 from .held_leases import HeldLeases
-from .records import Acquire, AcquireCallback, AcquireResult, Terms, Waiting, record_from_grant
+from .records import Acquire, AcquireCallback, AcquireResult, LeaseTerms, Waiting, record_from_grant
 from .requests import Callback, RequestTable, ResultOrError, ignore_result
 from .session import CLOSED, SessionManager
 
@@ -44,7 +44,9 @@ class AcquireTable:
     def list_pending(self) -> list[Acquire]:
         return list(self._pending.values())
 
-    def begin(self, operation: Claim, terms: Terms, *, on_done: AcquireCallback, deadline_ms: int | None) -> Acquire:
+    def begin(
+        self, operation: Claim, terms: LeaseTerms, *, on_done: AcquireCallback, deadline_ms: int | None
+    ) -> Acquire:
         if operation.wait_ms and operation.resources[0].mode == OBSERVE:
             # Without a server-side timeout, the claim can end only because the name became free.
             operation = replace(operation, wait_ms=FOREVER)

@@ -26,7 +26,7 @@ from .cluster import Verdict
 from .dispatch import Dispatcher
 from .held_leases import HeldLeases
 from .pings import PingScheduler
-from .records import DEFAULT_TERMS, Acquire, AcquireCallback, LeaseRecord, Terms, Waiting
+from .records import DEFAULT_TERMS, Acquire, AcquireCallback, LeaseRecord, LeaseTerms, Waiting
 from .requests import Call, Callback, Packet, RequestHooks, RequestTable, ResultCallback, ResultOrError, ignore_result
 from .session import CLOSED, Session, SessionManager, SessionTicket
 
@@ -148,7 +148,12 @@ class Protocol:
         self._dispatcher.dispatch(operation, on_done=on_done, deadline_ms=deadline_ms)
 
     def acquire(
-        self, claim: Claim, terms: Terms = DEFAULT_TERMS, *, on_done: AcquireCallback, deadline_ms: int | None = None
+        self,
+        claim: Claim,
+        terms: LeaseTerms = DEFAULT_TERMS,
+        *,
+        on_done: AcquireCallback,
+        deadline_ms: int | None = None,
     ) -> Acquire:
         return self._acquires.begin(claim, terms, on_done=on_done, deadline_ms=deadline_ms)
 
@@ -198,7 +203,7 @@ class Protocol:
         for lease in leases:
             self.renew(lease, ttl_ms, on_done=done, deadline_ms=deadline_ms)
 
-    def hold(self, lease: LeaseRecord, terms: Terms) -> None:
+    def hold(self, lease: LeaseRecord, terms: LeaseTerms) -> None:
         """Start holding a resumed lease. If this client already held its token, mark the earlier record as lost."""
         previous = self._leases.find(lease.token)
         if previous is not None:

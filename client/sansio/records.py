@@ -15,7 +15,7 @@ _ENDED_STATES: Final = (LeaseState.LOST, LeaseState.RELEASED)
 
 
 @value
-class Terms:
+class LeaseTerms:
     """How the client keeps a lease alive.
 
     Attributes:
@@ -29,7 +29,7 @@ class Terms:
     progress_ms: int = 0
 
 
-DEFAULT_TERMS: Final = Terms()
+DEFAULT_TERMS: Final = LeaseTerms()
 
 
 @dataclass(slots=True, eq=False)
@@ -90,7 +90,7 @@ class Acquire:
     operation: Claim
     on_done: AcquireCallback
     deadline_ms: int | None
-    terms: Terms
+    terms: LeaseTerms
     claim: int = 0  # set once the claim is queued
     call: Call | None = None
     waiters_ahead: int = 0

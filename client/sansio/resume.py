@@ -9,7 +9,7 @@ from ...core.wire.results import ClaimPhase, ClaimStatus, NotHeld, Valid
 from ..errors import LeaseLost, to_error
 from ..ticket import Ticket
 from .protocol import Protocol
-from .records import LeaseRecord, Terms, record_from_claim
+from .records import LeaseRecord, LeaseTerms, record_from_claim
 from .requests import Callback, ResultOrError
 
 
@@ -20,7 +20,7 @@ class LeaseResumer:
         self,
         protocol: Protocol,
         ticket: Ticket,
-        terms: Terms,
+        terms: LeaseTerms,
         *,
         on_done: Callback[LeaseRecord],
         deadline_ms: int,

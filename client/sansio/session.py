@@ -246,7 +246,7 @@ class SessionManager:
         blocked, self._blocked = self._blocked, []
         if not isinstance(result, SessionOpened):
             for call in blocked:
-                call.on_done(Unavailable(str(result), indefinite=True) if call.doubtful else result)
+                call.on_done(Unavailable(str(result), indefinite=True) if call.outcome_unknown else result)
             return
         ticket = SessionTicket(result.session, key, result.attach, self._namespace, self.timeout_ms)
         self.current = Session(result.session, result.expires_at_ms, ticket)
@@ -319,7 +319,7 @@ class SessionManager:
                     # A retry could apply it twice: the service discarded its cached responses with the session.
                     call.on_done(Unavailable("the session ended before a response arrived", indefinite=True))
                 case _:
-                    call.doubtful = call.indefinite
+                    call.outcome_unknown = call.indefinite
                     call.reset()
                     self._blocked.append(call)
 
@@ -346,7 +346,7 @@ class SessionManager:
                 call.on_done(_result_after_reset(call, reason))
                 continue
             if isinstance(call.operation, Claim):
-                call.doubtful = call.indefinite
+                call.outcome_unknown = call.indefinite
             call.reset()
             self._submit(call)
 

@@ -13,7 +13,7 @@ from ..durations import Duration, to_milliseconds, ttl_to_milliseconds
 from ..errors import BadRequest
 from ..normalization import normalize
 from ..resources import ResourceSpec, to_resources
-from ..sansio.records import DEFAULT_TERMS, Terms
+from ..sansio.records import DEFAULT_TERMS, LeaseTerms
 from .notify import LossAction, check_on_lost
 
 L = TypeVar("L")
@@ -29,7 +29,7 @@ class AcquireOptions(Generic[L]):
     data: bytes
     holder: str | None  # None selects the default, which depends on the process that sends the claim
     detached: bool
-    terms: Terms
+    terms: LeaseTerms
     on_lost: LossAction[L] | None
     keeper: bool
 
@@ -86,7 +86,7 @@ def parse_acquire_options(
 
 def parse_lease_terms(
     ttl_ms: int, *, auto_renew: bool, max_hold: Duration | None, progress_timeout: Duration | None
-) -> Terms:
+) -> LeaseTerms:
     """Convert the arguments that control renewal, raising BadRequest if they conflict or are out of range."""
     check_flag("auto_renew", auto_renew)
     max_hold_ms = progress_ms = 0
@@ -96,7 +96,7 @@ def parse_lease_terms(
         progress_ms = to_milliseconds(progress_timeout, "progress_timeout", 1)
     if progress_ms and not (auto_renew and ttl_ms):
         raise BadRequest("progress_timeout requires a ttl and auto_renew, because it works by stopping renewal")
-    return Terms(auto_renew, max_hold_ms, progress_ms)
+    return LeaseTerms(auto_renew, max_hold_ms, progress_ms)
 
 
 def _wait_ms(timeout: Duration | None) -> int:

@@ -12,7 +12,7 @@ from ...core.wire.commands import FOREVER, Claim
 from ..clock import now_ms
 from ..errors import ClientClosed
 from ..sansio.protocol import Protocol
-from ..sansio.records import AcquireCallback, Terms
+from ..sansio.records import AcquireCallback, LeaseTerms
 from ..sansio.requests import Callback
 from ..states import Loss
 from .callbacks import Callbacks, run_callbacks
@@ -75,7 +75,7 @@ class BaseConnection:
         return self._protocol.now_ms + self.request_timeout_ms
 
     def _start_acquire(
-        self, claim: Claim, terms: Terms, wait: Wait, *, on_done: AcquireCallback, deadline_ms: int
+        self, claim: Claim, terms: LeaseTerms, wait: Wait, *, on_done: AcquireCallback, deadline_ms: int
     ) -> Wait:
         """Start an acquire. `deadline_ms` applies only to a claim that does not wait."""
         if claim.wait_ms:

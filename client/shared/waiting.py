@@ -6,7 +6,7 @@ from ..errors import AcquireCancelled, AcquireTimeout, LessorError, Unavailable
 from ..resources import format_resources
 from ..sansio.acquire import WITHDRAW_GRACE_MS
 from ..sansio.protocol import Protocol
-from ..sansio.records import Acquire, AcquireCallback, AcquireResult, Terms
+from ..sansio.records import Acquire, AcquireCallback, AcquireResult, LeaseTerms
 from ..sansio.requests import ignore_result
 
 
@@ -23,7 +23,7 @@ class Wait:
         self.done = False
 
     def begin(
-        self, protocol: Protocol, claim: Claim, terms: Terms, *, on_done: AcquireCallback, deadline_ms: int | None
+        self, protocol: Protocol, claim: Claim, terms: LeaseTerms, *, on_done: AcquireCallback, deadline_ms: int | None
     ) -> None:
         self._protocol, self._on_done = protocol, on_done
         self._acquire = protocol.acquire(claim, terms, on_done=self._complete, deadline_ms=deadline_ms)

@@ -12,7 +12,7 @@ from ...transport import native
 from ...transport.internal_threads import is_internal_thread
 from ..errors import ClientClosed, LessorError, Unavailable
 from ..sansio.protocol import Protocol
-from ..sansio.records import AcquireResult, LeaseRecord, Terms
+from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms
 from ..shared import green
 from ..shared.callbacks import Callbacks, run_callbacks
 from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
@@ -120,13 +120,13 @@ class BlockingConnection(BaseConnection):
         return self._run(RequestJob(self, start, on_abandon=on_abandon), convert=convert)
 
     def acquire(
-        self, claim: Claim, terms: Terms, *, convert: Callable[[AcquireResult], T], wait: Wait | None = None
+        self, claim: Claim, terms: LeaseTerms, *, convert: Callable[[AcquireResult], T], wait: Wait | None = None
     ) -> T:
         """Send a claim and return the converted result. If this raises, the claim is withdrawn or released."""
         return self._run(self._acquire_job(claim, terms, wait or Wait()), convert=convert)
 
     def acquire_each(
-        self, claims: Sequence[Claim], terms: Terms, *, convert: Callable[[list[AcquireResult | LessorError]], T]
+        self, claims: Sequence[Claim], terms: LeaseTerms, *, convert: Callable[[list[AcquireResult | LessorError]], T]
     ) -> T:
         """Send all claims concurrently, and pass the result or error of each to `convert`."""
         jobs = [self._acquire_job(claim, terms, Wait()) for claim in claims]
@@ -141,7 +141,7 @@ class BlockingConnection(BaseConnection):
                 engine.submit(job)
             raise
 
-    def _acquire_job(self, claim: Claim, terms: Terms, wait: Wait) -> RequestJob[AcquireResult, Wait]:
+    def _acquire_job(self, claim: Claim, terms: LeaseTerms, wait: Wait) -> RequestJob[AcquireResult, Wait]:
         return RequestJob(self, partial(self._start_acquire, claim, terms, wait), on_abandon=Wait.abandon)
 
     def _result_or_error(self, pending: PendingResult[R]) -> R | LessorError:

@@ -57,23 +57,23 @@ class SenderKind(enum.Enum):
     MEMBER = enum.auto()
     FIRST_CONTACT = enum.auto()  # an initial member not seen before: store its incarnation, then classify it again
     CANDIDATE = enum.auto()  # may only copy the log: a new node, or one that must learn that it was removed
-    SOURCE = enum.auto()  # any node in the cluster that this non-voting node is catching up from
+    CATCH_UP_SOURCE = enum.auto()  # any node in the cluster that this non-voting node is catching up from
     UNINITIALIZED = enum.auto()  # like this node, it belongs to no cluster yet
-    STRANGER = enum.auto()  # it has a member's ID, but a different data directory
+    UNKNOWN_INCARNATION = enum.auto()  # it has a member's ID, but a different data directory
     FOREIGN = enum.auto()
 
     def allows(self, message: object) -> bool:
         """Return whether to deliver a message from this kind of sender. Only members' messages can count as votes."""
-        if self is SenderKind.SOURCE:
+        if self is SenderKind.CATCH_UP_SOURCE:
             return not isinstance(message, _COPY_REQUESTS)
         return self is SenderKind.MEMBER or (self is SenderKind.CANDIDATE and isinstance(message, _FROM_CANDIDATES))
 
-    def binds(self, message: object) -> bool:
+    def requires_cluster_binding(self, message: object) -> bool:
         """Return whether a non-voting node must store the sender's cluster before it handles this message.
 
         Otherwise, after a restart, it could resume copying from a different cluster's log.
         """
-        return self is SenderKind.SOURCE and isinstance(message, _BINDING)
+        return self is SenderKind.CATCH_UP_SOURCE and isinstance(message, _BINDING)
 
 
 class Admission:
@@ -147,7 +147,7 @@ class Admission:
             # The log that this node is replaying lists outdated members, so that list cannot be trusted.
             if not origin.cluster:
                 return SenderKind.UNINITIALIZED if origin.same_config else SenderKind.FOREIGN
-            return SenderKind.SOURCE if self.bind(origin.cluster) else SenderKind.FOREIGN
+            return SenderKind.CATCH_UP_SOURCE if self.bind(origin.cluster) else SenderKind.FOREIGN
         if origin.incarnation and recorded.get(node) == origin.incarnation:
             return SenderKind.MEMBER
         planned = self._planned
@@ -164,10 +164,10 @@ class Admission:
         ):
             return SenderKind.FOREIGN
         if recorded[node] or origin.joined or not origin.incarnation:
-            return SenderKind.STRANGER
+            return SenderKind.UNKNOWN_INCARNATION
         if first_seen is None:
             return SenderKind.FIRST_CONTACT
-        return SenderKind.MEMBER if first_seen == origin.incarnation else SenderKind.STRANGER
+        return SenderKind.MEMBER if first_seen == origin.incarnation else SenderKind.UNKNOWN_INCARNATION
 
     @property
     def age_ms(self) -> int:
@@ -183,7 +183,7 @@ class Admission:
         deliberate = self.is_joining or self._inherited or changed or len(membership.voters) >= 3
         return ESTABLISHED if deliberate or self.clock_ms >= limits.PROVISIONAL_MS else self.clock_ms
 
-    def is_disowned(self, cluster_name: str, node: int, incarnation: int) -> bool:
+    def is_incarnation_mismatch(self, cluster_name: str, node: int, incarnation: int) -> bool:
         """Return whether a peer's record of a member has this node's ID but a different data directory."""
         own = self.settings
         return (cluster_name, node) == (own.cluster, own.node) and incarnation not in (0, own.incarnation)

@@ -277,7 +277,7 @@ class Claims:
             if old != new:
                 queues.shrink(claim.claim, old, new, held=held)
         claim.resources = resources
-        if operation.new_data:
+        if operation.replace_data:
             self._context.size.remove(claim)
             claim.data = operation.data
             self._context.size.add(claim)

@@ -254,10 +254,10 @@ class StateMachine:
         responses = context.outcome.responses
         for command in self._decode_commands(batch.commands):
             context.key_name, context.address = command.key_name, command.address
-            context.owner = command.key_name if command.limited else ""
+            context.owner = command.key_name if command.restricted else ""
             result = self._execute(command, responding)
             if responding:
-                if command.limited:
+                if command.restricted:
                     result = self._redactor.redact(result, command.operation, self.access.visibility(command.key_name))
                 responses.append((command.tag, result if context.uses_codes else downgrade_to_v1(result)))
 
@@ -292,7 +292,7 @@ class StateMachine:
             if result is None:
                 self._strict = command.strict
                 context = self.context
-                if command.limited or context.size.is_full:
+                if command.restricted or context.size.is_full:
                     result = self._check_rights_and_space(command)
                 if result is None:
                     result = self._run(operation, session)
@@ -300,7 +300,7 @@ class StateMachine:
                     result = downgrade_to_v1(result)
                 sessions.cache_reply(session, number, result)
             return result
-        if command.limited and (refusal := self.access.authorize(command.key_name, operation, command.session)):
+        if command.restricted and (refusal := self.access.authorize(command.key_name, operation, command.session)):
             return refusal
         if isinstance(operation, Ping):
             return self._ping(operation.claims if responding else (), session)
@@ -320,7 +320,7 @@ class StateMachine:
 
     def _check_rights_and_space(self, command: Command) -> Result | None:
         operation = command.operation
-        if command.limited and (
+        if command.restricted and (
             refusal := self.access.authorize(command.key_name, operation, command.session)
             or self._space.check_quota(operation)
         ):
@@ -328,7 +328,7 @@ class StateMachine:
         return self._space.check_when_full(operation) if self.context.size.is_full else None
 
     def _execute_without_session(self, command: Command, responding: bool) -> Result:  # noqa: FBT001
-        refusal = self.access.authorize(command.key_name, command.operation) if command.limited else None
+        refusal = self.access.authorize(command.key_name, command.operation) if command.restricted else None
         if refusal is not None:
             return refusal
         match command.operation:
@@ -354,7 +354,7 @@ class StateMachine:
                 assert isinstance(query, QUERIES)
                 if not responding:
                     return ClaimPage((), 0, 0)
-                can_see = self.access.visibility(command.key_name) if command.limited else all_visible
+                can_see = self.access.visibility(command.key_name) if command.restricted else all_visible
                 return self.queries.evaluate(query, can_see)
 
     def _run(self, operation: Operation, session: Session) -> Result:

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 
 from .. import limits
 from ..wire.codec import INT_MAX
-from ..wire.commands import ATTACH_STEP, AttachSession, OpenSession, derive_proof
+from ..wire.commands import REQUEST_NUMBERS_PER_ATTACH, AttachSession, OpenSession, derive_proof
 from ..wire.results import (
     OUT_OF_SEQUENCE,
     SESSION_EXPIRED,
@@ -45,7 +45,7 @@ class Session:
         else, the session appears not to exist. Guessing session numbers therefore reveals nothing, and a client whose
         session was lost in a restore from backup simply opens a new one.
         """
-        attach, record = number // ATTACH_STEP, self.record
+        attach, record = number // REQUEST_NUMBERS_PER_ATTACH, self.record
         if attach == record.attach and proof == self.proof:
             return ""
         return SESSION_STOLEN if attach < record.attach else SESSION_EXPIRED
@@ -143,7 +143,7 @@ class Sessions:
         if operation.attach > record.attach:
             # The previous client's requests now fail authentication, so its replies are no longer needed (P6).
             record.attach = operation.attach
-            record.acked_below = record.refused_below = operation.attach * ATTACH_STEP
+            record.acked_below = record.refused_below = operation.attach * REQUEST_NUMBERS_PER_ATTACH
             self._evict_replies(session, list(session.replies))
             if operation.new_key:
                 del self._by_key[record.key]

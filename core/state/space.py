@@ -93,7 +93,7 @@ class SpaceChecker:
                 return record_bytes(
                     ClaimRecord(0, namespace, resources, holder, data, 0, False, 0, 0, 0, 0, owner=owner)
                 )
-            case Amend(number, new_data=True, data=data) if number in self._claims.by_number:
+            case Amend(number, replace_data=True, data=data) if number in self._claims.by_number:
                 return len(data) - len(self._claims.by_number[number].data)
             case PutRegister(namespace, path, _, _, data):
                 register = RegisterRecord(0, namespace, path, 0, 0, data, owner)

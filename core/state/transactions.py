@@ -7,15 +7,15 @@ from ..errors import InvariantBroken
 from ..wire.commands import (
     EraseRegister,
     HeldBy,
+    PathIsFree,
     Pin,
     PutRegister,
-    RegisterIs,
+    RegisterHasVersion,
     Release,
     Renew,
     Step,
     TokenHeld,
     Transact,
-    Unheld,
     Unpin,
     UpdateSemaphore,
 )
@@ -69,9 +69,9 @@ class Transactions:
                 return None if self._claims.find_grant(token) is not None else Details("token", (), (token,))
             case HeldBy(namespace, path, holder):
                 return None if self._is_held_by(namespace, path, holder) else Details("holder", (holder,))
-            case Unheld(namespace, path):
+            case PathIsFree(namespace, path):
                 return Details("held") if self._claims.is_held(namespace, path) else None
-            case RegisterIs(namespace, path, version):
+            case RegisterHasVersion(namespace, path, version):
                 actual = self._registers.version(namespace, path)
                 return None if actual == version else Details("version", (), (actual,))
             case _:

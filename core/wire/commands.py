@@ -26,7 +26,7 @@ ANY_VERSION: Final = INT_MAX
 """A wildcard that matches any register version."""
 DEFAULT_NAMESPACE: Final = "default"
 
-ATTACH_STEP: Final = 2**40
+REQUEST_NUMBERS_PER_ATTACH: Final = 2**40
 """After the nth attach, a session's request numbers start at n times this value, so a request number identifies the
 client that sent it."""
 PING_FIELD_COUNT: Final = 4
@@ -153,7 +153,7 @@ class Amend:
     count: int = KEEP
     to_read: bool = False
     wait_ms: int = KEEP
-    new_data: bool = False
+    replace_data: bool = False
     data: Data = b""
 
 
@@ -359,7 +359,7 @@ class TokenHeld:
 
 @wire(159)
 @value
-class Unheld:
+class PathIsFree:
     """Check that nothing is held on, under or above the path."""
 
     namespace: Namespace
@@ -368,7 +368,7 @@ class Unheld:
 
 @wire(160)
 @value
-class RegisterIs:
+class RegisterHasVersion:
     """Check that the register has this version (0 means it does not exist)."""
 
     namespace: Namespace
@@ -376,7 +376,7 @@ class RegisterIs:
     version: int
 
 
-Check = HeldBy | TokenHeld | Unheld | RegisterIs
+Check = HeldBy | TokenHeld | PathIsFree | RegisterHasVersion
 Step = PutRegister | EraseRegister | Release | Renew | Pin | Unpin | UpdateSemaphore
 
 
@@ -555,8 +555,8 @@ class Command:
     `session` and `number` identify the request and are the same for a retry. `tag` routes the response, and is
     meaningful only to the gateway of the leader that proposed the command. The client has received the responses to all
     its requests below `acked_below`. With `strict`, namespaces must be created before use. For `proof`, see
-    `derive_proof`. `key_name`, `limited` and `address` come from the `ClientConnection`; `address` is recorded only for
-    `AUDITED_OPERATIONS`.
+    `derive_proof`. `key_name`, `restricted` and `address` come from the `ClientConnection`; `address` is recorded only
+    for `AUDITED_OPERATIONS`.
     """
 
     tag: int
@@ -567,20 +567,20 @@ class Command:
     strict: bool = False
     proof: int = 0
     key_name: KeyName = ""
-    limited: bool = False
+    restricted: bool = False
     address: PeerAddress = ""
 
 
-def required_version(operation: Operation, *, limited: bool) -> int:
-    """Return the lowest state version whose log may contain this operation. `limited` is as in `Command`."""
+def required_version(operation: Operation, *, restricted: bool) -> int:
+    """Return the lowest state version whose log may contain this operation. `restricted` is as in `Command`."""
     match operation:
         case PurgeRegisters():
             return versions.SPACE_RECLAMATION
         case Allow(bytes_max=bytes_max) if bytes_max != UNCHANGED:
             return versions.BYTE_QUOTAS
-        case Amend() | EndSession() | DeleteSemaphore(force=True) if limited:  # may affect others' leases
+        case Amend() | EndSession() | DeleteSemaphore(force=True) if restricted:  # may affect others' leases
             return versions.INDIRECT_RIGHTS
-        case _ if limited or isinstance(operation, ACCESS_COMMANDS):
+        case _ if restricted or isinstance(operation, ACCESS_COMMANDS):
             return versions.ACCESS_CONTROL
         case ResizeSemaphore():
             return versions.RESIZABLE_SEMAPHORES

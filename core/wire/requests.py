@@ -19,8 +19,8 @@ from .results import ClaimStatus, Result
 class Request:
     """An operation with a client-assigned number. Retries reuse the number, so the operation takes effect once (P6).
 
-    Only the client attached to a session can act for it: `number` identifies the attachment (see `ATTACH_STEP`), and
-    `proof` shows that the client knows the session key.
+    Only the client attached to a session can act for it: `number` identifies the attachment (see
+    `REQUEST_NUMBERS_PER_ATTACH`), and `proof` shows that the client knows the session key.
     """
 
     session: int

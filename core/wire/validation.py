@@ -39,19 +39,19 @@ from .commands import (
     NamespaceConfig,
     OpenSession,
     Operation,
+    PathIsFree,
     Pin,
     Ping,
     PurgeRegisters,
     PutRegister,
     ReadEvents,
-    RegisterIs,
+    RegisterHasVersion,
     Release,
     Renew,
     ResizeSemaphore,
     Step,
     TokenHeld,
     Transact,
-    Unheld,
     Unpin,
     UpdateSemaphore,
     Validate,
@@ -209,9 +209,9 @@ def _check_operation_on_path(operation: Any) -> None:
                 raise BadRequest("a version can be given only for a single register, not for all under a path")
         case HeldBy(_, _, holder):
             check_holder(holder)
-        case RegisterIs(_, _, version):
+        case RegisterHasVersion(_, _, version):
             _check_version(version)
-        case Describe() | DeleteSemaphore() | GetRegister() | Unheld():
+        case Describe() | DeleteSemaphore() | GetRegister() | PathIsFree():
             pass
         case _:
             raise BadRequest(f"{type(operation).__name__} is not an operation")

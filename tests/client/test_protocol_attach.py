@@ -18,7 +18,7 @@ from lessor.client.sansio.records import LeaseRecord
 from lessor.client.sansio.session import SessionTicket, parse_session_ticket
 from lessor.client.states import LeaseState, Loss
 from lessor.core import limits
-from lessor.core.wire.commands import ATTACH_STEP, Claim, Describe
+from lessor.core.wire.commands import REQUEST_NUMBERS_PER_ATTACH, Claim, Describe
 from lessor.core.wire.requests import Busy
 
 from ..support.fake_service import FakeClient, World
@@ -163,7 +163,7 @@ def test_request_numbers_of_the_new_owner_do_not_repeat_the_old_ones() -> None: 
     new = acquired(heir, "new")
     assert new.token > held.token, "no answer that was kept for the dead"
     numbers = [message.number for hop in world.hops if hop.up and hop.client == 2 for message in hop.messages]
-    assert numbers[-1] > ATTACH_STEP
+    assert numbers[-1] > REQUEST_NUMBERS_PER_ATTACH
 
 
 def test_the_old_client_is_notified_of_the_takeover_and_loses_its_leases() -> None:  # P8
@@ -386,7 +386,7 @@ def test_a_pending_request_from_the_old_session_does_not_acknowledge_new_answers
         for message in hop.messages
         if isinstance(message.operation, Claim) and message.operation.resources[0].path == ("newer",)
     ]
-    assert all(0 < acked_below <= number < ATTACH_STEP for number, acked_below in asked)
+    assert all(0 < acked_below <= number < REQUEST_NUMBERS_PER_ATTACH for number, acked_below in asked)
     world.heal()
     world.finish(looked)
 

@@ -5,11 +5,11 @@ from typing import Any
 import pytest
 
 from lessor.client.errors import LeaseLost, Unavailable
-from lessor.client.sansio.records import LeaseRecord, Terms
+from lessor.client.sansio.records import LeaseRecord, LeaseTerms
 from lessor.client.sansio.resume import LeaseResumer
 from lessor.client.states import LeaseState, Loss
 from lessor.client.ticket import Ticket
-from lessor.core.wire.commands import FOREVER, Break, Claim, PutRegister, Release, TokenHeld, Transact, Unheld
+from lessor.core.wire.commands import FOREVER, Break, Claim, PathIsFree, PutRegister, Release, TokenHeld, Transact
 from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import FREE_REASON, Declined, Released, Transacted
@@ -40,7 +40,9 @@ def resume(client: FakeClient, lease: LeaseRecord) -> Outcome:
     place = (lease.namespace, lease.path, lease.token, lease.claim)
     ticket = Ticket(*place, lease.ttl_ms, lease.holder, lease.detached)
     return client.begin(
-        lambda done: LeaseResumer(client.protocol, ticket, Terms(), on_done=done, deadline_ms=client.now_ms + 10_000)
+        lambda done: LeaseResumer(
+            client.protocol, ticket, LeaseTerms(), on_done=done, deadline_ms=client.now_ms + 10_000
+        )
     )
 
 
@@ -68,7 +70,7 @@ def test_a_declined_transaction_leaves_its_lease_held_and_renewed() -> None:
     world = World()
     client = world.client()
     lease = acquired(client, ttl_ms=3_000)
-    done = transact(client, Release(lease.token), checks=(Unheld("default", ("x",)),))
+    done = transact(client, Release(lease.token), checks=(PathIsFree("default", ("x",)),))
     world.finish(done)
     assert done.value == Declined("check", 0, "it is held")
     assert client.held_leases() == [lease]
@@ -175,7 +177,7 @@ def test_a_lease_in_two_transactions_is_held_again_only_after_both() -> None:  #
     world = World()
     client = world.client()
     lease = acquired(client)
-    declined = transact(client, Release(lease.token), checks=(Unheld("default", ("x",)),))
+    declined = transact(client, Release(lease.token), checks=(PathIsFree("default", ("x",)),))
     world.service.commits_stalled = True
     other = transact(client, Release(lease.token))
     world.service.commits_stalled = False
@@ -191,7 +193,7 @@ def test_a_lease_without_a_ttl_in_a_pending_transaction_is_lost_with_its_session
     client = world.client(session_timeout_ms=1_000)
     lease = acquired(client, ttl_ms=0)
     cut(world, client)
-    transact(client, Release(lease.token), checks=(Unheld("default", ("x",)),), within_ms=9_000)
+    transact(client, Release(lease.token), checks=(PathIsFree("default", ("x",)),), within_ms=9_000)
     world.run(3_000)
     world.heal()
     world.run(3_000)
@@ -203,7 +205,7 @@ def test_closing_during_a_declined_transaction_releases_the_lease() -> None:  # 
     world = World()
     client = world.client()
     lease = acquired(client)
-    declined = transact(client, Release(lease.token), checks=(Unheld("default", ("x",)),))
+    declined = transact(client, Release(lease.token), checks=(PathIsFree("default", ("x",)),))
     closed = client.close()
     assert not client.held_leases()
     world.finish(declined, closed)
@@ -535,7 +537,9 @@ def test_an_interrupted_resume_releases_the_lease_or_never_takes_it(ms: float) -
     ticket = Ticket("default", ("x",), lease.token, lease.claim, 30_000, "", detached=False)
     told: list[Any] = []
     heir.protocol.now_ms = heir.now_ms
-    begun.append(LeaseResumer(heir.protocol, ticket, Terms(), on_done=told.append, deadline_ms=heir.now_ms + 10_000))
+    begun.append(
+        LeaseResumer(heir.protocol, ticket, LeaseTerms(), on_done=told.append, deadline_ms=heir.now_ms + 10_000)
+    )
     heir.turn()
     world.run(ms)
     heir.protocol.now_ms = heir.now_ms

@@ -33,7 +33,7 @@ def test_limits_and_unknown_codes_mean_service_busy(code: str) -> None:
 
 @pytest.mark.parametrize("code", FAILURE_MESSAGES)
 def test_a_refusal_after_an_unanswered_request_is_indefinite(code: str) -> None:  # P9
-    error = failure_to_error(Failed(code, "the detail"), doubtful=True)
+    error = failure_to_error(Failed(code, "the detail"), outcome_unknown=True)
     assert isinstance(error, Unavailable)
     assert error.indefinite
 

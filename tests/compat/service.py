@@ -7,9 +7,9 @@ from lessor.client.resources import Name, to_path
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import events
 from lessor.core.wire.commands import (
-    ATTACH_STEP,
     FOREVER,
     KEEP,
+    REQUEST_NUMBERS_PER_ATTACH,
     Amend,
     AttachSession,
     Cancel,
@@ -149,7 +149,7 @@ class User:
     def number(self) -> int:
         """Return the next request number."""
         self._last_number += 1
-        return self.attached * ATTACH_STEP + self._last_number
+        return self.attached * REQUEST_NUMBERS_PER_ATTACH + self._last_number
 
     def execute(self, operation: Operation, number: int = 0) -> Any:
         return self.service.execute(self.session, operation, number or self.number())

@@ -170,7 +170,7 @@ def test_a_claim_below_a_path_that_the_holder_has_is_denied_without_endless_retr
 
 def test_a_claim_above_a_held_path_is_denied_without_naming_a_holder(juju: User) -> None:
     juju.lock(("models", "redis"), holder="redis/0")
-    with pytest.raises(ClaimDenied, match="it is not free") as caught:
+    with pytest.raises(ClaimDenied, match="the lease is unavailable") as caught:
         juju.run(holders.claim("default", ("models",), "redis/0", 60_000))
     assert caught.value.holder == ""
 

@@ -4,7 +4,14 @@ import time
 from types import TracebackType
 from typing import Any, Self
 
-from lessor.core.wire.commands import ATTACH_STEP, AttachSession, OpenSession, Operation, Ping, derive_proof
+from lessor.core.wire.commands import (
+    REQUEST_NUMBERS_PER_ATTACH,
+    AttachSession,
+    OpenSession,
+    Operation,
+    Ping,
+    derive_proof,
+)
 from lessor.core.wire.requests import Busy, Notice, Redirect, Request, Response, SessionStolen
 from lessor.core.wire.results import ClaimStatus, SessionOpened
 from lessor.transport import sockets
@@ -40,7 +47,7 @@ class Wire:
         response = self.execute(AttachSession(session, self.key, attach, self.timeout_ms, "wire"))
         if isinstance(response, SessionOpened):
             self.session = session
-            self._number = attach * ATTACH_STEP
+            self._number = attach * REQUEST_NUMBERS_PER_ATTACH
         return response
 
     def execute(self, operation: Operation) -> Any:

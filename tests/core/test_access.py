@@ -78,7 +78,7 @@ class Service(StateDriver):
     def execute_as(self, key_name: str, operation: Operation, session: int = 0, number: int = 0) -> Any:
         """Execute an operation with the key of a client that is subject to a rule."""
         command = self.command(session or self.admin, operation, number)
-        return self.batch(replace(command, key_name=key_name, limited=True))[0]
+        return self.batch(replace(command, key_name=key_name, restricted=True))[0]
 
 
 def claim(*path: str, namespace: str = "n", mode: Mode = Mode.WRITE) -> Claim:
@@ -291,7 +291,7 @@ def test_the_checks_above_catch_a_rule_that_allows_too_much(mutant: str, monkeyp
 
 def test_a_command_without_a_key_encodes_to_the_same_size_as_before() -> None:
     command = Command(1, 2, 3, 4, Ping(()))
-    assert encode(command) == encode(replace(command, key_name="", limited=False))
+    assert encode(command) == encode(replace(command, key_name="", restricted=False))
     assert len(encode(replace(command, key_name="ann"))) > len(encode(command))
     assert FOREVER
 
@@ -307,7 +307,7 @@ def make_gateway(version: int) -> GatewayHarness:
 
 def test_a_request_enters_the_log_with_the_rule_of_its_key() -> None:
     """This also holds if the request was deferred during an election."""
-    ann, admin = ClientConnection(b"1", "ann", limited=True), ClientConnection(b"2", "boss")
+    ann, admin = ClientConnection(b"1", "ann", restricted=True), ClientConnection(b"2", "boss")
     harness = make_gateway(versions.ACCESS_CONTROL)
     harness.step(Leadership("candidate", OWN_BALLOT, 3), Leadership("candidate", OWN_BALLOT, 0))
     harness.send_requests(request(1), connection=ann)
@@ -316,7 +316,7 @@ def test_a_request_enters_the_log_with_the_rule_of_its_key() -> None:
     harness.send_requests(request(2), connection=admin)
     harness.send_requests(request(3))
     commands = [command for _, command in harness.submitted]
-    assert [(item.number, item.key_name, item.limited) for item in commands] == [
+    assert [(item.number, item.key_name, item.restricted) for item in commands] == [
         (1, "ann", True),
         (2, "boss", False),
         (3, "", False),
@@ -349,7 +349,7 @@ def test_a_limited_client_waits_until_all_nodes_support_access_control() -> None
     """Without its rule in the log, the client would be unrestricted."""
     harness = make_gateway(versions.ACCESS_CONTROL - 1)
     harness.step(Leadership("leader", OWN_BALLOT, 2))
-    assert harness.send_requests(request(1), connection=ClientConnection(b"1", "ann", limited=True))[0][1] == Busy(1)
+    assert harness.send_requests(request(1), connection=ClientConnection(b"1", "ann", restricted=True))[0][1] == Busy(1)
     assert harness.send_requests(request(2, operation=Allow("ann", KEY, ())))[0][1] == Busy(2)
     harness.send_requests(request(3), connection=ClientConnection(b"2", "boss"))
     assert [command.key_name for _, command in harness.submitted] == [""]

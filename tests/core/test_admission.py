@@ -31,18 +31,21 @@ def test_only_the_recorded_data_directory_counts_as_a_member_regardless_of_first
     ):
         verdict = admission.classify(Origin(node, incarnation, cluster, joined, alike))
         assert (verdict is SenderKind.MEMBER) == ((node, incarnation) == (2, 22) and cluster != 6)
-        assert verdict in (SenderKind.MEMBER, SenderKind.STRANGER, SenderKind.FOREIGN)
+        assert verdict in (SenderKind.MEMBER, SenderKind.UNKNOWN_INCARNATION, SenderKind.FOREIGN)
 
 
 def test_first_contact_counts_only_for_a_founder_that_is_not_on_record():
     roster = {}
     admission = node1(roster=roster, cluster=0)
-    assert admission.classify(Origin(2, 22, joined=True)) is SenderKind.STRANGER, "it waits to be admitted"
+    assert admission.classify(Origin(2, 22, joined=True)) is SenderKind.UNKNOWN_INCARNATION, "it waits to be admitted"
     assert admission.classify(Origin(2, 22, same_config=False)) is SenderKind.FOREIGN
-    assert admission.classify(Origin(2, 0)) is SenderKind.STRANGER
+    assert admission.classify(Origin(2, 0)) is SenderKind.UNKNOWN_INCARNATION
     assert admission.classify(Origin(2, 22)) is SenderKind.FIRST_CONTACT
     roster[2] = 22
-    assert [admission.classify(Origin(2, item)) for item in (22, 23)] == [SenderKind.MEMBER, SenderKind.STRANGER]
+    assert [admission.classify(Origin(2, item)) for item in (22, 23)] == [
+        SenderKind.MEMBER,
+        SenderKind.UNKNOWN_INCARNATION,
+    ]
 
 
 def test_the_new_node_of_a_planned_change_may_copy_the_log_but_not_vote():
@@ -56,13 +59,13 @@ def test_the_new_node_of_a_planned_change_may_copy_the_log_but_not_vote():
     assert not any(map(SenderKind.CANDIDATE.allows, votes))
     assert all(map(SenderKind.CANDIDATE.allows, (Fetch(2, 1), FetchSnapshot(2, 0, 0))))
     admission.plan(Members())
-    assert admission.classify(new) is SenderKind.STRANGER
+    assert admission.classify(new) is SenderKind.UNKNOWN_INCARNATION
 
 
 def test_a_joining_node_stays_bound_to_the_first_cluster_across_a_restart():
     admission = node1(joined=True, cluster=0)
     assert admission.classify(Origin(2, 22)) is SenderKind.UNINITIALIZED
-    assert admission.classify(Origin(7, 77, OURS, same_config=False)) is SenderKind.SOURCE
+    assert admission.classify(Origin(7, 77, OURS, same_config=False)) is SenderKind.CATCH_UP_SOURCE
     assert admission.classify(Origin(2, 22, 6)) is SenderKind.FOREIGN
     assert node1(joined=True, cluster=0, roster={JOINING: OURS}).classify(Origin(2, 22, 6)) is SenderKind.FOREIGN
 

@@ -95,10 +95,10 @@ PINNED = """
 47 Release token
 48 Describe namespace path
 49 ListClaims namespace after limit
-50 Command tag session number acked_below operation strict proof key_name limited address
+50 Command tag session number acked_below operation strict proof key_name restricted address
 51 AttachSession session key attach timeout_ms description new_key
 52 KeepAlive pings
-53 Amend claim count to_read wait_ms new_data data
+53 Amend claim count to_read wait_ms replace_data data
 54 Break token reason
 55 Adopt token
 56 CreateSemaphore namespace path limit data
@@ -174,8 +174,8 @@ hold_until_ms chain watermark owner
 156 EraseRegister namespace path token version
 157 HeldBy namespace path holder
 158 TokenHeld token
-159 Unheld namespace path
-160 RegisterIs namespace path version
+159 PathIsFree namespace path
+160 RegisterHasVersion namespace path version
 161 Transact checks steps
 162 Validate token
 163 GetRegister namespace path

@@ -28,8 +28,8 @@ OPERATIONS: list[tuple[Any, Right | None]] = [
     *((item, None) for item in (c.ListRecords("pins", "", 0, 9), c.ReadEvents("", (), True, 0, 9))),
     *((item, SEE) for item in (c.OpenSession(b"o" * 16, 9_000, "", "n"), c.Ping((1,)), c.DescribeNamespace("n"))),
     *((item, SEE) for item in (c.Describe(*AT), c.GetRegister(*AT), claim("x", mode=Mode.OBSERVE))),
-    *((c.Transact((item,), ()), SEE) for item in (c.HeldBy(*AT, "h"), c.TokenHeld(1), c.Unheld(*AT))),
-    (c.Transact((c.RegisterIs(*AT, 0),), ()), SEE),
+    *((c.Transact((item,), ()), SEE) for item in (c.HeldBy(*AT, "h"), c.TokenHeld(1), c.PathIsFree(*AT))),
+    (c.Transact((c.RegisterHasVersion(*AT, 0),), ()), SEE),
     *((item, HOLD) for item in (claim("x"), c.Cancel(1), c.Amend(1, to_read=True), c.Renew(1, 0), c.Release(1))),
     *((item, HOLD) for item in (c.Adopt(1), c.CloseSession(), c.AttachSession(2, SESSION_KEY, 1, 9_000, ""))),
     *((item, HOLD) for item in (c.PutRegister(*AT, 1, 0, b""), c.EraseRegister(*AT, 1, 0))),
@@ -119,7 +119,7 @@ def test_under_version_3_a_log_is_applied_as_before_and_the_gateway_refuses() ->
     assert isinstance(service.execute_as("eve", c.Amend(1, to_read=True)), ClaimStatus)
     harness = make_gateway(versions.ACCESS_CONTROL)
     harness.step(Leadership("leader", OWN_BALLOT, 2))
-    eve = ClientConnection(b"1", "eve", limited=True)
+    eve = ClientConnection(b"1", "eve", restricted=True)
     for operation in (c.Amend(1), c.PurgeRegisters(*AT, below=True), Allow("ann", b"", (), bytes_max=9)):
         assert harness.send_requests(request(1, operation=operation), connection=eve) == [(eve, requests.Busy(1))]
     assert harness.send_requests(request(2, operation=c.Amend(1))) == []

@@ -60,7 +60,7 @@ class Service(StateDriver):
 
     def execute_as(self, key_name: str, operation: Operation, session: int = 0) -> Any:
         command = self.command(session, operation, acked_below=self.last_number)
-        return self.batch(replace(command, key_name=key_name, limited=True))[0]
+        return self.batch(replace(command, key_name=key_name, restricted=True))[0]
 
     def open(self, key_name: str, timeout_ms: int = 10**9) -> Any:
         return self.execute_as(key_name, OpenSession((self.last_number + 1).to_bytes(16, "big"), timeout_ms, ""))

@@ -20,10 +20,10 @@ from lessor.core.wire.commands import (
     CreateSemaphore,
     Describe,
     NamespaceConfig,
+    PathIsFree,
     Pin,
     PutRegister,
     Transact,
-    Unheld,
 )
 from lessor.core.wire.entries import INITIAL_MEMBERS, Members, Voter
 from lessor.core.wire.events import Event
@@ -143,12 +143,12 @@ def test_all_names_start_closed_and_claims_are_then_granted_in_order() -> None:
 def test_a_namespace_unused_since_the_restore_counts_as_closed() -> None:
     leases = restored(5_000)
     session = leases.session()
-    declined = leases.execute(session, Transact((Unheld("never used", ("x",)),), ()))
+    declined = leases.execute(session, Transact((PathIsFree("never used", ("x",)),), ()))
     assert isinstance(declined, Declined)
     (about,) = leases.execute(0, Describe("never used", ())).path_info
     assert about.tombstones[0].closed_until_ms == 5_000
     leases.advance(5_000)
-    assert not isinstance(leases.execute(session, Transact((Unheld("never used", ("x",)),), ())), Declined)
+    assert not isinstance(leases.execute(session, Transact((PathIsFree("never used", ("x",)),), ())), Declined)
 
 
 def test_a_lease_known_to_last_longer_keeps_its_own_name_closed_for_longer() -> None:

@@ -10,8 +10,8 @@ from lessor.core.errors import Corrupt
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
-    ATTACH_STEP,
     FOREVER,
+    REQUEST_NUMBERS_PER_ATTACH,
     Adopt,
     AttachSession,
     Cancel,
@@ -57,7 +57,7 @@ class Service(StateDriver):
 
     def as_owner(self, attach: int, operation: Any) -> Any:
         """Send a request as the client that owns the given attachment."""
-        return self.execute(self.anna, operation, number=attach * ATTACH_STEP + self.last_number + 1)
+        return self.execute(self.anna, operation, number=attach * REQUEST_NUMBERS_PER_ATTACH + self.last_number + 1)
 
 
 def error_code(response: Any) -> str:
@@ -152,10 +152,14 @@ def test_requests_without_the_key_of_a_session_are_answered_as_if_it_did_not_exi
     service.advance(500)
     before = service.state.snapshot()
     attach, proof = STRANGE[mode]
-    command = service.command(service.anna, operation, number=attach * ATTACH_STEP + 9, acked_below=ATTACH_STEP)
+    command = service.command(
+        service.anna, operation, number=attach * REQUEST_NUMBERS_PER_ATTACH + 9, acked_below=REQUEST_NUMBERS_PER_ATTACH
+    )
     [response] = service.batch(replace(command, proof=proof))
     assert error_code(response) == "session_expired"
-    alive = service.execute(0, KeepAlive((service.anna, attach * ATTACH_STEP + 9, ATTACH_STEP, proof)))
+    alive = service.execute(
+        0, KeepAlive((service.anna, attach * REQUEST_NUMBERS_PER_ATTACH + 9, REQUEST_NUMBERS_PER_ATTACH, proof))
+    )
     assert alive == KeepAliveResult((0,))
     assert StateMachine.restore(before).open_sessions.records() == service.state.open_sessions.records(), (
         "nor kept alive"
@@ -168,7 +172,7 @@ def test_the_former_client_cannot_use_a_session_even_with_the_new_request_number
     service.claim(service.anna, "x")
     service.execute(0, AttachSession(service.anna, KEY, 1, 2000, "the thief", OTHER))
     for attach, notices in ((0, "session_stolen"), (1, "session_expired"), (2, "session_expired")):
-        command = service.command(service.anna, CloseSession(), number=attach * ATTACH_STEP + 9)
+        command = service.command(service.anna, CloseSession(), number=attach * REQUEST_NUMBERS_PER_ATTACH + 9)
         assert error_code(service.batch(replace(command, proof=PROOF))[0]) == notices
     assert service.as_owner(1, Release(1)) == Released(), "the new client"
 
@@ -202,7 +206,7 @@ def test_an_attachment_out_of_sequence_is_refused_and_a_repeated_one_is_answered
 def test_a_retry_after_a_repeated_attachment_still_finds_its_response() -> None:  # P6
     service = Service()
     service.attach(1)
-    command = service.command(service.anna, claim("x"), number=ATTACH_STEP + 1)
+    command = service.command(service.anna, claim("x"), number=REQUEST_NUMBERS_PER_ATTACH + 1)
     response = service.batch(command)
     service.attach(1)
     assert service.batch(command) == response

@@ -79,7 +79,7 @@ def low_limit(monkeypatch: pytest.MonkeyPatch) -> None:
 ADDS: list[Callable[[Service], Operation]] = [
     lambda service: PutRegister("n", ("x", "new"), service.token, ANY_VERSION, b""),
     lambda _: Claim("n", (Resource(("y",)),), "ben", b"", 1000, 0, detached=False),
-    lambda service: Amend(service.held, count=KEEP, new_data=True, data=b"new"),
+    lambda service: Amend(service.held, count=KEEP, replace_data=True, data=b"new"),
     lambda _: CreateSemaphore("n", ("t",), 3, b""),
     lambda _: UpdateSemaphore("n", ("s",), b"new"),
     lambda _: Pin("n", ("p",), "f"),
@@ -122,7 +122,7 @@ def test_replaced_data_counts_once() -> None:
     service = Service()
     for number in range(100):
         assert not isinstance(service.put(1), Failed), number
-        assert not isinstance(service.do(Amend(service.held, count=KEEP, new_data=True, data=DATA)), Failed), number
+        assert not isinstance(service.do(Amend(service.held, count=KEEP, replace_data=True, data=DATA)), Failed), number
     check_consistent(service.state)
 
 

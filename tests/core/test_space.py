@@ -49,7 +49,7 @@ def test_a_key_with_any_quota_may_use_a_quarter_of_the_state_and_can_clean_up() 
     assert service.claim(service.admin, "other").token
     for operation in (
         c.Transact((), (put(50),)),
-        c.Amend(1, new_data=True, data=DATA * 2),
+        c.Amend(1, replace_data=True, data=DATA * 2),
         c.CreateSemaphore("default", ("s",), 1, DATA * 2),
         c.Claim("default", claim("y").resources, "h", DATA * 2, 0, 0, detached=False),
     ):

@@ -11,14 +11,14 @@ from lessor.core.wire.commands import (
     EraseRegister,
     GetRegister,
     HeldBy,
+    PathIsFree,
     Pin,
     PutRegister,
-    RegisterIs,
+    RegisterHasVersion,
     Release,
     Renew,
     TokenHeld,
     Transact,
-    Unheld,
     Unpin,
     UpdateSemaphore,
 )
@@ -57,7 +57,7 @@ def test_all_steps_run_together_and_are_answered_in_order() -> None:
         UpdateSemaphore(*S, b"new"),
         Unpin(*Y, "nobody"),
     ]
-    done = service.transact([HeldBy(*X, "holder of x"), TokenHeld(1), Unheld(*Y), RegisterIs(*X, 0)], steps)
+    done = service.transact([HeldBy(*X, "holder of x"), TokenHeld(1), PathIsFree(*Y), RegisterHasVersion(*X, 0)], steps)
     written: Any = service.leases.execute(service.anna, GetRegister(*X))
     assert (written.token, written.data) == (1, b"state")
     notices = Register(written.version, 1, b"")
@@ -72,10 +72,10 @@ def test_all_steps_run_together_and_are_answered_in_order() -> None:
         HeldBy(*X, "somebody else"),
         HeldBy(*Y, "holder of x"),
         TokenHeld(2),
-        Unheld(*X),
-        Unheld("default", ()),
-        Unheld("default", ("x", "below")),
-        RegisterIs(*X, 1),
+        PathIsFree(*X),
+        PathIsFree("default", ()),
+        PathIsFree("default", ("x", "below")),
+        RegisterHasVersion(*X, 1),
     ],
 )
 def test_a_failed_check_stops_the_whole_transaction(check: Any) -> None:

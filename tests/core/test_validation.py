@@ -27,15 +27,15 @@ from lessor.core.wire.commands import (
     HeldBy,
     NamespaceConfig,
     OpenSession,
+    PathIsFree,
     Pin,
     PutRegister,
     ReadEvents,
-    RegisterIs,
+    RegisterHasVersion,
     Release,
     Renew,
     Step,
     TokenHeld,
-    Unheld,
     Unpin,
     UpdateSemaphore,
     Validate,
@@ -48,7 +48,7 @@ A: Final = ("default", ("a",))
 OPERATIONS: Final[list[Any]] = [
     OpenSession(bytes(16), 10_000, "of a test", "default"),
     Claim("default", (Resource(("a",)),), "me", b"", 1_000, 0, detached=True),
-    Amend(1, 2, to_read=False, wait_ms=KEEP, new_data=True, data=b""),
+    Amend(1, 2, to_read=False, wait_ms=KEEP, replace_data=True, data=b""),
     Release(1),
     Validate(1),
     Renew(1, 1_000),
@@ -69,7 +69,7 @@ OPERATIONS: Final[list[Any]] = [
     DescribeNamespace("n"),
 ]
 
-PARTS: Final[list[Any]] = [HeldBy(*A, "me"), Unheld(*A), RegisterIs(*A, 2), TokenHeld(3)]
+PARTS: Final[list[Any]] = [HeldBy(*A, "me"), PathIsFree(*A), RegisterHasVersion(*A, 2), TokenHeld(3)]
 
 INPUT_FIELDS: Final = frozenset(
     "name namespace holder data description reason entity token limit count version after detached".split()

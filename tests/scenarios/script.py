@@ -35,7 +35,7 @@ from typing import Any
 
 import pytest
 
-from lessor.client.sansio.records import Acquire, LeaseRecord, Terms
+from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseTerms
 from lessor.client.states import LeaseState
 from lessor.core import limits
 from lessor.core.effects import Role
@@ -275,7 +275,9 @@ class Script:
                         outcome.on_change = _watch(world, client)
                     on_event(outcome)
 
-                acquire = protocol.acquire(asked, on_done=acquired, deadline_ms=until_ms, terms=Terms(auto_renew=renew))
+                acquire = protocol.acquire(
+                    asked, on_done=acquired, deadline_ms=until_ms, terms=LeaseTerms(auto_renew=renew)
+                )
                 self.acquires[client.name, plain[0]] = acquire
             case "cancel":
                 protocol.abandon(self.acquires[client.name, plain[0]])

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from lessor.client.sansio.records import Acquire, LeaseRecord, Terms
+from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseTerms
 from lessor.client.states import LeaseState, Loss
 from lessor.core.errors import LessorError
 from lessor.core.wire.commands import FOREVER, Claim, Describe, Release, Renew
@@ -100,7 +100,7 @@ class Application:
             claim,
             on_done=lambda outcome: self._on_acquired(op, claim, outcome),
             deadline_ms=deadline,
-            terms=Terms(auto_renew=rng.random() < options.renew_share),
+            terms=LeaseTerms(auto_renew=rng.random() < options.renew_share),
         )
         if op.verdict is Verdict.PENDING:
             self.acquiring[op.number] = (op, acquire)

@@ -102,7 +102,7 @@ class SimLinks:
             verdict = self.admission.classify(origin)
         if verdict is not SenderKind.MEMBER:
             messages = [message for message in messages if verdict.allows(message)]
-            if any(verdict.binds(message) for message in messages):
+            if any(verdict.requires_cluster_binding(message) for message in messages):
                 node.roster.setdefault(JOINING, origin.cluster)
         else:
             for checker in node.hooks.accepted_as_member:
@@ -120,5 +120,5 @@ class SimLinks:
         """Process a greeting, and return whether the node must stop permanently."""
         node, admission = self.node, self.admission
         self.founding.receive(peer, greeting, node.clock.now_ms(node.world.now_us))
-        disowned = admission.is_disowned(greeting.cluster_name, greeting.to_node, greeting.to_incarnation)
+        disowned = admission.is_incarnation_mismatch(greeting.cluster_name, greeting.to_node, greeting.to_incarnation)
         return disowned and admission.must_yield(greeting.age_ms)

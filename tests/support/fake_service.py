@@ -15,7 +15,7 @@ from typing import Any
 
 from lessor.client.errors import AcquireTimeout, ClientClosed, ServiceBusy, Unavailable
 from lessor.client.sansio.protocol import Protocol
-from lessor.client.sansio.records import Acquire, LeaseRecord, Terms
+from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseTerms
 from lessor.client.states import LeaseState
 from lessor.core.effects import ClientConnection, Send
 from lessor.core.state.records import ClaimRecord
@@ -187,7 +187,8 @@ class FakeClient:
         claim = Claim("default", (Resource((name,)),), f"client {self.number}", tag, ttl_ms, timeout_ms, detached)
         deadline = None if timeout_ms == FOREVER else self.now_ms + (timeout_ms or 10_000)
         return self.begin(
-            lambda done: self.protocol.acquire(claim, on_done=done, deadline_ms=deadline, terms=Terms(**terms)), tag
+            lambda done: self.protocol.acquire(claim, on_done=done, deadline_ms=deadline, terms=LeaseTerms(**terms)),
+            tag,
         )
 
     def abandon(self, outcome: Outcome) -> None:

@@ -10,9 +10,9 @@ from lessor.core.wire import versions
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
     ANY_VERSION,
-    ATTACH_STEP,
     FOREVER,
     KEEP,
+    REQUEST_NUMBERS_PER_ATTACH,
     Adopt,
     AlterNamespace,
     Amend,
@@ -38,18 +38,18 @@ from lessor.core.wire.commands import (
     NamespaceConfig,
     OpenSession,
     Operation,
+    PathIsFree,
     Pin,
     Ping,
     PurgeRegisters,
     PutRegister,
     ReadEvents,
-    RegisterIs,
+    RegisterHasVersion,
     Release,
     Renew,
     ResizeSemaphore,
     TokenHeld,
     Transact,
-    Unheld,
     Unpin,
     UpdateSemaphore,
     Upgrade,
@@ -135,7 +135,7 @@ class HistoryGenerator:
         existing = self.state.open_sessions.get(session)
         attach = existing.record.attach if existing is not None and self.rng.random() < 0.97 else self.rng.randrange(3)
         proof = derive_proof(existing.record.key) if existing is not None and self.rng.random() < 0.97 else 1
-        number = attach * ATTACH_STEP + self.number
+        number = attach * REQUEST_NUMBERS_PER_ATTACH + self.number
         acked_below = max(number - self.rng.choice((2, 5, 10, 50)), 0) if self.rng.random() < 0.5 else 0
         strict = self.rng.random() < 0.02
         command = Command(self.number, session, number, acked_below, operation, strict, proof)
@@ -232,7 +232,7 @@ class HistoryGenerator:
             pings = [
                 (
                     record.session,
-                    record.attach * ATTACH_STEP + 1,
+                    record.attach * REQUEST_NUMBERS_PER_ATTACH + 1,
                     0,
                     derive_proof(record.key) ^ (self.rng.random() < 0.1),
                 )
@@ -308,8 +308,8 @@ class HistoryGenerator:
         steps: list[Any] = []
         location = self.held_location()
         for _ in range(pick((0, 0, 1, 2))):
-            version = RegisterIs(*location, pick((0, 1)))
-            checks.append(pick((HeldBy(*location, "ann"), TokenHeld(self.token()), Unheld(*location), version)))
+            version = RegisterHasVersion(*location, pick((0, 1)))
+            checks.append(pick((HeldBy(*location, "ann"), TokenHeld(self.token()), PathIsFree(*location), version)))
         for _ in range(pick((1, 1, 2, 3, 4))):
             generate = self.rng.choice((self.path_operation, self.register_operation, self.claim_operation))
             step = generate()

@@ -379,7 +379,7 @@ class ClaimsModel:
                 Resource(resource.path, Mode.READ) if resource.mode == Mode.WRITE else resource for resource in smaller
             ]
         claim.resources = tuple(smaller)
-        if change.new_data:
+        if change.replace_data:
             claim.request = replace(claim.request, data=change.data)
         if not claim.token and change.wait_ms not in (KEEP, 0):
             claim.ends_at_ms = 0 if change.wait_ms == FOREVER else self.clock_ms + change.wait_ms

@@ -9,9 +9,9 @@ from lessor.core.state.machine import Outcome
 from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import (
     ANY_VERSION,
-    ATTACH_STEP,
     KEEP,
     QUERIES,
+    REQUEST_NUMBERS_PER_ATTACH,
     Adopt,
     AlterNamespace,
     Amend,
@@ -35,17 +35,17 @@ from lessor.core.wire.commands import (
     NamespaceConfig,
     OpenSession,
     Operation,
+    PathIsFree,
     Pin,
     Ping,
     PurgeRegisters,
     PutRegister,
-    RegisterIs,
+    RegisterHasVersion,
     Release,
     Renew,
     ResizeSemaphore,
     TokenHeld,
     Transact,
-    Unheld,
     Unpin,
     UpdateSemaphore,
     Upgrade,
@@ -149,7 +149,7 @@ class LeaseModel(ClaimsModel):
         if request.attach > session.attach:
             session.attach, session.responses = request.attach, {}
             session.key = request.new_key or session.key
-            session.acked_below = session.refused_below = request.attach * ATTACH_STEP
+            session.acked_below = session.refused_below = request.attach * REQUEST_NUMBERS_PER_ATTACH
         session.timeout_ms = request.timeout_ms
         self.keep_alive(session)
         until_ms = session.expires_at_ms
@@ -181,9 +181,9 @@ class LeaseModel(ClaimsModel):
         """Return the error code if the sender is a former owner of the session or never owned it, else ""."""
         if session is None:
             return "session_expired"
-        if number < session.attach * ATTACH_STEP:
+        if number < session.attach * REQUEST_NUMBERS_PER_ATTACH:
             return "session_stolen"
-        early = number >= (session.attach + 1) * ATTACH_STEP
+        early = number >= (session.attach + 1) * REQUEST_NUMBERS_PER_ATTACH
         return "session_expired" if early or proof != int.from_bytes(session.key) >> 65 else ""
 
     def own_claim_status(self, number: int, session: ModelSession) -> ClaimStatus:
@@ -443,10 +443,10 @@ class LeaseModel(ClaimsModel):
             case HeldBy(namespace, path, holder):
                 existing = [claim for claim in self.claims_on(namespace, path) if claim in self.claims and claim.token]
                 return any(claim.request.holder == holder for claim in existing)
-            case Unheld(namespace, path):
+            case PathIsFree(namespace, path):
                 existing = self.holders(namespace)
                 return not any(overlap(resource.path, path) for claim in existing for resource in claim.resources)
-            case RegisterIs(namespace, path, version):
+            case RegisterHasVersion(namespace, path, version):
                 return self.registers.get((namespace, path), (0,))[0] == version
             case _:
                 raise AssertionError(check)

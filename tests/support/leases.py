@@ -13,9 +13,9 @@ from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Revoke, Right
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
-    ATTACH_STEP,
     FOREVER,
     KEEP,
+    REQUEST_NUMBERS_PER_ATTACH,
     Adopt,
     AlterNamespace,
     Amend,
@@ -247,7 +247,7 @@ def _add_other_operations(leases: StateDriver, ben: int) -> None:
     leases.execute(ben, Unpin("n", ("a",), "e"))
     carl = leases.session(timeout_ms=60_000)
     leases.execute(0, AttachSession(carl, leases.last_number.to_bytes(16, "big"), 1, 60_000, "again"))
-    leases.execute(carl, Adopt(held.token), number=ATTACH_STEP + 1)
+    leases.execute(carl, Adopt(held.token), number=REQUEST_NUMBERS_PER_ATTACH + 1)
     leases.execute(ben, Break(held.token, "it hangs"))
     leases.execute(ben, DeleteSemaphore("n", ("s",), force=True))
     leases.execute(ben, DropNamespace("n", force=True))

@@ -60,7 +60,7 @@ class AdmissionControl:
         return min(limits.DESCRIPTORS_RESERVED, get_fd_limit() // 8) // self._reserve_divisor
 
     @property
-    def is_urgent(self) -> bool:
+    def has_temporary_connections(self) -> bool:
         """Whether connections may soon need to be blocked or closed."""
         return bool(self._temporary)
 

@@ -197,7 +197,7 @@ class Guard:
                 self._admission.release()
         self._read_monitor()
         self._enforce_admission()
-        is_urgent = self._admission.is_urgent
+        is_urgent = self._admission.has_temporary_connections
         for fd in self._select_connections():
             is_urgent |= self._check_connection(fd)
         elapsed_ms = (time.thread_time_ns() - started_ns) / 1_000_000

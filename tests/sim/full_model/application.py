@@ -5,7 +5,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from lessor.client.errors import SessionStolen, Unavailable
-from lessor.client.sansio.records import Acquire, LeaseRecord, Terms
+from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseTerms
 from lessor.core.wire.commands import (
     ANY_VERSION,
     FOREVER,
@@ -27,15 +27,15 @@ from lessor.core.wire.commands import (
     ListClaims,
     ListRecords,
     NamespaceConfig,
+    PathIsFree,
     Pin,
     PutRegister,
     ReadEvents,
-    RegisterIs,
+    RegisterHasVersion,
     Release,
     Renew,
     TokenHeld,
     Transact,
-    Unheld,
     Unpin,
     UpdateSemaphore,
     Validate,
@@ -224,7 +224,7 @@ class FullModelApplication(Application):
             claim,
             on_done=lambda outcome: self._on_claim_result(op, claim, chain, outcome),
             deadline_ms=deadline,
-            terms=Terms(auto_renew=chain is not None or rng.random() < options.renew_share),
+            terms=LeaseTerms(auto_renew=chain is not None or rng.random() < options.renew_share),
         )
         if op.verdict is Verdict.PENDING:
             self.acquiring[op.number] = (op, acquire)
@@ -304,7 +304,7 @@ class FullModelApplication(Application):
             if counts and rng.random() < 0.7:
                 self._request("amend", Amend(claim, count=rng.randint(1, 3)))
             else:
-                self._request("amend", Amend(claim, to_read=True, new_data=data, data=b"d" * data))
+                self._request("amend", Amend(claim, to_read=True, replace_data=data, data=b"d" * data))
 
     def _do_observe(self) -> None:
         """Wait until a held name is free."""
@@ -495,8 +495,8 @@ class FullModelApplication(Application):
                     (
                         HeldBy(namespace, path, ticket.holder if ticket is not None else "nobody"),
                         TokenHeld(token),
-                        Unheld(namespace, path),
-                        RegisterIs(namespace, path, version if version != ANY_VERSION else 0),
+                        PathIsFree(namespace, path),
+                        RegisterHasVersion(namespace, path, version if version != ANY_VERSION else 0),
                     )
                 )
             )

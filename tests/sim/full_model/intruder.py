@@ -5,8 +5,8 @@ from typing import TYPE_CHECKING
 from lessor.client.sansio.session import SessionTicket
 from lessor.core.effects import ClientConnection
 from lessor.core.wire.commands import (
-    ATTACH_STEP,
     FOREVER,
+    REQUEST_NUMBERS_PER_ATTACH,
     AttachSession,
     Cancel,
     Claim,
@@ -30,8 +30,8 @@ def intrude(client: "SimClient", session: int) -> None:
     world = client.world
     current, previous = world.shared.session_files[session], world.shared.superseded.get(session)
     attach = current.attach + world.rng.choice((0, 0, 0, 0, 1))
-    number = attach * ATTACH_STEP + world.rng.randint(1, 99)
-    acked_below = world.rng.choice((0, (attach + 1) * ATTACH_STEP))
+    number = attach * REQUEST_NUMBERS_PER_ATTACH + world.rng.randint(1, 99)
+    acked_below = world.rng.choice((0, (attach + 1) * REQUEST_NUMBERS_PER_ATTACH))
     proof = derive_proof(previous.key) if previous is not None else 0
     request = Request(session, number, acked_below, _draw_operation(client), proof)
     # over a separate connection without a reader, so that the answer does not reach the client

@@ -20,7 +20,7 @@ from lessor.core.state.registers import Registers
 from lessor.core.state.sessions import Session, Sessions
 from lessor.core.state.tombstones import Tombstones
 from lessor.core.state.transactions import Transactions, _refusal_details
-from lessor.core.wire.commands import ATTACH_STEP, AttachSession, Operation, Transact, derive_proof
+from lessor.core.wire.commands import REQUEST_NUMBERS_PER_ATTACH, AttachSession, Operation, Transact, derive_proof
 from lessor.core.wire.resources import ALL_UNITS, Mode, Resource
 from lessor.core.wire.results import (
     NOT_COVERED,
@@ -282,7 +282,7 @@ def _old_owner_served() -> Iterator[None]:
 @_mutant("a session's number is enough to be served in it", SessionTakeover, 150)
 def _stranger_served() -> Iterator[None]:
     def refuses(self: Session, number: int, proof: int) -> str:
-        return SESSION_STOLEN if number < self.record.attach * ATTACH_STEP else ""
+        return SESSION_STOLEN if number < self.record.attach * REQUEST_NUMBERS_PER_ATTACH else ""
 
     with mock.patch.object(Session, "authenticate", refuses):
         yield

@@ -53,7 +53,11 @@ def judge_by_number(original: Any) -> Any:
     def judge(self: Admission, origin: Origin) -> SenderKind:
         verdict: SenderKind = original(self, origin)
         known = origin.node in self.membership.nodes
-        return SenderKind.MEMBER if known and verdict in (SenderKind.STRANGER, SenderKind.CANDIDATE) else verdict
+        return (
+            SenderKind.MEMBER
+            if known and verdict in (SenderKind.UNKNOWN_INCARNATION, SenderKind.CANDIDATE)
+            else verdict
+        )
 
     return judge
 

@@ -580,7 +580,7 @@ REPEATING: Final[dict[str, Any]] = {
 def _refusals_counted() -> Iterator[None]:
     from lessor.client.sansio.requests import Call
 
-    with mock.patch.object(Call, "indefinite", property(lambda call: call.doubtful or call.unanswered > 0)):
+    with mock.patch.object(Call, "indefinite", property(lambda call: call.outcome_unknown or call.unanswered > 0)):
         yield
 
 

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 from lessor.core.state.machine import Outcome
 from lessor.core.state.records import ClaimRecord
 from lessor.core.wire.commands import (
-    ATTACH_STEP,
+    REQUEST_NUMBERS_PER_ATTACH,
     SESSIONLESS,
     Adopt,
     Amend,
@@ -20,13 +20,13 @@ from lessor.core.wire.commands import (
     HeldBy,
     KeepAlive,
     OpenSession,
+    PathIsFree,
     Pin,
     PutRegister,
-    RegisterIs,
+    RegisterHasVersion,
     Release,
     TokenHeld,
     Transact,
-    Unheld,
     Unpin,
     UpdateSemaphore,
     derive_proof,
@@ -126,13 +126,13 @@ def _passes(check: Any, view: View) -> bool:
                 for claim in view.claims.values()
                 for resource in claim.resources
             )
-        case Unheld(namespace, path):
+        case PathIsFree(namespace, path):
             return not any(
                 held.namespace == namespace and paths_overlap(resource.path, path)
                 for held in view.held
                 for resource in held.resources
             )
-        case RegisterIs(namespace, path, version):
+        case RegisterHasVersion(namespace, path, version):
             record = view.registers.get((namespace, path))
             return bool((record.version if record is not None else 0) == version)
         case _:
@@ -243,11 +243,11 @@ class SessionTakeover(Checker):
         self, session: int, number: int, proof: int, request: Command | KeepAlive, *, served: bool
     ) -> None:
         attach = self.attach.get(session, 0)
-        if number < attach * ATTACH_STEP:
+        if number < attach * REQUEST_NUMBERS_PER_ATTACH:
             self.world.mark("a request of a stolen session")
             if served:
                 raise self.fail(f"request {number} was executed after session {session} was taken over: {request}")
-        elif number >= (attach + 1) * ATTACH_STEP or proof != derive_proof(self.keys.get(session, b"")):
+        elif number >= (attach + 1) * REQUEST_NUMBERS_PER_ATTACH or proof != derive_proof(self.keys.get(session, b"")):
             self.world.mark("a request of a stranger")
             if served:
                 raise self.fail(f"request {number} of a stranger was executed in session {session}: {request}")
