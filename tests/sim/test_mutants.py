@@ -30,7 +30,8 @@ def first_caught(mutant: Mutant) -> Verdict | None:
 
 @pytest.mark.parametrize("name", list(MUTANTS))
 def test_a_mutant_fits_the_present_code(name: str) -> None:
-    assert run_seed(FIRST_SEED, (), name).seed == FIRST_SEED
+    failure = run_seed(FIRST_SEED, (NoInternalErrors,), name).failure
+    assert not any(error in failure for error in ("AttributeError", "NameError", "TypeError")), failure
 
 
 @pytest.mark.timeout(600)
