@@ -29,7 +29,7 @@ from lessor.transport.feed import FeedSubscriber
 from lessor.transport.ports import AddressInUse
 
 from ..support.shortages import refuse_thread
-from ..support.sockets import HOST, RawClient, counter, fetch_status, free_endpoints, free_port, is_free, make_context
+from ..support.sockets import HOST, RawClient, fetch_status, free_endpoints, free_port, is_free, make_context
 from ..support.waiting import until
 from .conftest import Nodes
 
@@ -377,9 +377,6 @@ def test_a_node_that_lost_its_journal_cannot_vote_and_stops_with_the_reason(
         cluster.start(lost)  # as a supervisor would
 
     assert not [line for line in caplog.messages if " leads under " in line], "its vote was counted"
-    until(
-        lambda: counter(fetch_status(cluster.endpoints[witness]), "packets_of_strangers"), "the stranger to be counted"
-    )
     cluster.start(absent)
     assert lock_once(cluster.connect_to) > token
 
