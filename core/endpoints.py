@@ -32,7 +32,7 @@ def parse(endpoint: str) -> tuple[str, int]:
             f"got {_quote(port)}"
         )
     if len(endpoint) > limits.ENDPOINT_BYTES_MAX:
-        raise BadRequest(f"an endpoint must have at most {limits.ENDPOINT_BYTES_MAX} characters, got {len(endpoint)}")
+        raise BadRequest(f"an endpoint must be at most {limits.ENDPOINT_BYTES_MAX} characters, got {len(endpoint)}")
     return host, base_port
 
 

@@ -52,8 +52,8 @@ def _check_disk_space(status: StatusResponse) -> Iterator[Condition]:
         cause = f"{summary}; the node exits when the disk is full"
         yield ConditionKind.DISK_FULL.create(node, cause, "free some space")
     elif (inodes := status.counter("disk_free_inodes", INODES_MIN)) < INODES_MIN:
-        cause = f"the disk of node {node} has {inodes} inodes left; the node cannot restart without any"
-        yield ConditionKind.DISK_FULL.create(node, cause, "delete files there (see `df -i`)")
+        cause = f"the disk of node {node} has {inodes} inodes left; the node needs free inodes to restart"
+        yield ConditionKind.DISK_FULL.create(node, cause, "delete files from that disk (see `df -i`)")
     elif free < DISK_LOW_BYTES:
         cause = f"{summary}; a snapshot can take {format_size(limits.SNAPSHOT_BYTES_MAX)}"
         yield ConditionKind.DISK_LOW.create(node, cause, "free some space")
@@ -101,15 +101,15 @@ def _check_state_size(status: StatusResponse) -> Iterator[Condition]:
         "semaphores": (status.semaphores, limits.SEMAPHORES_MAX),
         "pins": (status.pins, limits.PINS_MAX),
     }
-    bytes_used = f"{format_size(size)} of at most {format_size(limits.STATE_BYTES_MAX)}"
+    bytes_used = f"{format_size(size)} of {format_size(limits.STATE_BYTES_MAX)}"
     usage = [(size > STATE_FULL_BYTES, size / limits.STATE_BYTES_MAX, bytes_used)]
     for kind, (used, limit) in records.items():
-        usage.append((used >= limit, used / limit, f"{used} of at most {limit} {kind}"))
+        usage.append((used >= limit, used / limit, f"{used} of {limit} {kind}"))
     is_full, ratio, amount = max(usage)
     if is_full:
-        yield ConditionKind.STATE_FULL.create(0, f"the state has {amount} and rejects whatever does not fit", remedy)
+        yield ConditionKind.STATE_FULL.create(0, f"the state is full ({amount}); additions are rejected", remedy)
     elif ratio > STATE_WARNING_RATIO:
-        cause = f"the state has {amount}; once full, it rejects additions"
+        cause = f"the state is nearly full ({amount}); once full, it rejects additions"
         yield ConditionKind.STATE_NEARLY_FULL.create(0, cause, remedy)
 
 

@@ -114,7 +114,7 @@ def _check_progress(status: StatusResponse, observations: Observations) -> Itera
         remedy = f"wait a second; if this persists, check the ports between it and node {node}"
         yield ConditionKind.NEW_LEADER.create(node, f"node {status.leader} has only just become the leader", remedy)
     if observations.vitals.behind:
-        applied = f"has applied {status.applied_upto} of {status.chosen_upto} slots of the log"
+        applied = f"has applied {status.applied_upto} of {status.chosen_upto} slots"
         remedy = "wait; if it falls further behind, its disk or network is too slow"
         yield ConditionKind.CATCHING_UP.create(node, f"node {node} is catching up and {applied}", remedy)
     if observations.closed_until_ms:
@@ -122,8 +122,8 @@ def _check_progress(status: StatusResponse, observations: Observations) -> Itera
         seconds = -((status.clock_ms - observations.closed_until_ms) // 1_000)
         yield ConditionKind.CLOSED_AFTER_RESTORE.create(
             0,
-            f"the cluster was restored from a backup, and all names stay closed for at most {seconds} s more",
-            "wait: leases of the old cluster may still be held until then",
+            f"the cluster was restored from a backup, so no leases will be granted for up to {seconds} s",
+            "wait: clients may still hold leases from the old cluster until then",
         )
 
 
@@ -153,7 +153,9 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
     """Return the conditions of a cluster and its nodes, most severe first, given each endpoint's status."""
     statuses = [status for status in responses.values() if status is not None]
     if not statuses:
-        return (ConditionKind.NO_RESPONSE.create(0, "no node answers", "start the nodes, or correct --endpoints"),)
+        return (
+            ConditionKind.NO_RESPONSE.create(0, "no node is responding", "start the nodes, or correct --endpoints"),
+        )
     clusters = {status.identity: endpoint for endpoint, status in responses.items() if status and status.identity}
     if len(clusters) > 1:  # any further diagnosis would confuse nodes with the same ID
         cause = f"{' and '.join(clusters.values())} belong to different clusters"
@@ -206,7 +208,7 @@ def _diagnose_uninitialized(statuses: Sequence[StatusResponse]) -> list[Conditio
     contacted = [find_condition(status.conditions, ConditionKind.WAITING_FOR_ADMISSION) for status in statuses]
     remedy = "create a new cluster with `lessor init`, or start the existing one"
     return list(filter(None, contacted)) or [
-        ConditionKind.WAITING_FOR_INIT.create(0, "the responding nodes are empty", remedy)
+        ConditionKind.WAITING_FOR_INIT.create(0, "the nodes that responded have no data", remedy)
     ]
 
 
@@ -228,7 +230,7 @@ def _is_empty(status: StatusResponse) -> bool:
 
 
 def _is_member(status: StatusResponse, reference: StatusResponse) -> bool:
-    return not reference.members or reference.includes(status)  # release 0.1.0 lists no members
+    return not reference.members or reference.includes(status)  # version 0.1.0 lists no members
 
 
 def _latest_leader(statuses: Iterable[StatusResponse]) -> int:
@@ -271,12 +273,12 @@ def _check_availability(
     count = (len(members) - len(down) if members else len(running)) - len(set(hung))
     if not leader and count < needed:
         verb = "are" if needed > 1 else "is"
-        cause = f"no leader is known: {count} of {size} nodes respond, and {needed} {verb} needed"
+        cause = f"no leader is known: {count} of {size} nodes responded, and {needed} {verb} needed"
         remedy = "bring the others back; until then leases cannot be renewed, and holders stop when their leases expire"
         yield ConditionKind.NO_MAJORITY.create(0, cause, f"{remedy}. {RECOVERY_HINT}")
     elif not leader:
         remedy = "check again, as an election takes about a second; then check the ports between the nodes"
-        activity = "respond" if len(statuses) >= count else "were seen in the last few seconds"
+        activity = "responded" if len(statuses) >= count else "were seen in the last few seconds"
         cause = f"no leader is known, though {count} of {size} nodes {activity}"
         yield ConditionKind.NO_LEADER.create(0, cause, remedy)
     elif count == needed < size:

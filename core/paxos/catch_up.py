@@ -114,7 +114,7 @@ class CatchUp:
         download.other_sources = {}
         if chunk.total > limits.SNAPSHOT_BYTES_MAX:
             self._download = None
-            raise Malformed(f"its size is {chunk.total} bytes; the limit is {limits.SNAPSHOT_BYTES_MAX}")
+            raise Malformed(f"size of {chunk.total} bytes exceeds the limit of {limits.SNAPSHOT_BYTES_MAX}")
         if chunk.slot <= applied_upto or not chunk.data:
             self._download = None
             return None

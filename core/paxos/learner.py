@@ -257,7 +257,7 @@ class Learner:
         except Malformed as error:
             raise Corrupt(f"cannot decode the chosen entry in slot {vote.slot}: {error}") from error
         if not isinstance(entry, (Batch, Lead, NoOp, Members)):
-            raise Corrupt(f"the chosen entry in slot {vote.slot} has the unexpected type {type(entry).__name__}")
+            raise Corrupt(f"the chosen entry in slot {vote.slot} has unexpected type {type(entry).__name__}")
         self.highest = max(self.highest, vote.ballot)
         self._unsaved_bytes += len(vote.entry)
         if self._log_retained_after:

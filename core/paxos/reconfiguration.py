@@ -223,8 +223,8 @@ class Coordinator:
         if count < needed and count < len(membership.nodes) and (absent or request.kind != ChangeKind.UPDATE):
             remedy = f"start node {absent} first (on this release) or remove it" if absent else "add another node first"
             return (
-                f"{needed} of {len(attempt.members.voters)} members would have to respond, but only node "
-                f"{format_nodes(voter.node for voter in present) or request.node} would; {remedy}"
+                f"the new membership needs {needed} of {len(attempt.members.voters)} members for a majority, but only "
+                f"node {format_nodes(voter.node for voter in present) or request.node} would be available; {remedy}"
             )
         for voter in present:
             if reports[voter.node].epoch < membership.epoch:  # after several changes, it might know none of the members
@@ -289,6 +289,6 @@ def _find_unprobed_role(report: ChangeReport, sender: int) -> Role | None:
 
 def _cannot_reach_message(node: int, target: Voter, role: Role, remedy: str) -> str:
     return (
-        f"node {node} cannot reach node {target.node} at {target.endpoint} (that port + {int(role)}), the address that "
+        f"node {node} cannot reach node {target.node} at {target.endpoint} (port offset {int(role)}), the address that "
         f"would be stored; open the port or {remedy}"
     )

@@ -16,7 +16,7 @@ A peer responds even if it may not vote yet, so nodes that start together do not
 peer is queried as soon as it is back. If that peer remembers a later position, the node stops, even if it has voted in
 the meantime.
 
-The check is enabled only once the replicated state has a version that the first release cannot read, because that
+The check is enabled only once the replicated state has a version that lessor 0.1.0 cannot read, because that
 release cannot open a journal that counts its commits.
 """
 
