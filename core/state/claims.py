@@ -86,7 +86,7 @@ class Claims:
             self.drop_queues_if_empty(namespace)
             return refusal
         if self._tombstones.blocking_by_namespace:
-            self._close_after_restore(namespace)
+            self._block_after_restore(namespace)
         if len(resources) > 1:
             resources = drop_covered(resources)
         queues = self.queues.get(namespace) or self.ensure_queues(namespace)
@@ -145,7 +145,7 @@ class Claims:
             self._context.stats.queue_positions.observe(status.waiters_ahead)
         return status
 
-    def _close_after_restore(self, namespace: str) -> None:
+    def _block_after_restore(self, namespace: str) -> None:
         """Block a namespace on first use if leases from before a restore may still be held (P3)."""
         if self._tombstones.all_blocked and (tombstone := self._tombstones.block_namespace(namespace)):
             self.block_paths(tombstone)

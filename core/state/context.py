@@ -97,7 +97,7 @@ class Context:
 
     @property
     def uses_codes(self) -> bool:
-        """Whether causes and refusals are stored and sent as codes rather than as the first release's English text."""
+        """Whether causes and refusals are stored and sent as codes rather than as English text (state version 1)."""
         return self.header.version >= versions.REASON_CODES
 
     @property

@@ -364,7 +364,7 @@ class StateMachine:
 
     def _advance_clock(self, clock_ms: int) -> None:
         if clock_ms < self.header.clock_ms:
-            raise InvariantBroken(f"the lease clock would go back from {self.header.clock_ms} to {clock_ms} ms")
+            raise InvariantBroken(f"the lease clock would move backwards from {self.header.clock_ms} to {clock_ms} ms")
         self.header.clock_ms = clock_ms
         for deadline_ms, kind, number in self._deadlines.pop_due(clock_ms):
             if kind == SESSION_ENDS:
@@ -599,9 +599,9 @@ class StateMachine:
             self.tombstones.insert(record)
             if record.closed_until_ms:
                 self._deadlines.add(record.closed_until_ms, NAME_OPENS, record.number)
-        closed = [record for record in tombstones if record.closed_until_ms and record.namespace != ALL_NAMESPACES]
+        blocking = [record for record in tombstones if record.closed_until_ms and record.namespace != ALL_NAMESPACES]
         grants = [claim for claim in claims if claim.token]
-        for record in sorted((*closed, *grants), key=lambda record: record.token):
+        for record in sorted((*blocking, *grants), key=lambda record: record.token):
             if isinstance(record, ClaimRecord):
                 self.claims.add(record)
             else:

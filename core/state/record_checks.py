@@ -129,7 +129,7 @@ def _check_queues(
         if claim.token or claim.watermark:
             continue
         queue = queues.setdefault(claim.namespace, Queues())
-        _require(not queue.is_ready(claim.claim, claim.resources), f"claim {claim.claim} waits for a free resource")
+        _require(not queue.is_ready(claim.claim, claim.resources), f"claim {claim.claim} is waiting but not blocked")
         queue.enqueue(claim.claim, claim.resources)
 
 

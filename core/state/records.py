@@ -1,7 +1,7 @@
 """The state machine's records, as stored in the lease tables and in snapshots.
 
-Field names are column names and field order is the wire format, so neither may change. `owner` is always the key name
-whose quota the record is charged to, or "" if that key is unrestricted.
+Field names are column names and field order is the wire format, so neither may change. `owner` is always the name of
+the key whose quota the record counts against, or "" if that key is unrestricted.
 """
 
 from dataclasses import dataclass
@@ -124,8 +124,8 @@ class ClaimRecord:
 class TombstoneRecord:
     """A lease that expired or was broken. It remains readable for a while, and may block its paths.
 
-    `cause` and `why` are as in `ClaimStatus`. If `cause` is empty, `why` holds the first release's English text. The
-    claim's owner is charged only while the tombstone is blocking.
+    `cause` and `why` correspond to `ClaimStatus.cause` and `ClaimStatus.reason`. State version 1 leaves `cause` empty
+    and stores English text in `why`. The claim's owner is charged only while the tombstone is blocking.
     """
 
     number: int

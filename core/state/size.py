@@ -115,7 +115,7 @@ def reply_bytes(result: Result) -> int:
 
 
 def _optional_str_bytes(text: str) -> int:
-    """Measure a field added after the first release. If empty, it must count as 0 so old nodes agree on the total."""
+    """Measure a field added after version 0.1.0. If empty, it must count as 0 so that old nodes agree on the total."""
     return _str_bytes(text) if text else 0
 
 

@@ -84,7 +84,7 @@ def wire(code: int, *, added: int = 0) -> Callable[[type[T]], type[T]]:
         class_fields = dataclasses.fields(cls)  # type: ignore[arg-type]
         defaults = {field.name: field.default for field in class_fields if field.default is not dataclasses.MISSING}
         if any(field.name not in defaults for field in class_fields[len(class_fields) - added :]):
-            raise TypeError(f"a field that was added to {cls.__name__} has no default")
+            raise TypeError(f"fields added to {cls.__name__} must have defaults")
 
         # Compile on first use, so that CLI commands, which need few classes, start faster.
         def field_codecs() -> dict[str, _FieldCodec]:
@@ -146,7 +146,7 @@ def _compile_unpack(
 
     def reject_length(items: list[Any]) -> None:
         expected = f"{count - len(defaults)} to {count}" if defaults else str(count)
-        raise Malformed(f"{cls.__name__} must have {expected} fields, got {len(items) - 1}")
+        raise Malformed(f"wrong number of fields: expected {expected}, got {len(items) - 1}")
 
     names = _GLOBALS | {"_cls": cls, "_tails": _default_tails(fields, defaults), "_reject_length": reject_length}
     body = [f"if len(_items) != {count + 1}: _items = _items + (_tails.get(len(_items)) or _reject_length(_items))"]
@@ -234,7 +234,7 @@ def decode_trusted(encoded: Sequence[bytes]) -> list[Any]:
     joined = b"".join((b"\x9a", (len(encoded) + 1).to_bytes(4), *encoded, _NULL))
     *values, last = loads(joined, _LIST_OPTIONS)
     if last is not None:
-        raise Malformed("bytes after the end of a message")
+        raise Malformed("trailing bytes after message")
     try:
         return [_trusted_by_code[items[0]](items) for items in values]
     except (LookupError, TypeError):
@@ -313,9 +313,9 @@ def _unpack_bool(value: Any) -> bool:
 def _unpack_str(count: int) -> Unpacker:
     def unpack(value: Any) -> str:
         if type(value) is not str:
-            raise Malformed("expected text")
+            raise Malformed("expected a string")
         if len(value) > count or (not value.isascii() and len(value.encode("utf-8", "surrogatepass")) > count):
-            raise Malformed(f"text of more than {count} bytes")
+            raise Malformed(f"string exceeds {count} bytes")
         return value
 
     return unpack
@@ -326,7 +326,7 @@ def _unpack_bytes(count: int) -> Unpacker:
         if type(value) is not bytes:
             raise Malformed("expected bytes")
         if len(value) > count:
-            raise Malformed(f"more than {count} bytes")
+            raise Malformed(f"byte string exceeds {count} bytes")
         return value
 
     return unpack
@@ -336,7 +336,7 @@ def _unpack_ballot(value: Any) -> Ballot:
     if type(value) is not list or len(value) != 2:
         raise Malformed("expected a ballot")
     if _unpack_int(value[0]) > limits.BALLOT_COUNTER_MAX:
-        raise Malformed("a ballot higher than any election could reach")
+        raise Malformed("ballot counter out of range")
     _unpack_int(value[1])
     return tuple.__new__(Ballot, value)
 
@@ -349,7 +349,7 @@ def _tuple_codec(item: _FieldCodec, count: int) -> _FieldCodec:
         if type(value) is not list:
             raise Malformed("expected a list")
         if len(value) > count:
-            raise Malformed(f"more than {count} items")
+            raise Malformed(f"list exceeds {count} items")
         if not compiled:
             expression = item.checked_expression("item", "_unpack")
             line = f"def unpack_items(items): return tuple([{expression} for item in items])"

@@ -102,12 +102,12 @@ def check_operation(operation: Operation) -> None:
         case EndSession(session):
             _check_number("session", session)
         case KeepAlive():
-            raise BadRequest("only a gateway merges pings; a client sends Ping")
+            raise BadRequest("KeepAlive is reserved for gateways; clients must send Ping")
         case Ping(claims):
             for claim in claims:
                 _check_number("claim", claim)
             if len(claims) > limits.CLAIMS_PER_PING_MAX:
-                raise BadRequest(f"a ping must name at most {limits.CLAIMS_PER_PING_MAX} claims, got {len(claims)}")
+                raise BadRequest(f"a ping can list at most {limits.CLAIMS_PER_PING_MAX} claims, got {len(claims)}")
         case Cancel(claim):
             _check_number("claim", claim)
         case Amend(claim, count, _, wait_ms, _, data):
@@ -131,7 +131,7 @@ def check_operation(operation: Operation) -> None:
             _check_page(namespace, after, limit)
         case ListRecords(kind, namespace, after, limit):
             if kind not in RECORD_KINDS:
-                raise BadRequest(f"records to list must be one of {', '.join(RECORD_KINDS)}, got {kind!r}")
+                raise BadRequest(f"record kind must be one of {', '.join(RECORD_KINDS)}, got {kind!r}")
             _check_page(namespace, after, limit)
         case ReadEvents(namespace, path, _, after, limit):
             if namespace != "":
@@ -156,13 +156,13 @@ def check_operation(operation: Operation) -> None:
 def _check_rule(name: str, key: bytes, grants: tuple[Grant, ...]) -> None:
     if KEY_NAME_PATTERN.fullmatch(name) is None:
         raise BadRequest(
-            f"the name of a key must have 1 to {limits.KEY_NAME_BYTES_MAX} letters, digits and ._@-, and start with a "
+            f"a key name must be 1 to {limits.KEY_NAME_BYTES_MAX} letters, digits or ._@- and start with a "
             f"letter or digit, got {name!r:.80}"
         )
     if len(key) not in (0, limits.PUBLIC_KEY_BYTES):
         raise BadRequest(f"a public key must have {limits.PUBLIC_KEY_BYTES} bytes, got {len(key)}")
     if len(grants) > limits.GRANTS_PER_KEY_MAX:
-        raise BadRequest(f"a name must have at most {limits.GRANTS_PER_KEY_MAX} rights, got {len(grants)}")
+        raise BadRequest(f"a key name can have at most {limits.GRANTS_PER_KEY_MAX} rights, got {len(grants)}")
     for grant in grants:
         _check_range("right", int(grant.right), min(Right), max(Right))
         if grant.namespace != ALL_NAMESPACES:
@@ -260,7 +260,7 @@ def check_resource(resource: Resource) -> None:
             _check_range("count", resource.count, 1, limits.SEMAPHORE_LIMIT_MAX)
             if 0 < resource.limit < resource.count:
                 raise BadRequest(
-                    f"a count of {resource.count} is above the limit of {resource.limit}: it could never be granted"
+                    f"a count of {resource.count} is above the limit of {resource.limit} and can never be granted"
                 )
         case Mode.WRITE | Mode.READ | Mode.OBSERVE:
             if resource.count or resource.limit:
@@ -274,7 +274,7 @@ def _check_combination(resources: tuple[Resource, ...]) -> None:
         raise BadRequest("an observing claim must have exactly one resource")
     paths = [resource.path for resource in drop_covered(resources)]
     if len(dict.fromkeys(paths)) < len(paths):
-        raise BadRequest("a claim must not name a semaphore twice, whether to take more units or to read it")
+        raise BadRequest("a claim must not name a semaphore twice, even in different modes")
 
 
 def _check_session(key: bytes, timeout_ms: int, description: str) -> None:
