@@ -274,8 +274,8 @@ class Node:
         node, admission = self.config.node, self._headers.admission
         if admission.must_yield(age_ms):
             error = ForeignDatabase(
-                f"the cluster of node {peer} knows node {node} by a different journal than the new one in "
-                f"{self.config.data}: its promises are lost, so it must not rejoin under this node ID. "
+                f"node {peer}'s cluster has a different journal on record for node {node} than the new one in "
+                f"{self.config.data}: the node has lost its promises, so it must not rejoin under this node ID. "
                 f"Start it on its old data directory, or {replacement_advice(node)}."
             )
             self._persist_refusal(error)
@@ -284,8 +284,8 @@ class Node:
             self._headers.last_disowned = peer, now_ms()
             self.counters.warn(
                 "called_a_stranger",
-                f"node {peer} knows node {node} by a different data directory. If this node was replaced, stop it; "
-                "otherwise, two clusters share this address, so fix the other one's --cluster",
+                f"node {peer} has a different data directory on record for node {node}. If this node was replaced, "
+                "stop it; otherwise, two clusters share this address, so fix the other one's --cluster",
             )
 
     def _persist_refusal(self, error: ForeignDatabase) -> None:

@@ -1,7 +1,7 @@
 """The event feed: every node publishes each lease change that it applies.
 
-A message has three frames: the topic, the event in the current format, and the event in the first release's format.
-First-release subscribers read only the last frame and reject events with unknown fields.
+A message has three frames: the topic, the event in the current format, and the event in the legacy format.
+Version 0.1.0 subscribers read only the last frame and reject events with unknown fields.
 """
 
 from collections.abc import Callable
@@ -31,7 +31,7 @@ TOPICS_MAX = 10_000
 """The maximum number of subscribed topics to track. Above it, events are published even without subscribers."""
 
 _COMMON_FIELDS = 13
-"""The number of leading items that both formats share. The first release's format adds only the reason text."""
+"""The number of leading items that both formats share. The legacy format adds only the reason text."""
 
 _PACKET_PREFIX = encode_packet([])[:-1] + b"\x81"
 """The opening bytes of a packet that holds a single message."""
@@ -41,7 +41,7 @@ _ARRAY_HEADERS = [bytes([0x80 + length]) for length in range(24)]
 
 
 def encode_event(event: Event) -> tuple[bytes, bytes]:
-    """Encode an event as two packets: in the current format and in the first release's.
+    """Encode an event as two packets: one in the current format and one in the legacy format.
 
     The common fields are encoded once, and the remainder is cached because simultaneous events tend to share it.
     Encoding the two packets separately takes twice as long.

@@ -1,7 +1,7 @@
 """The header frame of a peer packet, which carries the sender's cluster ID and journal position.
 
 The packet itself only identifies the cluster configuration that the sender was started with. That is all a new node
-knows, and all that releases before 0.2 send. Those releases read only the last frame of a message, so a separate header
+knows, and all that version 0.1.0 sends. That version reads only the last frame of a message, so a separate header
 frame is backward compatible. For the same reason, a `PeerHello` travels in its own frame ahead of the header.
 """
 
@@ -37,7 +37,7 @@ def encode_header(header: Header) -> bytes:
 def decode_header(frames: Sequence[bytes]) -> Header:
     """Decode the header of a message received on a ROUTER, or return an empty header if there is none.
 
-    Trailing bytes are ignored, so that later releases can add fields. An invalid header raises `Malformed`.
+    Trailing bytes are ignored, so that later versions can add fields. An invalid header raises `Malformed`.
     """
     if len(frames) < 3 or not frames[-2]:  # the first frame is the routing ID and the last is the packet
         return Header()

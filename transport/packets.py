@@ -74,7 +74,7 @@ def extract_packet(frames: Sequence[bytes]) -> bytes:
 
 def _decode_envelope(frame: bytes, length: int) -> list[Any]:
     if len(frame) > limits.PACKET_BYTES_MAX:
-        raise Malformed(f"a packet must have at most {limits.PACKET_BYTES_MAX} bytes, got {len(frame)}")
+        raise Malformed(f"a packet must be at most {limits.PACKET_BYTES_MAX} bytes, got {len(frame)}")
     parts = loads(frame)
     if type(parts) is not list or not parts:
         raise Malformed("a packet must be a list that starts with its version")
@@ -87,7 +87,7 @@ def _decode_envelope(frame: bytes, length: int) -> list[Any]:
 
 def _decode_messages(items: Any) -> list[Any]:
     if type(items) is not list or len(items) > limits.PACKET_MESSAGES_MAX:
-        raise Malformed(f"a packet must have a list of at most {limits.PACKET_MESSAGES_MAX} messages")
+        raise Malformed(f"a packet must contain a list of at most {limits.PACKET_MESSAGES_MAX} messages")
     try:
         return list(map(from_list, items))
     except Malformed:

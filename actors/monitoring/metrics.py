@@ -43,7 +43,7 @@ COUNTERS: Final = {
 }
 """Node counters that only increase, mapped to their metric name and help text."""
 
-# These names are part of the released interface, so they cannot be changed.
+# These names are part of the public interface, so they cannot be changed.
 REJECTION_COUNTERS: Final = (
     "packets_malformed",
     "packets_foreign",

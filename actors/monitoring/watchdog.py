@@ -44,7 +44,7 @@ class ConditionLog:
 
 
 class Watchdog:
-    """A context manager. Enter it before the node opens its data, and exit it after the node has stopped."""
+    """A context manager. Enter it before the node opens its storage, and exit it after the node has stopped."""
 
     def __init__(self, node: int, notifier: Notifier, on_fatal: Callable[[str, BaseException], None]) -> None:
         """`on_fatal` must terminate the process, because a hung thread cannot be stopped."""
@@ -90,7 +90,7 @@ class Watchdog:
             fields["WATCHDOG"] = 1
         if not self._started:
             if self._check_count >= STARTUP_TIMEOUT_S:
-                raise NodeHung(f"it did not open its data within {STARTUP_TIMEOUT_S} s; its disk or database is hung")
+                raise NodeHung(f"storage did not open within {STARTUP_TIMEOUT_S} s; the disk or database is hung")
             fields["EXTEND_TIMEOUT_USEC"] = LIVENESS_TIMEOUT_S * 1_000_000
         self._check_count += 1
         self._notifier.notify(**fields)

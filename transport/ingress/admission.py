@@ -104,7 +104,7 @@ class AdmissionControl:
             self._set_filter(drop=False)
         if next_fd < max_fds - reserve and not self._temporary and now - self._last_temporary_at >= RECOVERY_S:
             self.has_shortage = False
-            log.warning("port %d: there are enough file descriptors again", self._port)
+            log.warning("port %d: file descriptors are available again", self._port)
         lifetime_s = TEMPORARY_LIFETIME_S if next_fd < max_fds else EXHAUSTED_LIFETIME_S
         return [fd for fd, accepted_at in self._temporary.items() if now - accepted_at >= lifetime_s]
 

@@ -298,7 +298,7 @@ class Guard:
         attempt = f"a peer tried to connect to port {self.port}"
         if self._identify is not None and detail != CRYPTOGRAPHIC_ERROR:
             # A client without a key may hang up before ZeroMQ detects the mismatch, so the two cases look the same.
-            self._counters.warn("keys_missing", f"{attempt} without a key, or does not speak ZeroMQ")
+            self._counters.warn("keys_missing", f"{attempt} without a key, or with a protocol other than ZeroMQ")
         elif detail == MECHANISM_MISMATCH:
             self._counters.warn("keys_unknown", f"{attempt} with a key, but this node is running without --keys")
         elif detail == CRYPTOGRAPHIC_ERROR:

@@ -90,4 +90,4 @@ class HandshakeTracker:
     def _describe_mismatch(self) -> str:
         if self._credentials is None:
             return f"{self._endpoint} accepts only clients with a key; pass one with key=, --key or LESSOR_KEY"
-        return f"{self._endpoint} uses no keys; connect without one (key=, --key or LESSOR_KEY)"
+        return f"{self._endpoint} does not use keys; connect without one (key=, --key or LESSOR_KEY)"

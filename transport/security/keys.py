@@ -121,7 +121,7 @@ def make_key(directory: Path, name: str, *, services: Sequence[str] = (), replac
                 "public key with --service"
             )
     public, secret = map(_z85_to_hex, zmq.curve_keypair())
-    lines = [f"# The private key of {name}. Whoever can read this file can act as {name}.", f"name {name}"]
+    lines = [f"# The private key of {name}. Anyone who can read this file can act as {name}.", f"name {name}"]
     lines += [f"secret {secret}", *(f"service {key}" for key in trusted_keys if name != SERVICE)]
     for path in (private_path, public_path):
         if path.exists() and not path.is_file():
@@ -231,7 +231,7 @@ class KeyDirectory:
         """
         for member in members:
             if not self.has_node_key(member):
-                problem = f"{self.path} has no public key for node {member}, {node_key_name(member)}{PUBLIC}"
+                problem = f"{self.path} has no public key for node {member} ({node_key_name(member)}{PUBLIC})"
                 if not has_state:
                     raise BadRequest(problem)
                 log.warning("%s; copy it there unless that node was removed", problem)
@@ -244,7 +244,7 @@ class KeyDirectory:
                 log.warning("%s", warning)
         if service.public not in own.service_keys:
             log.warning(
-                "%s lacks the line `%s %s`, so this node cannot connect to nodes with the same %s",
+                "%s lacks the line `%s %s`, so this node cannot connect to nodes that use the same %s",
                 *(own.path, SERVICE, _z85_to_hex(service.public), service.path.name),
             )
         if own.name in self._names.values() and self._names.get(own.public.decode()) != own.name:
@@ -281,7 +281,7 @@ class KeyDirectory:
         """Reload public files that have changed or were invalid. An invalid file is logged and its keys are ignored."""
         with self._refresh_lock:
             if self._scan_files():
-                log.info("the keys in %s have changed; %d are accepted", self.path, len(self._names))
+                log.info("reloaded the keys in %s (%d accepted)", self.path, len(self._names))
 
     def _scan_files(self) -> bool:
         """Load each public file independently of the others. Return whether the accepted keys have changed."""
@@ -329,12 +329,12 @@ def _read_if_changed(path: Path, cached: _PublicFile | None) -> _PublicFile:
     name, max_bytes = os.fsencode(path.stem), limits.KEY_NAME_BYTES_MAX
     if len(name) > max_bytes or name.decode(errors="replace") != path.stem:
         # Commands carry the key's name, and no node could decode a command containing this one.
-        raise BadRequest(f"the name of key {str(path)!r} must be at most {max_bytes} bytes in UTF-8; rename the file")
+        raise BadRequest(f"the key name in {str(path)!r} must be at most {max_bytes} bytes in UTF-8; rename the file")
     try:
         info = path.stat()
     except OSError as error:
         is_dangling = isinstance(error, FileNotFoundError) and os.path.lexists(path)
-        reason = "it is a link to a file that does not exist" if is_dangling else error.strerror
+        reason = "it is a broken symlink" if is_dangling else error.strerror
         raise BadRequest(f"cannot read the key {path}: {reason}") from None
     if not stat.S_ISREG(info.st_mode):  # opening a FIFO would block the node
         raise BadRequest(f"{path} is not a regular file")

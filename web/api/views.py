@@ -46,7 +46,7 @@ def serialize_name(namespace: str, path: tuple[str, ...], description: Descripti
         "namespace": namespace,
         "leases": [serialize_lease(lease) for lease in description.leases],
         "closed_for": description.closed_for,
-        "lapsed": description.lapse and _serialize_tombstone(description.lapse),
+        "lapsed": description.lapse and _serialize_lapse(description.lapse),
         "pins": list(description.pins),
         "semaphore": semaphore if description.limit else None,
         "register_version": description.version or None,
@@ -101,11 +101,11 @@ def _serialize_resource(resource: Resource) -> dict[str, Any]:
     return {"path": list(resource.path), "mode": Mode(resource.mode).name.lower(), "count": count}
 
 
-def _serialize_tombstone(tombstone: Lapse) -> dict[str, Any]:
+def _serialize_lapse(lapse: Lapse) -> dict[str, Any]:
     return {
-        "holder": tombstone.holder,
-        "token": tombstone.token,
-        "why": tombstone.why,
-        "ended_ago": tombstone.ended_ago,
-        "held_for": tombstone.held_for,
+        "holder": lapse.holder,
+        "token": lapse.token,
+        "why": lapse.why,
+        "ended_ago": lapse.ended_ago,
+        "held_for": lapse.held_for,
     }

@@ -18,7 +18,7 @@ HEADERS: Final = {
     "img-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
     "X-Content-Type-Options": "nosniff",
     "Referrer-Policy": "same-origin",
-    "Cache-Control": "no-cache",  # the scripts change between releases
+    "Cache-Control": "no-cache",  # the scripts change between versions
 }
 
 LOGOUT_FORM: Final = b'<form action="logout" method="post"><button id="log-out">Log out</button></form>'

@@ -189,7 +189,7 @@ def _compute_ttl(abandon_timeout: float) -> float:
 
 
 def _lease_lost_error(lease: Lease) -> LeaseLost:
-    return LeaseLost(f"the lock was lost: {lease.why_lost or 'it was released by its token'}", lease.loss)
+    return LeaseLost(f"the lock was lost: {lease.why_lost or 'another client released it using its token'}", lease.loss)
 
 
 def _cancel_quietly(task: "asyncio.Task[Any]") -> None:

@@ -141,7 +141,7 @@ class LocktopusService:
                 try:
                     await lease.release()
                 except LessorError as error:
-                    log.warning("the release of an abandoned lock is delayed: %s", error)
+                    log.warning("the release of an abandoned lock has not been confirmed yet: %s", error)
 
 
 def _parse_abandon_timeout(text: str) -> float:
