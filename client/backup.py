@@ -21,7 +21,6 @@ RETRY_INTERVAL_S: Final = 0.5
 LEADER_ATTEMPTS_MAX: Final = 10
 """Number of attempts to find a node that is still the leader after committing a request."""
 
-
 SOURCES_MAX: Final = 5
 """Maximum number of nodes to try, in case one stops responding mid-transfer."""
 

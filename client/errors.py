@@ -190,7 +190,7 @@ class DeadlockDetected(Refused):
     """
 
     def __init__(self, circle: tuple[ChainLink, ...], left_out: int = 0) -> None:
-        links = [f"{'/'.join(link.path)!r} of {link.holder}" for link in circle]
+        links = [f"{'/'.join(link.path)!r} ({link.holder})" for link in circle]
         if left_out:
             links.insert(0, f"{left_out} more")
         super().__init__(f"waiting would deadlock: {' <- '.join(links)}")

@@ -208,5 +208,5 @@ def _parse_response(endpoint: str, frame: bytes) -> NodeStatus | None:
         if isinstance(message, Rejected) and message.reason != UNKNOWN_KIND:
             return NodeStatus(endpoint, None, f"request rejected: {message.reason}", rejection=message.reason)
     if any(isinstance(message, Rejected) for message in messages):
-        return None  # a first-release node rejects the announcement but still responds to the request
+        return None  # a version 0.1.0 node rejects the announcement but still responds to the request
     return NodeStatus(endpoint, None, "unexpected response")

@@ -66,7 +66,9 @@ def unpack(version: int, text: object, types: tuple[type, ...], source: str) -> 
     if not body or zlib.crc32(body).to_bytes(4, "big") != crc:
         raise BadRequest(f"invalid or truncated ticket: {text[:40]!r}")
     if body[0] != version:
-        raise BadRequest(f"unknown ticket version {body[0]}: expected a ticket from `{source}` of this release")
+        raise BadRequest(
+            f"unknown ticket version {body[0]}: expected a ticket created by `{source}` in this version of lessor"
+        )
     try:
         fields = cbor2.loads(body[1:])
     except (cbor2.CBORDecodeError, ValueError, TypeError):

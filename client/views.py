@@ -12,7 +12,7 @@ from .durations import validate_gap
 
 @frozen
 class LeaseView:
-    """A snapshot of any client's lease or waiting claim. The holder itself uses `Lease`.
+    """A snapshot of a lease or waiting claim, which may belong to any client. A holder manages its lease with `Lease`.
 
     `expires_in` is in seconds on the service's clock, counted from when the response arrived. It is 0.0 for a waiting
     claim.
@@ -36,7 +36,7 @@ class LeaseView:
 
     @property
     def renewed_ago(self) -> float | None:
-        """Seconds since the lease was granted or last renewed for its TTL. None if it is waiting or has no TTL."""
+        """Seconds since the last grant or renewal, derived from the TTL. None if the claim is waiting or has no TTL."""
         return max(0.0, self.ttl - self.expires_in) if self.ttl and not self.waiting else None
 
     def expire_time_unsafe(self) -> int:
@@ -89,13 +89,13 @@ class Description:
         return self.lapse.closed_for if self.lapse is not None else 0.0
 
 
-def to_claim_view(info: ClaimInfo, anchor: clock.Anchor) -> LeaseView:
-    """Return the public view of a claim as of the anchor's latest response."""
-    return lease_view(info, anchor.clock_ms, anchor.estimate_expiry_ms(info.expires_at_ms))
+def to_lease_view(info: ClaimInfo, anchor: clock.Anchor) -> LeaseView:
+    """Convert a claim to a `LeaseView`, as of the most recent response from the service."""
+    return build_lease_view(info, anchor.clock_ms, anchor.estimate_expiry_ms(info.expires_at_ms))
 
 
-def lease_view(info: ClaimInfo, clock_ms: int, deadline_ms: int) -> LeaseView:
-    """Return the public view of a claim. `deadline_ms` is its estimated expiry on the local clock."""
+def build_lease_view(info: ClaimInfo, clock_ms: int, deadline_ms: int) -> LeaseView:
+    """Build a `LeaseView` as of `clock_ms`. `deadline_ms` is the claim's estimated expiry on the local clock."""
     held = info.phase == ClaimPhase.HELD
     return LeaseView(
         name="/".join(info.path),
@@ -127,11 +127,11 @@ def build_description(leases: list[LeaseView], info: PathInfo, clock_ms: int) ->
         data=info.data,
         pins=info.pins,
         version=info.version,
-        lapse=_make_lapse(info.tombstones[0], clock_ms) if info.tombstones else None,
+        lapse=_build_lapse(info.tombstones[0], clock_ms) if info.tombstones else None,
     )
 
 
-def _make_lapse(tombstone: Tombstone, clock_ms: int) -> Lapse:
+def _build_lapse(tombstone: Tombstone, clock_ms: int) -> Lapse:
     return Lapse(
         holder=tombstone.holder,
         token=tombstone.token,

@@ -27,7 +27,7 @@ from ..shared.process import pickling_error
 from ..shared.waiting import Wait
 from ..states import LeaseState
 from ..ticket import Ticket, parse_ticket
-from ..views import Description, LeaseView, build_description, to_claim_view
+from ..views import Description, LeaseView, build_description, to_lease_view
 from .admin import AdminClient
 from .connection import AsyncConnection
 from .lease import Lease, OnLost
@@ -94,7 +94,7 @@ class LeaseClient(AdminClient):
 
     def __repr__(self) -> str:
         endpoints = ", ".join(self._config.endpoints)
-        return f"<{type(self).__name__} {self.namespace!r} holder={self.holder!r} of {endpoints}>"
+        return f"<{type(self).__name__} {self.namespace!r} holder={self.holder!r} at {endpoints}>"
 
     def __reduce__(self) -> NoReturn:
         raise pickling_error(self, "call lessor.connect(...) in the other process instead")
@@ -547,7 +547,7 @@ class LeaseClient(AdminClient):
         None
         """
         result = await self._execute(Validate(token))
-        return to_claim_view(result.claim, self._connection.protocol.anchor) if isinstance(result, Valid) else None
+        return to_lease_view(result.claim, self._connection.protocol.anchor) if isinstance(result, Valid) else None
 
     def watch(self, name: Name | None = None, *, below: bool = False, since: int | None = None) -> Watch:
         """Return an iterator over the events for a name: ownership changes, data changes and deletion (`event.kind`).
@@ -755,7 +755,7 @@ class LeaseClient(AdminClient):
     async def _fetch_claims(self, operation: Describe | ListClaims) -> tuple[list[LeaseView], ClaimPage]:
         page = expect(await self._execute(operation), ClaimPage)
         anchor = self._connection.protocol.anchor
-        return [to_claim_view(info, anchor) for info in page.claims], page
+        return [to_lease_view(info, anchor) for info in page.claims], page
 
     async def _list_claims(self, namespace: str, after: int) -> list[LeaseView]:
         views, page = await self._fetch_claims(ListClaims(namespace, after, limits.LIST_PAGE_MAX))

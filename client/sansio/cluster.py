@@ -18,7 +18,7 @@ from ...core.wire import versions
 from ...core.wire.requests import Announce
 
 UNKNOWN_KIND: Final = "unknown kind of message"
-"""The rejection reason that first-release nodes give for an `Announce`. No other client message causes it."""
+"""The rejection reason that version 0.1.0 nodes give for an `Announce`. No other client message causes it."""
 
 UNIDENTIFIED_MAX: Final = 30
 """After this many consecutive unidentified responses, the cluster is assumed to have no identity.

@@ -67,7 +67,7 @@ def classify_loss(status: ClaimStatus | NotHeld) -> tuple[Loss, str]:
 
 
 def _classify_v1_loss(reason: str) -> tuple[Loss, str]:
-    """Classify a loss reported by a first-release node, which sends text instead of a cause code."""
+    """Classify a loss reported by a version 0.1.0 node, which sends text instead of a cause code."""
     if not reason or reason in KINDS:
         return (Loss.EXPIRED, "it expired") if reason == "expired" else (Loss.ENDED, NOT_HELD)
     if reason in (MAX_HOLD_REASON, UNPINNED_REASON):

@@ -144,7 +144,7 @@ class Protocol:
         return self._session.call(operation, on_done=on_done, deadline_ms=deadline_ms)
 
     def dispatch(self, operation: Operation, *, on_done: ResultCallback, deadline_ms: int | None = None) -> None:
-        """Send any user request. Any of this client's leases that it may end immediately stop counting as held (P3)."""
+        """Send a user request. If it may end any of this client's leases, they stop counting as held at once (P3)."""
         self._dispatcher.dispatch(operation, on_done=on_done, deadline_ms=deadline_ms)
 
     def acquire(

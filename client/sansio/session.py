@@ -32,7 +32,7 @@ from ..ticket import pack, unpack
 from .records import LeaseRecord, record_from_claim
 from .requests import Call, Callback, RequestTable, ResultCallback, ResultOrError, ignore_result
 
-SESSION_VERSION: Final = 129
+SESSION_TICKET_VERSION: Final = 129
 """Distinguishes session tickets from lease tickets."""
 
 CLOSED: Final = "the client was closed while the request was pending"
@@ -68,12 +68,13 @@ class SessionTicket:
 
     def __str__(self) -> str:
         """Encode the ticket as text that is safe for an environment variable or a file."""
-        return pack(SESSION_VERSION, [self.session, self.key, self.attach, self.namespace, self.timeout_ms])
+        return pack(SESSION_TICKET_VERSION, [self.session, self.key, self.attach, self.namespace, self.timeout_ms])
 
 
 def parse_session_ticket(text: str) -> SessionTicket:
     """Decode a session ticket, raising BadRequest if it is invalid or corrupt."""
-    ticket = SessionTicket(*unpack(SESSION_VERSION, text, (int, bytes, int, str, int), "client.session_ticket()"))
+    types = (int, bytes, int, str, int)
+    ticket = SessionTicket(*unpack(SESSION_TICKET_VERSION, text, types, "client.session_ticket()"))
     if not (ticket.session > 0 and 0 <= ticket.attach < limits.ATTACHES_MAX):
         raise BadRequest(f"invalid session ticket: {text[:40]!r}")
     return ticket

@@ -19,7 +19,7 @@ def check_callback(callback: Callable[..., object], *, allow_async: bool, argume
     """Raise BadRequest for a callback that cannot run. `allow_async` is True if the client can run coroutines."""
     if _is_generator_function(callback):
         raise BadRequest(
-            f"the callback {_get_name(callback)} is a generator, whose body would never run; remove its yield"
+            f"the callback {_get_name(callback)} is a generator, so its body would never run; remove the yield"
         )
     if not _accepts_arguments(callback, arguments):
         raise BadRequest(f"the callback {_get_name(callback)} must take {arguments} argument{'s' * (arguments > 1)}")

@@ -42,7 +42,7 @@ def check_threads() -> None:
     if "eventlet" in sys.modules:
         culprit, remedy = "eventlet", "eventlet.monkey_patch(thread=False)"
     raise LessorError(
-        f"{culprit} has replaced the threads of this process, but lessor needs native threads to renew leases. "
+        f"{culprit} has monkey-patched threading in this process, but lessor needs native threads to renew leases. "
         f"Use {remedy}, gevent, or thread or process workers (gunicorn -k gthread, celery -P threads), "
         "or run the work under `lessor lock NAME -- COMMAND`"
     )
