@@ -133,7 +133,7 @@ class LessorLock(locking.Lock):
         if lock is None or (lease := lock.lease) is None:
             return False
         if not lease.held:  # tooz's context manager ignores the return value
-            log.warning("the lock %r was lost before it was released", self._path[-1])
+            log.warning("lock %r was lost before it was released", self._path[-1])
         try:
             with _translate_errors():
                 return lease.release()
@@ -299,7 +299,9 @@ class LessorDriver(coordination.CoordinationDriverCachedRunWatchers):
             raise coordination.MemberNotJoined(group_id, self._member_name)
         reason = lease.why_lost
         self._join(group, group_id, lease.data).rejoined = True
-        log.warning("%r rejoined group %r after a lease loss: %s", self._member_name, _decode_name(group_id), reason)
+        log.warning(
+            "%r rejoined group %r after losing its lease: %s", self._member_name, _decode_name(group_id), reason
+        )
 
     def _join(self, group: Group, group_id: bytes, data: bytes) -> _Membership:
         members, name = self._state.members, _decode_name(group_id)

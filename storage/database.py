@@ -32,7 +32,7 @@ class Schema:
     """One kind of database and its migrations. A migration must never change once it has been released.
 
     Attributes:
-        irreplaceable: whether losing a transaction would break a promise. If so, the write-ahead log is verified too.
+        irreplaceable: whether losing a transaction would break a Paxos promise. If so, the WAL is verified too.
         exclusive: whether this process is the database's only reader while it is open.
         deferred: the first migration that is postponed until `Database.upgrade`, so that older releases can still open
             the database.

@@ -16,7 +16,7 @@ log = logging.getLogger(__name__)
 
 
 def restrict_to_owner(database: Path, *, create: bool) -> None:
-    """Make an SQLite database private before opening it, even if it was created by an earlier release.
+    """Make an SQLite database private before opening it, even if it was created by an older version of lessor.
 
     With `create`, a missing file is created here so that it never has looser permissions. SQLite gives its
     write-ahead log and index the same mode as the database. If the file is unusable, SQLite will report why later.

@@ -177,7 +177,7 @@ class PostgresqlDatabase(Database):
         if settings["server_encoding"] != "UTF8":
             raise StorageForbidden(
                 f"cannot use {self.name}: the database encoding is {settings['server_encoding']}; point --store "
-                "at one created with ENCODING 'UTF8' TEMPLATE template0"
+                "at a database created with ENCODING 'UTF8' TEMPLATE template0"
             )
         # Pin the value for this session, so that a later server-wide change cannot affect it.
         execute("SELECT set_config('synchronous_commit', %s, false)", (settings["synchronous_commit"],))
@@ -226,9 +226,9 @@ class PostgresqlDatabase(Database):
         expected_commits = self._marks.read(self.schema.kind)
         if self._commit_count < expected_commits:
             raise ForeignDatabase(
-                f"{self.name} has only {self._commit_count} of the {expected_commits} commits of node {self.node}: it "
-                "was restored from a backup, or a lagging standby was promoted, so the node's promises are lost. If a "
-                f"complete database still exists, point --store at it; otherwise, {replacement_advice(self.node)}"
+                f"{self.name} has only {self._commit_count} of the {expected_commits} commits from node {self.node}: "
+                "it was restored from a backup, or a lagging standby was promoted, so the node's promises are lost. If "
+                f"a complete database still exists, point --store at it; otherwise, {replacement_advice(self.node)}"
             )
         if applied != expected_layout(self.schema, self.pending_migration)[0]:
             self.begin()

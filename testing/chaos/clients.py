@@ -80,7 +80,7 @@ class ClientProcesses:
             else:
                 if code == os.EX_IOERR:
                     path = replace(self._config, name=name).history_path
-                    raise OSError(errno.EIO, "the write failed in a child process. Is the disk full?", str(path))
+                    raise OSError(errno.EIO, "write failed in a child process (the disk may be full)", str(path))
                 if code:
                     self._recorder.add(ProcessExit(name, f"failed with exit code {code}; see {name}.log"))
 

@@ -65,7 +65,7 @@ class Renew:
 
 @dataclass(frozen=True, slots=True)
 class Release:
-    """A release request. `held` is whether the service still considered the lease held."""
+    """A release request. `held` records whether the service still considered the lease held."""
 
     client: str
     token: int

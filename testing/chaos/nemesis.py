@@ -170,7 +170,7 @@ class Nemesis:
         return 0
 
     def _find_leader(self, min_followers: int = 0) -> int:
-        """Return the leader if its followers form a majority and number at least `min_followers`, or else 0."""
+        """Return the leader if it is followed by a majority and by at least `min_followers` nodes, otherwise 0."""
         endpoints = [self._endpoints[node] for node in self._healthy_nodes()]
         if not endpoints:
             return 0

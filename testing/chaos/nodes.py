@@ -105,7 +105,7 @@ def stop_and_digest(
         if attempt:
             start_all()
         if not _wait_for_convergence(list(endpoint_of.values())):
-            raise ClusterFailed(f"the nodes had not converged {CONVERGENCE_TIMEOUT_S:g} s after all faults were healed")
+            raise ClusterFailed(f"the nodes did not converge within {CONVERGENCE_TIMEOUT_S:g} s of healing all faults")
         stop_all()
         states = {node: _digest_database(database_path(node)) for node in endpoint_of}
         if len({slot for slot, _ in states.values()}) == 1:

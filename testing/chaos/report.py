@@ -44,8 +44,8 @@ def render_report(result: RunResult, repeat_command: str) -> str:
     summary = f'<span class="bad">{violations} violations</span>' if violations else "no violations"
     load = ", ".join(f"{average:.1f}" for average in os.getloadavg())
     details = [
-        ("repeat", f"<code>{escape(repeat_command)}</code>"),
-        ("ended", dt.datetime.now(dt.UTC).strftime("%Y-%m-%d %H:%M UTC")),
+        ("to reproduce", f"<code>{escape(repeat_command)}</code>"),
+        ("finished", dt.datetime.now(dt.UTC).strftime("%Y-%m-%d %H:%M UTC")),
         ("machine", escape(f"{os.cpu_count()} cores, {platform.system()} {platform.machine()}, load {load}")),
         ("Python", escape(platform.python_version())),
     ]
@@ -108,7 +108,7 @@ def _render_timeline(result: RunResult) -> str:
     colours = assign_colours(result.history)
     legend = "".join(f'<span style="background:{colour}"></span>{escape(name)}' for name, colour in colours.items())
     return (
-        f'<p>Who held what, as the clients saw it. <span class="key">{legend}</span></p>'
+        f'<p>Lease holders over time, as observed by the clients. <span class="key">{legend}</span></p>'
         f'<div class="timeline">{sidebar}<div class="scroll">{timeline}</div></div>'
     )
 
@@ -117,9 +117,9 @@ def _render_outages(result: RunResult) -> str:
     """Render outages by type of fault, or the longest individual outages if no node faults were injected."""
     if by_fault := outages_by_fault(result.history):
         rows = [_statistics_row(outages.fault, outages.durations) for outages in by_fault]
-        return _render_table(("fault", "times", "median", "99th percentile", "longest"), rows)
+        return _render_table(("fault", "count", "median", "99th percentile", "longest"), rows)
     longest = [(_format_seconds(duration), f"{start:.1f} s") for start, duration in longest_outages(result)]
-    return _render_table(("time", "at"), longest)
+    return _render_table(("duration", "start"), longest)
 
 
 def _render_latencies(result: RunResult) -> str:

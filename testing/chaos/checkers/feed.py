@@ -69,14 +69,14 @@ def check_mutual_exclusion(history: list[Record]) -> Verdict:
             for token, other in held.items():
                 if conflict := find_conflict(resources, other):
                     message = (
-                        f"{format_path(conflict.path)} was granted under token {event.token} while {token} held it"
+                        f"{format_path(conflict.path)} was granted (token {event.token}) while held by token {token}"
                     )
                     violations.append(Violation(at, message))
             held[event.token] = resources
             for resource in resources:
                 if resource.mode == UNITS and count_units(resource.path, held.values()) > resource.limit:
                     path = format_path(resource.path)
-                    message = f"token {event.token} got units of {path} beyond its limit of {resource.limit}"
+                    message = f"granting token {event.token} exceeded the limit of {resource.limit} on {path}"
                     violations.append(Violation(at, message))
     return Verdict("one holder, by the tokens that were granted", checked, tuple(violations))
 
@@ -124,7 +124,7 @@ def check_at_most_once(history: list[Record]) -> Verdict:
     writes = Counter(format_path(event.path) for event in events if event.event == "written")
     requests = Counter(put.name for put in puts if put.outcome in {OK, UNKNOWN})
     violations += [
-        Violation(0.0, f"{count} writes of register {name} took effect, but only {requests[name]} were requested")
+        Violation(0.0, f"register {name} was written more often ({count}) than requested ({requests[name]})")
         for name, count in writes.items()
         if count > requests[name]
     ]
@@ -146,7 +146,7 @@ def _find_unexplained_grants(events: list[FeedEvent], acquires: list[Acquire]) -
         (event.holder, event.path) for event in events if event.event == "granted" and event.token not in known_tokens
     )
     for (client, path), excess in (unknown - allowance).items():
-        yield Violation(0.0, f"{format_path(path)} was granted to {client} more often than requested: {excess}")
+        yield Violation(0.0, f"{client} was granted {format_path(path)} more often than requested ({excess} extra)")
 
 
 def check_completeness(history: list[Record]) -> Verdict:
@@ -190,7 +190,7 @@ def _find_unpublished(history: list[Record], by_revision: dict[int, FeedEvent]) 
             yield Violation(acquire.returned, message)
     for put in select(history, RegisterWrite):
         if put.outcome == OK and put.version not in by_revision:
-            yield Violation(put.returned, f"no observer received revision {put.version}, a write of {put.name}")
+            yield Violation(put.returned, f"no observer received revision {put.version}, a write to {put.name}")
 
 
 def _payload(event: FeedEvent) -> tuple[object, ...]:

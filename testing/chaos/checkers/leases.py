@@ -38,7 +38,7 @@ def check_mutual_exclusion(history: list[Record]) -> Verdict:
         held = [claims[token] for token in {other.token for other in active}]
         for resource in claims[span.token]:
             if resource.mode == UNITS and (units := count_units(resource.path, held)) > resource.limit:
-                message = f"{units} units of {format_path(resource.path)} were held, more than {resource.limit}"
+                message = f"{units} units of {format_path(resource.path)} were held, but the limit is {resource.limit}"
                 violations.append(Violation(span.since, message))
     return Verdict("one holder, as the clients saw it", len(spans), tuple(violations))
 
@@ -99,7 +99,7 @@ def _find_early_grants(
                 overlap = deadlines[earlier.token] - acquire.returned
                 message = (
                     f"{format_path(conflict.path)} was granted to {acquire.client} (token {acquire.token}) "
-                    f"{overlap:.3f} s before the lease of {earlier.client} (token {earlier.token}) expired"
+                    f"{overlap:.3f} s before the lease held by {earlier.client} (token {earlier.token}) expired"
                 )
                 yield Violation(acquire.returned, message)
         active.append(acquire)

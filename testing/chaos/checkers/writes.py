@@ -32,7 +32,7 @@ def check_fenced_store(history: list[Record]) -> Verdict:
         if write.outcome == REFUSED and (write.name not in newest or newest[write.name].token <= write.token):
             message = f"{write.name} rejected a write with token {write.token} without having seen a newer one"
             violations.append(Violation(write.returned, message))
-    violations += [Violation(0.0, f"the store contains {value}, which nobody wrote") for value in counts]
+    violations += [Violation(0.0, f"the store contains {value}, which no client wrote") for value in counts]
     return Verdict("the store refuses old tokens", len(writes), tuple(violations))
 
 
@@ -62,7 +62,7 @@ def check_registers(history: list[Record]) -> Verdict:
     for put in puts:
         if put.outcome == OK:
             if put.version in applied[put.name]:
-                violations.append(Violation(put.returned, f"two writes of {put.name} got version {put.version}"))
+                violations.append(Violation(put.returned, f"two writes to {put.name} got version {put.version}"))
             applied[put.name][put.version] = put
             operations[put.name].append(_RegisterOperation(put.called, put.returned, put.version, True, put.client))
     indefinite = {put.data: put for put in puts if put.outcome == UNKNOWN}
