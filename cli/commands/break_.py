@@ -64,7 +64,7 @@ def run(options: argparse.Namespace) -> int:
         try:
             client.break_lease(lease.token, options.reason)
         except NotHeldError:
-            print_error("break", f"{_describe(lease)} has already ended")
+            print_error("break", f"the {_describe(lease)} has already ended")
             return exit_codes.FAILED
         if not options.json:
             print(f"broken: {_describe(lease)}")
@@ -108,7 +108,8 @@ def _find_lease(client: Client, options: argparse.Namespace) -> LeaseView | None
     for view in claims.holders or claims.overlapping:
         resource = resource_at(view, path)
         suffix = "" if resource.path == path else f" on {quote_path(resource.path)}"
-        description = f"{printable(view.holder)}, {format_mode(resource)}{suffix}, for {format_duration(view.held_for)}"
+        held_for = format_duration(view.held_for)
+        description = f"{printable(view.holder)}, {format_mode(resource)}{suffix}, held for {held_for}"
         print(f"  --token {view.token:<8} {description}", file=sys.stderr)
     return None
 
@@ -125,11 +126,12 @@ def _print_successor(client: Client, lease: LeaseView) -> None:
 
 
 def _format_prompt(lease: LeaseView) -> str:
-    times = f"held for {format_duration(lease.held_for)}, expires in {format_duration(lease.expires_in)}"
-    return f"{_describe(lease)}: {times}.\nAn unreachable holder keeps working until then. Break the lease?"
+    times = f"has been held for {format_duration(lease.held_for)} and expires in {format_duration(lease.expires_in)}"
+    return f"The {_describe(lease)} {times}.\nAn unreachable holder keeps working until then. Break the lease?"
 
 
 def _describe(lease: LeaseView) -> str:
     return (
-        f"token {lease.token} of {printable(lease.holder)} on {quote_path(lease.path)} in namespace {lease.namespace!r}"
+        f"lease on {quote_path(lease.path)} in namespace {lease.namespace!r} "
+        f"({printable(lease.holder)}, token {lease.token})"
     )

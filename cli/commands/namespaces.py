@@ -162,7 +162,7 @@ def run_describe(options: argparse.Namespace) -> int:
     with connect_client(options) as client:
         namespace = client.describe_namespace(options.name)
     if namespace.created or namespace.claims or namespace.sessions:
-        return _report(options, "created" if namespace.created else "in use, not created", namespace)
+        return _report(options, "created" if namespace.created else "implicit", namespace)
     if options.json:
         print_json(asdict(namespace))
     else:

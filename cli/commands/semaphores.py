@@ -22,10 +22,10 @@ from ..output import confirm, format_data, pluralize, print_error, print_json, p
 from ..parser import Commands, Parser
 from .show import details_to_json, print_details
 
-SUMMARY = "List explicitly created semaphores with their limits, units held and number of waiters."
+SUMMARY = "List persistent semaphores with their limits, units held and number of waiters."
 NOTES = """
-`lessor lock NAME --count 1 --limit 4` uses an implicit semaphore, which exists only while it has holders or waiters.
-Implicit semaphores are listed by `lessor ls`, not by this command.
+`lessor lock NAME --count 1 --limit 4` uses an ephemeral semaphore, which exists only while it has holders or waiters.
+Ephemeral semaphores are listed by `lessor ls`, not by this command.
 """
 EXAMPLES = """
 lessor semaphores
@@ -53,7 +53,7 @@ DELETE_EXAMPLES = """
 lessor semaphore delete workers
 lessor semaphore delete workers --force --yes
 """
-SHOW_SUMMARY = "Show the units, data, holders and waiters of an explicitly created semaphore."
+SHOW_SUMMARY = "Show the units, data, holders and waiters of a persistent semaphore."
 SHOW_EXAMPLES = """
 lessor semaphore show workers
 lessor semaphore show workers --json | jq .semaphore

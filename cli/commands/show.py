@@ -82,8 +82,8 @@ def run(options: argparse.Namespace) -> int:
     if claims.held:
         return exit_codes.OK
     if not options.json:
-        closed = _remaining_lock_delay(info, closed_ancestors)
-        delay = f", but it stays closed for {format_duration(closed)}" if closed else ""
+        closed_for = _remaining_lock_delay(info, closed_ancestors)
+        delay = f", but it stays closed for {format_duration(closed_for)}" if closed_for else ""
         print_error("show", f"nobody holds {quote_path(path)} in namespace {options.namespace!r}{delay}")
     return exit_codes.FAILED
 
@@ -93,7 +93,7 @@ def _remaining_lock_delay(info: Description, closed_ancestors: dict[Path, Lapse]
 
 
 def _find_blockers(client: Client, claims: PathClaims) -> list[tuple[Path, LeaseView]]:
-    """Return the claims that are blocking the other names that the first waiter must acquire along with this one."""
+    """Return the claims that block the first waiter on the other names it requested."""
     if not claims.waiting:
         return []
     first = claims.waiting[0]
@@ -177,30 +177,28 @@ def print_details(
         )
         _print_field("blocked", f"the first waiter also needs {quote_path(path)}, {cause}")
     if claims.observing:
-        _print_field(
-            "observing", f"{pluralize(claims.observing, 'client')} waiting for it to become free, outside the queue"
-        )
+        _print_field("observing", f"{pluralize(claims.observing, 'client')} waiting for it to become free (not queued)")
     if info.pins:
         _print_field("pinned by", ", ".join(map(printable, info.pins)) + "; its leases do not expire")
     for path, lapse in closed_ancestors.items():
         delay = " (lock delay)" if lapse.token else ""
         _print_field(
             "closed",
-            f"for {format_duration(lapse.closed_for)} more: {_format_lapse(lapse)}, on {quote_path(path)}{delay}",
+            f"for another {format_duration(lapse.closed_for)} on {quote_path(path)}{delay}: {_format_lapse(lapse)}",
         )
     if info.lapse is not None:
         _print_field("last lapse", _format_lapse(info.lapse))
         if info.closed_for:
-            delay = " after that lease (lock delay)" if info.lapse.token else ""
-            _print_field("closed", f"for {format_duration(info.closed_for)} more{delay}")
+            delay = " (lock delay)" if info.lapse.token else ""
+            _print_field("closed", f"for another {format_duration(info.closed_for)}{delay}")
     if info.version:
         _print_field("register", f"version {info.version}")
 
 
 def _print_semaphore(claims: PathClaims, info: Description) -> None:
     exclusive = any(resource_at(view, claims.path).mode == Mode.WRITE for view in claims.holders)
-    origin = "created" if info.created else "ephemeral, exists only while it has holders or waiters"
-    _print_field("semaphore", f"{info.limit if exclusive else info.units} of {info.limit} units held; {origin}")
+    kind = "persistent" if info.created else "ephemeral, exists only while it has holders or waiters"
+    _print_field("semaphore", f"{info.limit if exclusive else info.units} of {info.limit} units held; {kind}")
     if info.created and info.data:
         _print_field("stored data", format_data(info.data))
 
@@ -255,14 +253,15 @@ def _print_waiter(position: int, view: LeaseView, path: Path) -> None:
     resource = resource_at(view, path)
     suffix = "" if resource.path == path else f" on {quote_path(resource.path)}"
     details = f", {format_mode(resource)}{suffix}" if suffix or resource.mode != Mode.WRITE else ""
-    print(f"{position:>{LABEL_WIDTH - 2}}. {printable(view.holder)}{details}, for {format_duration(view.held_for)}")
+    waited = format_duration(view.held_for)
+    print(f"{position:>{LABEL_WIDTH - 2}}. {printable(view.holder)}{details}, waiting for {waited}")
 
 
 def _format_lapse(lapse: Lapse) -> str:
     if not lapse.token:  # the delay was caused by a restore from backup, not by a lease ending
         return printable(lapse.why)
-    reason = "it expired" if lapse.why == "expired" else printable(lapse.why)
-    return f"token {lapse.token} of {printable(lapse.holder)} ended {format_duration(lapse.ended_ago)} ago: {reason}"
+    lease = f"lease held by {printable(lapse.holder)} (token {lapse.token})"
+    return f"{lease} ended {format_duration(lapse.ended_ago)} ago: {printable(lapse.why)}"
 
 
 def _print_field(label: str, text: str) -> None:

@@ -27,7 +27,7 @@ SUMMARY = "Print events as they happen: a lease is queued, granted, renewed, rel
 NOTES = """
 The command runs until Ctrl-C. It survives node failures and leader changes, and reports when the service is not
 responding. Each line starts with the event's time, revision and kind. `~` marks an estimated time, because nodes
-running release 0.1 do not timestamp their events.
+running version 0.1 do not timestamp their events.
 
 --since replays past events. Every node retains the last 10,000 events, even across restarts. Older events are reported
 as missed.
@@ -180,7 +180,7 @@ def _describe_outage(cluster: ClusterStatus, endpoints: list[str]) -> str:
 
 
 class EventTimeEstimator:
-    """Estimates wall-clock times for events from release 0.1 nodes. Such events carry only a lease clock reading."""
+    """Estimates wall-clock times for events from version 0.1 nodes. Such events carry only a lease clock reading."""
 
     def __init__(self, endpoints: Sequence[str]) -> None:
         self._endpoints = endpoints

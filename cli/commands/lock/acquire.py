@@ -16,7 +16,7 @@ from ...claims import claims_at, conflicts_with, find_closed_ancestors, format_m
 from ...errors import diagnose_outage
 from ...names import quote_path
 from ...options import get_command_name
-from ...output import format_duration, print_error, printable
+from ...output import format_duration, pluralize, print_error, printable
 from .messages import report
 from .signals import TERMINATING, SignalReceiver
 
@@ -31,7 +31,7 @@ QUERY_TIMEOUT_S: Final = 2.0
 class Acquisition:
     """Acquires the lease on a background thread, leaving the main thread free to receive signals.
 
-    Once `done` is set, `outcome` is the lease, an exception, or None if the lease was taken and `--timeout` is 0.
+    Once `done` is set, `outcome` is the lease, an exception, or None if the name was not free and `--timeout` is 0.
     """
 
     def __init__(self, client: Client, options: argparse.Namespace, signals: SignalReceiver) -> None:
@@ -138,7 +138,7 @@ def _describe_blockers(client: Client, resources: Sequence[Resource]) -> str:
         )
     parts = list(holders.values())[:1]
     if len(holders) > 1:
-        parts.append(f"also blocked by {len(holders) - 1} more")
+        parts.append(f"also blocked by {pluralize(len(holders) - 1, 'other holder')}")
     if ahead:
         parts.append(f"{len(ahead)} ahead in the queue")
     return "; ".join(parts)
