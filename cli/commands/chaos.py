@@ -1,4 +1,4 @@
-"""`lessor chaos`: tests a cluster under injected faults and reports any violated guarantees."""
+"""`lessor chaos`: test a cluster under injected faults and report any violated guarantees."""
 
 import argparse
 import secrets
@@ -35,7 +35,7 @@ SUMMARY = "Test a cluster under faults: record every request and response of a c
 NOTES = """
 Several client processes exercise locks, semaphores, paths, elections, registers, the event feed, and a small database
 that rejects stale fencing tokens. Each records a timestamped history of its requests and responses. At the end the
-histories are checked for violated guarantees, and kept if there are any.
+histories are checked for violated guarantees, and are kept if any violations are found.
 
 With --local the command starts its own nodes, and kills, stops and pauses them. With --endpoints it tests an existing
 cluster and pauses only its own clients, never a node; you can inject faults yourself while it runs. The clients use
@@ -94,7 +94,11 @@ def register(commands: "Commands[Parser]") -> None:
         "--faults", metavar="TEXT", parse=non_empty_str, help="inject only faults whose name contains TEXT, e.g. `kill`"
     )
     parser.option(
-        "--seed", metavar="N", parse=non_negative_int, default_text="random", help="repeat a run with this seed"
+        "--seed",
+        metavar="N",
+        parse=non_negative_int,
+        default_text="random",
+        help="the random seed, to repeat an earlier run",
     )
     parser.option(
         "--report", metavar="FILE", parse=non_empty_str, help="write an HTML report with a timeline and the results"

@@ -18,7 +18,7 @@ from .status import describe_non_members, find_cluster_conflict, format_members
 SUMMARY: Final = "Initialize a cluster from nodes started with --join on empty data directories."
 NOTES: Final = """
 The command waits until all members are running, can reach each other and have matching options, and returns once a
-leader is elected. It is idempotent and exits with 0 if the cluster exists, so it is safe to run on every deployment.
+leader is elected. It succeeds if the cluster already exists, so it is safe to run on every deployment.
 
 If a node later loses its data directory, use `lessor member replace`, and keep all members in the node's --cluster.
 If the node lists only itself and the existing cluster cannot reach it, this command would create a second cluster.

@@ -112,7 +112,7 @@ def register(commands: "Commands[Parser]") -> None:
         "--service",
         metavar="KEY",
         parse=non_empty_str,
-        default_text="the one in DIR",
+        default_text="the key in DIR",
         help="the service's public key, or a file containing it",
     )
     parser.switch("--replace", help="replace existing keys")
@@ -153,7 +153,7 @@ def register(commands: "Commands[Parser]") -> None:
             for quota, text in QUOTAS.items():
                 hint = "0 for no limit"
                 if quota in ("bytes", "sessions"):
-                    hint = "0 for a quarter of the total, if the client has another quota"
+                    hint = "0 means a quarter of the total if any other quota is set"
                 parser.option(
                     f"--{quota}", metavar="N", parse=non_negative_int, default_text="unchanged", help=f"{text}; {hint}"
                 )

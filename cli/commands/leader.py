@@ -91,7 +91,7 @@ def _describe_unreachable(cluster: ClusterStatus, node_id: int) -> str:
     """Return a message saying that a node did not respond. If the node is a member, suggest adding its address."""
     addresses = [member.endpoint for status in cluster.responses for member in status.members if member.node == node_id]
     hint = f"; try adding {addresses[0]}" if addresses else ""
-    return f"node {node_id} did not respond at any of --endpoints{hint}"
+    return f"node {node_id} did not respond at any address in --endpoints{hint}"
 
 
 def _wait_for_new_leader(options: argparse.Namespace, before: ClusterStatus) -> int:

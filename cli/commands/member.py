@@ -17,9 +17,9 @@ from .status import describe_non_members, explain_unhealthy, find_cluster_confli
 
 SUMMARY: Final = "List the cluster's members, or change them one at a time, for example after losing a disk."
 NOTES: Final = """
-The change is not applied until the node has caught up and all members, including the node, can reach each other at the
-addresses to be stored. Grants then pause briefly, as they do after an election, and no leases are lost. The command
-returns once every responding member has applied the change. It is safe to retry, and exits with 0 if the change has
+The change is not applied until the node has caught up and all members, including that node, can reach each other at the
+resulting addresses. Grants then pause briefly, as they do after an election, and no leases are lost. The command
+returns once every responding member has applied the change. It is safe to retry, and succeeds if the change has
 already been made.
 """
 EXAMPLES: Final = """

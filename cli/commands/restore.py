@@ -31,7 +31,7 @@ all nodes with the --cluster and --cluster-name that you passed to this command.
 Semaphores, pins, registers and namespaces are restored. Sessions and leases are not, so clients have to start over. New
 fencing tokens are higher than any that the old cluster could have issued.
 
-Keys and rights stored in the cluster are restored too, and are listed. Repeat any revocations made since the backup.
+Keys and rights stored in the cluster are also restored and listed. Repeat any revocations made since the backup.
 
 --longest-lease: clients of the old cluster may still hold leases, including ones granted after the backup was taken, so
 the new cluster grants nothing for this long after it starts. A lease lasts for its TTL or, if it has none, for its

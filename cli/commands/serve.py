@@ -33,7 +33,7 @@ NOTES = """
 Ports: clients connect to the port in --cluster. The next four ports are used for peer traffic and the event feed.
 
 Bootstrap: start every node with --join, then run `lessor init` once. Without --join, nodes with empty data directories
-form a new cluster on their own, even if they have merely lost their data.
+form a new cluster on their own, even if they used to belong to another cluster and lost their data.
 
 Data: a data directory is permanently tied to one node ID. If it is lost, start the node with --join on an empty
 directory and run `lessor member replace`.

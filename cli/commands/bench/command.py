@@ -1,4 +1,4 @@
-"""`lessor bench`: measures the throughput and latency of acquiring and releasing leases."""
+"""`lessor bench`: measure the throughput and latency of acquiring and releasing leases."""
 
 import argparse
 import json
@@ -121,7 +121,8 @@ def run(options: argparse.Namespace) -> int:
         if not options.json:
             print(
                 f"measuring {_describe_service(options, filesystem)}; "
-                f"{options.processes} client process(es), {options.seconds:g} s per line",
+                f"{options.processes} client process{'' if options.processes == 1 else 'es'}, "
+                f"{options.seconds:g} s per run",
                 flush=True,
             )
         results = []
@@ -165,9 +166,9 @@ def _describe_service(options: argparse.Namespace, filesystem: str | None) -> st
     if options.endpoints:
         return f"the service at {','.join(options.endpoints)}"
     ignored = os.environ.get(env_var_for("--endpoints"))
-    hint = f", not the service in LESSOR_ENDPOINTS (for that, use --endpoints {ignored})" if ignored else ""
+    hint = f", not the service in LESSOR_ENDPOINTS (to measure it, pass --endpoints {ignored})" if ignored else ""
     encryption = ", encrypted" if options.secure else ""
-    return f"a new cluster of {options.nodes} node(s) on this machine, data on {filesystem}{encryption}{hint}"
+    return f"a new {options.nodes}-node cluster on this machine, data on {filesystem}{encryption}{hint}"
 
 
 @contextmanager

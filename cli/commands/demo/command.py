@@ -1,4 +1,4 @@
-"""`lessor demo`: runs three servers and four clients, kills the leader while a lease is held, and checks the result."""
+"""`lessor demo`: run three servers and four clients, kill the leader while a lease is held, and check the result."""
 
 import argparse
 import os
@@ -24,7 +24,7 @@ from .contender import NAMESPACE
 from .ledger import ENTER, Audit, LedgerReader, audit_ledger
 from .narrator import Narrator
 
-SUMMARY = "See lessor work in 15 seconds: the leader of three servers is killed while a client holds a lock."
+SUMMARY = "See lessor work in 15 seconds: start three servers and kill the leader while a client holds a lock."
 NOTES = """
 The demo starts three servers on free local ports, and four clients that compete for one lock. Whoever holds the lock
 writes to a shared file. The demo kills the leader while the lock is held, and later restarts it. Finally it checks the
@@ -34,7 +34,7 @@ file for overlapping holders and cleans up after itself.
   acquisitions        how many times the lock was acquired
   overlaps            how many times two clients held it at once
   tokens_increasing   whether each token was larger than all earlier ones
-  lease_survived      whether the leases held during the kill kept their tokens
+  lease_survived      whether the leases held when the leader was killed kept their tokens
   outage_ms           the longest time without a grant after the kill
 """
 EXAMPLES = """
@@ -57,8 +57,8 @@ OVERALL_TIMEOUT_S: Final = int(SECONDS_MAX) + 18
 FIRST_GRANT_TIMEOUT_S: Final = 20
 """Allows for starting the client processes, which can take several seconds on a busy machine."""
 RECENT_GRANT_NS: Final = 4_000_000
-"""If the lock was acquired less than this long ago, it will still be held when the signal reaches the leader, because
-the holder's work takes at least twice as long."""
+"""A lock acquired within this window will still be held when the signal reaches the leader, because the holder's work
+takes at least twice as long."""
 
 # Grant sparklines: the time covered by one bar, by the live view, and by the chart before and after the kill.
 BAR_NS: Final = 50_000_000
@@ -307,7 +307,7 @@ class Demo:
         narrator.print_line()
         narrator.print_step("grants", narrator.sparkline(_histogram(audit.grant_times_ns, start_ns, end_ns)))
         column = killed_ns // BAR_NS - start_ns // BAR_NS
-        narrator.print_step("", f"{'':{column}}^ the kill; each bar is {BAR_NS / 1e6:.0f} ms", "dim")
+        narrator.print_step("", f"{'':{column}}^ leader killed; each bar is {BAR_NS / 1e6:.0f} ms", "dim")
         holders = [holder for _, _, holder in audit.spans.values()]
         tally = ", ".join(f"{name} {holders.count(name)}" for name in CONTENDER_NAMES)
         narrator.print_check(f"{audit.acquisitions} acquisitions: {tally}", passed=audit.acquisitions > 0)

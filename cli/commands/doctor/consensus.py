@@ -10,7 +10,7 @@ from ...output import format_duration
 from .model import GOOD, Finding, ProbedCluster, format_nodes
 
 SETTLED_US: Final = 10_000_000
-"""A node with less uptime than this may not have connected to its peers yet, since it only retries every 5 seconds."""
+"""A node with less uptime than this may not have connected to its peers yet, since it retries only every 5 seconds."""
 
 
 def check_leader(cluster: ProbedCluster) -> list[Finding]:

@@ -30,7 +30,7 @@ def check_clocks(cluster: ProbedCluster) -> list[Finding]:
             drifts[node.response.node] = _measure_drift(earlier[node.endpoint], node)
     findings = []
     for node_id, ppm in _find_faulty_clocks(drifts, 2 * DRIFT_PPM_MAX).items():
-        text = f"the clock of {_format_machine(node_id)} runs {abs(ppm) / 10_000:.2g} % too {_format_direction(ppm)}"
+        text = f"the clock of {_format_machine(node_id)} runs {abs(ppm) / 10_000:.2g}% too {_format_direction(ppm)}"
         remedy = "fix its clock source; until then, leases can expire early or have two holders"
         findings.append(Finding(FAULT, "clocks", text, remedy, node_id))
     for node_id, ms in _find_faulty_clocks(skews, 2 * SKEW_MS_MAX).items():

@@ -37,7 +37,7 @@ class PollResult:
 
 
 class ClusterPoller:
-    """Polls a cluster, keeping the overview and the position in the event log between polls."""
+    """Polls a cluster, keeping the overview and the event cursor between polls."""
 
     def __init__(self, client: Client, endpoints: Sequence[str]) -> None:
         self._client = client
