@@ -29,8 +29,8 @@ a source checkout, because the simulator is part of the test suite.
 To catch runs with poor coverage, a run of 100 or more worlds also fails unless it reaches every common state, and a run
 of 2000 or more fails unless it reaches every interesting state.
 
---mutant injects a known bug. Without --worlds, the run starts at seed 1 and stops after the number of worlds within
-which that bug must be caught.
+--mutant injects a known bug. Without --worlds, the run starts at seed 1 and stops once the bug is caught or its
+budget of worlds is used up.
 """
 EXAMPLES = """
 lessor sim --worlds 2000 --jobs 2
@@ -51,7 +51,7 @@ ROOT: Final = Path(__file__).resolve().parents[2]
 
 
 class SourcesMissing(LessorError):
-    """The simulator is not installed with the package."""
+    """The simulator's sources are missing because this is not a source checkout."""
 
 
 def register(commands: "Commands[Parser]") -> None:
@@ -85,7 +85,7 @@ def register(commands: "Commands[Parser]") -> None:
         repeated=True,
         help="override world options, such as clients=1,loss=0",
     )
-    parser.switch("--shells", help="use the production actors and real files, not just the cores")
+    parser.switch("--shells", help="use the production actors and real files, not just the protocol state machines")
     parser.switch("--exhaustive", help="explore every execution of small worlds (takes minutes)")
     parser.option("--depth", metavar="N", parse=positive_int, help="with --exhaustive: stop after N steps")
     parser.switch("--trace", help="with --seed: print every event")
@@ -98,16 +98,14 @@ def run(options: argparse.Namespace) -> int:
     mutants = _load_swarm(options).MUTANTS
     if options.mutant == "list":
         for mutant in mutants.values():
-            print(f"{mutant.name:26} {mutant.checker.promise:4} in {mutant.worlds:4} worlds  {mutant.what}")
+            print(f"{mutant.name:26} {mutant.checker.guarantee:4} in {mutant.worlds:4} worlds  {mutant.description}")
         return exit_codes.OK
     if options.mutant and options.mutant not in mutants:
-        options.parser.error(f"unknown mutant {options.mutant!r}; `lessor sim --mutant list` lists them")
+        options.parser.error(f"unknown mutant {options.mutant!r}; see `lessor sim --mutant list`")
     if options.shells and options.shrink:
         options.parser.error("--shrink cannot be used with --shells")
     if not __debug__:
-        options.parser.error(
-            "the simulator requires assertions to be enabled; run Python without -O and PYTHONOPTIMIZE"
-        )
+        options.parser.error("the simulator requires assertions to be enabled; run Python without -O or PYTHONOPTIMIZE")
     if options.depth and not options.exhaustive:
         options.parser.error("--depth requires --exhaustive")
     if options.json and options.shrink:
@@ -157,7 +155,7 @@ def _run_one(options: argparse.Namespace) -> int:
     overrides = _parse_overrides(options)
     trace: list[str] = []
     verdict = swarm.run_seed(options.seed, swarm.ALL, options.mutant or "", overrides, trace if options.trace else None)
-    stats = swarm.Figures()
+    stats = swarm.Stats()
     stats.add(verdict)
     if options.json:
         print_json(_stats_to_json(stats, 0.0) | {"options": verdict.options, "trace": trace})
@@ -186,7 +184,7 @@ def _run_many(options: argparse.Namespace) -> int:
         seeds = swarm.until(seconds, seeds)
     if not options.json:
         print(f"running worlds from seed {first_seed}", flush=True)
-    stats = swarm.Figures()
+    stats = swarm.Stats()
     start = time.monotonic()
     last_redraw = 0.0
     for verdict in swarm.run_seeds(seeds, options.jobs, options.mutant or "", overrides):
@@ -217,7 +215,7 @@ def _run_many(options: argparse.Namespace) -> int:
 
 def _run_exhaustive(options: argparse.Namespace) -> int:
     exhaustive = _load("exhaustive")
-    if options.mutant and not exhaustive.shows(options.mutant):
+    if options.mutant and not exhaustive.can_expose(options.mutant):
         options.parser.error(f"--exhaustive cannot expose the mutant {options.mutant!r}")
     failed = False
     for report in exhaustive.explore_all(options.depth, options.mutant or ""):
@@ -263,11 +261,11 @@ def _show_progress(done: int, worlds: int | None, elapsed: float, seconds: float
 
 def _format_stats(stats: Any, elapsed: float) -> str:
     rate = f", {stats.worlds / elapsed:.1f} worlds/s" if elapsed else ""
-    total_states = len(_load("sometimes").EVERY)
+    total_states = len(_load("sometimes").ALL_STATES)
     return (
         f"{stats.worlds} worlds, {stats.virtual_s / 3600:.2f} virtual hours, {stats.packets} packets, "
         f"{stats.slots} slots, {stats.calls} calls, {sum(stats.faults.values())} faults, "
-        f"{total_states - len(stats.never)} of {total_states} interesting states reached; "
+        f"{total_states - len(stats.unreached)} of {total_states} interesting states reached; "
         f"{len(stats.failures)} failed{rate}"
     )
 
@@ -281,9 +279,9 @@ def _stats_to_json(stats: Any, elapsed: float) -> dict[str, Any]:
         "slots": stats.slots,
         "calls": stats.calls,
         "faults": dict(sorted(stats.faults.items())),
-        "sometimes": dict(sorted(stats.marks.items())),
-        "never": stats.never,
+        "sometimes": dict(sorted(stats.coverage.items())),
+        "never": stats.unreached,
         "failures": [
-            {"seed": verdict.seed, "promise": verdict.promise, "what": verdict.failure} for verdict in stats.failures
+            {"seed": verdict.seed, "promise": verdict.guarantee, "what": verdict.failure} for verdict in stats.failures
         ],
     }

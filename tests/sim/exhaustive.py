@@ -301,7 +301,7 @@ class MutantCase:
     """A mutant, a world large enough to expose it, and the expected length of the trace."""
 
     mutant: str
-    promise: str
+    guarantee: str
     steps: int
     bounds: Bounds = NO_LEARNERS
     check_disk: bool = True  # otherwise only the bug's consequences may reveal it
@@ -328,7 +328,7 @@ MUTANT_CASES = (
 """The bugs from tests/sim/mutants/registry.py that concern agreement between nodes and appear in a small world."""
 
 
-def shows(mutant: str) -> bool:
+def can_expose(mutant: str) -> bool:
     """Return whether a small world exposes this mutant."""
     return any(case.mutant == mutant for case in MUTANT_CASES)
 

@@ -65,7 +65,7 @@ def shrink(
             for seed in (best.verdict.seed, *range(failing.seed + 1, failing.seed + seeds)):
                 best.runs += 1
                 verdict = run_seed(seed, checkers, mutant, best.changes | change)
-                if verdict.promise == failing.promise:
+                if verdict.guarantee == failing.guarantee:
                     best = ShrinkResult(verdict, best.changes | change, best.runs)
                     progress = True
                     break

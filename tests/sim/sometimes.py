@@ -91,7 +91,7 @@ COMMON: Final = (
 SMALL_SWARM: Final = 100
 """Enough worlds to reach every common state, so that a small swarm can fail, too."""
 
-EVERY: Final = (*SOMETIMES, *FULL_MODEL_SOMETIMES)
+ALL_STATES: Final = (*SOMETIMES, *FULL_MODEL_SOMETIMES)
 """All required states, including those of full-model worlds."""
 
 RARE: Final = (
@@ -104,14 +104,14 @@ RARE: Final = (
 """Only 2 to 7 of 2,000 worlds reach these, so they are not required. `lessor sim --json` still counts them."""
 
 
-def never(marks: Counter[str]) -> list[str]:
+def unreached(coverage: Counter[str]) -> list[str]:
     """Return the states that were not reached."""
-    return [mark for mark in EVERY if not marks[mark]]
+    return [mark for mark in ALL_STATES if not coverage[mark]]
 
 
-def missed(marks: Counter[str], worlds: int) -> list[str]:
+def missed(coverage: Counter[str], worlds: int) -> list[str]:
     """Return the states that this many worlds should have reached but did not."""
-    return [mark for mark in never(marks) if worlds >= (SMALL_SWARM if mark in COMMON else LARGE_SWARM)]
+    return [mark for mark in unreached(coverage) if worlds >= (SMALL_SWARM if mark in COMMON else LARGE_SWARM)]
 
 
 class Coverage(Checker):

@@ -15,7 +15,7 @@ from typing import Any
 from .checkers.base import Checker, Violation
 from .checkers.catalogue import ALL
 from .mutants.registry import MUTANTS
-from .sometimes import missed, never
+from .sometimes import missed, unreached
 from .world import World
 
 # Importing a module registers its mutants. They are discovered, so that none can be left out by mistake.
@@ -42,14 +42,14 @@ class Verdict:
     calls: int = 0
     slots: int = 0
     options: str = ""
-    promise: str = ""
+    guarantee: str = ""
     failure: str = ""
     faults: Counter[str] = field(default_factory=Counter)
-    marks: Counter[str] = field(default_factory=Counter)
+    coverage: Counter[str] = field(default_factory=Counter)
 
 
 @dataclass(slots=True)
-class Figures:
+class Stats:
     """The results of many worlds."""
 
     worlds: int = 0
@@ -58,7 +58,7 @@ class Figures:
     calls: int = 0
     slots: int = 0
     faults: Counter[str] = field(default_factory=Counter)
-    marks: Counter[str] = field(default_factory=Counter)  # number of worlds that reached each
+    coverage: Counter[str] = field(default_factory=Counter)  # number of worlds that reached each
     failures: list[Verdict] = field(default_factory=list)
 
     def add(self, verdict: Verdict) -> None:
@@ -68,19 +68,19 @@ class Figures:
         self.calls += verdict.calls
         self.slots += verdict.slots
         self.faults += verdict.faults
-        self.marks.update(verdict.marks.keys())
+        self.coverage.update(verdict.coverage.keys())
         if verdict.failure:
             self.failures.append(verdict)
 
     @property
-    def never(self) -> list[str]:
+    def unreached(self) -> list[str]:
         """The interesting states that no world has reached."""
-        return never(self.marks)
+        return unreached(self.coverage)
 
     @property
     def missed(self) -> list[str]:
         """The states that this many worlds should have reached but did not."""
-        return missed(self.marks, self.worlds)
+        return missed(self.coverage, self.worlds)
 
 
 def run_world(world: World) -> Verdict:
@@ -89,9 +89,9 @@ def run_world(world: World) -> Verdict:
     try:
         world.run()
     except Violation as error:
-        verdict.promise, verdict.failure = error.promise, str(error)
+        verdict.guarantee, verdict.failure = error.guarantee, str(error)
     except AssertionError as error:
-        verdict.promise, verdict.failure = "client", f"an assertion of the client failed: {error!r}"
+        verdict.guarantee, verdict.failure = "client", f"an assertion of the client failed: {error!r}"
     except Exception as error:
         error.add_note(f"in the world of seed {world.seed}")
         raise
@@ -99,7 +99,7 @@ def run_world(world: World) -> Verdict:
     verdict.packets = world.network.packets
     verdict.calls = len(world.history.ops)
     verdict.slots = world.referee.state.applied_upto
-    verdict.faults, verdict.marks = world.fault_counts, world.marks
+    verdict.faults, verdict.coverage = world.fault_counts, world.coverage
     return verdict
 
 

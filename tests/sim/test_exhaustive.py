@@ -37,11 +37,11 @@ def test_a_world_with_timers_includes_the_catch_up_of_a_follower() -> None:
     assert report.messages == ("Accept", "Accepted", "Fetch", "Fetched", "Heartbeat", "Prepare", "Promise")
 
 
-@pytest.mark.parametrize("case", MUTANT_CASES, ids=lambda case: f"{case.mutant}-{case.promise}")
+@pytest.mark.parametrize("case", MUTANT_CASES, ids=lambda case: f"{case.mutant}-{case.guarantee}")
 def test_a_known_bug_is_found_with_a_shortest_trace(case: MutantCase) -> None:
     report = case.explore()
     print(report)
-    assert report.problem.startswith(case.promise), f"{MUTANTS[case.mutant].what}: not found\n{report}"
+    assert report.problem.startswith(case.guarantee), f"{MUTANTS[case.mutant].description}: not found\n{report}"
     assert len(report.trace) == case.steps, f"the shortest trace has another length\n{report}"
 
 

@@ -23,7 +23,7 @@ def first_caught(mutant: Mutant) -> Verdict | None:
     """Return the first world in which the mutant's own checker, alone, reports it."""
     for seed in range(FIRST_SEED, FIRST_SEED + mutant.worlds):
         verdict = run_seed(seed, (mutant.checker,), mutant.name)
-        if verdict.promise == mutant.checker.promise:
+        if verdict.guarantee == mutant.checker.guarantee:
             return verdict
     return None
 
@@ -36,23 +36,23 @@ def test_a_mutant_fits_the_present_code(name: str) -> None:
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", list(MUTANTS)[::EVERY])
-def test_only_its_own_checker_catches_a_mutant_under_its_promise(name: str) -> None:
+def test_only_its_own_checker_catches_a_mutant_under_its_guarantee(name: str) -> None:
     mutant = MUTANTS[name]
     caught = first_caught(mutant)
-    assert caught is not None, f"{mutant.checker.__name__} missed {mutant.what!r} in {mutant.worlds} worlds"
+    assert caught is not None, f"{mutant.checker.__name__} missed {mutant.description!r} in {mutant.worlds} worlds"
     own = {mutant.checker, *mutant.also}
     others = tuple(checker for checker in ALL if checker not in own)
-    violated = {run_seed(seed, others, name).promise for seed in range(FIRST_SEED, caught.seed + 1)} - {""}
+    violated = {run_seed(seed, others, name).guarantee for seed in range(FIRST_SEED, caught.seed + 1)} - {""}
     names = ", ".join(sorted(checker.__name__ for checker in own))
     print(f"{name}: caught in world {caught.seed}; without {names}: {', '.join(sorted(violated)) or '-'}")
-    assert mutant.checker.promise not in violated
+    assert mutant.checker.guarantee not in violated
     without = run_seed(caught.seed, (), name)
     # only the end of the world may notice that it does not settle, or a client that fails because of the bug
-    assert without.promise in ("", "liveness", "client"), without.promise
+    assert without.guarantee in ("", "liveness", "client"), without.guarantee
 
 
 @pytest.mark.parametrize(
-    ("name", "checkers", "promise"),
+    ("name", "checkers", "guarantee"),
     [
         ("two_holders", (Linearizable,), "linearizability"),
         ("release_by_name", (Linearizable,), "linearizability"),
@@ -61,21 +61,21 @@ def test_only_its_own_checker_catches_a_mutant_under_its_promise(name: str) -> N
         ("head_of_line_broken", (), "liveness"),
     ],
 )
-def test_checks_without_a_promise_can_fail(name: str, checkers: tuple[type[Checker], ...], promise: str) -> None:
-    assert any(run_seed(seed, checkers, name).promise == promise for seed in range(FIRST_SEED, FIRST_SEED + 200))
+def test_checks_without_a_guarantee_can_fail(name: str, checkers: tuple[type[Checker], ...], guarantee: str) -> None:
+    assert any(run_seed(seed, checkers, name).guarantee == guarantee for seed in range(FIRST_SEED, FIRST_SEED + 200))
 
 
 def test_every_checker_has_a_mutant_or_fails_above() -> None:
     assert {*ALL} - {mutant.checker for mutant in MUTANTS.values()} == {Linearizable}
 
 
-def test_additional_checkers_of_a_mutant_belong_to_the_same_promise() -> None:
+def test_additional_checkers_of_a_mutant_belong_to_the_same_guarantee() -> None:
     for mutant in MUTANTS.values():
-        assert {checker.promise for checker in mutant.also} <= {mutant.checker.promise}, mutant.name
+        assert {checker.guarantee for checker in mutant.also} <= {mutant.checker.guarantee}, mutant.name
         assert mutant.checker not in mutant.also
 
 
-def test_there_are_at_least_twenty_mutants_and_one_for_every_promise() -> None:
+def test_there_are_at_least_twenty_mutants_and_one_for_every_guarantee() -> None:
     assert len(MUTANTS) >= 20
-    promises = {mutant.checker.promise for mutant in MUTANTS.values()}
-    assert promises >= {checker.promise for checker in ALL if checker.promise.startswith("P")}
+    guarantees = {mutant.checker.guarantee for mutant in MUTANTS.values()}
+    assert guarantees >= {checker.guarantee for checker in ALL if checker.guarantee.startswith("P")}

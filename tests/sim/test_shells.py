@@ -14,7 +14,7 @@ from .actors import swarm
 from .actors.mutants import CHANGING_MEMBERS, MUTANTS
 from .actors.world import ShellWorld
 from .single_fault import HANGS, MachineFault
-from .swarm import Figures, run_world
+from .swarm import Stats, run_world
 
 pytestmark = pytest.mark.deep
 
@@ -37,24 +37,24 @@ def is_caught(name: str) -> bool:
     """Return whether the mutant's own checker, alone, reports it in one of the first worlds."""
     mutant = MUTANTS[name]
     verdicts = (swarm.run_seed(seed, (mutant.checker,), name) for seed in range(1, 1 + mutant.worlds))
-    return any(verdict.promise == mutant.checker.promise for verdict in verdicts)
+    return any(verdict.guarantee == mutant.checker.guarantee for verdict in verdicts)
 
 
 @pytest.mark.timeout(SECONDS + 120)
-def test_a_swarm_of_production_shells_keeps_every_promise() -> None:  # P1 to P10
+def test_a_swarm_of_production_shells_keeps_every_guarantee() -> None:  # P1 to P10
     first = int(os.environ.get("LESSOR_SHELLS_SEED", "1"))
     print(f"worlds from seed {first} on")
-    figures = Figures()
+    stats = Stats()
     for verdict in swarm.run_seeds(swarm.until(SECONDS, range(first, first + int(SECONDS * WORLDS_PER_SECOND)))):
-        figures.add(verdict)
+        stats.add(verdict)
         assert not verdict.failure, f"{verdict.failure}\nreproduce: {swarm.command(verdict.seed)}"
-    print(f"{figures.worlds} worlds, {figures.virtual_s:.0f} virtual seconds, {sum(figures.faults.values())} faults")
-    assert figures.slots, "no world has chosen anything"
-    assert not figures.missed, "interesting states that no world has reached"
+    print(f"{stats.worlds} worlds, {stats.virtual_s:.0f} virtual seconds, {sum(stats.faults.values())} faults")
+    assert stats.slots, "no world has chosen anything"
+    assert not stats.missed, "interesting states that no world has reached"
 
 
 @pytest.mark.parametrize("seed", FAILED_SEEDS)
-def test_a_shell_world_that_failed_before_keeps_every_promise(seed: int) -> None:
+def test_a_shell_world_that_failed_before_keeps_every_guarantee(seed: int) -> None:
     verdict = swarm.run_seed(seed)
     assert not verdict.failure, f"{verdict.failure}\nreproduce: {swarm.command(seed)}"
 
@@ -68,25 +68,25 @@ def test_another_node_leads_when_a_role_of_the_leader_hangs(hangs: Role) -> None
 
 
 def test_crashes_around_commits_lose_nothing() -> None:  # P1, P2
-    figures = Figures()
+    stats = Stats()
     changes = {"nodes": 3, "crash_at_commit": 0.1, "duration_ms": 1500}
     for seed in (1, 2, 3):
         verdict = swarm.run_seed(seed, changes=changes)
         assert not verdict.failure, f"{verdict.failure}\nreproduce: {swarm.command(seed, changes)}"
-        figures.add(verdict)
+        stats.add(verdict)
     for fault in ("crash before the commit", "crash between commit and send", "a torn transaction"):
-        assert figures.faults[fault], fault
+        assert stats.faults[fault], fault
 
 
 def test_nodes_join_and_leave_under_faults() -> None:  # P1
-    figures = Figures()
+    stats = Stats()
     for seed in range(1, 40):
         # after ten worlds of any kind, those in which a replacement has the time to finish
         changes = CHANGING_MEMBERS | {"duration_ms": 700} | ({"nodes": 3, "longer_ms": 2500} if seed > 10 else {})
         verdict = swarm.run_seed(seed, changes=changes)
         assert not verdict.failure, f"{verdict.failure}\nreproduce: {swarm.command(seed, changes)}"
-        figures.add(verdict)
-        if figures.marks["an endpoint taken over by a new node"] and figures.worlds >= 10:
+        stats.add(verdict)
+        if stats.coverage["an endpoint taken over by a new node"] and stats.worlds >= 10:
             return
     raise AssertionError("no world has replaced a node by one at the same endpoint")
 

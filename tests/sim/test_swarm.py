@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from .shrink import command
-from .swarm import Figures, Verdict, run_seed, run_seeds, until
+from .swarm import Stats, Verdict, run_seed, run_seeds, until
 
 SECONDS = float(os.environ.get("LESSOR_SWARM_SECONDS", "8"))
 """How long each part of the swarm runs; `LESSOR_SWARM_SECONDS=600 make test` runs a large one."""
@@ -33,20 +33,20 @@ def failure_message(verdict: Verdict) -> str:
 @pytest.mark.parametrize(
     "part", [0, *(pytest.param(part, marks=pytest.mark.deep) for part in range(1, DEEP_PARTS + 1))]
 )
-def test_a_swarm_keeps_every_promise(part: int) -> None:
+def test_a_swarm_keeps_every_guarantee(part: int) -> None:
     first = int(os.environ.get("LESSOR_SWARM_SEED", "1")) + part * 1_000_000_000
     print(f"worlds from seed {first} on")
-    figures = Figures()
+    stats = Stats()
     seconds = 4 * SECONDS if part else SECONDS
     for verdict in run_seeds(until(seconds, range(first, first + int(seconds * WORLDS_PER_SECOND)))):
-        figures.add(verdict)
+        stats.add(verdict)
         assert not verdict.failure, failure_message(verdict)
-    print(f"{figures.worlds} worlds, {figures.virtual_s:.0f} virtual seconds, {sum(figures.faults.values())} faults")
-    assert not figures.missed, "interesting states that no world has reached"
+    print(f"{stats.worlds} worlds, {stats.virtual_s:.0f} virtual seconds, {sum(stats.faults.values())} faults")
+    assert not stats.missed, "interesting states that no world has reached"
 
 
 @pytest.mark.parametrize("seed", failed_seeds())
-def test_a_world_that_failed_before_keeps_every_promise(seed: int) -> None:
+def test_a_world_that_failed_before_keeps_every_guarantee(seed: int) -> None:
     # some failed before nodes could have different limits and messages could arrive in any order
     for changes in ({}, {"uneven": 0, "any_order": 0}):
         verdict = run_seed(seed, changes=changes)

@@ -20,7 +20,7 @@ from .clock import MS, Clock
 from .mutants.registry import MUTANTS
 from .options import Options, parse
 from .shrink import OFF, command, shrink
-from .sometimes import COMMON, EVERY, LARGE_SWARM, RARE, SMALL_SWARM
+from .sometimes import ALL_STATES, COMMON, LARGE_SWARM, RARE, SMALL_SWARM
 from .swarm import Verdict, run_seed
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -123,23 +123,23 @@ def test_a_run_reports_how_many_interesting_states_it_reached(wide: int, capsys:
     main(["sim", "--seed", "9", *arguments])
     main(["sim", "--seed", "9", "--worlds", "1", *arguments])
     verdict = run_seed(9, changes={"wide": wide, "duration_ms": 300, "limits": ()})
-    expected = (str(len({*verdict.marks} & {*EVERY})), str(len(EVERY)))
+    expected = (str(len({*verdict.coverage} & {*ALL_STATES})), str(len(ALL_STATES)))
     assert re.findall(r"(\S+) of (\d+) interesting states", capsys.readouterr().out) == [expected, expected]
 
 
 @pytest.mark.parametrize(
     ("worlds", "required"),
-    [(SMALL_SWARM - 1, ()), (SMALL_SWARM, COMMON), (LARGE_SWARM - 1, COMMON), (LARGE_SWARM, EVERY)],
+    [(SMALL_SWARM - 1, ()), (SMALL_SWARM, COMMON), (LARGE_SWARM - 1, COMMON), (LARGE_SWARM, ALL_STATES)],
 )
 def test_a_swarm_that_misses_an_interesting_state_fails(
     worlds: int, required: tuple[str, ...], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def without(mark: str) -> int:
-        verdict = Verdict(1, marks=Counter(state for state in EVERY if state != mark))
+        verdict = Verdict(1, coverage=Counter(state for state in ALL_STATES if state != mark))
         monkeypatch.setattr(swarm, "run_seeds", lambda *_: [verdict] * worlds)
         return main(["sim"])
 
-    for mark in EVERY:
+    for mark in ALL_STATES:
         assert without(mark) == (mark in required)
         assert (f"FAILED  never reached: {mark}\n" in capsys.readouterr().out) == (mark in required)
 
@@ -153,7 +153,7 @@ def test_a_mutant_is_searched_in_as_many_worlds_as_it_promises(
     def run(seeds: Iterable[int], jobs: int, mutant: str, changes: object) -> list[Verdict]:
         assert mutant == name
         searched.extend(seeds)
-        return [Verdict(7, promise="P3", failure="P3: caught")]
+        return [Verdict(7, guarantee="P3", failure="P3: caught")]
 
     monkeypatch.setattr(swarm, "run_seeds", run)
     assert main(["sim", "--mutant", name]) == 1
@@ -178,15 +178,15 @@ def test_every_marked_state_is_required_or_listed_as_rare() -> None:
     sources = "".join(path.read_text() for path in Path(__file__).parent.rglob("*.py"))
     marked = {mark for call in re.findall(r"\bmark\((.*)\)", sources) for mark in re.findall(r'"([a-z -]+)"', call)}
     assert len(marked) > 50
-    assert marked <= {*EVERY, *RARE}
+    assert marked <= {*ALL_STATES, *RARE}
 
 
 @pytest.mark.deep
 def test_a_failing_world_is_shrunk_and_fails_in_the_same_way() -> None:
     name = "clock_runs_fast"
-    failing = next(verdict for seed in range(1, 200) if (verdict := run_seed(seed, ALL, name)).promise == "P4")
+    failing = next(verdict for seed in range(1, 200) if (verdict := run_seed(seed, ALL, name)).guarantee == "P4")
     result = shrink(Options.draw(Random(failing.seed)), failing, mutant=name)
-    assert result.verdict.promise == "P4"
+    assert result.verdict.guarantee == "P4"
     assert len(result.changes) > 3
     changes = parse(result.command.split("--set ")[1].removesuffix(" --trace"))
     assert run_seed(result.verdict.seed, ALL, name, changes) == result.verdict

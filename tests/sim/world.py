@@ -113,7 +113,7 @@ class World:
         self.sends_early = False  # for a mutant
         self.machine_fault: MachineFault | None = None  # drawn if None; for a mutant
         self.propagated_errors: tuple[type[BaseException], ...] = (Violation,)
-        self.marks: Counter[str] = Counter()
+        self.coverage: Counter[str] = Counter()
         self.fault_counts: Counter[str] = Counter()
         self.members = tuple(range(1, self.options.nodes + 1))
         self.events: list[tuple[int, int, Callable[..., None], tuple[Any, ...]]] = []
@@ -207,13 +207,13 @@ class World:
             callback(*args)
         self.now_us = end_us
 
-    def violation_error(self, promise: str, detail: str) -> Violation:
+    def violation_error(self, guarantee: str, detail: str) -> Violation:
         """Return a violation stamped with the current time."""
-        return Violation(promise, f"{detail} (at {self.now_us / 1000:.3f} ms)")
+        return Violation(guarantee, f"{detail} (at {self.now_us / 1000:.3f} ms)")
 
     def mark(self, state: str) -> None:
         """Record that an interesting state was reached."""
-        self.marks[state] += 1
+        self.coverage[state] += 1
 
     def count_fault(self, fault: str) -> None:
         """Count a fault and add it to the trace."""

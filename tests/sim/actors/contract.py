@@ -78,7 +78,7 @@ class Arrivals:
 class ActorContract(Checker):
     """Compares each turn of an actor with the messages it received and the effects its core requested."""
 
-    promise = "shell"
+    guarantee = "shell"
 
     def __init__(self, world: "World") -> None:
         super().__init__(world)

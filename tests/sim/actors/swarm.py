@@ -6,12 +6,12 @@ from typing import Any
 
 from .. import shrink, swarm
 from ..checkers.base import Checker
-from ..swarm import Figures, Verdict, run_world, until
+from ..swarm import Stats, Verdict, run_world, until
 from .mutants import MUTANTS
 from .world import CHECKERS as ALL
 from .world import ShellWorld
 
-__all__ = ["ALL", "MUTANTS", "Figures", "Verdict", "command", "run_seed", "run_seeds", "until"]
+__all__ = ["ALL", "MUTANTS", "Stats", "Verdict", "command", "run_seed", "run_seeds", "until"]
 
 
 def run_seed(

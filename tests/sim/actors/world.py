@@ -568,9 +568,9 @@ class ShellWorld(World):
         assert store is None
         return WatchedDirectory(path, identity, self.running, joins=joins)
 
-    def violation_error(self, promise: str, detail: str) -> Violation:
+    def violation_error(self, guarantee: str, detail: str) -> Violation:
         """Record the violation as well, because raising it inside an actor would only stop that node."""
-        violated = super().violation_error(promise, detail.replace(str(self.root), "..."))
+        violated = super().violation_error(guarantee, detail.replace(str(self.root), "..."))
         self.violation = self.violation or violated
         return violated
 

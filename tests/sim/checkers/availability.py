@@ -11,7 +11,7 @@ MAX_OUTAGE_MS: Final = 3_000
 class Availability(Checker):
     """Checks that a hung role or a blocked port on one machine causes only a brief outage."""
 
-    promise = "serves"
+    guarantee = "serves"
 
     def unavailable(self, for_us: int, fault: str) -> None:
         if for_us > MAX_OUTAGE_MS * 1000:

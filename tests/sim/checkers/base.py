@@ -25,17 +25,17 @@ def fingerprint(state: StateMachine) -> str:
 
 
 class Violation(AssertionError):
-    """A guarantee was violated. `promise` is its number (such as "P3") or the name of the check."""
+    """A guarantee was violated. `guarantee` is its number (such as "P3") or the name of the check."""
 
-    def __init__(self, promise: str, detail: str) -> None:
-        super().__init__(f"{promise}: {detail}")
-        self.promise = promise
+    def __init__(self, guarantee: str, detail: str) -> None:
+        super().__init__(f"{guarantee}: {detail}")
+        self.guarantee = guarantee
 
 
 class Checker:
     """Observes a world. Subclasses override the hooks they need; the other hooks are never called."""
 
-    promise = ""
+    guarantee = ""
     full_model: ClassVar[bool | None] = None
     """True: full-model worlds only. False: basic worlds only (exclusive claims on single names). None: both."""
 
@@ -44,7 +44,7 @@ class Checker:
 
     def fail(self, detail: str) -> Violation:
         """Return a violation for the caller to raise."""
-        return self.world.violation_error(self.promise, detail)
+        return self.world.violation_error(self.guarantee, detail)
 
     def founded(self) -> None:
         """The log starts from a state that an operator has made, not from the empty one."""
@@ -105,7 +105,7 @@ class Checker:
 
 
 HOOKS = tuple(
-    name for name in vars(Checker) if not name.startswith("_") and name not in ("promise", "fail", "full_model")
+    name for name in vars(Checker) if not name.startswith("_") and name not in ("guarantee", "fail", "full_model")
 )
 
 

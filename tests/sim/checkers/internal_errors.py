@@ -9,7 +9,7 @@ from .base import Checker
 class NoInternalErrors(Checker):
     """Treats any exception in a core as a bug, even if the node stops safely."""
 
-    promise = "stops"
+    guarantee = "stops"
 
     def role_failed(self, node: Node, role: Role, error: Exception) -> None:
         detail = f"the {role.name.lower()} of node {node.number} raised {type(error).__name__}: {error}"

@@ -23,7 +23,7 @@ DRIFT = limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
 class Linearizable(Checker):
     """Checks the clients' requests and responses after the run, without access to the log."""
 
-    promise = "linearizability"
+    guarantee = "linearizability"
     full_model = False
 
     def finished(self) -> None:

@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 class OperatorSafety(Checker):
     """Checks the rules of bootstrap, admission, membership changes and upgrades, which P1 to P11 do not cover."""
 
-    promise = "operated"
+    guarantee = "operated"
 
     def __init__(self, world: "World") -> None:
         super().__init__(world)

@@ -36,7 +36,7 @@ IN_DOUBT_US = 3_000_000
 class ResourceBounds(Checker):
     """Measures the tables of every role while a world runs, and checks that they are empty at its end."""
 
-    promise = "P10"
+    guarantee = "P10"
 
     def __init__(self, world: "World") -> None:
         super().__init__(world)

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 class HostileInput(Checker):
     """A node survives every packet, passes no hostile message to a role, and counts each."""
 
-    promise = "P11"
+    guarantee = "P11"
 
     def hostile(self, node: "Node", kind: str, reached: Sequence[Any], counted: int, error: Exception | None) -> None:
         if error is not None:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 class Agreement(Checker):
     """One value per slot and ballot, one chosen value and one state per slot, one sequence of events."""
 
-    promise = "P1"
+    guarantee = "P1"
 
     def __init__(self, world: "World") -> None:
         super().__init__(world)

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 class RollbackSafety(Checker):
     """The node has lost promises and votes, so a majority with it may not know what was chosen."""
 
-    promise = "P1"
+    guarantee = "P1"
 
     def acceptor_sends(self, node: "Node", sends: Sequence[Send]) -> None:
         older = self.world.disk_rollback

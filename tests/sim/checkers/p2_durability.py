@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 class Durability(Checker):
     """Compares each message of an acceptor and each ballot of a proposer with the node's own disk."""
 
-    promise = "P2"
+    guarantee = "P2"
 
     def acceptor_sends(self, node: "Node", sends: Sequence[Send]) -> None:
         disk = node.disk

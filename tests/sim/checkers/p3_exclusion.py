@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 class Exclusion(Checker):
     """As long as a client may consider a lease held, it must be the only live grant of that name in the log."""
 
-    promise = "P3"
+    guarantee = "P3"
     full_model = False
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:

@@ -26,7 +26,7 @@ DRIFT = limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
 class MinimumDuration(Checker):
     """The lease clock never advances more than true time between two slots, and no grant expires early."""
 
-    promise = "P4"
+    guarantee = "P4"
 
     def __init__(self, world: "World") -> None:
         super().__init__(world)

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 class Fencing(Checker):
     """Simulates a fenced store. The newest holder writes first, followed by all stale ones."""
 
-    promise = "P5"
+    guarantee = "P5"
     full_model = False
 
     def __init__(self, world: "World") -> None:

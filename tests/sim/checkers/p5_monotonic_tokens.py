@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 class MonotonicTokens(Checker):
     """Checks tokens both in the log and as clients receive them."""
 
-    promise = "P5"
+    guarantee = "P5"
 
     def __init__(self, world: "World") -> None:
         super().__init__(world)

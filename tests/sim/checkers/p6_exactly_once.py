@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 class ExactlyOnce(Checker):
     """Records the first response to each request, and traces each change to the command that caused it."""
 
-    promise = "P6"
+    guarantee = "P6"
 
     def __init__(self, world: "World") -> None:
         super().__init__(world)

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 class Fairness(Checker):
     """Keeps its own queue for every name."""
 
-    promise = "P7"
+    guarantee = "P7"
     full_model = False
 
     def __init__(self, world: "World") -> None:

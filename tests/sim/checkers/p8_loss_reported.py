@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 class LossReported(Checker):
     """After each turn of a client's engine, no held lease is past its deadline, and the engine wakes for the next."""
 
-    promise = "P8"
+    guarantee = "P8"
 
     def client_turn(self, client: "SimClient") -> None:
         protocol = client.protocol

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 class DefiniteOutcomes(Checker):
     """Traces every grant to its call by the holder name, which is unique to the call."""
 
-    promise = "P9"
+    guarantee = "P9"
 
     def __init__(self, world: "World") -> None:
         super().__init__(world)

@@ -59,7 +59,7 @@ class Mutant:
     """A known bug, the checker that must catch it, and the number of worlds that this may take."""
 
     name: str
-    what: str
+    description: str
     checker: type[Checker]
     worlds: int
     patched: Patch

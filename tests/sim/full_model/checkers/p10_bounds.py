@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 class FullModelBounds(Checker):
     """Counts all records and walks through every queue."""
 
-    promise = "P10"
+    guarantee = "P10"
     full_model = True
 
     def __init__(self, world: "World") -> None:

@@ -34,7 +34,7 @@ def _claims_by_task(state: StateMachine) -> object:
 class RestoreEquivalence(Checker):
     """Keeps a twin of the state that is restored from a snapshot every few slots."""
 
-    promise = "P1"
+    guarantee = "P1"
     full_model = True
 
     def __init__(self, world: "World") -> None:

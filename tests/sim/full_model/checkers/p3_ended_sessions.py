@@ -12,7 +12,7 @@ from .view import slot_views
 class EndedSessions(Checker):
     """Checks each lease that ended because an operator ended its session."""
 
-    promise = "P3"
+    guarantee = "P3"
     full_model = True
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:

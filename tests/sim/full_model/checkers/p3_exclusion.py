@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 class FullModelExclusion(Checker):
     """Compares all grants with each other and with the leases that clients consider held."""
 
-    promise = "P3"
+    guarantee = "P3"
     full_model = True
 
     def __init__(self, world: "World") -> None:
@@ -84,7 +84,7 @@ class FullModelExclusion(Checker):
 class LockDelay(Checker):
     """After a lease expires or is broken, its names must not be granted until the namespace's lock delay has passed."""
 
-    promise = "P3"
+    guarantee = "P3"
     full_model = True
 
     def __init__(self, world: "World") -> None:

@@ -19,7 +19,7 @@ CHANGES = (CreateNamespace, AlterNamespace, DropNamespace)
 class NamespaceSettings(Checker):
     """Compares each claim and each session with its request and with the settings of its namespace."""
 
-    promise = "P4"
+    guarantee = "P4"
     full_model = True
 
     def __init__(self, world: "World") -> None:

@@ -14,7 +14,7 @@ from .view import View, slot_views
 class HolderNotified(Checker):
     """Compares each lease before and after a slot with the notices to its session."""
 
-    promise = "P4"
+    guarantee = "P4"
     full_model = True
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 class PinnedLeases(Checker):
     """Derives the expected pins from the requests and responses."""
 
-    promise = "P4"
+    guarantee = "P4"
     full_model = True
 
     def __init__(self, world: "World") -> None:

@@ -20,7 +20,7 @@ ENDS = ("released", "expired", "broken")
 class FencedRegisters(Checker):
     """Follows the events in order: grants, writes and ends."""
 
-    promise = "P5"
+    guarantee = "P5"
     full_model = True
 
     def __init__(self, world: "World") -> None:

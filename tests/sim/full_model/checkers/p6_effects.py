@@ -61,7 +61,7 @@ UNAMBIGUOUS_EVENTS = ("written", "erased", "pinned", "unpinned", "semaphore_upda
 class AtomicTransactions(Checker):
     """Compares the effects that a slot's responses report with its events."""
 
-    promise = "P6"
+    guarantee = "P6"
     full_model = True
 
     def __init__(self, world: "World") -> None:
@@ -155,7 +155,7 @@ def _implied_events(operation: Any, step_result: Any) -> list[tuple[Any, ...]]:
 class TargetedEffects(Checker):
     """Every claim that is broken, adopted or amended must be the target of a command in the same slot."""
 
-    promise = "P6"
+    guarantee = "P6"
     full_model = True
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
@@ -205,7 +205,7 @@ def _targets(operation: Any, event: "Event") -> bool:
 class SessionTakeover(Checker):
     """A session is taken over only with its key, and its former owner can do nothing with it."""
 
-    promise = "P6"
+    guarantee = "P6"
     full_model = True
 
     def __init__(self, world: "World") -> None:

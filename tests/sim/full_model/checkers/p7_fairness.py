@@ -27,7 +27,7 @@ TaskKey = tuple[int, int, int]
 class FullModelFairness(Checker):
     """Compares all waiting claims with each other after each slot."""
 
-    promise = "P7"
+    guarantee = "P7"
     full_model = True
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
@@ -70,7 +70,7 @@ class FullModelFairness(Checker):
 class DeadlockDetection(Checker):
     """Builds the wait-for graph of tasks: a deadlock must be reported exactly when a claim would close a cycle."""
 
-    promise = "P7"
+    guarantee = "P7"
     full_model = True
 
     def __init__(self, world: "World") -> None:
