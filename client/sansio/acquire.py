@@ -78,7 +78,7 @@ class AcquireTable:
                     poll(remaining)
                 else:
                     acquires = [self.waiting[claim] for claim in sorted(self.waiting)]
-                    on_done([Waiting.from_acquire(acquire) for acquire in acquires if not acquire.is_observer])
+                    on_done([Waiting.of(acquire) for acquire in acquires if not acquire.is_observer])
 
             self._session.call(Ping(tuple(batch)), on_done=done, deadline_ms=deadline_ms)
 

@@ -122,7 +122,7 @@ class Waiting:
     waiters_ahead: int
 
     @classmethod
-    def from_acquire(cls, acquire: Acquire) -> "Waiting":
+    def of(cls, acquire: Acquire) -> "Waiting":
         """Build the public view of a pending acquire."""
         claim = acquire.operation
         path = claim.resources[0].path

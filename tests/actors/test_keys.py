@@ -136,7 +136,7 @@ def test_error_reports_a_node_without_keys(single: Keyed) -> None:
     with lessor.embedded() as plain:
         with (
             lessor.connect(plain.endpoints, key=single.key("alice"), request_timeout=300) as client,
-            pytest.raises(lessor.KeyRefused, match="uses no keys; connect without one"),
+            pytest.raises(lessor.KeyRefused, match="does not use keys; connect without one"),
         ):
             client.leases()
         counts = plain._node.counters.counts

@@ -370,10 +370,10 @@ def test_a_node_that_lost_its_journal_cannot_vote_and_stops_with_the_reason(
     caplog.clear()
 
     reason = cluster.startup_error(lost)
-    assert f"knows node {lost} by a different journal than the new one in {cluster.data(lost)}" in reason
+    assert f"different journal on record for node {lost} than the new one in {cluster.data(lost)}" in reason
     assert "using an empty directory (docs/operations.md" in reason
     wait_ports_released(cluster.endpoints[lost])
-    with pytest.raises(ForeignDatabase, match=f"knows node {lost} by a different journal"):
+    with pytest.raises(ForeignDatabase, match=f"different journal on record for node {lost}"):
         cluster.start(lost)  # as a supervisor would
 
     assert not [line for line in caplog.messages if " leads under " in line], "its vote was counted"

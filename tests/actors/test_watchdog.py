@@ -43,7 +43,7 @@ def test_a_node_that_opens_its_data_is_alive_until_the_deadline() -> None:
     for _ in range(STARTUP_TIMEOUT_S):
         watchdog.check()
         assert systemd.last.keys() == {"WATCHDOG", "EXTEND_TIMEOUT_USEC", "STATUS"}
-    with pytest.raises(NodeHung, match="did not open its data"):
+    with pytest.raises(NodeHung, match="storage did not open"):
         watchdog.check()
 
 

@@ -171,27 +171,27 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
             HeldInterval("a", 1, 0.1, 2.0),
             HeldInterval("b", 2, 0.1, 2.0),
         ],
-        "2 units of pool were held, more than 1",
+        "2 units of pool were held, but the limit is 1",
     ),
     "granted while it is held": (
         feed.check_mutual_exclusion,
         [*HANDOVER, told(1, "granted", 1), told(2, "granted", 2)],
-        "door was granted under token 2 while 1 held it",
+        "door was granted (token 2) while held by token 1",
     ),
     "granted while it is held, after a gap": (
         feed.check_mutual_exclusion,
         [*HANDOVER, FeedGap("o1", 1, 5), told(6, "granted", 1), told(7, "granted", 2)],
-        "door was granted under token 2 while 1 held it",
+        "door was granted (token 2) while held by token 1",
     ),
     "granted while it is held by one who was not told": (
         feed.check_mutual_exclusion,
         [not_granted("a", UNKNOWN), got("b", 2, 0.0), told(1, "granted", 1), told(2, "granted", 2, holder="b")],
-        "door was granted under token 2 while 1 held it",
+        "door was granted (token 2) while held by token 1",
     ),
     "too many units by tokens": (
         feed.check_mutual_exclusion,
         [got("a", 1, 0.0, POOL), got("b", 2, 0.0, POOL), told(1, "granted", 1), told(2, "granted", 2)],
-        "token 2 got units of pool beyond its limit of 1",
+        "granting token 2 exceeded the limit of 1 on pool",
     ),
     "lost too early": (
         leases.check_lease_duration,
@@ -206,7 +206,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     "granted too early": (
         leases.check_lease_duration,
         [got("a", 1, 0.0), got("b", 2, 3.9)],
-        "door was granted to b (token 2) 1.000 s before the lease of a (token 1) expired",
+        "door was granted to b (token 2) 1.000 s before the lease held by a (token 1) expired",
     ),
     "a smaller token": (leases.check_token_order, [got("a", 2, 0.0), got("b", 1, 1.0)], "b got token 1 after a had"),
     "a smaller token for the next in the queue": (
@@ -240,12 +240,12 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
             *[got("a", 1, 0.0), not_granted("b", UNKNOWN), not_granted("a", UNKNOWN, POOL)],
             *[told(1, "granted", 1), told(2, "granted", 2)],
         ],
-        "door was granted to a more often than requested: 1",
+        "a was granted door more often than requested (1 extra)",
     ),
     "written twice": (
         feed.check_at_most_once,
         [RegisterWrite("a", "door", 1, "x", 1.0, 1.1, OK, 2), told(2, "written", 1), told(3, "written", 1)],
-        "2 writes of register door took effect, but only 1 were requested",
+        "register door was written more often (2) than requested (1)",
     ),
     "an old token is accepted": (
         writes.check_fenced_store,
@@ -313,7 +313,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     "a write without an event": (
         feed.check_completeness,
         [told(1, "granted", 1), put("x", 2, 0.0)],
-        "no observer received revision 2, a write of r",
+        "no observer received revision 2, a write to r",
     ),
     "a grant without an event": (
         feed.check_completeness,

@@ -115,7 +115,7 @@ def test_nothing_is_overwritten_without_the_overwrite_flag(
     (tmp_path / "new" / "node1").mkdir(parents=True)
     result = restore(backup, "--longest-lease", "0")
     assert result.code == exit_codes.USAGE
-    assert f"{tmp_path / 'new' / 'node1'} exists" in result.err
+    assert f"{tmp_path / 'new' / 'node1'} already exists" in result.err
     assert "is a directory" in run("backup", str(tmp_path), "--endpoints", service).err
     assert "no such directory" in run("backup", str(tmp_path / "no" / "file"), "--endpoints", service).err
 

@@ -73,8 +73,8 @@ def test_bench_ignores_the_endpoints_in_the_environment(
         assert done.code == 0, done.err
         assert client.acquire("y", ttl=5).token == before + 1, "there was no other grant"
     first = done.out.splitlines()[0]
-    assert first.startswith("measuring a new cluster of 1 node(s) on this machine, data on ")
-    assert f"not the service in LESSOR_ENDPOINTS (for that, use --endpoints {service})" in first
+    assert first.startswith("measuring a new 1-node cluster on this machine, data on ")
+    assert f"not the service in LESSOR_ENDPOINTS (to measure it, pass --endpoints {service})" in first
 
 
 def test_bench_reports_a_service_that_does_not_answer(run: Run) -> None:

@@ -28,7 +28,7 @@ def test_break_by_name_ends_the_lease_and_the_holder_learns_why(service: str, cl
     lease = client.acquire("x", ttl=60)
     result = run("break", "x", "--reason", "host h7 is gone", "--yes", "--endpoints", service)
     assert result.code == exit_codes.OK
-    assert f"broken: token {lease.token} of tester on 'x'" in result.out
+    assert f"broken: lease on 'x' in namespace 'default' (tester, token {lease.token})" in result.out
     until(lambda: lease.loss is Loss.BROKEN, "the holder to notice")
     assert "host h7 is gone" in lease.lost_reason
 
@@ -90,7 +90,7 @@ def test_break_asks_for_a_confirmation_on_a_terminal(
     terminal_input.write(answer)
     terminal_input.seek(0)
     result = run("break", "asked", "--reason", "r", "--endpoints", service)
-    assert f"token {lease.token} of tester on 'asked'" in result.err
+    assert f"lease on 'asked' in namespace 'default' (tester, token {lease.token})" in result.err
     assert "An unreachable holder keeps working until then. Break the lease? [y/N]" in result.err
     assert result.code == (exit_codes.OK if broken else exit_codes.FAILED)
     assert (client.validate(lease.token) is None) == broken

@@ -221,7 +221,7 @@ def test_a_reader_that_lets_the_write_ahead_log_grow(deployment: Deployment, mon
 @pytest.mark.parametrize(
     ("name", "expected", "setting", "value"),
     [
-        ("state_full", "2 of at most 2 sessions", "limits.SESSIONS_MAX", 2),
+        ("state_full", "2 of 2 sessions", "limits.SESSIONS_MAX", 2),
         ("state_nearly_full", "once full, it rejects additions", "diagnostics.capacity.STATE_WARNING_RATIO", 0),
         ("disk_slow", "a dedicated disk", "diagnostics.capacity.JOURNAL_SLOW_US", 0),
         ("disk_too_slow", "replace the disk", "diagnostics.capacity.JOURNAL_STUCK_US", 0),

@@ -171,12 +171,12 @@ def test_without_a_majority_the_number_of_needed_nodes_is_reported() -> None:
     alone = status(1, leader=0, role="candidate", unseen=[2, 3])
     reported = problems(probe(alone, UNREACHABLE_ERROR, UNREACHABLE_ERROR))
     assert [finding.check for finding in reported] == ["endpoints", "endpoints", "leader"]
-    assert "1 of 3 nodes respond, and 2 are needed" in reported[2].text
+    assert "1 of 3 nodes responded, and 2 are needed" in reported[2].text
 
 
 def test_a_majority_without_a_leader_is_a_fault() -> None:
     expect_problem(
-        probe(*[status(node, leader=0) for node in ENDPOINTS]), FAULT, "leader", "though 3 of 3 nodes respond"
+        probe(*[status(node, leader=0) for node in ENDPOINTS]), FAULT, "leader", "though 3 of 3 nodes responded"
     )
 
 
@@ -258,7 +258,7 @@ def test_a_descriptor_shortage_and_a_full_state_are_reported() -> None:
     )
     counters = (*status(2).counters, Counter("state_bytes", limits.STATE_BYTES_MAX - 1))
     expect_problem(
-        probe(*[status(node, counters=counters) for node in ENDPOINTS]), FAULT, "progress", "511 MiB of at most 512 MiB"
+        probe(*[status(node, counters=counters) for node in ENDPOINTS]), FAULT, "progress", "511 MiB of 512 MiB"
     )
 
 
@@ -297,12 +297,12 @@ def with_rates(*rates: float, took_ns: int = 1_000_000) -> ProbeResult:
 
 def test_a_clock_at_a_wrong_rate_is_a_fault() -> None:
     assert not problems(with_rates(1.0003, 1.0, 0.9995))
-    expect_problem(with_rates(1.0, 1.03, 1.0), FAULT, "clocks", "the clock of node 2 runs 2.9 % too fast")
-    expect_problem(with_rates(1.0, 1.0, 0.98), FAULT, "clocks", "the clock of node 3 runs 2 % too slow")
+    expect_problem(with_rates(1.0, 1.03, 1.0), FAULT, "clocks", "the clock of node 2 runs 2.9% too fast")
+    expect_problem(with_rates(1.0, 1.0, 0.98), FAULT, "clocks", "the clock of node 3 runs 2% too slow")
 
 
 def test_if_all_clocks_differ_in_the_same_way_the_clock_of_this_machine_is_wrong() -> None:
-    expect_problem(with_rates(1.02, 1.02, 1.02), FAULT, "clocks", "the clock of this machine runs 1.9 % too slow")
+    expect_problem(with_rates(1.02, 1.02, 1.02), FAULT, "clocks", "the clock of this machine runs 1.9% too slow")
     result = probe(status(1), status(2), status(3))
     result = dataclasses.replace(result, wall_ns=result.wall_ns + 5 * SECOND_NS)
     expect_problem(result, WARNING, "clocks", "the wall clock of this machine is 5.0s fast")
@@ -365,7 +365,9 @@ def test_real_clusters_with_all_nodes_one_down_and_no_majority(doctor: Callable[
         cluster.kill(3)
         expect_output(cluster.endpoints, exit_codes.FAILED, "node 3 is not responding", "only 2 of 3 nodes are running")
         with paused(cluster.pid(2)):
-            expect_output(cluster.endpoints, exit_codes.FAILED, "no leader is known: 1 of 3 nodes respond", "3 faults")
+            expect_output(
+                cluster.endpoints, exit_codes.FAILED, "no leader is known: 1 of 3 nodes responded", "3 faults"
+            )
 
 
 def test_json_has_the_findings_and_the_nodes(service: str, doctor: Callable[..., CliResult]) -> None:

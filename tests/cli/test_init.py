@@ -106,10 +106,10 @@ def test_founder_of_a_grown_cluster_does_not_bootstrap_again_after_losing_its_da
     deployment.grow()
     token = deployment.token()
     deployment.wipe(1)
-    assert "knows node 1 by a different journal" in deployment.startup_error(1, [1])
+    assert "journal on record for node 1" in deployment.startup_error(1, [1])
     for other in (2, 3):
         deployment.nodes[other].stop()
-    assert "knows node 1 by a different journal" in deployment.startup_error(1, [1]), "at every later start, also alone"
+    assert "journal on record for node 1" in deployment.startup_error(1, [1]), "at every later start, also alone"
     for other in (2, 3):
         deployment.start(other)
     assert deployment.token() > token
@@ -142,7 +142,7 @@ def test_empty_nodes_stop_when_a_restored_node_contacts_them(deployment, tmp_pat
     empty = [deployment.start(node) for node in (2, 3)]
     deployment.start(1, data=tmp_path / "new/node1")
     for node in empty:
-        assert "by a different journal" in str(node.wait(60)[1])
+        assert "different journal on record" in str(node.wait(60)[1])
     deployment.start(2, data=tmp_path / "new/node2")
     assert deployment.token() > limits.RESTORE_COUNTER_GAP
 

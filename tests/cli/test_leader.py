@@ -66,9 +66,9 @@ def test_an_impossible_transfer_is_refused_with_the_reason(cluster: Cluster, ser
     leader, result = transfer(cluster, run, "--to", "{leader}")
     assert (result.code, result.out) == (exit_codes.OK, f"node {leader} is already the leader\n")
     for args, endpoints, message in (
-        (("--to", "9"), cluster.endpoints, "node 9 did not respond at any of --endpoints"),
+        (("--to", "9"), cluster.endpoints, "node 9 did not respond at any address in --endpoints"),
         ((), service, "the cluster has only one node"),
-        ((), DEAD_ENDPOINT, "no node answers; start the nodes, or correct --endpoints"),
+        ((), DEAD_ENDPOINT, "no node is responding; start the nodes, or correct --endpoints"),
     ):
         _, result = transfer(cluster, run, *args, endpoints=endpoints)
         assert (result.code, result.err) == (exit_codes.FAILED, f"lessor leader transfer: {message}\n")
@@ -81,7 +81,7 @@ def test_error_suggests_the_address_of_a_leader_missing_from_the_endpoints(clust
         leader = cluster.wait_for_leader()
         others = [cluster.endpoint_of(node) for node in (1, 2, 3) if node != leader]
         result = run("leader", "transfer", "--endpoints", ",".join(others))
-        expected = f"the leader: node {leader} did not respond at any of --endpoints; try adding tcp://"
+        expected = f"the leader: node {leader} did not respond at any address in --endpoints; try adding tcp://"
         return result if expected in result.err else None
 
     assert until(refused, "the leader is named").code == exit_codes.FAILED

@@ -268,7 +268,9 @@ def test_an_impossible_change_is_refused_with_the_reason(make_cluster: Callable[
             and is_refused("node 7 is not a member; the members are 1, 2, 3", "replace", "7")
         ):
             members.nodes.pop(stopped).stop()
-            return is_refused(f"only node {leader} would; start node {stopped} first", "remove", str(remaining))
+            return is_refused(
+                f"only node {leader} would be available; start node {stopped} first", "remove", str(remaining)
+            )
         return False
 
     until(all_refused, "a cluster that keeps its leader")
@@ -279,7 +281,7 @@ def test_command_fails_if_no_node_responds(kind: str, run: Run) -> None:
     node = ["1"] if kind == "remove" else []
     result = run("member", kind, *node, "--endpoints", DEAD_ENDPOINT, "--request-timeout", "0.1")
     assert result.code == exit_codes.FAILED
-    assert result.err == f"lessor member {kind}: no node answers; start the nodes, or correct --endpoints\n"
+    assert result.err == f"lessor member {kind}: no node is responding; start the nodes, or correct --endpoints\n"
 
 
 def test_with_keys_the_others_must_know_the_key_of_a_new_node(

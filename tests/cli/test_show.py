@@ -44,7 +44,7 @@ def test_show_lists_all_readers_and_the_queue(
         queue = [(waiter["place"], waiter["holder"], waiter["mode"]) for waiter in details["waiting"]]
         assert queue == [(1, "tester", "write"), (2, "other", "read")]
         text = run("show", "cat", "--endpoints", service).out
-        for expected in ("holders:     2", "shelf 1", "1. tester, for", "2. other, read, for"):
+        for expected in ("holders:     2", "shelf 1", "1. tester, waiting for", "2. other, read, waiting for"):
             assert expected in text
         first.release()
         second.release()
@@ -148,7 +148,7 @@ def test_show_reports_how_long_and_why_a_name_is_closed(service: str, client: le
         target_args = ("--namespace", "delayed", "--endpoints", service)
         result = run("show", "x", *target_args)
         assert result.code == exit_codes.FAILED
-        assert f"last lapse:  token {lease.token} of late ended" in result.out
+        assert f"last lapse:  lease held by late (token {lease.token}) ended" in result.out
         assert "its disk is full" in result.out
         assert "stays closed for" in result.err
         details = run("show", "x", "--json", *target_args).json

@@ -88,7 +88,7 @@ def test_status_fails_unless_a_majority_responds(service: str, run: Run) -> None
     assert "only 1 of 3" in result.err
     result = run("status", "--endpoints", DEAD_ENDPOINT)
     assert result.code == exit_codes.FAILED
-    assert "no node answers" in result.err
+    assert "no node is responding" in result.err
 
 
 def test_status_prints_counters_on_request(service: str, run: Run) -> None:

@@ -70,7 +70,7 @@ def test_top_shows_holders_queues_and_losses(service: str, client: lessor.Client
 def test_top_reports_an_unresponsive_service(run: Run) -> None:
     result = run("top", "--once", "--endpoints", DEAD_ENDPOINT)
     assert result.code == exit_codes.FAILED
-    assert result.out.startswith("no node answers")
+    assert result.out.startswith("no node is responding")
 
 
 @pytest.mark.deep
@@ -181,7 +181,7 @@ def test_top_continues_after_an_outage(tmp_path: Path) -> None:
         client.acquire("nightly", ttl=600, detached=True)
         terminal.read_until("nightly")
         cluster.kill(1)
-        terminal.read_until("no node answers")
+        terminal.read_until("no node is responding")
         terminal.read_until("nightly")
         cluster.restart(1)
         terminal.read_until("leader: node 1")

@@ -49,11 +49,11 @@ def test_threads_patched_by_eventlet_are_refused_with_a_remedy(node: Embedded) -
     done = run(
         "-c", "import eventlet; eventlet.monkey_patch(); import lessor; lessor.connect()", endpoints=node.endpoints
     )
-    assert "LessorError: eventlet has replaced the threads" in done.stderr
+    assert "LessorError: eventlet has monkey-patched threading" in done.stderr
     assert "Use eventlet.monkey_patch(thread=False)" in done.stderr
 
 
 def test_threads_patched_by_an_unknown_library_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("_thread.start_new_thread", lambda *_: 1 / 0)
-    with pytest.raises(lessor.LessorError, match="a library has replaced the threads"):
+    with pytest.raises(lessor.LessorError, match="a library has monkey-patched threading"):
         lessor.connect("tcp://127.0.0.1:7411")

@@ -14,7 +14,7 @@ from lessor.client.sansio.records import LeaseRecord
 from lessor.client.shared.connection import BaseConnection
 from lessor.client.shared.lease import BaseLease
 from lessor.client.states import LeaseState, Loss
-from lessor.client.views import LeaseView, lease_view
+from lessor.client.views import LeaseView, build_lease_view
 from lessor.core.errors import BadRequest
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimInfo, ClaimPhase
@@ -195,7 +195,7 @@ def test_a_renewal_extends_remaining_and_the_expire_time(frozen: dict[str, int])
 
 
 def view_of(info: ClaimInfo) -> LeaseView:
-    return lease_view(info, CLOCK_MS, NOW_MS + 27_500)
+    return build_lease_view(info, CLOCK_MS, NOW_MS + 27_500)
 
 
 def test_a_view_shows_what_the_service_returned(frozen: dict[str, int]) -> None:
@@ -232,7 +232,7 @@ def test_the_holder_stops_before_others_consider_the_lease_over(frozen: dict[str
     mine = lease()
     anchor = mine._protocol.anchor
     info = described(since_ms=CLOCK_MS, expires_at_ms=CLOCK_MS + 30_000)
-    theirs = lease_view(info, anchor.clock_ms, anchor.estimate_expiry_ms(info.expires_at_ms))
+    theirs = build_lease_view(info, anchor.clock_ms, anchor.estimate_expiry_ms(info.expires_at_ms))
     nothing = dt.timedelta(0)
     assert mine.expire_time_with_safety_gap(nothing) < theirs.expire_time_with_safety_gap(nothing)
     assert mine.expire_time_with_safety_gap(GAP) + 2 * GAP < theirs.expire_time_with_safety_gap(GAP)

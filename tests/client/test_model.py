@@ -496,7 +496,7 @@ def _deadlock_of_threads(client: lessor.Client, looker: lessor.Client) -> Any:
 
 def test_a_truncated_deadlock_report_states_how_much_is_omitted() -> None:
     own = ChainLink("me", "n", ("a", "b"), 1)
-    with pytest.raises(lessor.DeadlockDetected, match="would deadlock: 7 more <- 'a/b' of me") as caught:
+    with pytest.raises(lessor.DeadlockDetected, match=r"would deadlock: 7 more <- 'a/b' \(me\)") as caught:
         check_result(DeadlockDetected((own,), 7))
     assert (caught.value.circle, caught.value.left_out) == ((own,), 7)
 

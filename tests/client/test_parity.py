@@ -226,7 +226,7 @@ def test_an_unknown_keyword_argument_is_reported_with_the_public_function(api: A
 def test_reprs_are_readable(api: Any) -> None:
     client = api.connect("tcp://127.0.0.1:7411", "reports", holder="me")
     shown = {
-        client: "<Client 'reports' holder='me' of tcp://127.0.0.1:7411>",
+        client: "<Client 'reports' holder='me' at tcp://127.0.0.1:7411>",
         client.lock(("users", "42")): "<Lock 'users/42'>",
         client.lock_all(["a", "b"]): "<Lock 'a', 'b'>",
         client.election("e"): "<Election 'e'>",

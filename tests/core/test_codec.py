@@ -336,7 +336,7 @@ def test_a_field_may_reach_its_limit_but_not_exceed_it(cls: type) -> None:
         largest = max_value(of)
         assert from_list([*good[:position], largest, *good[position + 1 :]])
         for larger in [largest + largest[:1], largest * 2]:
-            with pytest.raises(Malformed, match=f"more than {of.bound}"):
+            with pytest.raises(Malformed, match=f"exceeds {of.bound}"):
                 pytest.fail(f"{name} holds {from_list([*good[:position], larger, *good[position + 1 :]])}")
 
 
@@ -344,7 +344,7 @@ def test_a_string_limit_counts_bytes_not_characters() -> None:
     bound = limits.NAME_BYTES_MAX
     assert from_list([43, ["é" * (bound // 2)], 0, 0, 0])
     for name in ("é" * (bound // 2) + "x", "€" * (bound // 3 + 1), "😀" * bound):
-        with pytest.raises(Malformed, match="more than 1024 bytes"):
+        with pytest.raises(Malformed, match="string exceeds 1024 bytes"):
             from_list([43, [name], 0, 0, 0])
 
 
@@ -354,7 +354,7 @@ def test_an_extra_or_missing_field_is_refused(cls: type) -> None:
     needed = sum(field.default is dataclasses.MISSING for field in fields)
     good = [to_list(random_instance(Random(1), cls))[0], *[0] * len(fields)]
     for items in ([*good, 0], [*good, None], [*good, *good[1:], 0], good[:needed] if needed else [*good, 1]):
-        with pytest.raises(Malformed, match="fields, got"):
+        with pytest.raises(Malformed, match="wrong number of fields"):
             from_list(items)
 
 

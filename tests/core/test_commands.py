@@ -396,7 +396,7 @@ def test_steps_that_change_different_things_can_be_combined() -> None:
         (PurgeRegisters("n", A, below=True, version=3), "a version can be given only for a single register"),
         (PurgeRegisters("", (), below=True), "a namespace must not be empty"),  # the rules of keys are stored there
         (Allow("ann", b"", (), bytes_max=limits.STATE_BYTES_MAX + 1), "the bytes quota must be between 0 and"),
-        (KeepAlive((1, 1, 0, 0)), "only a gateway merges pings"),
+        (KeepAlive((1, 1, 0, 0)), "KeepAlive is reserved for gateways"),
     ],
 )
 def test_every_other_limit_has_a_clear_error(operation: Any, field: str) -> None:

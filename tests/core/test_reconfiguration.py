@@ -107,7 +107,7 @@ def test_a_new_node_is_refused_if_one_port_is_closed_in_one_direction(sender, re
     network = Network()
     network.start(4, 4)
     network.closed.add((sender, at(receiver), role))
-    assert f"node {sender} cannot reach node {receiver} at {at(receiver)} (that port + {int(role)})" in network.outcome(
+    assert f"node {sender} cannot reach node {receiver} at {at(receiver)} (port offset {int(role)})" in network.outcome(
         ADD
     )
     assert not network.to_proposer
@@ -135,7 +135,7 @@ def test_a_change_that_would_cost_the_majority_is_refused(request_):
     network = Network()
     network.start(4, 4)
     del network.hosts[at(2)]
-    assert "would; start node 2 first" in network.outcome(request_)
+    assert "would be available; start node 2 first" in network.outcome(request_)
 
 
 def test_a_cluster_of_one_can_grow_and_one_of_two_cannot_replace_a_node():
@@ -143,7 +143,7 @@ def test_a_cluster_of_one_can_grow_and_one_of_two_cannot_replace_a_node():
     first.start(4, 4)
     assert len(first.outcome(ADD).voters) == 2
     second.start(2, 2)
-    assert "only node 1 would; add another node first" in second.outcome(
+    assert "only node 1 would be available; add another node first" in second.outcome(
         ChangeMember(1, ChangeKind.REPLACE, 2, "", 77, 0)
     )
 

@@ -309,7 +309,7 @@ def test_p2_a_standby_that_takes_over_must_have_every_commit(
     if behind:
         for _ in range(2):
             with pytest.raises(
-                ForeignDatabase, match=r"has only 4 of the 6 commits of node 1: .*; otherwise, replace node 1 "
+                ForeignDatabase, match=r"has only 4 of the 6 commits from node 1: .*; otherwise, replace node 1 "
             ):
                 open_directory(path, postgres_url(standby))
         assert slots(path, postgres_url(server)) == [1, 2, 3, 4], "the former primary can still be used"

@@ -71,7 +71,7 @@ def test_connected_clients_are_served_when_descriptors_run_short(node: "subproce
 
         for each in clients[DESCRIPTORS // 4 :]:
             each.close()
-        read_until(node, "enough file descriptors again")
+        read_until(node, "descriptors are available again")
         assert lease.held
 
 

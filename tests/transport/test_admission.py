@@ -83,9 +83,7 @@ def test_the_end_of_the_descriptor_shortage_is_logged(
     assert "file descriptors are running out" in caplog.text
     assert "enough" not in caplog.text
     limits.append(PLENTY)
-    until(
-        lambda: port.turn() is not None and "enough file descriptors again" in caplog.text, "the recovery to be logged"
-    )
+    until(lambda: port.turn() is not None and "descriptors are available" in caplog.text, "the recovery to be logged")
     assert port.counts["descriptors_short"] == 0
 
 

@@ -100,7 +100,7 @@ def test_errors_never_reveal_file_contents(keys: Path) -> None:
     [
         ("service.key", "no private key 'service'; create it with `lessor keys new service`"),
         ("node-1.key", "no private key 'node-1'; create it with `lessor keys new node-1`"),
-        ("node-1.pub", "no public key for node 1, node-1.pub"),
+        ("node-1.pub", "no public key for node 1"),
     ],
 )
 def test_a_node_says_which_key_is_missing(keys: Path, missing: str, reason: str) -> None:
@@ -143,7 +143,7 @@ def public_key(private: Path) -> str:
 @pytest.mark.parametrize(
     ("make", "reason"),
     [
-        (lambda path: path.symlink_to("gone"), "a link to a file that does not exist"),
+        (lambda path: path.symlink_to("gone"), "it is a broken symlink"),
         (lambda path: path.symlink_to(path.name), "cannot read the key"),
         (os.mkfifo, "is not a regular file"),
         (Path.mkdir, "is not a regular file"),
@@ -228,7 +228,7 @@ def test_only_a_node_without_state_needs_the_keys_of_all_members(keys: Path, cap
     with pytest.raises(BadRequest, match="no public key for node 2"):
         directory.require_member_keys([1, 2])
     directory.require_member_keys([1, 2], has_state=True)
-    assert "node-2.pub; copy it there unless that node was removed" in caplog.text
+    assert "(node-2.pub); copy it there unless that node was removed" in caplog.text
 
 
 def test_new_key_trusts_the_current_service_key_but_not_a_retired_one(
