@@ -1,4 +1,7 @@
-"""The imperative shell around a core: step through a batch, commit once, then send. Only this module enforces P2."""
+"""The imperative shell around a core: step through a batch, commit once, then send.
+
+This module alone ensures that nothing is sent before it is durable (P2 in docs/guarantees.md).
+"""
 
 import logging
 import random

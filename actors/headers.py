@@ -23,7 +23,7 @@ class Headers(PeerJournals):
         """The peers that the proposer has seen in the last few seconds."""
         self.unreachable: tuple[tuple[int, tuple[int, ...]], ...] = ()
         """(node, roles) pairs for the peer ports that the acceptor cannot connect to."""
-        self.last_disowned = (0, 0)
+        self.last_mismatch = (0, 0)
         """The last peer to report a different data directory for this node, and the time of that report."""
         self._lock = threading.RLock()
         super().__init__()

@@ -36,7 +36,7 @@ from ..transport.ingress.inspection import close_ports
 from ..transport.packets import Sender
 from ..transport.ports import AddressInUse
 from ..transport.security.keys import KeyDirectory
-from ..transport.sockets import Context, SecureContext, Socket, bind_router, end_context, make_context
+from ..transport.sockets import Context, SecureContext, Socket, bind_router, make_context, terminate_context
 from .acceptor import AcceptorShell
 from .base import SavedState, Shell, Supervisor
 from .expiry_timer import ExpiryTimerShell
@@ -281,7 +281,7 @@ class Node:
             self._persist_refusal(error)
             self._fail("identity", error)
         elif not admission.is_joining:
-            self._headers.last_disowned = peer, now_ms()
+            self._headers.last_mismatch = peer, now_ms()
             self.counters.warn(
                 "called_a_stranger",
                 f"node {peer} has a different data directory on record for node {node}. If this node was replaced, "
@@ -319,7 +319,7 @@ class Node:
     def _close(self) -> None:
         if self._authenticator is not None:
             self._authenticator.stop()
-        end_context(self.context)
+        terminate_context(self.context)
         self.directory.close()
 
 

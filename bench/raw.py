@@ -134,4 +134,4 @@ class RawClient:
 
     def close(self) -> None:
         self._dealer.close()
-        sockets.end_context(self._context)
+        sockets.terminate_context(self._context)

@@ -54,7 +54,7 @@ def subscribe(endpoint: str, subscribers: int) -> None:
         for socket in (*connections, *feeds):
             socket.close()
         print(count, flush=True)
-    sockets.end_context(context)
+    sockets.terminate_context(context)
 
 
 @contextmanager

@@ -76,7 +76,7 @@ def _fetch_from(endpoint: str, timeout: float) -> Generator[BackupChunk, None, N
     finally:
         sockets.close_monitor(dealer, monitor)
         dealer.close()
-        sockets.end_context(context)
+        sockets.terminate_context(context)
 
 
 def _fetch_chunk(

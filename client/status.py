@@ -173,7 +173,7 @@ def _query(endpoints: list[str], request: _Request, timeout: float, key: KeyFile
     try:
         return _query_all(context, endpoints, request, timeout)
     finally:
-        sockets.end_context(context)
+        sockets.terminate_context(context)
 
 
 def _query_all(context: sockets.Context, endpoints: list[str], request: _Request, timeout: float) -> ClusterStatus:

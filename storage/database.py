@@ -36,7 +36,7 @@ class Schema:
         exclusive: whether this process is the database's only reader while it is open.
         deferred: the first migration that is postponed until `Database.upgrade`, so that older releases can still open
             the database.
-        deferred_next: the first migration that is postponed until a second upgrade.
+        second_deferred: the first migration that is postponed until a second upgrade.
     """
 
     kind: str
@@ -44,11 +44,11 @@ class Schema:
     irreplaceable: bool
     exclusive: bool = False
     deferred: str = ""
-    deferred_next: str = ""
+    second_deferred: str = ""
 
     def next_deferred(self, applied: Collection[str]) -> str | None:
         """Return the first deferred migration that is not in `applied`, or None."""
-        return next((name for name in (self.deferred, self.deferred_next) if name and name not in applied), None)
+        return next((name for name in (self.deferred, self.second_deferred) if name and name not in applied), None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,7 +61,7 @@ class Owner:
 
 
 def define_schema(
-    kind: str, *, irreplaceable: bool, exclusive: bool = False, deferred: str = "", deferred_next: str = ""
+    kind: str, *, irreplaceable: bool, exclusive: bool = False, deferred: str = "", second_deferred: str = ""
 ) -> Schema:
     """Return a new schema whose first migration creates the `meta` table, which records the owner."""
     migrations = Migrations(f"lessor.{kind}")
@@ -71,7 +71,7 @@ def define_schema(
         columns = {"id": int, "kind": str, "cluster": str, "node": int, "incarnation": int, "checksum": int}
         db.table("meta").create(columns, pk="id", not_null=columns.keys() - {"id"})
 
-    return Schema(kind, migrations, irreplaceable, exclusive, deferred, deferred_next)
+    return Schema(kind, migrations, irreplaceable, exclusive, deferred, second_deferred)
 
 
 def checksum(*columns: object) -> int:

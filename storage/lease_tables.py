@@ -40,7 +40,7 @@ from .database import (
 from .event_table import EventTable
 
 SCHEMA: Final = define_schema(
-    "leases", irreplaceable=False, deferred="m002_state_version_2", deferred_next="m006_byte_quotas"
+    "leases", irreplaceable=False, deferred="m002_state_version_2", second_deferred="m006_byte_quotas"
 )
 
 ROW_BYTES: Final = 256
@@ -255,14 +255,14 @@ class _Format:
 
 _FORMATS: Final = {
     SCHEMA.deferred: _Format({}),
-    SCHEMA.deferred_next: _Format(
+    SCHEMA.second_deferred: _Format(
         {name: _ADDED_COLUMNS[name] for name in ("header", "sessions", "claims")} | {"lapses": {"cause": ""}}
     ),
     None: _Format(_ADDED_COLUMNS),
 }
 """The format to use, keyed by the database's pending migration."""
 
-_REQUIRED_BY_VERSION: Final = {SCHEMA.deferred: versions.REASON_CODES, SCHEMA.deferred_next: versions.BYTE_QUOTAS}
+_REQUIRED_BY_VERSION: Final = {SCHEMA.deferred: versions.REASON_CODES, SCHEMA.second_deferred: versions.BYTE_QUOTAS}
 """The state version that requires each deferred migration. Below that version, a node can still be downgraded."""
 
 

@@ -78,7 +78,7 @@ class LoopEngine:
         self._detach_from_loop()
         try:
             if (context := self._pump.close()) is not None:
-                sockets.end_context(context, wait_s=0)  # never block the event loop
+                sockets.terminate_context(context, wait_s=0)  # never block the event loop
         finally:
             self._stopped.set()
 
@@ -129,7 +129,7 @@ class LoopEngine:
             log.exception("client shutdown failed")
         finally:
             if (context := self._pump.close()) is not None:
-                sockets.end_context(context)
+                sockets.terminate_context(context)
             self._stopped.set()
             forget_engine(self)
 

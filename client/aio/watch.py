@@ -225,4 +225,4 @@ class WatchSet:
 def _close_feed(feed: Feed) -> None:
     context = feed.close()
     if context is not None:
-        sockets.end_context(context, wait_s=0)  # never block the event loop
+        sockets.terminate_context(context, wait_s=0)  # never block the event loop

@@ -68,7 +68,7 @@ class Dispatcher:
         elif lease is not None and isinstance(operation, Release):
             self._leases.release(lease, on_done=on_done, deadline_ms=deadline_ms)
         else:
-            self._session.call(operation, on_done=done, deadline_ms=deadline_ms).foreign_token = lease is None
+            self._session.call(operation, on_done=done, deadline_ms=deadline_ms).uses_external_token = lease is None
 
     def _send_destructive(
         self, operation: Operation, tokens: list[int], reason: str, *, on_done: ResultCallback, deadline_ms: int | None

@@ -73,7 +73,7 @@ class Protocol:
             on_session_expired=self._on_session_expired,
             on_target_changed=lambda: self._pings.poll_all_soon(),  # noqa: PLW0108 - created below
             on_fatal_error=self.fail_all,
-            on_replaced=self._on_cluster_replaced,
+            on_cluster_replaced=self._on_cluster_replaced,
         )
         self._requests = requests = RequestTable(endpoints, random=random, hooks=hooks, probe=probe)
         self._session = session = SessionManager(

@@ -35,7 +35,9 @@ class LeaseResumer:
         self._adopt = adopt
         self._abandoned = False
         self._lease: LeaseRecord | None = None
-        protocol.call(Validate(ticket.token), on_done=self._on_validated, deadline_ms=deadline_ms).foreign_token = True
+        protocol.call(
+            Validate(ticket.token), on_done=self._on_validated, deadline_ms=deadline_ms
+        ).uses_external_token = True
 
     def abandon(self) -> None:
         """Stop because the caller is no longer waiting, and release the lease if it was already adopted."""
@@ -56,7 +58,7 @@ class LeaseResumer:
 
     def _send_adopt(self) -> None:
         call = self._protocol.call(Adopt(self._ticket.token), on_done=self._on_adopted, deadline_ms=self._deadline_ms)
-        call.foreign_token = True
+        call.uses_external_token = True
 
     def _on_adopted(self, result: ResultOrError) -> None:
         if not isinstance(result, ClaimStatus) or result.phase != ClaimPhase.HELD:

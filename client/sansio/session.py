@@ -367,7 +367,7 @@ def _can_resend(call: Call) -> bool:
 def _result_after_reset(call: Call, reason: str) -> ResultOrError:
     match call.operation:
         # A foreign token, such as one from a ticket, may belong to the new cluster and may still be held.
-        case Release() | Renew() | Adopt() | Validate() if not call.foreign_token:
+        case Release() | Renew() | Adopt() | Validate() if not call.uses_external_token:
             return NotHeld()
         case Cancel():
             return Cancelled(ClaimPhase.GONE)

@@ -258,5 +258,5 @@ class _WakeableFeed:
         """Close the feed and the waker. Safe to call again, even after an interrupted call."""
         context = self.feed.close()
         if context is not None:
-            sockets.end_context(context)
+            sockets.terminate_context(context)
         self.waker.close()

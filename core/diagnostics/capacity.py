@@ -85,10 +85,12 @@ def _check_descriptors(status: StatusResponse) -> Iterator[Condition]:
     node, fd_limit, connections = status.node, status.counter("descriptors_max"), status.counter("connections_open")
     remedy = "raise its limit (LimitNOFILE or `ulimit -Hn`) and restart it"
     if status.counter("descriptors_short"):
-        yield ConditionKind.NO_DESCRIPTORS.create(node, f"node {node} has no file descriptors for more clients", remedy)
+        yield ConditionKind.DESCRIPTORS_EXHAUSTED.create(
+            node, f"node {node} has no file descriptors for more clients", remedy
+        )
     elif fd_limit and connections > DESCRIPTORS_WARNING_RATIO * fd_limit:
         cause = f"node {node} has {connections} connections and a limit of {fd_limit} open files"
-        yield ConditionKind.FEW_DESCRIPTORS.create(node, cause, remedy)
+        yield ConditionKind.DESCRIPTORS_LOW.create(node, cause, remedy)
 
 
 def _check_state_size(status: StatusResponse) -> Iterator[Condition]:

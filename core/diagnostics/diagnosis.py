@@ -34,7 +34,7 @@ _RECOMPUTED_KINDS: Final = (
     ConditionKind.NO_MAJORITY,
     ConditionKind.NO_LEADER,
     ConditionKind.MEMBER_DOWN,
-    ConditionKind.NO_SPARE,
+    ConditionKind.NO_FAULT_TOLERANCE,
 )
 _STORES: Final = {Role.ACCEPTOR: "journal", Role.LEARNER: "lease tables"}
 
@@ -56,7 +56,7 @@ class Observations:
     vitals: Vitals = Vitals()
     configured: tuple[tuple[int, str], ...] = ()  # the members listed in `--cluster`
     contacted: bool = False  # whether an existing cluster has contacted this node
-    disowned_by: int = 0  # a peer that recently reported a different data directory for this node
+    mismatch_reported_by: int = 0  # a peer that recently reported a different data directory for this node
     closed_until_ms: int = 0  # after a restore, the lease clock time at which grants resume
 
 
@@ -120,7 +120,7 @@ def _check_progress(status: StatusResponse, observations: Observations) -> Itera
     if observations.closed_until_ms:
         # An upper bound: the lease clock advances only with the log, which does not grow in an idle cluster.
         seconds = -((status.clock_ms - observations.closed_until_ms) // 1_000)
-        yield ConditionKind.CLOSED_AFTER_RESTORE.create(
+        yield ConditionKind.PAUSED_AFTER_RESTORE.create(
             0,
             f"the cluster was restored from a backup, so no leases will be granted for up to {seconds} s",
             "wait: clients may still hold leases from the old cluster until then",
@@ -129,16 +129,16 @@ def _check_progress(status: StatusResponse, observations: Observations) -> Itera
 
 def _check_configuration(status: StatusResponse, observations: Observations) -> Iterator[Condition]:
     node, configured = status.node, dict(observations.configured)
-    if observations.disowned_by:
+    if observations.mismatch_reported_by:
         remedy = "two clusters use its address: stop the nodes of the obsolete one, or correct their --cluster"
         if not status.leader:  # a replaced node is ignored by all its peers
             remedy = f"if node {node} was replaced, stop it; otherwise {remedy}"
-        cause = f"node {observations.disowned_by} has a different data directory on record for node {node}"
-        yield ConditionKind.DISOWNED.create(node, cause, remedy)
+        cause = f"node {observations.mismatch_reported_by} has a different data directory on record for node {node}"
+        yield ConditionKind.INCARNATION_MISMATCH.create(node, cause, remedy)
     for member in status.members:
         address = configured.get(member.node, member.endpoint)
         if address != member.endpoint:
-            yield ConditionKind.ADDRESS_DIFFERS.create(
+            yield ConditionKind.ADDRESS_MISMATCH.create(
                 node,
                 f"the cluster has stored {member.endpoint} for node {member.node}, but node {node}'s --cluster says "
                 f"{address}",
@@ -219,7 +219,7 @@ def _check_leader_agreement(members: Sequence[StatusResponse]) -> Iterator[Condi
             view = f"follows node {status.leader}" if status.leader else "knows of no leader"
             remedy = "check again, as it may be lagging briefly; then check the ports between the nodes"
             cause = f"node {leader} is the leader, but node {status.node} {view}"
-            yield ConditionKind.LEADER_DIFFERS.create(status.node, cause, remedy)
+            yield ConditionKind.LEADER_MISMATCH.create(status.node, cause, remedy)
 
 
 # --- shared rules ----------------------------------------------------------------------------------------------------
@@ -283,7 +283,7 @@ def _check_availability(
         yield ConditionKind.NO_LEADER.create(0, cause, remedy)
     elif count == needed < size:
         cause = f"only {count} of {size} nodes are running: if one more fails, nothing can be acquired"
-        yield ConditionKind.NO_SPARE.create(0, cause, "bring the others back")
+        yield ConditionKind.NO_FAULT_TOLERANCE.create(0, cause, "bring the others back")
     for member in down:
         yield ConditionKind.MEMBER_DOWN.create(
             member.node,

@@ -227,7 +227,7 @@ class Proposer:
 
     @property
     def deferrable(self) -> tuple[type, ...]:
-        """The messages that need not wake this role: `Progress`, unless proposals are waiting for a free slot."""
+        """The messages that need not wake this role: `Progress`, unless proposals are waiting for room in the window."""
         return () if self.term is not None and self.term.has_queued_work else (Progress,)
 
     @property
@@ -536,7 +536,7 @@ class Proposer:
             return ""
         if stalled_ms:
             self._roles.discount_stall(stalled_ms)
-        stuck_ms = self._progress_timeout.stuck_ms(self.now_ms, stalled_ms, slots_open=bool(term.in_flight))
+        stuck_ms = self._progress_timeout.stuck_ms(self.now_ms, stalled_ms, has_slots_in_flight=bool(term.in_flight))
         if stuck_ms >= self._progress_timeout.timeout_ms:
             return f"no command was decided for {stuck_ms} ms; is its disk hung, or is one of its ports blocked?"
         role = self._roles.hung_role(self.now_ms)
@@ -593,7 +593,7 @@ class Proposer:
         if self._leader_just_lost:
             self._leader_just_lost = False
             if self._leader_lost:
-                self._election_at_ms = self.now_ms + int(self.random * limits.ELECTION_HINT_JITTER_MS)
+                self._election_at_ms = self.now_ms + int(self.random * limits.ELECTION_LEADER_LOST_JITTER_MS)
         self._apply_backoff()
 
     def _apply_backoff(self) -> None:

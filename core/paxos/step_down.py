@@ -16,12 +16,13 @@ DISKLESS_ROLES: Final = (Role.GATEWAY, Role.EXPIRY_TIMER)
 class ProgressTimeout:
     """How long a leader waits for a slot to be chosen before it steps down.
 
-    The timeout is longer if its disk is slow, and doubles if the other nodes did no better after it last stepped down.
+    The timeout is longer if the leader's disk is slow, and doubles if the other nodes did no better after it last
+    stepped down.
     """
 
     def __init__(self) -> None:
         self.timeout_ms = 0
-        self._progress_at_ms = 0  # when a slot was last chosen, or the first open one was proposed
+        self._progress_at_ms = 0  # when a slot was last chosen, or the first in-flight slot was proposed
         self._stepped_down_at_ms: int | None = None
         self._applied_upto = 0  # as of the last step-down
 
@@ -36,9 +37,9 @@ class ProgressTimeout:
     def record_progress(self, now_ms: int) -> None:
         self._progress_at_ms = now_ms
 
-    def stuck_ms(self, now_ms: int, stalled_ms: int, *, slots_open: bool) -> int:
+    def stuck_ms(self, now_ms: int, stalled_ms: int, *, has_slots_in_flight: bool) -> int:
         """Return how long the leader has gone without a slot being chosen, not counting node-wide stalls."""
-        self._progress_at_ms = self._progress_at_ms + stalled_ms if slots_open else now_ms
+        self._progress_at_ms = self._progress_at_ms + stalled_ms if has_slots_in_flight else now_ms
         return now_ms - self._progress_at_ms
 
     def record_step_down(self, now_ms: int, applied_upto: int) -> None:

@@ -1,4 +1,4 @@
-"""A client process of a chaos run. Runs the workload until stdin is closed, then waits for pending requests."""
+"""A client process in a chaos run. Runs the workload until stdin is closed, then waits for pending requests."""
 
 import json
 import sys

@@ -131,7 +131,9 @@ def test_configured_address_differs_from_the_stored_one(deployment: Deployment) 
     deployment.bootstrap(2)
     deployment.stop(1)
     deployment.start(1, endpoints={1: deployment.addresses[1], 2: deployment.addresses[4]}, joins=True)
-    deployment.expect_condition(1, "address_differs", f"`lessor member update 2 {deployment.addresses[4]}`", ready=True)
+    deployment.expect_condition(
+        1, "address_mismatch", f"`lessor member update 2 {deployment.addresses[4]}`", ready=True
+    )
 
 
 @pytest.mark.deep
@@ -146,7 +148,7 @@ def test_a_second_cluster_at_the_address_of_a_member(deployment: Deployment, mon
         deployment.bootstrap(1)
         first = Node(first.config).start()
         deployment.expect_condition(
-            1, "disowned", "node 2 has a different data directory on record for node 1", ready=True
+            1, "incarnation_mismatch", "node 2 has a different data directory on record for node 1", ready=True
         )
         both = deployment.run("status", "--json", "--endpoints", f"{deployment.addresses[1]},{deployment.addresses[2]}")
         assert (both.code, [condition["name"] for condition in both.json["conditions"]]) == (1, ["two_clusters"])
@@ -164,7 +166,7 @@ def test_names_that_are_closed_after_a_restore(deployment: Deployment) -> None:
     target_args = ("--cluster", f"1={deployment.addresses[1]}", "--into", str(deployment.root))
     assert deployment.run("restore", backup, *target_args, "--longest-lease", "1h").code == exit_codes.OK
     deployment.start(1, size=1)
-    deployment.expect_condition(1, "closed_after_restore", "restored from a backup", ready=True)
+    deployment.expect_condition(1, "paused_after_restore", "restored from a backup", ready=True)
     assert "lock delay" not in deployment.command("show", "x").out
 
 
@@ -226,7 +228,7 @@ def test_a_reader_that_lets_the_write_ahead_log_grow(deployment: Deployment, mon
         ("disk_slow", "a dedicated disk", "diagnostics.capacity.JOURNAL_SLOW_US", 0),
         ("disk_too_slow", "replace the disk", "diagnostics.capacity.JOURNAL_STUCK_US", 0),
         ("disk_low", "a snapshot can take", "diagnostics.capacity.DISK_LOW_BYTES", 2**62),
-        ("few_descriptors", "and a limit of", "diagnostics.capacity.DESCRIPTORS_WARNING_RATIO", -1),
+        ("descriptors_low", "and a limit of", "diagnostics.capacity.DESCRIPTORS_WARNING_RATIO", -1),
     ],
 )
 def test_resource_shortage(

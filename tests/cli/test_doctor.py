@@ -272,7 +272,7 @@ def test_replacement_gets_the_admit_command_and_its_peers_are_not_blamed() -> No
     waiting, spare = problems(probe(status(1, unseen=[2]), new, status(3, unseen=[2])))
     assert (waiting.level, waiting.check, waiting.condition) == (FAULT, "members", "waiting_for_admission")
     assert "`lessor member replace 2`" in waiting.text
-    assert spare.condition == "no_spare"
+    assert spare.condition == "no_fault_tolerance"
 
 
 def test_unknown_condition_from_a_newer_release_is_shown_verbatim() -> None:

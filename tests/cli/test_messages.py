@@ -77,10 +77,10 @@ def test_default_endpoint_gets_a_hint_about_the_option(monkeypatch: pytest.Monke
 def test_a_lack_of_file_descriptors_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """The message must not say that no node answers, and there must be no traceback."""
 
-    def no_descriptors(*_: object) -> None:
+    def descriptors_exhausted(*_: object) -> None:
         raise NoDescriptors("this process has no file descriptors left")
 
-    monkeypatch.setattr("lessor.cli.errors.query_status", no_descriptors)
+    monkeypatch.setattr("lessor.cli.errors.query_status", descriptors_exhausted)
     message = explain_error(lessor.Unavailable("no answer", indefinite=False), [DEAD_ENDPOINT])
     assert message == "the service is unavailable: this process has no file descriptors left"
 

@@ -50,11 +50,11 @@ NODE_CASES = [
     (EMPTY, "waiting_for_init", "`lessor init`"),
     (EMPTY | {"contacted": True}, "waiting_for_admission", "`lessor member replace 1`"),
     ({"node": 4}, "removed", "`lessor member add 4 ENDPOINT`"),
-    ({"disowned_by": 2}, "disowned", "node 2 has a different data directory on record for node 1"),
-    ({"configured": ((2, "tcp://new:1"),)}, "address_differs", "`lessor member update 2 tcp://new:1`"),
+    ({"mismatch_reported_by": 2}, "incarnation_mismatch", "node 2 has a different data directory on record for node 1"),
+    ({"configured": ((2, "tcp://new:1"),)}, "address_mismatch", "`lessor member update 2 tcp://new:1`"),
     ({"leader": 0}, "no_leader", "though 3 of 3 nodes were seen in the last few seconds"),
     ({"unheard": (5,), "size": 5}, "member_down", "member node 5 is unreachable at tcp://h5:1"),
-    ({"closed_until_ms": 3_500}, "closed_after_restore", "for up to 3 s"),
+    ({"closed_until_ms": 3_500}, "paused_after_restore", "for up to 3 s"),
     ({"state_bytes": limits.STATE_BYTES_MAX - 1_000}, "state_full", "511 MiB of 512 MiB"),
     ({"state_bytes": 450 * MIB}, "state_nearly_full", "450 MiB"),
     ({"disk_free_bytes": 0}, "disk_full", "0 MiB left"),
@@ -63,8 +63,8 @@ NODE_CASES = [
     ({"journal_commit_us": 900_000}, "disk_too_slow", "900ms"),
     ({"journal_commit_us": 80_000}, "disk_slow", "80ms"),
     ({"leases_wal_bytes": 25 * MIB, "state_bytes": 2 * MIB}, "wal_growing", "leases.db-wal of node 1 is 25 MiB"),
-    ({"descriptors_short": 1}, "no_descriptors", "LimitNOFILE"),
-    ({"descriptors_max": 100, "connections_open": 90}, "few_descriptors", "90 connections"),
+    ({"descriptors_short": 1}, "descriptors_exhausted", "LimitNOFILE"),
+    ({"descriptors_max": 100, "connections_open": 90}, "descriptors_low", "90 connections"),
 ]
 
 
@@ -86,7 +86,7 @@ def test_healthy_nodes_have_no_conditions() -> None:
 def test_peers_are_not_reported_missing_before_they_have_had_time_to_connect() -> None:
     new = status(unheard=(2, 3), uptime_us=500_000)
     assert cluster_conditions(new) == []
-    assert cluster_conditions(new, None) == [("member_down", 2), ("no_spare", 0)]
+    assert cluster_conditions(new, None) == [("member_down", 2), ("no_fault_tolerance", 0)]
 
 
 def test_a_lost_majority_comes_with_a_recovery_hint() -> None:
@@ -98,11 +98,11 @@ def test_a_lost_majority_comes_with_a_recovery_hint() -> None:
 def test_hung_or_non_voting_nodes_do_not_count_as_spares() -> None:
     assert cluster_conditions(status(1), status(2), status(3, vitals=HUNG)) == [
         ("role_unresponsive", 3),
-        ("no_spare", 0),
+        ("no_fault_tolerance", 0),
     ]
     waits = status(3, **EMPTY)
     members = [status(node, unheard=(3,)) for node in (1, 2)]
-    assert cluster_conditions(*members, waits) == [("waiting_for_admission", 3), ("no_spare", 0)]
+    assert cluster_conditions(*members, waits) == [("waiting_for_admission", 3), ("no_fault_tolerance", 0)]
     assert cluster_conditions(status(leader=0, unheard=(2, 3)), None, waits)[:2] == [
         ("waiting_for_admission", 3),
         ("no_majority", 0),
@@ -122,14 +122,14 @@ def test_empty_nodes_are_not_told_to_found_a_cluster_if_one_has_contacted_them()
 
 def test_a_cluster_wide_condition_is_reported_once_from_the_most_advanced_member() -> None:
     closed = [status(node, closed_until_ms=9_000, clock_ms=1_000 * node) for node in (1, 2, 3)]
-    assert cluster_conditions(*closed) == [("closed_after_restore", 0)]
+    assert cluster_conditions(*closed) == [("paused_after_restore", 0)]
     assert cluster_conditions(status(1, applied_upto=71), *closed[1:]) == []
 
 
 def test_conditions_that_only_show_across_several_nodes() -> None:
     assert cluster_conditions(None, None) == [("no_response", 0)]
     assert cluster_conditions(status(1), status(2, identity=78)) == [("two_clusters", 0)]
-    assert cluster_conditions(status(1), status(2), status(3, leader=0)) == [("leader_differs", 3)]
+    assert cluster_conditions(status(1), status(2), status(3, leader=0)) == [("leader_mismatch", 3)]
 
 
 def test_a_waiting_node_explains_an_outage_only_if_no_member_answers() -> None:

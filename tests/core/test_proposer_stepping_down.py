@@ -83,7 +83,7 @@ def test_the_named_successor_campaigns_first(successor: int, stage: Stage) -> No
     proposer.run(Heartbeat(LEADER_BALLOT, 0, steps_down=True, successor=successor))
     proposer.tick()
     proposer.run(PeerLost(LEADER_BALLOT.node))
-    proposer.tick(limits.ELECTION_HINT_JITTER_MS)
+    proposer.tick(limits.ELECTION_LEADER_LOST_JITTER_MS)
     assert proposer.core.stage is stage
     proposer.tick(2 * limits.ELECTION_RETRY_JITTER_MS)
     assert proposer.core.stage is Stage.PRE_CANDIDATE, "it does not wait for ever"
@@ -248,7 +248,7 @@ def test_followers_start_an_election_at_once_when_the_leader_steps_down() -> Non
         proposer.run(Heartbeat(resigns, 0, steps_down=True))
         proposer.tick()
         waits_ms = proposer.core.wake_at_ms - proposer.now_ms
-        assert (waits_ms <= limits.ELECTION_HINT_JITTER_MS) == at_once, f"{resigns}"
+        assert (waits_ms <= limits.ELECTION_LEADER_LOST_JITTER_MS) == at_once, f"{resigns}"
 
 
 def test_a_persistent_candidate_may_go_first_only_once() -> None:

@@ -134,7 +134,7 @@ class AnyOrder:
         if not node.up or node.proposer.stage is not Stage.FOLLOWER:
             return
         node.arrive(Role.PROPOSER, [PeerLost(node.proposer.leader.node)])
-        world.run_until(world.now_us + 2 * limits.ELECTION_HINT_JITTER_MS * MS)
+        world.run_until(world.now_us + 2 * limits.ELECTION_LEADER_LOST_JITTER_MS * MS)
         if node.up and node.proposer.stage is Stage.PRE_CANDIDATE:
             ballot, peers = node.proposer.ballot, node.proposer.peers
             node.arrive(Role.PROPOSER, [PreVoteResponse(ballot, peer, True, NO_BALLOT) for peer in peers])

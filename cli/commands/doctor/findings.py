@@ -14,18 +14,18 @@ _KINDS_BY_CHECK: Final = {
         ConditionKind.REMOVED,
         ConditionKind.MEMBER_DOWN,
     ),
-    "identity": (ConditionKind.DISOWNED,),
+    "identity": (ConditionKind.INCARNATION_MISMATCH,),
     "leader": (
         ConditionKind.NO_MAJORITY,
         ConditionKind.NO_LEADER,
-        ConditionKind.NO_SPARE,
-        ConditionKind.LEADER_DIFFERS,
+        ConditionKind.NO_FAULT_TOLERANCE,
+        ConditionKind.LEADER_MISMATCH,
         ConditionKind.NEW_LEADER,
     ),
-    "peers": (ConditionKind.ADDRESS_DIFFERS,),
+    "peers": (ConditionKind.ADDRESS_MISMATCH,),
     "progress": (
         ConditionKind.CATCHING_UP,
-        ConditionKind.CLOSED_AFTER_RESTORE,
+        ConditionKind.PAUSED_AFTER_RESTORE,
         ConditionKind.STATE_FULL,
         ConditionKind.STATE_NEARLY_FULL,
     ),
@@ -36,7 +36,7 @@ _KINDS_BY_CHECK: Final = {
         ConditionKind.DISK_SLOW,
         ConditionKind.WAL_GROWING,
     ),
-    "descriptors": (ConditionKind.NO_DESCRIPTORS, ConditionKind.FEW_DESCRIPTORS),
+    "descriptors": (ConditionKind.DESCRIPTORS_EXHAUSTED, ConditionKind.DESCRIPTORS_LOW),
 }
 _CHECK_BY_KIND: Final[dict[str, str]] = {kind: check for check, kinds in _KINDS_BY_CHECK.items() for kind in kinds}
 """Conditions that are not listed here, including those from newer releases, are reported under "nodes"."""

@@ -97,7 +97,7 @@ def check_disks(cluster: ProbedCluster) -> list[Finding]:
 def check_descriptors(cluster: ProbedCluster) -> list[Finding]:
     is_reported = any(status.counter("descriptors_max") for status in cluster.statuses.values())
     if not is_reported or find_condition(
-        cluster.conditions, ConditionKind.NO_DESCRIPTORS, ConditionKind.FEW_DESCRIPTORS
+        cluster.conditions, ConditionKind.DESCRIPTORS_EXHAUSTED, ConditionKind.DESCRIPTORS_LOW
     ):
         return []
     return [Finding(GOOD, "descriptors", "every node can accept more clients")]

@@ -71,5 +71,5 @@ def _probe_feeds(endpoints: Sequence[str], timeout_s: float) -> list[str]:
     finally:
         for subscriber in subscribers.values():
             subscriber.close()
-        sockets.end_context(context)
+        sockets.terminate_context(context)
     return reachable
