@@ -227,7 +227,7 @@ class Proposer:
 
     @property
     def deferrable(self) -> tuple[type, ...]:
-        """The messages that need not wake this role: `Progress`, unless proposals are waiting for room in the window."""
+        """Messages that need not wake this role: `Progress`, unless proposals are waiting for room in the window."""
         return () if self.term is not None and self.term.has_queued_work else (Progress,)
 
     @property
