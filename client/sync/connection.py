@@ -18,8 +18,8 @@ from ..shared.callbacks import Callbacks, run_callbacks
 from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
 from ..shared.process import check_fork, finalize, retain_for_parent
 from ..shared.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer
-from ..shared.relay import Waiter
 from ..shared.waiting import Wait
+from ..shared.wake_chain import Waiter
 from .engine import Engine
 
 R = TypeVar("R")

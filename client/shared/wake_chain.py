@@ -30,7 +30,7 @@ class Waiter(Latch):
         self.wake_next: Callable[[], None] | None = None
 
 
-class Relay:
+class WakeChain:
     """Wakes waiters in chains. Only the client's thread modifies it, so interrupting a waiter cannot corrupt it."""
 
     def __init__(self, *, on_finish: Callable[[], None]) -> None:

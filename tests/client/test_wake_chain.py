@@ -3,7 +3,7 @@
 import weakref
 
 from lessor.client.sansio.protocol import Protocol
-from lessor.client.shared.relay import WAKE_TIMEOUT_MS, Relay, Waiter
+from lessor.client.shared.wake_chain import WAKE_TIMEOUT_MS, Waiter, WakeChain
 from lessor.client.sync.engine import Engine
 
 
@@ -18,9 +18,9 @@ def wake_up(waiter):
 
 def started(count):
     finished = []
-    relay, waiters = Relay(on_finish=lambda: finished.append(True)), [Waiter() for _ in range(count)]
-    relay.ready += waiters
-    return relay, waiters, relay.start(0), finished
+    wake_chain, waiters = WakeChain(on_finish=lambda: finished.append(True)), [Waiter() for _ in range(count)]
+    wake_chain.ready += waiters
+    return wake_chain, waiters, wake_chain.start(0), finished
 
 
 def test_a_lone_thread_is_woken_at_once_and_wakes_nobody():
@@ -29,26 +29,26 @@ def test_a_lone_thread_is_woken_at_once_and_wakes_nobody():
 
 
 def test_each_thread_wakes_the_next_and_the_last_one_wakes_the_client():
-    relay, waiters, running, finished = started(3)
+    wake_chain, waiters, running, finished = started(3)
     for count, waiter in enumerate(waiters, start=1):
         assert (woken(waiters), running, finished) == ([True] * count + [False] * (3 - count), True, [])
         wake_up(waiter)
-        running = relay.start(1)
+        running = wake_chain.start(1)
     assert (running, finished) == (False, [True])
 
 
 def test_a_thread_that_never_wakes_up_delays_the_others_for_a_bounded_time():
-    relay, waiters, _, _ = started(3)
-    assert relay.start(WAKE_TIMEOUT_MS)
+    wake_chain, waiters, _, _ = started(3)
+    assert wake_chain.start(WAKE_TIMEOUT_MS)
     assert woken(waiters) == [True, False, False]
-    assert not relay.start(WAKE_TIMEOUT_MS + len(waiters))
+    assert not wake_chain.start(WAKE_TIMEOUT_MS + len(waiters))
     assert woken(waiters) == [True] * 3
 
 
 def test_at_the_end_of_the_client_everybody_is_woken():
-    relay, waiters, _, _ = started(3)
-    relay.ready.append(late := Waiter())
-    relay.wake_all()
+    wake_chain, waiters, _, _ = started(3)
+    wake_chain.ready.append(late := Waiter())
+    wake_chain.wake_all()
     assert woken([*waiters, late]) == [True] * 4
 
 
