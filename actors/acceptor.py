@@ -93,7 +93,7 @@ class AcceptorShell(Shell):
         return self.core.promised
 
     def on_receive(self, batch: Batch) -> None:
-        if self.core.comparing:  # the rollback check waits only for connected peers
+        if self.core.comparing:  # the check for a rolled-back journal waits only for connected peers
             self.core.connected = self.links.send_hello(Role.ACCEPTOR)
         super().on_receive(batch)
 
@@ -116,7 +116,7 @@ class AcceptorShell(Shell):
     def _probe(self) -> int:
         """Record disk statistics and peer reachability for `lessor status`.
 
-        This is the acceptor's job because it can afford to block on a hung disk and is connected to every peer port.
+        The acceptor does this because it can afford to block on a hung disk and is connected to every peer port.
         """
         assert self.journal is not None
         self.journal.probe()

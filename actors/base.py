@@ -1,6 +1,7 @@
-"""The imperative shell around a core: step through a batch, commit once, then send.
+"""The imperative shell around a role's I/O-free core: step through a batch of messages, commit once, then send.
 
-This module alone ensures that nothing is sent before it is durable (P2 in docs/guarantees.md).
+This is the one place that ensures that nothing is sent until the writes it depends on are durable
+(P2 in docs/guarantees.md).
 """
 
 import logging
@@ -95,7 +96,7 @@ class Shell(pykka.ThreadingActor):
         self.core: Any = None  # built by `set_up`
         self._guards: list[Guard] = []
         self._stop_event = supervisor.register_role()
-        self._is_consistent = True  # False while a batch is being handled, and permanently if that fails
+        self._is_consistent = True  # False while a batch is being handled, and stays False if handling fails
 
     @staticmethod
     def _create_actor_inbox() -> Any:  # Pykka's inbox type is private
@@ -182,7 +183,7 @@ class Shell(pykka.ThreadingActor):
         self.supervisor.report_ready(result)
 
     def on_receive(self, batch: Batch) -> None:
-        """Step through the batch, commit once, then send. Nothing is sent before it is durable (P2)."""
+        """Step through the batch, commit once, then send, so that no message precedes its writes (P2)."""
         self._is_consistent = False
         if batch.error is not None:
             raise batch.error

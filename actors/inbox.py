@@ -68,7 +68,7 @@ class _PeriodicCall:
 
 
 class Inbox:
-    """A queue that also reads sockets. Any thread may call `put`; the rest is for use during the actor's turn."""
+    """A queue that also reads sockets. Any thread may call `put`; use the other methods only during a turn."""
 
     scheduler: Scheduler
 
@@ -88,7 +88,7 @@ class Inbox:
         self._queue: deque[Envelope] = deque()
         self._signalled: dict[Socket, None] = {}
         self._to_recheck: dict[Socket, None] = {}
-        self._calls: list[_PeriodicCall] = []
+        self._periodic_calls: list[_PeriodicCall] = []
         self._calls_earliest_ms = self._calls_due_ms = NEVER
         self._turn_at_ms: int | None = None  # cleared once this turn's batch is taken
         self._closed = False
@@ -121,7 +121,7 @@ class Inbox:
         The callback runs after the sockets have been read, and returns the delay in milliseconds until its next call.
         If the actor is taking a turn anyway, the callback may run as early as halfway through that delay.
         """
-        self._calls.append(_PeriodicCall(callback))
+        self._periodic_calls.append(_PeriodicCall(callback))
         self._calls_earliest_ms = self._calls_due_ms = 0
 
     def begin_turn(self, now_ms: int) -> None:
@@ -186,12 +186,12 @@ class Inbox:
         return Batch(batch) if batch or (self.wake_at_ms is not None and now_ms >= self.wake_at_ms) else None
 
     def _run_periodic_calls(self, now_ms: int) -> None:
-        for call in self._calls:
+        for call in self._periodic_calls:
             if now_ms >= call.earliest_ms:
                 delay_ms = call.callback()
                 call.earliest_ms, call.due_ms = now_ms + delay_ms // 2, now_ms + max(1, delay_ms)
-        self._calls_earliest_ms = min([call.earliest_ms for call in self._calls])
-        self._calls_due_ms = min([call.due_ms for call in self._calls])
+        self._calls_earliest_ms = min([call.earliest_ms for call in self._periodic_calls])
+        self._calls_due_ms = min([call.due_ms for call in self._periodic_calls])
         self._to_recheck = dict.fromkeys(self.readers)
 
     def _schedule_next_turn(self) -> None:

@@ -120,7 +120,7 @@ class Node:
         if self._refusal_file.exists():
             self.directory.close()
             raise ForeignDatabase(self._refusal_file.read_text(encoding="utf-8"))
-        # The hash covers the members, because nodes that disagree about what a quorum is must ignore each other.
+        # The hash includes the members, because nodes that disagree about what forms a quorum must ignore each other.
         cluster_config = f"{config.cluster} {self.members}"
         config_hash = int.from_bytes(hashlib.sha256(cluster_config.encode()).digest()[:7], "big")
         self._authenticator: KeyAuthenticator | None = None
@@ -204,8 +204,8 @@ class Node:
                 except (pykka.Timeout, pykka.ActorDeadError):
                     log.debug("%s had already stopped, or did not stop in time", ref)
             self._supervisor.wait_stopped(STOP_TIMEOUT_S)  # a failed role closes its own files
-            launched = len(self._refs)
-            for role in list(self._ports)[launched:]:
+            launched_count = len(self._refs)
+            for role in list(self._ports)[launched_count:]:
                 self._ports[role].close()
             self._close()
             self._stopped.set()

@@ -12,8 +12,8 @@ REPEAT_MS = 30_000
 REPEAT_MS_MAX = 600_000
 
 MISMATCH_GRACE_MS = 2_000
-"""Report a mismatch only after this long without a valid packet, because a hello can get lost and forged packets must
-not flood the log."""
+"""Report a cluster or boot mismatch only after this long without a valid packet from the peer. This tolerates a lost
+hello and keeps forged packets from flooding the log."""
 
 STALL_MS = 3_000
 """If two checks are further apart than this, the node was stalled and cannot tell whether its peers were silent."""

@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 HELLO_INTERVAL_MS = 1_000
 """How often to send a hello to each peer. Followers exchange no other messages, but each one needs to know which
-peers are up and must notify any peer that has lost its data directory."""
+peers are up. A hello also lets a peer discover that it has lost its data directory."""
 
 HELLO_INTERVAL_WAITING_MS = 250
 """The hello interval while waiting for `lessor init`, which takes two rounds of hellos."""

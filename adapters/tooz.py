@@ -201,7 +201,7 @@ class LessorDriver(coordination.CoordinationDriverCachedRunWatchers):
         pid = os.getpid()
         if pid not in self._states:
             state = _ProcessState()
-            if self._states.setdefault(pid, state) is state:  # atomic; a lock might have been inherited while held
+            if self._states.setdefault(pid, state) is state:  # lock-free: a fork could inherit a held lock
                 self._states = {pid: state}
                 self._joined_groups = set()
                 self.heart = coordination.Heart(self)

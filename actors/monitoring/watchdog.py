@@ -70,7 +70,7 @@ class Watchdog:
         self._notifier.notify(READY=1)
 
     def notify_stopping(self) -> None:
-        """Report a graceful shutdown. Conditions are no longer logged, but the deadline still applies."""
+        """Report a graceful shutdown. Conditions are no longer logged, but a hung node is still terminated."""
         self._stopping = True
         self._notifier.notify(STOPPING=1)
 

@@ -165,8 +165,8 @@ def _parse_directory(text: str) -> Path:
 def _describe_service(options: argparse.Namespace, filesystem: str | None) -> str:
     if options.endpoints:
         return f"the service at {','.join(options.endpoints)}"
-    ignored = os.environ.get(env_var_for("--endpoints"))
-    hint = f", not the service in LESSOR_ENDPOINTS (to measure it, pass --endpoints {ignored})" if ignored else ""
+    env_value = os.environ.get(env_var_for("--endpoints"))
+    hint = f", not the service in LESSOR_ENDPOINTS (to measure it, pass --endpoints {env_value})" if env_value else ""
     encryption = ", encrypted" if options.secure else ""
     return f"a new {options.nodes}-node cluster on this machine, data on {filesystem}{encryption}{hint}"
 

@@ -73,14 +73,14 @@ def _bash_case(command: CommandNode) -> str:
         for option in command.options
         if option.choices
     ]
-    paths = _flags(option for option in command.options if option.takes_path)
-    others = _flags(
+    path_flags = _flags(option for option in command.options if option.takes_path)
+    other_flags = _flags(
         option for option in command.options if option.metavar and not (option.choices or option.takes_path)
     )
-    if paths:
-        cases.append(f"{'|'.join(paths)}) _lessor_files; return ;;")
-    if others:
-        cases.append(f"{'|'.join(others)}) return ;;")
+    if path_flags:
+        cases.append(f"{'|'.join(path_flags)}) _lessor_files; return ;;")
+    if other_flags:
+        cases.append(f"{'|'.join(other_flags)}) return ;;")
     if not cases:
         return f"    {name}) words='{candidates}' ;;"
     lines = "".join(f"        {case}\n" for case in [*cases, f"*) words='{candidates}' ;;"])

@@ -47,8 +47,8 @@ CONTENDER_NAMES: Final = "ABCD"
 PRIMARY_LEASE: Final = "the-primary"
 """A lease that the demo itself holds from start to finish."""
 PRIMARY_TTL_MAX_S: Final = 10.0
-"""Long enough to survive stalls on a busy machine. Short runs use half the run time as the TTL. Two thirds of the run
-remain after the leader is killed, so the lease survives only if the new leader renews it."""
+"""The primary lease's TTL is half the run time, up to this limit, which is long enough to survive stalls on a busy
+machine. Two thirds of the run remain after the kill, so the lease survives only if the new leader renews it."""
 SECONDS_MIN: Final = 4.0
 SECONDS_MAX: Final = 40.0
 DEFAULT_SECONDS: Final = 12.0
@@ -60,7 +60,7 @@ RECENT_GRANT_NS: Final = 4_000_000
 """A lock acquired within this window will still be held when the signal reaches the leader, because the holder's work
 takes at least twice as long."""
 
-# Grant sparklines: the time covered by one bar, by the live view, and by the chart before and after the kill.
+# Time spans for the sparklines of grants: one bar, the live view, and the final chart on either side of the kill.
 BAR_NS: Final = 50_000_000
 LIVE_WINDOW_NS: Final = 3_000_000_000
 BEFORE_KILL_NS: Final = 1_300_000_000
@@ -251,7 +251,7 @@ class Demo:
         while not (is_held := self._was_just_acquired()) and time.monotonic() < deadline:
             time.sleep(0.0005)
         before_ns = time.monotonic_ns()
-        os.kill(self.cluster.pid(victim), signal.SIGKILL)  # timed separately, because `kill` also waits for the exit
+        os.kill(self.cluster.pid(victim), signal.SIGKILL)  # sent directly: `cluster.kill` also waits for the exit
         self.kill_interval_ns = (before_ns, time.monotonic_ns())
         self.cluster.kill(victim)
         last = self.ledger.records[-1]

@@ -110,7 +110,7 @@ class Audit:
     grant_times_ns: list[int] = field(default_factory=list)
     spans: dict[int, tuple[int, int, str]] = field(default_factory=dict)  # token -> (start, end, client)
     released: dict[int, bool] = field(default_factory=dict)  # token -> whether it was still held on release
-    lost: int = 0
+    lost: int = 0  # the number of leases lost inside the critical section
     failures: list[str] = field(default_factory=list)
 
     def token_held_during(self, start_ns: int, end_ns: int) -> int:

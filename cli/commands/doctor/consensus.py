@@ -51,7 +51,7 @@ def _check_link(cluster: ProbedCluster, node_id: int, peer: MemberStatus) -> lis
             alternative = f"correct the address in --cluster on node {node_id}"
         return [Finding(FAULT, "peers", text, f"open these ports between them, or {alternative}", node_id)]
     reverse_link = next((member for member in cluster.statuses[peer.node].members if member.node == node_id), None)
-    if peer.heard or (reverse_link is not None and reverse_link.unreached):  # the peer's check reports the latter
+    if peer.heard or (reverse_link is not None and reverse_link.unreached):  # reported when checking the peer
         return []
     text = f"node {node_id} can connect to node {peer.node} but receives no messages from it"
     remedy = f"start both with the same --cluster and --cluster-name; see the log of node {node_id} for details"

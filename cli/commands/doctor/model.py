@@ -42,7 +42,7 @@ class Finding:
     node: int = 0
     endpoint: str = ""
     condition: str = ""
-    """The condition's name in docs/conditions.md. Empty if the finding can only be observed from this machine."""
+    """The condition's name in docs/conditions.md. Empty if the finding comes from the doctor's own checks."""
 
 
 class ProbedCluster:
