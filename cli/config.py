@@ -14,8 +14,8 @@ from .suggestions import did_you_mean
 BOMS: Final = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
 """The byte order marks that some Windows editors and shells write, and the encoding that each one indicates."""
 
-BOOLEAN: Final = re.compile(r"^(\s*[\w\"'-]+\s*=\s*)(true|false)(?=\s*(?:#|$))", re.IGNORECASE | re.MULTILINE)
-TABLE: Final = re.compile(r"\s*\[([^\[\]]+)\]\s*(?:#.*)?")
+BOOLEAN_SETTING: Final = re.compile(r"^(\s*[\w\"'-]+\s*=\s*)(true|false)(?=\s*(?:#|$))", re.IGNORECASE | re.MULTILINE)
+TABLE_HEADER: Final = re.compile(r"\s*\[([^\[\]]+)\]\s*(?:#.*)?")
 KEY: Final = re.compile(r"\s*([\w\"'-]+)\s*=")
 
 
@@ -54,7 +54,7 @@ def _read_file(path: str, commands: frozenset[str]) -> ConfigFile:
         raise BadRequest(f"cannot read the configuration file {path}: {error.strerror}") from None
     text = _decode(path, data)
     try:
-        tables = tomllib.loads(BOOLEAN.sub(lambda match: match[1] + match[2].lower(), text))
+        tables = tomllib.loads(BOOLEAN_SETTING.sub(lambda match: match[1] + match[2].lower(), text))
     except tomllib.TOMLDecodeError as error:
         raise BadRequest(f"{path} is not valid TOML: {error}") from None
     line_numbers = {(command, key): number for number, command, key in _locate_keys(text)}
@@ -94,7 +94,7 @@ def _locate_keys(text: str) -> Iterator[tuple[int, str, str]]:
     """Yield (line number, command, option) for each setting."""
     command = ""
     for number, line in enumerate(text.split("\n"), start=1):
-        if header := TABLE.fullmatch(line):
+        if header := TABLE_HEADER.fullmatch(line):
             command = " ".join(map(_normalize, header[1].split(".")))
         elif match := KEY.match(line):
             yield number, command, _normalize(match[1])

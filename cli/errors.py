@@ -1,4 +1,4 @@
-"""Error messages that state the cause, whether the request may have taken effect (P9), and how to fix the problem."""
+"""Error messages that state the cause, whether the request may have taken effect, and how to fix the problem."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

@@ -21,8 +21,8 @@ def main() -> int:
         import signal
 
         interruptible = signal.getsignal(signal.SIGINT) is signal.default_int_handler
-        if interruptible:  # nohup and shells ignore SIGINT on purpose, so leave it ignored
-            signal.signal(signal.SIGINT, _exit)
+        if interruptible:  # otherwise, nohup or a shell has deliberately set SIGINT to be ignored
+            signal.signal(signal.SIGINT, _exit_immediately)
         gc.disable()  # imports allocate many objects but produce no garbage
         from . import process
 
@@ -39,12 +39,12 @@ def main() -> int:
             return app.main(on_loaded=on_loaded)
         finally:
             if interruptible:
-                signal.signal(signal.SIGINT, _exit)
+                signal.signal(signal.SIGINT, _exit_immediately)
     except KeyboardInterrupt:
         return INTERRUPTED
 
 
-def _exit(_signum: int, _frame: object) -> "NoReturn":
+def _exit_immediately(_signum: int, _frame: object) -> "NoReturn":
     # Exit without raising. During imports or interpreter shutdown, an exception can surface anywhere and get printed.
     os._exit(INTERRUPTED)
 

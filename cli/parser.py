@@ -267,7 +267,7 @@ class Parser(argparse.ArgumentParser):
         return str(os.environ.get(env_var_for("--config"), "") if path is _UNSET else path)
 
     def effective_settings(self, config: ConfigFile | None) -> dict[str, Setting | None]:
-        """Return the redacted setting that each option falls back to, or None if a required option has none.
+        """Map each option to the redacted setting that it falls back to, or to None if it is required but not set.
 
         Exits with a usage error if any value is invalid.
         """

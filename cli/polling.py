@@ -34,10 +34,10 @@ class Progress:
     def __init__(self, command: str) -> None:
         self._command = command
         self._last_text = ""
-        self._next_at = time.monotonic() + PROGRESS_INTERVAL_S
+        self._next_report_at = time.monotonic() + PROGRESS_INTERVAL_S
 
     def show(self, text: str) -> None:
         """Print the text if it has changed, at most once every `PROGRESS_INTERVAL_S`."""
-        if text != self._last_text and time.monotonic() >= self._next_at and sys.stderr.isatty():
-            self._last_text, self._next_at = text, time.monotonic() + PROGRESS_INTERVAL_S
+        if text != self._last_text and time.monotonic() >= self._next_report_at and sys.stderr.isatty():
+            self._last_text, self._next_report_at = text, time.monotonic() + PROGRESS_INTERVAL_S
             print_error(self._command, f"waiting: {text}")

@@ -44,7 +44,7 @@ def _open_standard_streams() -> None:
 
 
 def _reset_signals() -> None:
-    """Unblock all signals and stop ignoring SIGCHLD, in case the parent leaked either setting.
+    """Unblock all signals and stop ignoring SIGCHLD, in case either setting was inherited from the parent.
 
     While SIGCHLD is ignored, the kernel discards the exit status of child processes. Other ignored signals are left
     alone, because `nohup` and shells ignore them on purpose.
@@ -55,7 +55,10 @@ def _reset_signals() -> None:
 
 
 def decode_argument(argument: str) -> str:
-    """Decode an argument as UTF-8 if the locale's encoding failed, so names match in a terminal and under cron."""
+    """Decode an argument as UTF-8 if the locale's encoding could not decode it.
+
+    This way, an argument names the same lock in a terminal and under cron, which may use different locales.
+    """
     try:
         argument.encode()
     except UnicodeEncodeError:  # undecodable bytes were preserved as surrogates

@@ -1,4 +1,4 @@
-"""Non-blocking stdout and stderr for a node, so that a stalled log reader cannot block any of its roles."""
+"""Non-blocking stdout and stderr for a node, so that a stalled log reader cannot block any of its threads."""
 
 import io
 import os
@@ -33,7 +33,7 @@ class NonBlockingWriter(io.TextIOBase):
         self._fd = fd
         self._format_notice = format_notice
         self._queue: SimpleQueue[str | None] = SimpleQueue()
-        self._dropped = 0
+        self._dropped = 0  # lines dropped since the last notice
         self._pipe_broken = False
         self._write_failed = False
         self._thread = threading.Thread(target=self._run, name="lessor-output", daemon=True)

@@ -55,9 +55,9 @@ def allow_key(
     """
     if not key and right is None and quota == (None, None, None, None):
         raise BadRequest("specify a key, a right or a quota")
-    *counts, bytes_max = [UNCHANGED if number is None else number for number in quota]
+    *count_limits, bytes_max = [UNCHANGED if number is None else number for number in quota]
     return PreparedRequest(
-        Allow(name, _parse_key(key), _make_grants(right, namespace, under), Quota(*counts), bytes_max),
+        Allow(name, _parse_key(key), _make_grants(right, namespace, under), Quota(*count_limits), bytes_max),
         parse=parse_changed,
     )
 
@@ -72,12 +72,12 @@ def revoke_key(
 def list_rules() -> Steps[list[KeyRule]]:
     """Fetch all rules, one page at a time."""
     key_rules: list[KeyRule] = []
-    after = 0
+    cursor = 0
     while True:
-        page = expect((yield ListKeys(after, limits.KEYS_PAGE_MAX)), KeyPage)
+        page = expect((yield ListKeys(cursor, limits.KEYS_PAGE_MAX)), KeyPage)
         key_rules += [to_key_rule(info) for info in page.keys]
-        after = page.upto
-        if not after:
+        cursor = page.upto
+        if not cursor:
             return key_rules
 
 

@@ -87,8 +87,8 @@ def _initialize(options: argparse.Namespace) -> tuple[ClusterStatus, bool]:
         if joined:
             message = "the cluster is initialized, but not all nodes have joined yet; run `lessor doctor`"
         else:
-            message, sent = _request_init(cluster, options.tokens_above)
-            request_sent |= sent
+            message, maybe_accepted = _request_init(cluster, options.tokens_above)
+            request_sent |= maybe_accepted
         if time.monotonic() >= deadline:
             raise _InitFailed(f"timed out after {options.request_timeout:g} s: {message}")
         progress.show(message)

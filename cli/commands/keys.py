@@ -241,13 +241,13 @@ def _update_rule(options: argparse.Namespace, changed_label: str, unchanged_labe
 
 def run_new(options: argparse.Namespace) -> int:
     directory = Path(options.keys)
-    services = _load_public_keys(options.service) if options.service else []
+    service_keys = _load_public_keys(options.service) if options.service else []
     for name in options.name:
         try:
-            private, public = make_key(directory, name, services=services, replace=options.replace)
+            private, public = make_key(directory, name, services=service_keys, replace=options.replace)
         except OSError as error:
             raise BadRequest(f"cannot write key {name!r} to {directory}: {error.strerror}") from None
         print(f"{public} {name} (private: {private})")
-    if not services and (warning := read_service_keys(directory)[1]):
+    if not service_keys and (warning := read_service_keys(directory)[1]):
         print_error("keys new", f"warning: {warning}")
     return exit_codes.OK

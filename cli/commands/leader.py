@@ -48,7 +48,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 def run(options: argparse.Namespace) -> int:
     before = query_status(options.endpoints, options.request_timeout)
-    if problem := _check_transfer(before, options.to):
+    if problem := _find_transfer_problem(before, options.to):
         print_error("leader transfer", problem)
         return exit_codes.FAILED
     leader = before.leader
@@ -73,7 +73,7 @@ def run(options: argparse.Namespace) -> int:
     return exit_codes.FAILED
 
 
-def _check_transfer(cluster: ClusterStatus, successor: int | None) -> str:
+def _find_transfer_problem(cluster: ClusterStatus, successor: int | None) -> str:
     """Return the reason why leadership cannot be transferred, or "" if it can."""
     if not cluster.healthy:
         return explain_unhealthy(cluster)

@@ -123,11 +123,11 @@ def _render_examples(text: str) -> Iterator[str]:
 def _render_paragraphs(text: str) -> Iterator[str]:
     """Render paragraphs. An indented line is either a list item or text to be typed verbatim."""
     for paragraph in text.strip("\n").split("\n\n"):
-        started = False
+        in_paragraph = False
         for line in paragraph.splitlines():
             item = LIST_ITEM.fullmatch(line.strip())
             if not line.startswith(" "):
-                yield from () if started else (".PP",)
+                yield from () if in_paragraph else (".PP",)
                 yield _escape(line)
             elif item and re.match(r" {2}\S", line):
                 yield from (".TP", f"\\fB{_escape(item[1])}\\fR", _escape(item[2]))
@@ -135,7 +135,7 @@ def _render_paragraphs(text: str) -> Iterator[str]:
                 yield from (".PP", f"\\fB{_escape(line.strip())}\\fR")
             else:  # continuation of the previous item
                 yield _escape(line.strip())
-            started = True
+            in_paragraph = True
 
 
 def _escape(text: str) -> str:

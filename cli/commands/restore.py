@@ -111,8 +111,8 @@ def run(options: argparse.Namespace) -> int:
         if now_ms < 1000 * header.made_at:
             print_error("restore", f"{name} is dated in the future; correct this machine's clock")
             return exit_codes.FAILED
-        closed_ms = round(1000 * options.longest_lease)
-        state = build_initial_state(state, 1 + secrets.randbelow(INT_MAX), now_ms, closed_ms)
+        grant_delay_ms = round(1000 * options.longest_lease)
+        state = build_initial_state(state, 1 + secrets.randbelow(INT_MAX), now_ms, grant_delay_ms)
         options.into.mkdir(parents=True, exist_ok=True)
         with temporary_directory(".restoring-", options.into) as staging:
             directories = create_directories(options.into, staging.path, options.cluster_name, options.cluster, state)

@@ -227,7 +227,7 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
             with _serve_http(options, monitor):
                 node.start()
                 watchdog.notify_started()
-                # Messages contain no reference cycles, and a full collection would pause every role to scan the state.
+                # Messages contain no reference cycles, and a full collection would pause all threads to scan the state.
                 gc.freeze()
                 gc.set_threshold(*GC_THRESHOLDS)
                 signal_name = stop_signal.wait()
@@ -285,7 +285,7 @@ class StopSignal:
 
 
 def _abort(_role: str, error: BaseException) -> NoReturn:
-    """Exit the process immediately. A node with a dead role would serve some requests but not others."""
+    """Exit the process immediately. A node with a failed component would serve some requests but not others."""
     drain_output()
     os._exit(_exit_code_for(error))
 

@@ -1,4 +1,8 @@
-"""`lessor show`: prints the holders and waiters of a path, and anything else that is blocking it."""
+"""`lessor show`: prints the holders and waiters of a path, and anything else that is blocking it.
+
+A lapse is a lease that expired or was broken. After a lapse, the path is closed (it cannot be acquired) until the lock
+delay has passed.
+"""
 
 import argparse
 from typing import Any

@@ -1,4 +1,8 @@
-"""`lessor sim`: run seeded simulations of a cluster under faults and check every guarantee."""
+"""`lessor sim`: run seeded simulations of a cluster under faults and check every guarantee.
+
+A world is one simulated cluster with its clients and faults, generated from a seed. A swarm runs many worlds, and a
+mutant is a known bug that is injected to test the checks.
+"""
 
 import argparse
 import importlib
@@ -115,10 +119,10 @@ def run(options: argparse.Namespace) -> int:
             if vars(options)[name] not in (None, False, []):
                 options.parser.error(f"--{name} cannot be used with --exhaustive")
         return _run_exhaustive(options)
-    is_single = options.seed is not None and options.worlds is None and vars(options)["for"] is None
-    if options.trace and not is_single:
+    is_single_world = options.seed is not None and options.worlds is None and vars(options)["for"] is None
+    if options.trace and not is_single_world:
         options.parser.error("--trace requires --seed and cannot be used with --worlds or --for")
-    return _run_one(options) if is_single else _run_many(options)
+    return _run_one(options) if is_single_world else _run_many(options)
 
 
 def _load(name: str) -> Any:
@@ -198,8 +202,8 @@ def _run_many(options: argparse.Namespace) -> int:
     elapsed = time.monotonic() - start
     if sys.stderr.isatty() and not options.json:
         print("\r\x1b[K", end="", file=sys.stderr)
-    missed = [] if options.mutant or overrides or stats.failures else stats.missed
-    failed = bool(stats.failures or missed)
+    missed_states = [] if options.mutant or overrides or stats.failures else stats.missed
+    failed = bool(stats.failures or missed_states)
     if options.json:
         print_json(_stats_to_json(stats, elapsed))
         return exit_codes.FAILED if failed else exit_codes.OK
@@ -208,8 +212,8 @@ def _run_many(options: argparse.Namespace) -> int:
         _report_failure(options, verdict, overrides)
     if options.mutant and not stats.failures:
         print(f"{options.mutant} was not caught")
-    if missed:
-        print(f"FAILED  never reached: {'; '.join(missed)}")
+    if missed_states:
+        print(f"FAILED  never reached: {'; '.join(missed_states)}")
     return exit_codes.FAILED if failed else exit_codes.OK
 
 

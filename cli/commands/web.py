@@ -35,8 +35,8 @@ LOCKTOPUS_PORT=9010 lessor web --log-locks yes               with Locktopus sett
 """
 
 ENV_PREFIX: Final = "LOCKTOPUS_"
-"""The options in `LOCKTOPUS_OPTIONS` use Locktopus's environment variables. LESSOR_PORT would clash with a variable
-that Kubernetes sets."""
+"""The options in `LOCKTOPUS_OPTIONS` use the environment variables of Locktopus, a lock server whose API this
+command also serves. With the usual prefix, LESSOR_PORT would clash with a variable that Kubernetes sets."""
 
 SHUTDOWN_TIMEOUT_S: Final = 3
 """How long shutdown waits for clients to close their connections."""
@@ -78,7 +78,7 @@ def register(commands: "Commands[Parser]") -> None:
     )
     add_log_format(parser)
     for flags, metavar, convert, default, text in LOCKTOPUS_OPTIONS:
-        variable = env_var_for(flags[-1], ENV_PREFIX)
+        env_var = env_var_for(flags[-1], ENV_PREFIX)
         parser.option(
             *flags,
             metavar=metavar,
@@ -86,7 +86,7 @@ def register(commands: "Commands[Parser]") -> None:
             default=convert(default),
             default_text=default,
             help=text,
-            env_var=variable,
+            env_var=env_var,
         )
     parser.set_defaults(run=run, parser=parser)
 

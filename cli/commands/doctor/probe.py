@@ -29,10 +29,10 @@ def probe_cluster(endpoints: Sequence[str], timeout_s: float) -> ProbeResult:
     """
     latest = {node.endpoint: node for node in query_status(endpoints, timeout_s).nodes}
     responsive = [node for node in latest.values() if node.response is not None]
-    feeds: list[str] = []
+    reachable_feeds: list[str] = []
     if responsive:
         start = time.monotonic()
-        feeds = _probe_feeds([node.endpoint for node in responsive], timeout_s)
+        reachable_feeds = _probe_feeds([node.endpoint for node in responsive], timeout_s)
         time.sleep(max(0.0, start + SAMPLE_INTERVAL_S - time.monotonic()))
         targets = dict.fromkeys([*(node.endpoint for node in responsive), *_discover_members(responsive, latest)])
         latest |= {node.endpoint: node for node in query_status(list(targets), timeout_s).nodes}
@@ -42,7 +42,7 @@ def probe_cluster(endpoints: Sequence[str], timeout_s: float) -> ProbeResult:
         nodes=tuple(latest.values()),
         earlier=tuple(responsive),
         unresolved=tuple(find_unresolved_hosts(unresponsive)) if unresponsive else (),
-        feeds=tuple(feeds),
+        feeds=tuple(reachable_feeds),
         wall_ns=time.time_ns() - awake_ns(),
     )
 

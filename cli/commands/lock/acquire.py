@@ -115,9 +115,10 @@ def _diagnose_wait(options: argparse.Namespace) -> str:
 def _describe_blockers(client: Client, resources: Sequence[Resource]) -> str:
     """Describe who holds the resources and how many clients are ahead in the queue.
 
-    Return "" if nothing is blocking the request.
+    If nobody holds them but a lock delay keeps them closed, describe the longest such delay instead. Return "" if
+    nothing is blocking the request.
     """
-    lapses: list[Lapse] = []
+    lapses: list[Lapse] = []  # recent leases that expired or were broken
     holders: dict[int, str] = {}
     ahead: set[int] = set()
     for resource in resources:
@@ -129,12 +130,12 @@ def _describe_blockers(client: Client, resources: Sequence[Resource]) -> str:
         ahead |= {view.claim for view in takewhile(lambda view: view.holder != client.holder, claims.waiting)}
         if not holders:
             lapses += filter(None, (info.lapse, *find_closed_ancestors(client, resource.path).values()))
-    longest = max(lapses, key=lambda lapse: lapse.closed_for, default=None)
-    if not holders and longest is not None and longest.closed_for:
-        if not longest.token:  # the delay was caused by a restore from backup, not by a lease ending
-            return f"closed for {format_duration(longest.closed_for)}: {printable(longest.why)}"
+    lapse = max(lapses, key=lambda candidate: candidate.closed_for, default=None)
+    if not holders and lapse is not None and lapse.closed_for:
+        if not lapse.token:  # the delay was caused by a restore from backup, not by a lease ending
+            return f"closed for {format_duration(lapse.closed_for)}: {printable(lapse.why)}"
         return (
-            f"closed for {format_duration(longest.closed_for)} after its last lease expired or was broken (lock delay)"
+            f"closed for {format_duration(lapse.closed_for)} after its last lease expired or was broken (lock delay)"
         )
     parts = list(holders.values())[:1]
     if len(holders) > 1:

@@ -41,13 +41,13 @@ class ProcessTree:
         # Become a subreaper, so that even processes orphaned by a script can be found and stopped.
         adopt_orphans()
         self._descendants: list[ProcessId] = []
-        parent = os.getpid()
+        parent_pid = os.getpid()
 
-        def prepare() -> None:
+        def prepare_child() -> None:
             # This runs between fork and exec in a multithreaded process, so it must not take any locks.
             restore_signals()
             set_parent_death_signal()
-            if os.getppid() != parent:
+            if os.getppid() != parent_pid:  # the parent died before the death signal was set
                 os._exit(1)
 
         # Pass on inherited file descriptors, such as those from a shell's `<(...)` or from `make -j`. The ones that
@@ -55,7 +55,7 @@ class ProcessTree:
         self._process = subprocess.Popen(  # noqa: S603
             list(command),
             env=dict(environment),
-            preexec_fn=prepare,  # noqa: PLW1509
+            preexec_fn=prepare_child,  # noqa: PLW1509
             close_fds=False,
         )
 

@@ -109,8 +109,8 @@ class _PipedSignals:
         if not poll.poll(timeout * 1000):
             return None
         (number,) = os.read(self._read_fd, 1)
-        # The sender is unknown. When in doubt, assume it was the terminal, since many programs abort on a second
-        # Ctrl-C.
+        # The sender is unknown. When in doubt, assume it was the terminal, so that the signal is not forwarded: many
+        # programs abort if they receive Ctrl-C twice.
         return ReceivedSignal(number, number in KEYBOARD_SIGNALS and _is_foreground())
 
     def wake(self) -> None:
