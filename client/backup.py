@@ -1,4 +1,4 @@
-"""Fetches a backup from a running cluster: a snapshot as of a single slot that includes every acknowledged request."""
+"""Fetches a backup from a running cluster: a snapshot, taken at one slot, that covers all acknowledged requests."""
 
 import time
 from collections.abc import Generator
@@ -65,10 +65,10 @@ def _fetch_from(endpoint: str, timeout: float) -> Generator[BackupChunk, None, N
     context = sockets.make_context(credentials=load_credentials())
     dealer, monitor = sockets.connect_monitored_dealer(context, endpoint)
     try:
-        slot = offset = total = number = 0
+        slot = offset = total = request_number = 0
         while not slot or offset < total:
-            number += 1
-            chunk = _fetch_chunk(dealer, monitor, FetchBackup(number, slot, offset), endpoint, timeout)
+            request_number += 1
+            chunk = _fetch_chunk(dealer, monitor, FetchBackup(request_number, slot, offset), endpoint, timeout)
             if chunk.offset != (offset if chunk.slot == slot else 0):
                 continue
             yield chunk

@@ -13,8 +13,8 @@ DRIFT_MARGIN: Final = 2 * limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
 directions."""
 
 JUMP_THRESHOLD_MS: Final = 100
-"""A lease clock that is ahead by this much plus a quarter of the elapsed time must be a different clock, since NTP
-slews each clock by at most 10%.
+"""If the lease clock is ahead by more than this plus a quarter of the elapsed time, it has jumped. Slewing cannot
+explain such a gap, since NTP slews each clock by at most 10%.
 """
 
 
@@ -56,7 +56,7 @@ class Anchor:
     def __init__(self) -> None:
         self._offset_ms: float | None = None
         self._since_ms = 0  # when the request that produced the offset was sent
-        self._latest: tuple[int, int] = (0, 0)
+        self._latest: tuple[int, int] = (0, 0)  # (local time of receipt, lease clock) of the latest response
 
     def update(self, sent_ms: int, received_ms: int, clock_ms: int) -> bool:
         """Update the anchor from a response stamped `clock_ms`. Return True if this moved all deadlines earlier.

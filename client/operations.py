@@ -117,7 +117,7 @@ class Namespace:
 
 @frozen
 class Session:
-    """A client session. `timeout` is in seconds."""
+    """A client session. `timeout` is in seconds, and `held` and `waiting` are counts of its claims."""
 
     number: int
     namespace: str
@@ -167,7 +167,7 @@ class RegisterView:
 
 @frozen
 class Events:
-    """The events up to `revision`, in order. Those up to revision `missed` may have been dropped."""
+    """The events up to `revision`, in order. `missed` is also a revision: events up to it may have been dropped."""
 
     events: tuple[Event, ...]
     revision: int
@@ -322,11 +322,11 @@ def erase_register(namespace: str, name: Name, token: int, version: int | None) 
 def purge_registers(namespace: str, path: tuple[str, ...], *, below: bool, version: int | None) -> Steps[int]:
     """Erase a register without holding a lease, recursively if `below` is set. Return the number erased."""
     expected = ANY_VERSION if version is None else version
-    count = after = 0
+    count = cursor = 0
     while True:
-        page = expect((yield PurgeRegisters(namespace, path, below, expected, after)), Purged)
-        count, after = count + page.count, page.upto
-        if not after:
+        page = expect((yield PurgeRegisters(namespace, path, below, expected, cursor)), Purged)
+        count, cursor = count + page.count, page.upto
+        if not cursor:
             return count
 
 
@@ -429,12 +429,12 @@ def break_lease(token: int, reason: str) -> PreparedRequest[None]:
 def list_records(kind: str, namespace: str, info_type: type[InfoT], *, view: Callable[[InfoT], T]) -> Steps[list[T]]:
     """Fetch every page of a listing, and convert each record with `view`."""
     views: list[T] = []
-    after = 0
+    cursor = 0
     while True:
-        page = expect((yield ListRecords(kind, namespace, after, limits.LIST_PAGE_MAX)), RecordPage)
+        page = expect((yield ListRecords(kind, namespace, cursor, limits.LIST_PAGE_MAX)), RecordPage)
         views += [view(expect(record, info_type)) for record in page.records]
-        after = page.upto
-        if not after:
+        cursor = page.upto
+        if not cursor:
             return views
 
 

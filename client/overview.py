@@ -35,22 +35,22 @@ def build_overview(leases: Iterable[LeaseView]) -> Overview:
     """Summarize leases and waiting claims. Claims that only observe a name are not counted."""
     held: list[LeaseView] = []
     queues: dict[tuple[str, tuple[str, ...]], list[LeaseView]] = {}
-    waiting = 0
+    waiter_count = 0
     for lease in leases:
         if not lease.waiting:
             held.append(lease)
         elif lease.resources[0].mode != Mode.OBSERVE:
-            waiting += 1
+            waiter_count += 1
             for path in dict.fromkeys(resource.path for resource in lease.resources):
                 queues.setdefault((lease.namespace, path), []).append(lease)
     oldest = sorted(held, key=lambda lease: -lease.held_for)[:LIST_LENGTH_MAX]
-    longest = sorted(queues.items(), key=lambda queue: -len(queue[1]))[:LIST_LENGTH_MAX]
+    longest_queues = sorted(queues.items(), key=lambda queue: -len(queue[1]))[:LIST_LENGTH_MAX]
     return Overview(
         held=len(held),
-        waiting=waiting,
+        waiting=waiter_count,
         oldest=tuple(oldest),
         queues=tuple(
             Queue(namespace, path, len(queue), max(lease.held_for for lease in queue))
-            for (namespace, path), queue in longest
+            for (namespace, path), queue in longest_queues
         ),
     )

@@ -103,7 +103,7 @@ class AsyncConnection(BaseConnection):
         self.run_soon(lambda: protocol.release_in_background(record))
 
     def release_on_collect(self, owner: object, record: LeaseRecord) -> None:
-        """Do nothing. Only threads can be interrupted in a way that skips `__exit__`."""
+        """Do nothing. Only blocking code can be interrupted in a way that skips `__exit__`."""
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
@@ -157,7 +157,7 @@ class AsyncConnection(BaseConnection):
                 break
 
     async def _close_from_other_loop(self, engine: LoopEngine) -> None:
-        """Close the client from a different event loop. Its own loop may no longer be running."""
+        """Close the client from a different event loop. The original loop may no longer be running."""
         engine.retire(CLOSE_TIMEOUT_MS)
         await running_loop().run_in_executor(None, engine.join, CLOSE_TIMEOUT_MS / 1000)
 

@@ -1,8 +1,9 @@
 """The asyncio client's engine. It does all socket I/O in the event loop's thread, without an I/O thread of its own.
 
-Requests made during one loop iteration are sent as a batch. ZeroMQ's descriptors are edge-triggered, so an event that
-is not consumed is never signalled again. Each turn therefore drains the sockets, and checks them again after sending,
-because a send can consume the signal for an incoming message.
+A *turn* is one pass of receiving messages, advancing the protocol and sending its output. Requests made during one loop
+iteration are sent as a batch. ZeroMQ's descriptors are edge-triggered, so an event that is not consumed is never
+signalled again. Each turn therefore drains the sockets, and checks them again after sending, because a send can consume
+the signal for an incoming message.
 """
 
 import asyncio

@@ -215,7 +215,7 @@ class Lock:
             return True
 
     async def release(self, *, wait: bool | None = None) -> None:
-        """Release the most recently acquired lease that has not yet been released through this object.
+        """Release the most recent lease that was acquired through this object and has not yet been released.
 
         Leases acquired by the current task take precedence over those acquired by others.
 

@@ -96,7 +96,7 @@ class _PollingThread:
         self._on_readable = on_readable
         self._descriptors: list[int] = []
         self._waker = make_waker()
-        self._pending = False  # the descriptors stay readable until the loop has run the callback
+        self._pending = False  # a callback is scheduled; until it runs, the descriptors stay readable, so skip them
         self._stopped = False
         native.start_thread(self._run, "lessor-poll")
 

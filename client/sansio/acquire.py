@@ -4,6 +4,9 @@ Invariants:
 - An abandoned claim is withdrawn, and released if it was granted in the meantime.
 - An acquire's failure is reported as definite only if none of its claims can still be granted (P9).
 - A queue position is given up only if the grant definitely arrived too late to be used (P7).
+
+An *observer* is a claim that only waits for a name to become free. An *orphan* is a grant from an earlier attempt that
+may still exist in the service, although the client no longer tracks it.
 """
 
 from collections.abc import Callable
@@ -228,10 +231,10 @@ class AcquireTable:
             acquire.lease = lease
             self._finish(acquire, lease)
         elif self._leases.expires_at_ms(lease) > self._requests.anchor.clock_ms:
-            # The grant looks expired, but the anchor may predate a pause of the lease clock: a notice carries no
-            # anchor, and a response is anchored to the time its request was first sent. A fresh request may yield a
-            # better anchor and preserve the queue position (P7). This cannot loop forever: either a response arrives
-            # within the remaining time, or the lease clock advances past the expiry.
+            # The grant looks expired, but the clock anchor (see `clock.Anchor`) may predate a pause of the lease clock:
+            # a notice does not update it, and a response is anchored to the time its request was first sent. A fresh
+            # request may yield a better anchor and preserve the queue position (P7). This cannot loop forever: either a
+            # response arrives within the remaining time, or the lease clock advances past the expiry.
             acquire.claim, acquire.token = status.claim, status.token
             self.waiting[status.claim] = acquire
             self._poll_claim(status.claim)

@@ -6,8 +6,8 @@ later lead to a different cluster, or to the same one restored from old disks. T
 response.
 
 A socket may silently reconnect to a node that has not seen the announcement. That node's responses carry no identity,
-and are not trusted if the cluster is known to have one. If they keep arriving for requests that were announced on every
-attempt, the responding cluster has no identity, so it must be a different one.
+and are not trusted if the cluster is known to have one. If such responses keep arriving even though every attempt was
+preceded by an announcement, the responding cluster has no identity, so it must be a different one.
 """
 
 import enum
@@ -46,7 +46,7 @@ class ClusterTracker:
 
     def __init__(self) -> None:
         self.cluster = 0
-        self._unidentified = 0  # consecutive responses without an identity, despite an announcement
+        self._unidentified_count = 0  # consecutive responses without an identity, despite an announcement
         self._counted_at_ms = -1  # when the last of them arrived
         self._announced: set[str] = set()
 
@@ -85,7 +85,7 @@ class ClusterTracker:
             clock_jumped: whether the lease clock has advanced further than clock drift can explain.
         """
         if cluster == self.cluster != 0 and clock_ms >= min_clock_ms:
-            self._unidentified = 0
+            self._unidentified_count = 0
             return OURS
         if cluster and self.cluster not in (0, cluster):
             verdict = Verdict.REPLACED
@@ -93,14 +93,14 @@ class ClusterTracker:
             verdict = Verdict.RESTORED if cluster == self.cluster else Verdict.REPLACED
         elif self.cluster and not cluster:
             if announced and sent_ms > self._counted_at_ms:
-                self._unidentified, self._counted_at_ms = self._unidentified + 1, now_ms
-            verdict = Verdict.REPLACED if self._unidentified >= UNIDENTIFIED_MAX else Verdict.UNIDENTIFIED
+                self._unidentified_count, self._counted_at_ms = self._unidentified_count + 1, now_ms
+            verdict = Verdict.REPLACED if self._unidentified_count >= UNIDENTIFIED_MAX else Verdict.UNIDENTIFIED
         elif not self.cluster and clock_jumped:
             verdict = Verdict.REPLACED  # without the jump, it could be the same cluster with a new identity
         else:
             verdict = Verdict.OURS
         if verdict is not Verdict.UNIDENTIFIED:
-            self.cluster, self._unidentified = cluster, 0
+            self.cluster, self._unidentified_count = cluster, 0
         return verdict
 
 

@@ -1,7 +1,8 @@
 """Sends user requests, and updates the client's own leases when a request may end or renew them.
 
-Invariant: from the moment such a request is sent, a lease does not count as held until it is certain that the request
-did not end it (P3). The service does not notify a session of its own releases, and any notice may arrive late.
+Invariant: a lease stops counting as held as soon as a request that may end it is sent. It counts as held again only
+once it is certain that the request did not end it (P3). The service does not notify a session of its own releases, and
+any notice may arrive late.
 """
 
 from ...core.errors import LessorError

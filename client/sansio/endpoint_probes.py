@@ -55,7 +55,7 @@ class EndpointProbes:
         self._probes: dict[str, _Probe] = {}
         self._connected: set[str] = set()
         self._last_number = 0
-        self._round_at_ms: int | None = None  # when the current round started
+        self._round_start_ms: int | None = None  # when the current round started
         self._responded_at_ms: int | None = None  # when its first response arrived
         self._used: set[str] = set()  # endpoints that have received requests; their connections stay open
         self._probe_only: dict[str, None] = {}  # the other endpoints that have a socket
@@ -80,7 +80,7 @@ class EndpointProbes:
     @property
     def is_idle(self) -> bool:
         """Whether there is nothing to probe or compare, which is the usual case."""
-        return self._round_at_ms is None and not self._probes and len(self._identities) < 2
+        return self._round_start_ms is None and not self._probes and len(self._identities) < 2
 
     def is_foreign(self, endpoint: str, cluster: int, now_ms: int) -> bool:
         """Return whether an endpoint belongs to a different cluster while `cluster` may still be running."""
@@ -89,14 +89,14 @@ class EndpointProbes:
         return cluster in self._identities.values() or now_ms < self._wait_until_ms()
 
     def _wait_until_ms(self) -> int:
-        if self._round_at_ms is None:
+        if self._round_start_ms is None:
             return 0
         deadlines = [0]
         for probe in self._probes.values():
             if probe.connected_at_ms is not None:
                 deadlines.append(probe.connected_at_ms + RESPONSE_WAIT_MS)
             elif not probe.refused and self._responded_at_ms is None:
-                deadlines.append(self._round_at_ms + RESPONSE_WAIT_MS)
+                deadlines.append(self._round_start_ms + RESPONSE_WAIT_MS)
             elif not probe.refused and self._responded_at_ms is not None:
                 deadlines.append(self._responded_at_ms + CONNECT_WAIT_MS)
         return max(deadlines)
@@ -119,7 +119,7 @@ class EndpointProbes:
         """Forget the identity of an endpoint, since the next connection may reach a different cluster."""
         self._identities.pop(endpoint, None)
         self._connected.discard(endpoint)
-        if self._round_at_ms is None:
+        if self._round_start_ms is None:
             self._probes.pop(endpoint, None)
         elif (probe := self._probes.get(endpoint)) is not None:
             probe.connected_at_ms = None
@@ -128,7 +128,7 @@ class EndpointProbes:
     def handle_send_failure(self, endpoint: str, now_ms: int) -> None:
         """Retry a probe that could not be sent, since a host's other addresses are tried only when the client sends."""
         self._identities.pop(endpoint, None)
-        if self._round_at_ms is None and endpoint not in self._connected:
+        if self._round_start_ms is None and endpoint not in self._connected:
             self._probes.pop(endpoint, None)
         elif (probe := self._probes.get(endpoint)) is not None:
             probe.send_at_ms, probe.retry_ms = now_ms + probe.retry_ms, min(2 * probe.retry_ms, REPEAT_MS)
@@ -151,14 +151,14 @@ class EndpointProbes:
             return
         if identity and identity != self._identities.get(endpoint):
             unexpected = {cluster, *self._identities.values()} - {0, identity}
-            if unexpected and self._round_at_ms is None and not self.find_conflict():
+            if unexpected and self._round_start_ms is None and not self.find_conflict():
                 self._begin_round(now_ms)
             self._identities[endpoint] = identity
-        if self._round_at_ms is not None and self._responded_at_ms is None:
+        if self._round_start_ms is not None and self._responded_at_ms is None:
             self._responded_at_ms = now_ms
 
     def _begin_round(self, now_ms: int) -> None:
-        self._round_at_ms, self._responded_at_ms = now_ms, None
+        self._round_start_ms, self._responded_at_ms = now_ms, None
         self._identities.clear()  # a connection may have died without the client noticing yet
         self._probes.clear()
         for endpoint in self._configured:
@@ -173,9 +173,9 @@ class EndpointProbes:
     def take_output(self, now_ms: int) -> list[tuple[str, bytes]]:
         """Return the probes to send now, each with its endpoint."""
         if self._responded_at_ms is not None and (not self._probes or now_ms >= self._responded_at_ms + ROUND_MS):
-            self._round_at_ms = self._responded_at_ms = None
+            self._round_start_ms = self._responded_at_ms = None
             self._probes.clear()
-        if self._round_at_ms is None and self.find_conflict():  # sending is the fastest way to detect a dead connection
+        if self._round_start_ms is None and self.find_conflict():  # sending detects a dead connection soonest
             for endpoint in self._identities:
                 if endpoint not in self._probes:
                     self._probe(endpoint, now_ms + REPEAT_MS)
@@ -193,7 +193,7 @@ class EndpointProbes:
 
         If these sockets stayed open, every follower would keep a connection to each of the leader's clients.
         """
-        if not self._probe_only or self._round_at_ms is not None or self.find_conflict():
+        if not self._probe_only or self._round_start_ms is not None or self.find_conflict():
             return []
         unused = [endpoint for endpoint in self._probe_only if endpoint != target]
         for endpoint in unused:

@@ -2,9 +2,9 @@
 
 Invariants:
 - A lease is reported lost no later than its deadline on the client's own clock, whatever the network does (P8).
-- Every loss has a reason. If a suspend or stall outlasts the deadline, the loss is the first thing reported.
-- A lease is *in doubt* while this client has a pending request that may end it, such as a transaction. It does not
-  count as held until the response arrives (P3), but it can still expire or be lost.
+- Every loss has a reason. If a suspend or stall lasts past the deadline, the loss is the first thing reported.
+- A lease is *in doubt* while this client has a pending request that may end it, such as a transaction. While in
+  doubt, it does not count as held (P3), but it can still expire or be lost.
 """
 
 from collections.abc import Callable, Iterable
@@ -120,6 +120,7 @@ class HeldLeases:
         return _safe_until_ms(lease, self._granted_until_ms(lease))
 
     def _granted_until_ms(self, lease: LeaseRecord) -> int:
+        """Return the deadline on this client's clock, before the local `max_hold` limit is applied."""
         until_ms = self._requests.anchor.safe_until_ms(self.expires_at_ms(lease))
         return until_ms if lease.keeper_deadline is None else lease.keeper_deadline(until_ms)
 
@@ -144,14 +145,14 @@ class HeldLeases:
     def schedule_wake(self, lease: LeaseRecord) -> None:
         """Schedule a tick for the lease's next renewal or state change."""
         # Compute the deadline only once: this runs for every lease on every tick.
-        granted_ms = self._granted_until_ms(lease)
-        wake_ms = _safe_until_ms(lease, granted_ms)
+        granted_until_ms = self._granted_until_ms(lease)
+        wake_ms = _safe_until_ms(lease, granted_until_ms)
         if lease.in_doubt:
             self._requests.wake_by(wake_ms)
             return
         if lease.state is LeaseState.HELD:
-            wake_ms = min(wake_ms, self._jeopardy_from_ms(lease, granted_ms))
-        if lease.renew_at_ms < wake_ms and self._should_renew(lease, granted_ms):
+            wake_ms = min(wake_ms, self._jeopardy_from_ms(lease, granted_until_ms))
+        if lease.renew_at_ms < wake_ms and self._should_renew(lease, granted_until_ms):
             wake_ms = lease.renew_at_ms
         self._requests.wake_by(wake_ms)
 
@@ -160,11 +161,11 @@ class HeldLeases:
     def tick(self) -> None:
         """Report the leases that are past their deadline as lost, and update the jeopardy state of the others."""
         for lease in self.list_all():
-            granted_ms = self._granted_until_ms(lease)
-            if self._requests.now_ms >= _safe_until_ms(lease, granted_ms):
+            granted_until_ms = self._granted_until_ms(lease)
+            if self._requests.now_ms >= _safe_until_ms(lease, granted_until_ms):
                 self._expire(lease)
             elif not lease.in_doubt:
-                self._update_jeopardy(lease, granted_ms)
+                self._update_jeopardy(lease, granted_until_ms)
 
     def handle_suspend(self) -> None:
         """Handle the machine waking from suspend: renew the surviving leases immediately."""
@@ -298,8 +299,8 @@ class HeldLeases:
             return Loss.NO_PROGRESS, "it expired because its work made no progress (progress_timeout)"
         return Loss.UNREACHABLE, "it expired before it could be renewed"
 
-    def _update_jeopardy(self, lease: LeaseRecord, granted_ms: int) -> None:
-        in_jeopardy = self._requests.now_ms >= self._jeopardy_from_ms(lease, granted_ms)
+    def _update_jeopardy(self, lease: LeaseRecord, granted_until_ms: int) -> None:
+        in_jeopardy = self._requests.now_ms >= self._jeopardy_from_ms(lease, granted_until_ms)
         _set_state(lease, LeaseState.JEOPARDY if in_jeopardy else LeaseState.HELD)
 
     # --- release -----------------------------------------------------------------------------------------------------
@@ -369,12 +370,12 @@ class HeldLeases:
             if is_due and self._should_renew(lease, self._granted_until_ms(lease)):
                 self._renew(lease)
 
-    def _should_renew(self, lease: LeaseRecord, granted_ms: int) -> bool:
+    def _should_renew(self, lease: LeaseRecord, granted_until_ms: int) -> bool:
         if self._session.closed or not lease.is_kept_alive or not lease.ttl_ms or lease.renewing:
             return False
         if not _has_recent_progress(lease, self._requests.now_ms):
             return False
-        return not lease.hold_until_ms or granted_ms < lease.hold_until_ms
+        return not lease.hold_until_ms or granted_until_ms < lease.hold_until_ms
 
     def _renew(self, lease: LeaseRecord) -> None:
         def done(result: ResultOrError) -> None:
@@ -397,8 +398,8 @@ class HeldLeases:
         lease.renew_at_ms = due_ms - due_ms % (lease.ttl_ms // RENEWAL_STEPS or 1)
 
 
-def _safe_until_ms(lease: LeaseRecord, granted_ms: int) -> int:
-    return min(granted_ms, lease.hold_until_ms) if lease.hold_until_ms else granted_ms
+def _safe_until_ms(lease: LeaseRecord, granted_until_ms: int) -> int:
+    return min(granted_until_ms, lease.hold_until_ms) if lease.hold_until_ms else granted_until_ms
 
 
 def _set_state(lease: LeaseRecord, state: LeaseState) -> None:

@@ -23,7 +23,8 @@ from .session import SessionManager
 T = TypeVar("T")
 
 FULL_PING_INTERVAL: Final = 10
-"""Empty pings are batched across clients and cost almost nothing, whereas pings that poll claims are not batched."""
+"""One ping in this many also polls held leases. Doing so every time would be costly: empty pings are batched across
+clients, but pings that poll claims are not."""
 
 
 class PingScheduler:
@@ -39,9 +40,9 @@ class PingScheduler:
         self._acquires = acquires
         self._leases = leases
         self._auto = auto
-        self._count = 0
+        self._ping_count = 0
         self._cursors = {"waiting": 0, "held": 0}
-        self._poll_held = False
+        self._should_poll_held = False
         self._stale: dict[int, None] = {}  # waiting claims whose grant notice may have been lost
 
     def schedule_next(self) -> None:
@@ -54,7 +55,7 @@ class PingScheduler:
 
     def poll_all_soon(self) -> None:
         """Poll every claim after a reconnect, since notices may have been lost with the old connection."""
-        self._poll_held = True
+        self._should_poll_held = True
         self._stale = dict.fromkeys(self._acquires.waiting)
         self._expedite()
 
@@ -65,7 +66,7 @@ class PingScheduler:
 
     def _expedite(self) -> None:
         """Ping now if there is something to poll. If a ping is in flight, its response triggers the next one."""
-        if not self.in_flight and (self._stale or (self._poll_held and self._session_leases())):
+        if not self.in_flight and (self._stale or (self._should_poll_held and self._session_leases())):
             self.due_at_ms = self._requests.now_ms
             self._requests.wake_by(self.due_at_ms)
 
@@ -77,14 +78,14 @@ class PingScheduler:
         if not self._auto and not waiting:
             self.schedule_next()
             return
-        self._count += 1
-        is_full = self._count % FULL_PING_INTERVAL == 0
+        self._ping_count += 1
+        is_full = self._ping_count % FULL_PING_INTERVAL == 0
         held: list[LeaseRecord] = []
         if is_full and self._requests.tracker.cluster:
             self._requests.tracker.reannounce(self._requests.target)  # a node remembers only so many clients
-        if self._poll_held or is_full:
-            held = self._next_held()
-            self._poll_held = False
+        if self._should_poll_held or is_full:
+            held = self._next_held_batch()
+            self._should_poll_held = False
             self._validate_survivors()
         # Waiting claims that do not fit into one ping are polled round-robin.
         capacity = limits.CLAIMS_PER_PING_MAX - len(held)
@@ -103,7 +104,7 @@ class PingScheduler:
 
     def send_manual(self, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
         """Send a ping at the user's request. If automatic pings are off, it also polls held leases."""
-        held = self._next_held() if not self._auto and self._requests.session else []
+        held = self._next_held_batch() if not self._auto and self._requests.session else []
 
         def done(result: ResultOrError) -> None:
             if isinstance(result, Pong):
@@ -119,7 +120,7 @@ class PingScheduler:
     def _session_leases(self) -> list[LeaseRecord]:
         return [lease for lease in self._leases.list_all() if lease.session == self._requests.session]
 
-    def _next_held(self) -> list[LeaseRecord]:
+    def _next_held_batch(self) -> list[LeaseRecord]:
         return self._round_robin("held", self._session_leases(), limits.CLAIMS_PER_PING_MAX // 2)
 
     def _validate_survivors(self) -> None:
