@@ -37,16 +37,16 @@ def first_ballot(epoch: int) -> Ballot:
     return Ballot(epoch * EPOCH_STEP, 0)
 
 
-def next_ballot(highest: Ballot, epoch: int, node: int) -> Ballot:
+def next_ballot(highest_ballot: Ballot, epoch: int, node: int) -> Ballot:
     """Return the ballot that `node` campaigns with in `epoch`, given the highest ballot it has seen."""
-    last = highest if highest.epoch == epoch else first_ballot(epoch)
+    last = highest_ballot if highest_ballot.epoch == epoch else first_ballot(epoch)
     return Ballot(last.counter + 1, node)
 
 
-def quorum(members: int) -> int:
-    """Return the size of a majority of `members` nodes. Any two majorities intersect.
+def quorum(cluster_size: int) -> int:
+    """Return the size of a majority of `cluster_size` nodes. Any two majorities intersect.
 
     >>> [quorum(n) for n in (1, 2, 3, 4, 5)]
     [1, 2, 2, 3, 3]
     """
-    return members // 2 + 1
+    return cluster_size // 2 + 1

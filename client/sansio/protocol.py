@@ -325,7 +325,7 @@ class Protocol:
         return self._requests.take_output()
 
     def take_unused(self) -> list[str]:
-        """Return the endpoints whose connections the engine should close, without calling `handle_disconnect`."""
+        """Return the endpoints that the engine should disconnect from. It must not report these as disconnects."""
         return self._requests.probes.take_unused(self.target)
 
     def wake_at_ms(self) -> int | None:

@@ -34,7 +34,10 @@ DEFAULT_TERMS: Final = LeaseTerms()
 
 @dataclass(slots=True, eq=False)
 class LeaseRecord:
-    """One of this client's leases. `expires_at_ms` is on the lease clock. Without a TTL, it ends with the session."""
+    """One of this client's leases. A lease without a TTL ends with its session.
+
+    `expires_at_ms` is on the lease clock.
+    """
 
     namespace: str
     path: tuple[str, ...]
@@ -53,13 +56,13 @@ class LeaseRecord:
     renew_at_ms: int = 0
     renewing: bool = False
     renewed_ms: int = 0
-    lateness_ms: int = 0
-    hold_until_ms: int = 0
+    lateness_ms: int = 0  # how late the last background renewal started
+    hold_until_ms: int = 0  # the local time at which `max_hold` runs out; 0 means never
     pinned: bool = False  # a pinned lease cannot expire, but the notice that it was unpinned may be lost
     hold_limit_ms: int = 0  # the lease clock time at which the service ends it even if renewed; 0 means never
-    progress_ms: int = 0
-    progress_at_ms: int = 0
-    keeper_deadline: Callable[[int], int] | None = None  # returns the later of a given deadline and the keeper's
+    progress_ms: int = 0  # the progress timeout; see `LeaseTerms`
+    progress_at_ms: int = 0  # when progress was last reported
+    keeper_deadline: Callable[[int], int] | None = None  # extends a deadline to that of the keeper process
     on_change: Callable[["LeaseRecord"], None] | None = None
 
     resources: tuple[Resource, ...] = ()

@@ -69,8 +69,8 @@ class LeaseResumer:
         protocol = self._protocol
         looks_expired = protocol.now_ms >= protocol.safe_until_ms(lease)
         if looks_expired and lease.ttl_ms and lease.expires_at_ms > protocol.anchor.clock_ms and not self._abandoned:
-            # The lease may only look expired because the request was first sent long ago; a fresh one yields a better
-            # anchor.
+            # The lease may only look expired because the request was first sent long ago. A fresh request gives a more
+            # accurate mapping from the lease clock to local time.
             self._send_adopt()
         else:
             self._hold(lease)

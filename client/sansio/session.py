@@ -259,7 +259,7 @@ class SessionManager:
     # --- closing -----------------------------------------------------------------------------------------------------
 
     def close(self, *, on_done: ResultCallback, deadline_ms: int) -> None:
-        """Reject new requests, and close the session as soon as no detached claim could outlive it."""
+        """Reject new requests, and close the session once no detached claim or its release is still pending."""
 
         def done(result: ResultOrError) -> None:
             self.fail_calls()
@@ -431,10 +431,10 @@ class SessionAttacher:
         self._claims += [info for info in result.claims if info.session == self.ticket.session]
         self._continue_after(result.upto)
 
-    def _continue_after(self, claim: int) -> None:
+    def _continue_after(self, cursor: int) -> None:
         """Fetch the next page, if any. It covers all namespaces, since a session's claims may be in any of them."""
-        if claim:
-            self.call = Call(ListClaims("", claim, limits.LIST_PAGE_MAX), on_done=self._on_page)
+        if cursor:
+            self.call = Call(ListClaims("", cursor, limits.LIST_PAGE_MAX), on_done=self._on_page)
             self._requests.begin(self.call)
         else:
             self._on_done(AttachResult(self._opened, tuple(self._claims)))

@@ -35,8 +35,8 @@ WatchEvent = Event | Missed
 """An item that a watch yields."""
 
 POLL_INTERVAL_MAX_S: Final = 5.0
-"""The longest interval between polls. Silence on the feed does not mean that nothing has happened: the only running
-node's feed port may be unreachable."""
+"""The longest interval between polls. Silence on the feed does not mean that nothing has happened: there may be
+only one node running, and its feed port may be unreachable."""
 
 POLL_INTERVAL_MIN_S: Final = 0.1
 """The initial poll interval, which doubles each time. It is short because the feed may connect just too late for the

@@ -1,7 +1,7 @@
 """Base class of the blocking and asyncio connections, which pass requests to the protocol and wait for the results.
 
-A client releases its leases when both it and they are garbage collected, or at interpreter exit if it is still open
-(see `process_exit`). Either way, this takes a bounded amount of time. See `process` for fork handling.
+A client that is never closed releases its leases once the client and all its leases have been garbage collected, or at
+interpreter exit (see `process_exit`). Either way, this takes a bounded amount of time. See `process` for fork handling.
 """
 
 import typing

@@ -73,13 +73,13 @@ def _get_name(function: object) -> str:
     return getattr(function, "__qualname__", repr(function))
 
 
-def _accepts_arguments(function: Callable[..., object], arguments: int) -> bool:
+def _accepts_arguments(function: Callable[..., object], arg_count: int) -> bool:
     try:
         signature = inspect.signature(function, follow_wrapped=False)  # a decorator may supply arguments
     except (TypeError, ValueError):  # many builtins have no signature
         return True
     try:
-        signature.bind(*[None] * arguments)
+        signature.bind(*[None] * arg_count)
     except TypeError:
         return False
     return True

@@ -1,11 +1,12 @@
 """Starts a keeper: a subprocess that renews a lease for a program that may hold the GIL for long periods.
 
 The parent and the keeper communicate through a few integers in shared memory. All times are milliseconds on the
-machine's clock, which is the same in every process. The keeper polls them several times per renewal interval, and:
+machine's clock, which is the same in every process. The keeper polls the integers several times per renewal
+interval, and:
 
 - renews the lease as long as the parent is alive and (if `progress_timeout` is set) is reporting progress;
-- publishes its deadline, so that as soon as the parent runs again, it knows that it still holds the lease;
-- optionally signals the parent once both of their deadlines have passed;
+- publishes its deadline, so that the parent knows it still holds the lease as soon as it gets to run again;
+- optionally signals the parent once both its own deadline and the parent's have passed;
 - exits when the parent exits or the lease ends. It never releases the lease: if the holder dies, the lease expires.
 """
 

@@ -208,7 +208,7 @@ class BaseLease:
         )
 
     def _apply_status(self, status: ClaimStatus) -> None:
-        """Update the record from the response to an amendment."""
+        """Update the record from the response to a request that modified the lease."""
         if status.phase == ClaimPhase.HELD:
             self._record.expires_at_ms = max(self._record.expires_at_ms, status.expires_at_ms)
 

@@ -24,11 +24,11 @@ from .notify import check_on_lost
 L = TypeVar("L", bound=BaseLease)
 
 LEASE_CHECK_INTERVAL_S: Final = 1.0
-"""How often a party that is waiting for an event checks that it still holds its own lease."""
+"""How often a participant that is waiting for an event checks that it still holds its own lease."""
 
 LEAVE_TIMEOUT_S: Final = 1.0
-"""How long a party that is giving up on a barrier waits to acquire the gate so that it can leave cleanly. The gate is
-held only briefly, unless its holder has died or someone is holding the barrier's name.
+"""How long a participant that is giving up on a barrier waits to acquire the barrier's gate, so that it can leave
+cleanly. The gate is held only briefly, unless its holder has died or someone is holding the barrier's name.
 """
 
 TASK_RETRY_INTERVAL_S: Final = 10.0
@@ -192,7 +192,7 @@ def may_open_gate(event: WatchEvent | None) -> bool:
 
 
 def count_arrivals(views: Iterable[LeaseView], name: Name, round_id: bytes) -> int:
-    """Count the parties that have arrived in this round of a barrier."""
+    """Count the participants that have arrived in this round of a barrier."""
     return sum(member.data == round_id for member in list_members(views, name))
 
 
@@ -318,7 +318,7 @@ class TaskAllocator(Generic[L]):
         (rng or random.SystemRandom()).shuffle(order)
         self._candidates = deque(order)  # tasks that are not known to be held
         self.held: list[L] = []
-        self.won: deque[L] = deque()
+        self.won: deque[L] = deque()  # held leases that have not been returned to the caller yet
 
     def prune(self) -> None:
         """Drop the leases that are no longer held, and make their tasks candidates again."""

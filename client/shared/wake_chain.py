@@ -11,12 +11,12 @@ from typing import Final
 from .green import Latch
 
 WAKE_TIMEOUT_MS: Final = 25
-"""After this long, plus a millisecond per thread, the client's thread wakes the rest itself. A thread in the chain may
-have been interrupted or starved.
+"""How long a chain may take, plus a millisecond per thread, before the client's thread wakes the remaining waiters
+itself. This is needed because a thread in the chain may have been interrupted or starved.
 """
 
 BATCH_DELAY_MS: Final = 10
-"""How long new requests from woken threads are held back, so that they can share a packet with the other threads'."""
+"""How long new requests from woken threads are held back, so that they can share a packet with later ones."""
 
 
 class Waiter(Latch):
@@ -38,7 +38,7 @@ class WakeChain:
         self.ready: list[Waiter] = []
         """The waiters that the next call to `start` will wake."""
         self._on_finish = on_finish
-        self._running: deque[tuple[int, list[Waiter]]] = deque()
+        self._running: deque[tuple[int, list[Waiter]]] = deque()  # the deadline and waiters of each active chain
 
     def start(self, now_ms: int) -> bool:
         """Wake the first ready waiter. Return whether any waiters have yet to wake up."""

@@ -25,7 +25,7 @@ INODES_MIN: Final = 8
 """A node creates fewer files than this at startup."""
 
 WAL_SLACK_BYTES: Final = 16 * 1024 * 1024
-"""The write-ahead log of the lease tables stays this large even if the state is empty."""
+"""The write-ahead log of the lease tables can be this large even if the state is empty."""
 
 DESCRIPTORS_WARNING_RATIO: Final = 0.8
 """A node refuses connections once only its reserved descriptors are left. An early warning leaves time to raise the
@@ -115,10 +115,10 @@ def _check_state_size(status: StatusResponse) -> Iterator[Condition]:
         yield ConditionKind.STATE_NEARLY_FULL.create(0, cause, remedy)
 
 
-def format_size(count: int) -> str:
+def format_size(size: int) -> str:
     """Format a byte count for display.
 
     >>> format_size(300 * 1024 * 1024), format_size(5 * 1024**3)
     ('300 MiB', '5.0 GiB')
     """
-    return f"{count / 1024**3:.1f} GiB" if count >= 1024**3 else f"{count // 1024**2} MiB"
+    return f"{size / 1024**3:.1f} GiB" if size >= 1024**3 else f"{size // 1024**2} MiB"

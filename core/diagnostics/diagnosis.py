@@ -45,7 +45,7 @@ class Vitals:
 
     starting: bool = False
     unresponsive: tuple[tuple[Role, int], ...] = ()  # (role, seconds without a response)
-    new_leader: bool = False  # a leader is known, but the start of its term has not arrived yet
+    new_leader: bool = False  # a leader is known, but this node has not yet seen its term begin
     behind: bool = False  # more than a second behind the log
 
 
@@ -173,7 +173,7 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
         if members:
             waiting = [status.node for status in statuses if _is_empty(status) and status not in members]
             availability = _check_availability(members, hung, unreachable, size=len(newest.members) or len(responses))
-            # If a replacement is waiting for a member that is down, the replacement's condition says what to do.
+            # Omit a down member whose replacement awaits admission: the replacement's condition says what to do.
             conditions += [condition for condition in availability if condition.node not in waiting]
             conditions += _check_leader_agreement(members)
     return sort_by_severity(dict.fromkeys(conditions))
@@ -205,9 +205,9 @@ def _collect_reported(statuses: Sequence[StatusResponse], members: Sequence[Stat
 
 
 def _diagnose_uninitialized(statuses: Sequence[StatusResponse]) -> list[Condition]:
-    contacted = [find_condition(status.conditions, ConditionKind.WAITING_FOR_ADMISSION) for status in statuses]
+    awaiting_admission = [find_condition(status.conditions, ConditionKind.WAITING_FOR_ADMISSION) for status in statuses]
     remedy = "create a new cluster with `lessor init`, or start the existing one"
-    return list(filter(None, contacted)) or [
+    return list(filter(None, awaiting_admission)) or [
         ConditionKind.WAITING_FOR_INIT.create(0, "the nodes that responded have no data", remedy)
     ]
 
@@ -241,13 +241,13 @@ def _latest_leader(statuses: Iterable[StatusResponse]) -> int:
 def _diagnose_non_member(status: StatusResponse, newest: StatusResponse) -> Condition:
     node = status.node
     is_listed = any(member.node == node for member in newest.members)
-    admit = f"lessor member replace {node}" if is_listed else f"lessor member add {node} ENDPOINT"
+    admit_command = f"lessor member replace {node}" if is_listed else f"lessor member add {node} ENDPOINT"
     if _is_empty(status):
-        return _admission_condition(node, admit)
+        return _admission_condition(node, admit_command)
     if status.joined_as:  # may also be a new node whose admission failed after it started catching up
-        remedy = f"stop it; or, if it is new and its admission has failed, run `{admit}` again"
+        remedy = f"stop it; or, if it is new and its admission has failed, run `{admit_command}` again"
     else:
-        remedy = f"stop it; to bring it back, start it with --join on an empty directory, and run `{admit}`"
+        remedy = f"stop it; to bring it back, start it with --join on an empty directory, and run `{admit_command}`"
     return ConditionKind.REMOVED.create(node, f"node {node} is no longer a member and can be stopped", remedy)
 
 

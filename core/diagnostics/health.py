@@ -28,12 +28,12 @@ class ReplicationProgress:
 
     leader: Ballot  # the current leader's ballot, if known
     term: Ballot  # the latest term whose `Lead` entry has been applied
-    watermark: tuple[Ballot, int]  # the chosen slot last announced by a leader, with its ballot
+    watermark: tuple[Ballot, int]  # the ballot and highest chosen slot last announced by a leader
     applied_upto: int
 
 
 class HealthTracker:
-    """Tracks one node's health. It counts ticks rather than elapsed time, so a stall causes no false alarm."""
+    """Tracks one node's health. It counts ticks rather than elapsed time, so a process pause is not a fault."""
 
     def __init__(self, node: int) -> None:
         self.node = node
