@@ -212,25 +212,25 @@ class Acceptor:
         self.applied_upto = max(self.applied_upto, progress.applied_upto)
         if len(self.votes) <= limits.JOURNAL_RETAIN_SLOTS * 5 // 4 and self._bytes <= limits.JOURNAL_RETAIN_BYTES:
             return
-        upto, count, size = self.truncated_upto, len(self.votes), self._bytes
+        last_slot, count, size = self.truncated_upto, len(self.votes), self._bytes
         # Only slots in the saved lease state may be truncated: a restart replays all later ones from the journal.
-        while upto < progress.saved_upto and (
+        while last_slot < progress.saved_upto and (
             count > limits.JOURNAL_RETAIN_SLOTS or size > limits.JOURNAL_RETAIN_BYTES * 3 // 4
         ):
-            upto += 1
-            vote = self.votes.get(upto)
+            last_slot += 1
+            vote = self.votes.get(last_slot)
             if vote is not None:
                 count -= 1
                 size -= len(vote.entry)
-        self._truncate(upto, effects)
+        self._truncate(last_slot, effects)
 
-    def _truncate(self, upto: int, effects: Effects) -> None:
-        if upto <= self.truncated_upto:
+    def _truncate(self, last_slot: int, effects: Effects) -> None:
+        if last_slot <= self.truncated_upto:
             return
-        for slot in [slot for slot in self.votes if slot <= upto]:
+        for slot in [slot for slot in self.votes if slot <= last_slot]:
             self._bytes -= len(self.votes.pop(slot).entry)
-        self.truncated_upto = upto
-        effects.write(Truncate(upto))
+        self.truncated_upto = last_slot
+        effects.write(Truncate(last_slot))
 
     def _paginate(self, slots: list[int]) -> tuple[tuple[Vote, ...], int]:
         """Return one page of votes for `slots`, and the first slot that did not fit (0 if they all did)."""

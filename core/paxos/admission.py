@@ -25,8 +25,8 @@ JOINING: Final = 0
 """A reserved roster key (not a node ID) under which a joining node records which cluster it has started copying."""
 
 _COPY_REQUESTS: Final = (Fetch, FetchSnapshot)
-_FROM_CANDIDATES: Final = (*_COPY_REQUESTS, ChangeReport, Probe)
-_BINDING: Final = (ChangeCheck, Fetched, SnapshotChunk)
+_CANDIDATE_MESSAGES: Final = (*_COPY_REQUESTS, ChangeReport, Probe)
+_REQUIRES_BINDING: Final = (ChangeCheck, Fetched, SnapshotChunk)
 
 
 @value
@@ -66,14 +66,14 @@ class SenderKind(enum.Enum):
         """Return whether to deliver a message from this kind of sender. Only members' messages can count as votes."""
         if self is SenderKind.CATCH_UP_SOURCE:
             return not isinstance(message, _COPY_REQUESTS)
-        return self is SenderKind.MEMBER or (self is SenderKind.CANDIDATE and isinstance(message, _FROM_CANDIDATES))
+        return self is SenderKind.MEMBER or (self is SenderKind.CANDIDATE and isinstance(message, _CANDIDATE_MESSAGES))
 
     def requires_cluster_binding(self, message: object) -> bool:
         """Return whether a non-voting node must store the sender's cluster before it handles this message.
 
         Otherwise, after a restart, it could resume copying from a different cluster's log.
         """
-        return self is SenderKind.CATCH_UP_SOURCE and isinstance(message, _BINDING)
+        return self is SenderKind.CATCH_UP_SOURCE and isinstance(message, _REQUIRES_BINDING)
 
 
 class Admission:
@@ -84,7 +84,7 @@ class Admission:
     """
 
     def __init__(self, settings: NodeSettings, roster: Mapping[int, int] | None = None) -> None:
-        """Start with the members in `--cluster`. `roster` holds the initial members' incarnations seen so far."""
+        """Start with the members in `--cluster`. `roster` maps each initial member to its first-seen incarnation."""
         self.settings = settings
         self.roster = roster if roster is not None else {}
         self.cluster = 0  # the cluster's identity in the lease state, or 0 until it has one
@@ -189,7 +189,7 @@ class Admission:
         return (cluster_name, node) == (own.cluster, own.node) and incarnation not in (0, own.incarnation)
 
     def must_yield(self, age_ms: int) -> bool:
-        """Return whether this node must stop permanently when a cluster of this age disowns it."""
+        """Return whether this node must stop permanently when a cluster of this age rejects its incarnation."""
         own = self.age_ms
         return own != ESTABLISHED and own <= age_ms
 

@@ -33,19 +33,19 @@ class CatchUp:
 
     def __init__(self, node: int) -> None:
         self._node = node
-        self.hint: CatchUpFrom | None = None  # a peer known to be ahead, per the proposer or a membership change
+        self.hint: CatchUpFrom | None = None  # a peer that the proposer or the gateway has found to be ahead
         self.progressed = False  # whether votes or a snapshot have arrived since the last request
         self._now_ms = 0
         self._gap_since_ms: int | None = None
         self._requested = False
-        self._timeouts = 0  # selects the source, so that each timeout moves on to the next peer
+        self._timeout_count = 0  # selects the source, so that each timeout moves on to the next peer
         self._prefers_leader = False  # whether to ask the leader because the hinted peer is unresponsive
         self._download: SnapshotDownload | None = None
 
     def follow_new_leader(self) -> None:
         """Prefer the new leader as the source: it has every chosen slot."""
         self.hint = None
-        self._requested, self._timeouts = False, 0
+        self._requested, self._timeout_count = False, 0
 
     @property
     def wake_at_ms(self) -> int | None:
@@ -68,7 +68,7 @@ class CatchUp:
         if applied_upto >= chosen_upto or source == self._node:
             self._gap_since_ms = self._download = None
             self.progressed = self._prefers_leader = self._requested = False
-            self._timeouts = 0
+            self._timeout_count = 0
         elif self._download is None:
             self._request_votes((source, leader, *membership.nodes), applied_upto, effects)
         elif now_ms - self._download.requested_at_ms >= limits.FETCH_RETRY_MS:
@@ -79,7 +79,7 @@ class CatchUp:
             self._gap_since_ms = self._now_ms  # wait first: the local acceptor may still be journalling the vote
         elif self.progressed or self._now_ms - (self._gap_since_ms or 0) >= limits.FETCH_RETRY_MS:
             if self._requested and not self.progressed:
-                self._timeouts += 1
+                self._timeout_count += 1
             self._requested, self.progressed = True, False
             self._gap_since_ms = self._now_ms
             effects.send(Address(self._next_source(sources), Role.ACCEPTOR), Fetch(self._node, applied_upto + 1))
@@ -91,7 +91,7 @@ class CatchUp:
         becoming leader, or it would have to propose every missing slot again.
         """
         peers = [node for node in dict.fromkeys(sources) if node not in (self._node, NO_BALLOT.node, exclude)]
-        return peers[self._timeouts % len(peers)] if peers else 0
+        return peers[self._timeout_count % len(peers)] if peers else 0
 
     # --- snapshots ---------------------------------------------------------------------------------------------------
 
@@ -140,7 +140,7 @@ class CatchUp:
             download = SnapshotDownload(sources[0], self._now_ms, other_sources={download.source: None})
             self._download = download
         elif unresponsive and (other := self._next_source(sources, exclude=download.source)):
-            self._timeouts += 1
+            self._timeout_count += 1
             download.other_sources[other] = None
             effects.send(Address(other, Role.LEARNER), FetchSnapshot(self._node, 0, applied_upto))
         self._request_chunk(download, applied_upto, effects)

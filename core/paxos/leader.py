@@ -50,7 +50,7 @@ class LeaderTerm:
         self.batch_due = False  # propose a batch even without commands, to advance the lease clock
         self.in_flight: dict[int, tuple[bytes, int, int]] = {}  # slot -> (entry, first sent at, last sent at)
         self.elapsed_ms = 0
-        self.clock_started = False  # the time before the first tick may predate the end of phase 1
+        self.clock_started = False  # the interval before the first tick is skipped: it may overlap phase 1
         self.heartbeat_at_ms = now_ms
         self.followers = FollowerTracker(now_ms, peers)
         self.fan_out = FanOut(ballot.node, peers)
@@ -122,8 +122,8 @@ class LeaderTerm:
         commands = _take_batch(self.pending)
         self._counters.batches += 1
         self._counters.commands += len(commands)
-        # Both ends of the term are rounded down to whole milliseconds. Subtract 1 ms, or the sum over all terms could
-        # run ahead of real time.
+        # The term's start time and the current time are both rounded down to whole milliseconds. Subtract 1 ms, or the
+        # sum over all terms could run ahead of real time.
         return encode(Batch(self.ballot, max(0, self.elapsed_ms - 1), commands, wall_ms))
 
     @property

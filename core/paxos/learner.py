@@ -126,9 +126,9 @@ class Learner:
         self._change_members()
         self._announced_membership = self.membership
         self.saved_upto = state.applied_upto
-        self.leading = NO_BALLOT
-        self.watermark = (NO_BALLOT, 0)
-        self.highest = NO_BALLOT
+        self.leading = NO_BALLOT  # the ballot under which this node is leading, if any
+        self.watermark = (NO_BALLOT, 0)  # a leader's ballot, and the last slot that it announced as chosen
+        self.highest = NO_BALLOT  # the highest ballot of any applied vote
         self._accepted: dict[int, Vote] = {}  # accepted by the local acceptor but not yet applied
         self._accepted_by: dict[int, dict[Ballot, dict[int, None]]] = {}  # slot -> ballot -> nodes that accepted
         self._voters: dict[int, None] = {}  # the nodes that accepted the last applied slot
@@ -188,9 +188,9 @@ class Learner:
                 self._catch_up.start_download(node, self.applied_upto, effects)
             case FetchSnapshot(node):
                 if node not in (BACKUP_READER, self.node):  # `Admission` allows only members and joining nodes
-                    self._sender().handle_fetch(message, self.state, effects)
+                    self._ensure_snapshot_sender().handle_fetch(message, self.state, effects)
             case BackupRequest():
-                self._sender().handle_backup(message, self.state, effects)
+                self._ensure_snapshot_sender().handle_backup(message, self.state, effects)
             case SnapshotChunk():
                 self._on_chunk(message, effects)
             case BootstrapCluster():
@@ -206,7 +206,7 @@ class Learner:
         return self.state.header.applied_upto
 
     def _change_members(self) -> None:
-        """Count votes against the membership in the state."""
+        """Adopt the membership recorded in the state, which determines whose votes count."""
         self._recorded_members = self.state.header.members
         self.membership = resolve_membership(
             self._recorded_members, self._configured_members, self.node, self._incarnation, joined=self._joined
@@ -299,7 +299,7 @@ class Learner:
         header = self.state.header
         applied_upto, version = header.applied_upto, header.version
         # Tell the acceptor first: it drops a `Prepare` from an unknown epoch, and the local proposer does not resend
-        # it.
+        # that message.
         if self.saved_upto != self._reported_saved:
             self._reported_saved = self.saved_upto
             progress = Progress(applied_upto, self._truncatable_upto(), self.highest, version, changed)
@@ -401,7 +401,7 @@ class Learner:
 
     # --- snapshots ---------------------------------------------------------------------------------------------------
 
-    def _sender(self) -> SnapshotSender:
+    def _ensure_snapshot_sender(self) -> SnapshotSender:
         if self._snapshot_sender is None:
             self._snapshot_sender = SnapshotSender(self.node)
         return self._snapshot_sender

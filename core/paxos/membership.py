@@ -47,23 +47,23 @@ def resolve_voters(membership: Membership, configured: Mapping[int, str]) -> tup
 def recover_entries(votes: Mapping[int, Vote], from_slot: int) -> tuple[list[bytes], bool]:
     """Return the entries that a new leader re-proposes from `from_slot` on, and whether they end with `Members`.
 
-    `votes` holds the highest-ballot vote for each slot. A leader proposes nothing after `Members`, so:
+    `votes` holds the highest-ballot vote for each slot. A leader proposes nothing after `Members` in the same term, so:
     - If a later slot has a vote with a higher ballot, its leader knew that the change was not chosen. It never will be,
       and a no-op takes its place.
     - Otherwise nothing was chosen in later slots, and their votes are dropped.
     """
     last = max(votes, default=from_slot - 1)
     abandoned: dict[int, None] = {}
-    highest_after = NO_BALLOT
+    highest_later_ballot = NO_BALLOT
     ends_with_change = False
     for slot in sorted(votes, reverse=True):
         vote = votes[slot]
         if is_membership_change(vote.entry):
-            if vote.ballot > highest_after:
+            if vote.ballot > highest_later_ballot:
                 last, ends_with_change = slot, True
             else:
                 abandoned[slot] = None
-        highest_after = max(highest_after, vote.ballot)
+        highest_later_ballot = max(highest_later_ballot, vote.ballot)
     no_op = encode(NoOp())
     slots = range(from_slot, last + 1)
     return [votes[slot].entry if slot in votes and slot not in abandoned else no_op for slot in slots], ends_with_change

@@ -73,15 +73,16 @@ class VersionUpgrade:
     """
 
     def __init__(self, ballot: Ballot, incarnation: int) -> None:
-        self.leaving = 0
-        """An unresponsive member that an operator wants to remove or replace. Otherwise an initial member that never
-        started would keep the state at version 1, in which the membership cannot change."""
+        self.excluded_node = 0
+        """An unresponsive member that an operator wants to remove or replace, or 0. The upgrade does not wait for it.
+        Otherwise an initial member that never started would keep the state at version 1, in which the membership cannot
+        change."""
         self._ballot = ballot
         self._incarnation = incarnation
-        self._announced: dict[int, int] = {}  # by peer; older releases would log the query as malformed
+        self._announced: dict[int, int] = {}  # peer -> the version it announced
         self._queries: dict[int, dict[int, VersionReport]] = {}  # send time -> node -> response
         self._query_at_ms = 0
-        self._proposed = 0
+        self._proposed = 0  # the state version proposed in this term, if any
 
     def record_announcement(self, node: int, version: int) -> None:
         """Record the latest version that a peer claims to support."""
@@ -94,9 +95,10 @@ class VersionUpgrade:
     def tick(self, now_ms: int, version: int, members: tuple[int, ...], random: float, effects: Effects) -> list[bytes]:
         """Query the peers when due. Once all have responded, return the command that raises `version`."""
         node = self._ballot.node
-        leaving = self.leaving if version < versions.MEMBERSHIP_CHANGES else 0
-        target = versions.MEMBERSHIP_CHANGES if leaving else versions.LATEST
-        peers = [member for member in members if member not in (node, leaving)]
+        excluded = self.excluded_node if version < versions.MEMBERSHIP_CHANGES else 0
+        target = versions.MEMBERSHIP_CHANGES if excluded else versions.LATEST
+        peers = [member for member in members if member not in (node, excluded)]
+        # Wait for every peer's announcement, because an older release would log the query as malformed.
         if self._proposed > version or any(self._announced.get(peer, 0) < versions.LATEST for peer in peers):
             return []
         self._queries = {
@@ -114,7 +116,7 @@ class VersionUpgrade:
         for reports in self._queries.values():
             if all(peer in reports and reports[peer].version >= target for peer in peers):
                 self._proposed = target
-                voters = [] if leaving else [Voter(member, "", reports[member].incarnation) for member in members]
+                voters = [] if excluded else [Voter(member, "", reports[member].incarnation) for member in members]
                 identity = 1 + int(random * 2**53)
                 return [encode(Command(0, 0, 0, 0, Upgrade(target, identity, tuple(voters))))]
         return []

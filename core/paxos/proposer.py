@@ -6,7 +6,8 @@ Invariants:
 - It proposes one value per slot and ballot.
 - A new leader first re-proposes what phase 1 found (a no-op in each gap), then `Lead`, then its own batches.
 - Its timestamps never advance faster than its monotonic clock, and do not advance while it is stalled.
-- It proposes nothing after a membership change, and counts only promises for ballots in its own epoch.
+- Once it has proposed a membership change, it proposes nothing more under that ballot.
+- It counts only promises for ballots in its own epoch.
 - It steps down if nothing gets chosen, or if another role on its node hangs.
 """
 
@@ -148,7 +149,7 @@ class Proposer:
         self.random = 0.5
         self.counters = BatchCounters()
         self.warning = ""  # why this node stepped down; cleared once the shell has logged it
-        # Failure detection. Messages carry no time, so they set flags that the next tick turns into deadlines.
+        # Failure detection. Messages have no timestamps, so handlers set flags that the next tick turns into deadlines.
         self.leader = NO_BALLOT
         self._reports = FollowerReports(node)
         self._heartbeat_received = False
@@ -157,10 +158,11 @@ class Proposer:
         self._leader_just_lost = False  # the connection broke since the last tick
         # When to campaign. This depends on how earlier elections and terms went.
         self._election_at_ms = 0
-        self._backoff = 0.0  # the minimum election delay for the next tick to apply, in units of the retry jitter
+        # If nonzero, the next tick postpones the election by at least this multiple of the retry jitter.
+        self._backoff = 0.0
         self._highest_pre_vote = NO_BALLOT  # the highest ballot for which a peer requested a pre-vote
-        self._last_successful = promised  # the last ballot in which a value is known to have been chosen
-        self._promise_ms = 0  # how long the local acceptor took to store its last promise
+        self._last_successful_ballot = promised  # the last ballot under which a value is known to have been chosen
+        self._promise_latency_ms = 0  # how long the local acceptor took to store its last promise
         self._abstention = Abstention()
         self._roles = RoleLiveness()
         self._progress_timeout = ProgressTimeout()
@@ -186,20 +188,20 @@ class Proposer:
         effects = Effects()
         match message:
             case Submit():
-                # Drop commands from an earlier term. The gateway responds to them once it learns that the term has
-                # ended.
+                # Drop commands from an earlier term. The gateway responds to their clients once it learns that the
+                # term has ended.
                 if self.term is not None and message.ballot == self.term.ballot:
                     self.term.submit(message.commands)
             case Tick():
                 self._tick(message, effects)
             case Progress():
                 self._on_progress(message, effects)
-                self._change_members(message.membership, effects)
+                self._apply_membership(message.membership, effects)
             case Installed(slot):
                 self.applied_upto = max(self.applied_upto, slot)
                 if self._has_prepared:  # a snapshot does not say under which ballots its slots were chosen
                     self._give_up(effects)
-                self._change_members(message.membership, effects)
+                self._apply_membership(message.membership, effects)
             case Heartbeat():
                 self._on_heartbeat(message, effects)
             case VersionQuery(ballot, sent_ms):
@@ -220,7 +222,7 @@ class Proposer:
             case Alive(role):
                 self._roles.record_response(role)
             case Membership():
-                self._change_members(message, effects)
+                self._apply_membership(message, effects)
             case _ if self.term is not None:
                 self._step_leader(self.term, message, effects)
         return effects
@@ -245,8 +247,8 @@ class Proposer:
             self._progress_timeout.record_progress(self.now_ms)
             self._abstention.stop()
         self.version = max(self.version, progress.version)
-        if progress.ballot > self._last_successful:
-            self._last_successful = progress.ballot
+        if progress.ballot > self._last_successful_ballot:
+            self._last_successful_ballot = progress.ballot
             self._observe_ballot(progress.ballot)
         if progress.ballot > self.ballot and self._has_prepared:
             # Another leader got values chosen, which may differ from what this node proposed in those slots. If this
@@ -273,7 +275,7 @@ class Proposer:
         self.peers = tuple([member for member in self.members if member != self.node])
         self.quorum = quorum(len(self.members))
 
-    def _change_members(self, new: Membership | None, effects: Effects) -> None:
+    def _apply_membership(self, new: Membership | None, effects: Effects) -> None:
         """Adopt a new membership. This ends any term, since promises from the old members do not bind the new ones."""
         if new is None or new.epoch < self.epoch or (new.epoch, new.is_voter) == (self.epoch, self._is_voter):
             return
@@ -331,7 +333,7 @@ class Proposer:
             self._leader_lost = self._leader_just_lost = True
 
     def _on_pre_vote(self, request: PreVote, effects: Effects) -> None:
-        """Grant a pre-vote unless a leader is alive, so that a node returning from a partition cannot depose it."""
+        """Grant a pre-vote unless a leader is alive, so that a node returning from a partition cannot depose one."""
         self._catch_up_to_epoch(request.ballot, request.node, effects)  # a joining node may know only old members
         if request.node not in self.peers:
             return
@@ -406,10 +408,11 @@ class Proposer:
             self._count_pre_votes(candidacy, effects)
 
     def _count_pre_votes(self, candidacy: Candidacy, effects: Effects) -> None:
-        """Start phase 1 once a majority has granted its pre-vote, unless the members are known to have changed."""
+        """Start phase 1 once a majority of the members have granted pre-votes, unless a later epoch is known."""
         if len(candidacy.pre_votes) < self.quorum or self.highest.epoch > self.epoch:
             return
-        candidacy.ballot = next_ballot(self.highest, self.epoch, self.node)  # the responses may have raised `highest`
+        # Pick the ballot again, because the responses may have reported a higher one.
+        candidacy.ballot = next_ballot(self.highest, self.epoch, self.node)
         self._observe_ballot(candidacy.ballot)
         from_slot = self.applied_upto + 1
         candidacy.phase_one = PhaseOne(from_slot, self.now_ms, dict.fromkeys(self.members, from_slot))
@@ -438,8 +441,8 @@ class Proposer:
                 phase_one.votes[vote.slot] = vote
         if promise.node == self.node and not phase_one.has_own_promise:
             phase_one.has_own_promise = True
-            self._promise_ms = self.now_ms - phase_one.started_at_ms
-            candidacy.give_up_at_ms = self.now_ms + max(self._candidacy_timeout_ms(), 4 * self._promise_ms)
+            self._promise_latency_ms = self.now_ms - phase_one.started_at_ms
+            candidacy.give_up_at_ms = self.now_ms + max(self._candidacy_timeout_ms(), 4 * self._promise_latency_ms)
             self._request_votes(candidacy, effects)
         if promise.from_slot != phase_one.next_pages[promise.node]:
             return  # a duplicate: requesting the next page again would duplicate every later page
@@ -456,7 +459,7 @@ class Proposer:
         self._catch_up_to_epoch(nack.promised, nack.node, effects)
         if nack.ballot == self.ballot and self._has_prepared:
             if nack.node == self.node and self.candidacy is not None and self.candidacy.phase_one is not None:
-                self._promise_ms = self.now_ms - self.candidacy.phase_one.started_at_ms
+                self._promise_latency_ms = self.now_ms - self.candidacy.phase_one.started_at_ms
             self._give_up(effects)
 
     def _give_up(self, effects: Effects) -> None:
@@ -482,7 +485,7 @@ class Proposer:
             recovered=entries,
             sealed=sealed,
         )
-        self._progress_timeout.start_term(self.now_ms, self._promise_ms)
+        self._progress_timeout.start_term(self.now_ms, self._promise_latency_ms)
         self._announce_stage(effects)
 
     def _step_leader(self, term: LeaderTerm, message: Message, effects: Effects) -> None:
@@ -497,7 +500,7 @@ class Proposer:
             case VersionReport() if message.node in self.peers:
                 term.version_upgrade.receive(message)
             case RaiseVersion(excluded_node):
-                term.version_upgrade.leaving = (
+                term.version_upgrade.excluded_node = (
                     0 if excluded_node in term.followers.active(self.now_ms) else excluded_node
                 )
             case HandOver(successor) if self.peers:
@@ -599,7 +602,7 @@ class Proposer:
     def _apply_backoff(self) -> None:
         if self._backoff:
             # Elections take longer with slow disks, and a candidate that starts too soon would abort the current one.
-            jitter_ms = max(limits.ELECTION_RETRY_JITTER_MS * self._backoff_factor(), 2 * self._promise_ms)
+            jitter_ms = max(limits.ELECTION_RETRY_JITTER_MS * self._backoff_factor(), 2 * self._promise_latency_ms)
             until_ms = self.now_ms + int((self._backoff + self.random) * jitter_ms)
             self._election_at_ms = max(self._election_at_ms, until_ms)
             self._backoff = 0.0
@@ -610,9 +613,9 @@ class Proposer:
         All nodes see these ballots, so they back off together. Pre-votes do not use up ballots, so a partitioned node
         does not back off, and reacts as fast as ever when the network heals.
         """
-        last = max(self._last_successful, first_ballot(self.highest.epoch))
-        failed = self.highest.counter - last.counter - 1  # the highest one may still succeed
-        return min(limits.ELECTION_BACKOFF_MAX, 1 << max(0, min(failed, limits.ELECTION_BACKOFF_MAX)))
+        last = max(self._last_successful_ballot, first_ballot(self.highest.epoch))
+        failure_count = self.highest.counter - last.counter - 1  # the highest ballot may still succeed
+        return min(limits.ELECTION_BACKOFF_MAX, 1 << max(0, min(failure_count, limits.ELECTION_BACKOFF_MAX)))
 
     def _candidacy_timeout_ms(self) -> int:
         return min(limits.CANDIDACY_MS_MAX, limits.CANDIDACY_MS * self._backoff_factor())

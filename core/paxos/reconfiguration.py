@@ -5,7 +5,9 @@
 3. The changed node and the other members probe each other's ports, at the addresses that would be stored.
 4. Every node reports (`ChangeReport`). Once nothing blocks the change, the leader proposes `Members`.
 
-Nothing is stored before that entry, so a change that fails or is interrupted leaves the cluster as it was.
+The changed node, or subject, is the one being added, removed, replaced or updated.
+
+Nothing is stored before the `Members` entry, so a failed or interrupted change leaves the cluster as it was.
 """
 
 from dataclasses import dataclass, field, replace
@@ -89,7 +91,7 @@ class _Attempt:
     unblocked_ms: int = 0  # when the change was last waiting for nothing except a node to catch up
     check_at_ms: int = 0
     target: int = 0  # the slot that the changed node should reach
-    target_ms: int = 0
+    target_ms: int = 0  # when `target` was set
     arrived: list[ChangeReport] = field(default_factory=list)  # reports received since the last tick
     reports: dict[int, tuple[ChangeReport, int]] = field(default_factory=dict)  # node -> (report, arrival time)
     progress: str = "the nodes are checking the change"
@@ -206,16 +208,16 @@ class Coordinator:
         others = [voter for voter in attempt.members.voters if voter.node != request.node]
         present = [voter for voter in others if voter.node in reports]
         absent = format_nodes(voter.node for voter in others if voter.node not in reports)
-        settled = self._now_ms - attempt.started_ms >= limits.CHANGE_REPORT_TIMEOUT_MS
+        reports_overdue = self._now_ms - attempt.started_ms >= limits.CHANGE_REPORT_TIMEOUT_MS
         if summary.version < versions.MEMBERSHIP_CHANGES:
-            if settled and not absent and request.kind in (ChangeKind.REMOVE, ChangeKind.REPLACE):
+            if reports_overdue and not absent and request.kind in (ChangeKind.REMOVE, ChangeKind.REPLACE):
                 effects.send(Address(self._node, Role.PROPOSER), RaiseVersion(excluded_node=request.node))
             return (
                 f"node {absent or request.node} is down or is running an older release; start it with this release"
                 if absent or request.node in membership.nodes
                 else "not all members have confirmed that they are running this release"
             )
-        if absent and not settled:
+        if absent and not reports_overdue:
             return f"node {absent} has not responded yet"
         # A new node does not count: it might fail before it learns that it is a member.
         count = len(present) + (request.kind == ChangeKind.UPDATE and request.node in reports)

@@ -184,7 +184,7 @@ class RollbackCheckingAcceptor(Acceptor):
         self.position = position
         self.peer_journals = peers
         self.version = version
-        self.comparing = False
+        self.comparing = False  # whether voting is suspended until the peers report this journal's position
         self.connected: Sequence[int] = ()  # connected peers; set by the shell before each batch while comparing
         self._recovered = False  # before recovery, membership changes come from the saved state
         self._counts_commits = False
@@ -244,7 +244,7 @@ class RollbackCheckingAcceptor(Acceptor):
     def publishes_position(self) -> bool:
         """Whether packets may carry the journal's position. Only a voter that has finished comparing publishes it.
 
-        Otherwise a node that stops because it is running on an older copy could not restart with its newest disk.
+        Otherwise a node that stops because it is running on an older copy could not restart from the current one.
         """
         return self.is_voter and not self.comparing
 

@@ -44,7 +44,11 @@ _INVOLUNTARY_ENDS = ("expired", "broken")
 
 
 class Claims:
-    """All waiting and granted claims. Claims are numbered in arrival order."""
+    """All waiting and granted claims. Claims are numbered in arrival order.
+
+    An observer is a claim that only waits for a path to become free. Only observers have a `watermark`: the last token
+    issued before they arrived. A claim's `chain` is the ID of the client task that made it.
+    """
 
     def __init__(
         self,
@@ -516,7 +520,7 @@ class Claims:
         full TTL (P4). So does a pinned grant, until its last pin is removed. `broken` means that an operator ended the
         session, so its client may still be running.
         """
-        ended = 0
+        ended_count = 0
         expired = kind == "session_expired"
         claims = [self.by_number[number] for number in sorted(session.claims)]
         # Cancel the waiters first, newest to oldest, so that none of them is granted along the way.
@@ -533,14 +537,14 @@ class Claims:
                 claim.detached, claim.session = True, 0
                 self.changed[claim.claim] = None
             else:
-                ended += 1
+                ended_count += 1
                 if broken:
                     self.end(claim, "broken", causes.SESSION_ENDED, notify=True)
                 elif expired:
                     self.end(claim, "expired", causes.SESSION_EXPIRED)
                 else:
                     self.end(claim, "released")
-        return ended
+        return ended_count
 
     # --- lookups -----------------------------------------------------------------------------------------------------
 

@@ -24,7 +24,7 @@ class DeadlockDetector:
         the same verdict (P1).
         """
         claims = self._claims
-        origin = (claim.session, claim.chain)
+        origin = (claim.session, claim.chain)  # `chain` is the ID of the client's task
         oldest = itertools.islice(claims.by_task.get(origin, ()), limits.DEADLOCK_SEARCH_MAX)
         if not any(claims.by_number[number].token for number in oldest):
             return None  # nobody can be waiting for a task that holds nothing
@@ -76,7 +76,11 @@ class DeadlockDetector:
 
 
 def _is_waiting_for(observer: ClaimRecord, other: ClaimRecord) -> bool:
-    """Return whether the observer is waiting for `other`, a grant that either predates it or is below its path."""
+    """Return whether the observer is waiting for `other`, a grant that either predates it or is below its path.
+
+    An observer is a claim that only waits for a path to become free. Its `watermark` is the last token issued before it
+    arrived.
+    """
     path = observer.resources[0].path
     is_below = any(len(r.path) > len(path) and r.path[: len(path)] == path for r in other.resources)
     return other.token > 0 and (is_below or other.token <= observer.watermark)

@@ -62,7 +62,7 @@ class History:
         missed_upto = first - 1 if query.after + 1 < first else 0
         start = min(max(0, query.after + 1 - first), len(self._events))  # the client may request any revision
         events: list[Event] = []
-        upto, size = max(query.after, missed_upto), 0
+        cursor, size = max(query.after, missed_upto), 0
         for event in islice(self._events, start, start + limits.LIST_SEARCH_MAX):
             if len(events) >= query.limit or size >= limits.PAGE_BYTES:
                 break
@@ -72,5 +72,5 @@ class History:
                 events.append(event)
                 paths = (event.path, *event.others)
                 size += sum(len(segment.encode()) for path in paths for segment in path) + len(event.why.encode())
-            upto = event.revision
-        return EventPage(tuple(events), min(upto, latest), missed_upto)
+            cursor = event.revision
+        return EventPage(tuple(events), min(cursor, latest), missed_upto)
