@@ -613,7 +613,7 @@ class StateMachine:
 
 
 def _with_incarnations(voters: tuple[Voter, ...], recorded: tuple[Voter, ...]) -> tuple[Voter, ...]:
-    """Fill in the initial members' incarnations, since a membership change may predate the upgrade that added them."""
+    """Fill in the initial members' incarnations, which a membership change made before the upgrade lacks."""
     initial = {voter.node: voter.incarnation for voter in recorded if not voter.since}
     return tuple([replace(voter, incarnation=voter.incarnation or initial.get(voter.node, 0)) for voter in voters])
 

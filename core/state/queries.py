@@ -102,8 +102,8 @@ class Queries:
             case ListRecords():
                 return self._list(query)
             case ReadEvents():
-                in_batch = len(self._context.outcome.events)
-                return self.history.page(query, self._context.header.revision, in_batch, can_see)
+                batch_event_count = len(self._context.outcome.events)
+                return self.history.page(query, self._context.header.revision, batch_event_count, can_see)
 
     def _is_claim_visible(self, claim: ClaimRecord) -> bool:
         return any(self._can_see(claim.namespace, resource.path) for resource in claim.resources)
@@ -191,20 +191,23 @@ class Queries:
         return record.namespace != RULES_NAMESPACE and self._can_see(record.namespace, getattr(record, "path", ()))
 
     def _list_namespaces(self, query: ListRecords) -> RecordPage:
-        """List explicit namespaces by number, then implicit ones by name, giving those temporary higher numbers."""
-        table, last = self._namespaces.table, self._context.header.last_item
+        """List explicit namespaces by number, then implicit ones by name.
+
+        Implicit namespaces have no record number, so for pagination they are numbered after the last one assigned.
+        """
+        table, last_number = self._namespaces.table, self._context.header.last_item
         in_use = dict.fromkeys([*self._claims.queues, *self._sessions.count_by_namespace])
         implicit = sorted(name for name in in_use if not self._namespaces.is_created(name) and self._can_see(name, ()))
 
         def find(number: int) -> _ListedNamespace | None:
-            if number > last:
-                return _ListedNamespace(number, implicit[number - last - 1])
+            if number > last_number:
+                return _ListedNamespace(number, implicit[number - last_number - 1])
             record = table.record(number)
             return (
                 None if record is None or not self._can_see(record.name, ()) else _ListedNamespace(number, record.name)
             )
 
-        implicit_numbers = range(max(query.after, last) + 1, last + 1 + len(implicit))
+        implicit_numbers = range(max(query.after, last_number) + 1, last_number + 1 + len(implicit))
         numbers = itertools.chain(table.numbers_after(query.after), implicit_numbers)
 
         def describe(entry: _ListedNamespace) -> NamespaceInfo:

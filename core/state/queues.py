@@ -57,7 +57,7 @@ class _Node:
         self.observers: ResourceByClaim = _EMPTY
         self.units = 0  # units held by READ and COUNT claims
         self.shared = 0  # number of readers in `held`
-        self.claim_limits: dict[int, int] = {}  # the semaphore limit specified by each claim (always the same)
+        self.claim_limits: dict[int, int] = {}  # the semaphore limit that each claim specified (all are equal)
         self.limited_held = 0  # number of holders that specified a limit
         self.below_held = 0
         self.below_shared = 0
@@ -324,8 +324,8 @@ class Queues:
         `ended` indicates that the change was the end of a grant. Claims known to remain blocked are skipped:
         - A claim with an earlier waiter on an ancestor.
         - A claim below an exclusively held path. It is rechecked when that grant ends.
-        - Every claim below a reader that ended while other readers remain. Readers were not blocked by it, and all
-          other claims still have to wait for the remaining readers.
+        - Every claim below a path where one read grant ended but others remain. That grant did not block readers, and
+          all other claims still have to wait for the remaining grants.
         """
         for resource in resources:
             node, earliest, ancestor_held = self._root, INT_MAX, False

@@ -1,7 +1,7 @@
 """The state machine's records, as stored in the lease tables and in snapshots.
 
 Field names are column names and field order is the wire format, so neither may change. `owner` is always the name of
-the key whose quota the record counts against, or "" if that key is unrestricted.
+the access key whose quota the record is charged to, or "" if that key is unrestricted.
 """
 
 from dataclasses import dataclass
@@ -36,7 +36,7 @@ class StateHeader:
     """Cluster-wide state: the last applied slot, the lease clock and the ID counters.
 
     `base_ms` is the lease clock's value when the leader of `term` took over, and is the base for that leader's batch
-    timestamps. `last_item` is the counter shared by semaphores, pins, registers, namespaces and tombstones.
+    timestamps. `last_item` is the last number assigned to a semaphore, pin, register, namespace or tombstone.
 
     `version` selects the rules in force (see `versions`). `cluster` is the random cluster ID, or 0 until one is
     assigned. `members` is the most recent membership.
@@ -72,6 +72,7 @@ class SessionRecord:
 
     `replies` is only brought up to date when the record is read. `refused_below` is one more than the number of the
     last request that was refused because the reply cache was full; lower-numbered requests are no longer executed.
+    `attach` is the sequence number of the latest `AttachSession`, or 0 if there has been none.
     """
 
     session: int
@@ -125,7 +126,8 @@ class TombstoneRecord:
     """A lease that expired or was broken. It remains readable for a while, and may block its paths.
 
     `cause` and `why` correspond to `ClaimStatus.cause` and `ClaimStatus.reason`. State version 1 leaves `cause` empty
-    and stores English text in `why`. The claim's owner is charged only while the tombstone is blocking.
+    and stores English text in `why`. The tombstone blocks its paths until `closed_until_ms`, which is 0 once it no
+    longer does. The claim's owner is charged only while the tombstone is blocking.
     """
 
     number: int

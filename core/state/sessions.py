@@ -45,10 +45,10 @@ class Session:
         else, the session appears not to exist. Guessing session numbers therefore reveals nothing, and a client whose
         session was lost in a restore from backup simply opens a new one.
         """
-        attach, record = number // REQUEST_NUMBERS_PER_ATTACH, self.record
-        if attach == record.attach and proof == self.proof:
+        attachment, record = number // REQUEST_NUMBERS_PER_ATTACH, self.record
+        if attachment == record.attach and proof == self.proof:
             return ""
-        return SESSION_STOLEN if attach < record.attach else SESSION_EXPIRED
+        return SESSION_STOLEN if attachment < record.attach else SESSION_EXPIRED
 
 
 def adjust_count(usage: Counter[str], owner: str, delta: int) -> None:

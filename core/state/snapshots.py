@@ -3,6 +3,8 @@
 Encoding a large state takes seconds, and the learner cannot block for that long. Records are therefore encoded in
 number order, one slice at a time. Records that change in the meantime are marked dirty and re-encoded in progressively
 shorter rounds. The final round runs without yielding, so the snapshot is exactly the state at a single slot (P1).
+
+A *slice* is the bounded amount of work that is done before yielding control to the learner.
 """
 
 from bisect import bisect_right
@@ -33,7 +35,7 @@ EVENTS_BYTES_MAX = 4 * 1024 * 1024
 """Maximum size of the events in a snapshot. A full history takes about a third of this, unless names are long."""
 
 BYTES_PER_COST_UNIT = 256
-"""A record costs one extra unit of slice work per this many bytes, since a session may cache thousands of replies."""
+"""Encoded bytes that count as one extra record in a slice. A single session may cache thousands of replies."""
 
 BACKUP_READER = 0
 """The pseudo node ID shared by all backup clients."""
@@ -230,7 +232,7 @@ class _Reader:
         self.snapshot, self.slot, self.done = snapshot, snapshot.slot if snapshot is not None else 0, False
 
     def deadline_ms(self) -> int:
-        """Return when to release the reader's snapshot or, once that is done, the log entries that follow it."""
+        """Return when to release the reader's snapshot or, if already released, the log entries that follow it."""
         if self.backup is not None:
             return self.last_seen_ms + limits.BACKUP_RETENTION_MS + 1
         if not self.done:

@@ -66,7 +66,7 @@ class SpaceChecker:
         if self._context.header.version < versions.SPACE_RECLAMATION:
             grows = isinstance(operation, _GROWING_BEFORE_V4) or (isinstance(operation, Amend) and operation.data)
             return failed(TOO_MANY, "state_bytes", limits.STATE_BYTES_MAX) if grows else None
-        if isinstance(operation, Allow):  # allow quota changes, so the offending client cannot refill the state
+        if isinstance(operation, Allow):  # accept quota changes, so an operator can rein in the offending client
             grows = bool(operation.key or operation.grants) or operation.name not in self._access.rules
         else:
             grows = isinstance(operation, CreateNamespace) or self._estimate_growth(operation) > 0
@@ -81,7 +81,8 @@ class SpaceChecker:
         if not context.bytes_max(owner):
             return None
         growth = self._estimate_growth(operation)
-        # Claims without data may use the reserve: a client at its quota needs a lease to erase its registers.
+        # Claims without data may use a reserve beyond the quota: a client at its quota needs a lease in order to erase
+        # its registers.
         reserve = isinstance(operation, Claim) and not operation.data
         return context.check_byte_quota(owner, growth, reserve=reserve) if growth > 0 else None
 

@@ -1,6 +1,6 @@
 """Counters and histograms for monitoring, accumulated since the node started. They never affect a decision.
 
-Every node counts the entries that it applies, so all nodes count the same things. Entries that a node skips by
+Every node counts the entries that it applies, so all nodes count the same events. Entries that a node skips by
 installing a snapshot are not counted.
 """
 

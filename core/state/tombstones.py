@@ -1,7 +1,7 @@
 """Tombstones: records of leases that expired or were broken. A released lease leaves no tombstone.
 
-A tombstone stays readable for a while, just as TrexLock shows an expired entry until the lock is acquired again. It can
-also be *blocking* for a while, like Consul's lock delay: during that time, the lease's paths cannot be granted.
+A tombstone stays readable for a while, so that clients can see how the lease ended (as in TrexLock). It can also be
+*blocking* until `closed_until_ms`, like Consul's lock delay: during that time, the lease's paths cannot be granted.
 
 A blocking tombstone counts as a claim, so the claim limits also bound the number of blocking tombstones (P10). Only
 non-blocking tombstones are evicted early.

@@ -1,4 +1,4 @@
-"""Atomic transactions: a list of preconditions and a list of steps (the counterpart of Juju's trapdoor)."""
+"""Atomic transactions: a list of preconditions and a list of steps (as in etcd's Txn)."""
 
 from collections.abc import Callable
 from typing import Any

@@ -132,7 +132,7 @@ class KeyInfo:
 @wire(196)
 @value
 class KeyPage:
-    """A page of access rules, sorted by number. If `upto` is nonzero, more may follow after that number."""
+    """A page of access rules, sorted by number. If `cursor` is nonzero, pass it as `after` for the next page."""
 
     keys: Annotated[tuple[KeyInfo, ...], MaxItems(limits.LIST_PAGE_MAX)]
     upto: int

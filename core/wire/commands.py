@@ -62,8 +62,8 @@ class AttachSession:
     """Take over a session as attachment number `attach`, using the session's key (as in YDB).
 
     The previous client learns that the session was stolen, because its requests have lower numbers. A retry gets the
-    same response. `new_key`, unless empty, replaces the session key. If two clients use the same ticket, the second is
-    then rejected instead of being mistaken for a retry of the first.
+    same response. `new_key`, unless empty, replaces the session key. If two clients then attach with the same key and
+    number, the second is rejected instead of being mistaken for a retry of the first.
     """
 
     session: int
@@ -113,7 +113,7 @@ class KeepAlive:
 @wire(44)
 @value
 class Claim:
-    """Request all `resources` atomically. Granted once no conflicting claim is ahead of it in any queue.
+    """Request all `resources` atomically. The claim is granted once no conflicting claim is ahead of it in any queue.
 
     If `ttl_ms` is 0, the lease lasts as long as its session. If `wait_ms` is 0, the claim does not wait. If
     `max_hold_ms` is 0, there is no maximum hold time. A `detached` lease is not owned by the session. `chain`
@@ -342,7 +342,7 @@ class PurgeRegisters:
 @wire(157)
 @value
 class HeldBy:
-    """Check that `holder` holds the path (Juju's trapdoor: *only if X still holds Y*)."""
+    """Check that `holder` still holds the path (the counterpart of a lease token check in Juju)."""
 
     namespace: Namespace
     path: Path
@@ -385,7 +385,7 @@ Step = PutRegister | EraseRegister | Release | Renew | Pin | Unpin | UpdateSemap
 class Transact:
     """Run the steps if all checks pass and all steps can succeed; otherwise do nothing.
 
-    Everything is validated before the first step runs, so no two steps may change the same thing (as in etcd).
+    Everything is validated before the first step runs, so no two steps may modify the same object (as in etcd).
     """
 
     checks: Annotated[tuple[Check, ...], MaxItems(limits.TRANSACTION_ITEMS_MAX)]

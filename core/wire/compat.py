@@ -37,8 +37,8 @@ def downgrade_for_client(message: Any, version: int | None) -> Any:
     """Downgrade a message for a client. `version` is the version that it announced, or None if it has not done so."""
     if isinstance(message, Response) and (version or 0) < versions.BYTE_QUOTAS:
         match message.result:
-            case KeyPage(keys, upto):
-                message = replace(message, result=KeyPage(tuple(map(_strip_byte_quota, keys)), upto))
+            case KeyPage(keys, cursor):
+                message = replace(message, result=KeyPage(tuple(map(_strip_byte_quota, keys)), cursor))
             case Failed(_, _, (details,)) if details.kind in _VERSION_4_FAILURES:
                 message = replace(message, result=downgrade_to_v1(message.result))
     return downgrade_to_v1(message) if version is None else message

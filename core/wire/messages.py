@@ -99,7 +99,7 @@ class PreVote:
 @wire(8)
 @value
 class PreVoteResponse:
-    """The pre-vote is `granted` if `node` has no live leader either. `highest` is the highest ballot it has seen."""
+    """The pre-vote is `granted` if `node` has no live leader either. It has seen no ballot above `highest_ballot`."""
 
     ballot: Ballot
     node: int
@@ -112,7 +112,7 @@ class PreVoteResponse:
 class Heartbeat:
     """The leader of `ballot` is alive, and every slot up to `chosen_upto` is chosen.
 
-    `steps_down` marks the leader's final heartbeat: `successor` (or any node, if it is 0) should start an election
+    `stepping_down` marks the leader's final heartbeat: `successor` (or any node, if it is 0) should start an election
     immediately. Nodes running 0.1.0 cannot decode such a heartbeat, so they wait for their election timeout.
     """
 
@@ -219,7 +219,7 @@ class SnapshotChunk:
 @wire(15)
 @value
 class LostJournal:
-    """Tells a node that its recorded incarnation differs, so it has lost its journal and must not rejoin as `node`.
+    """Tells a node that another incarnation is on record, so it has lost its journal and must not rejoin as `node`.
 
     This message exists to stop nodes whose release predates state version 4, which do not understand `PeerHello`.
     """
@@ -236,7 +236,8 @@ class PeerHello:
     `to_incarnation` is the incarnation that the sender has on record for `to_node`, or 0 if there is none. For
     `age_ms`, see `Admission.age_ms`.
 
-    A node that is waiting for `lessor init` also sends its `incarnation`, its `settings`, and any `blocker`.
+    A node that is waiting for `lessor init` also sends its `incarnation`, its `settings`, and in `blocker` the
+    reason why it cannot be initialized, if any.
     """
 
     cluster_name: Annotated[str, MaxBytes(limits.CLUSTER_NAME_BYTES_MAX)]

@@ -68,10 +68,10 @@ def drop_covered(resources: tuple[Resource, ...]) -> tuple[Resource, ...]:
         return resources
     remaining: list[Resource] = []
     for index, resource in enumerate(resources):
-        by_earlier = any(covers(other, resource) for other in resources[:index])
+        covered_earlier = any(covers(other, resource) for other in resources[:index])
         # If two resources cover each other, keep the first.
-        by_later = any(covers(other, resource) and not covers(resource, other) for other in resources[index + 1 :])
-        if not by_earlier and not by_later:
+        covered_later = any(covers(other, resource) and not covers(resource, other) for other in resources[index + 1 :])
+        if not covered_earlier and not covered_later:
             remaining.append(resource)
     return tuple(remaining)
 

@@ -187,8 +187,8 @@ class ClaimInfo:
 class SessionOpened:
     """The session's number, and when it expires on the lease clock unless it is kept alive.
 
-    A client that attaches to a session also gets the first page of its claims, as in `ClaimPage`. This response is not
-    cached, so a retry returns the current claims.
+    A client that attaches to a session also gets the first page of its `claims` and a `cursor`, as in `ClaimPage`.
+    `attach` is the attachment number. This response is not cached, so a retry returns the current claims.
     """
 
     session: int
@@ -219,7 +219,7 @@ class PathInfo:
 @wire(71)
 @value
 class ClaimPage:
-    """A page of claims, in order. If `upto` is nonzero, more may follow that claim, even if this page is empty.
+    """A page of claims, in order. If `cursor` is nonzero, more may follow that number, even if this page is empty.
 
     `waiting` counts the waiting claims: in the whole queue for `Describe`, or on this page for a listing. `revision` is
     the revision at the time of the read. `path_info` is set only for `Describe`.
@@ -296,7 +296,7 @@ class VersionMismatch:
 @wire(201)
 @value
 class Purged:
-    """`count` registers were erased. If `upto` is nonzero, more may follow after that number."""
+    """`count` registers were erased. If `cursor` is nonzero, pass it as `after` to continue."""
 
     count: int
     upto: int
@@ -383,7 +383,7 @@ RECORD_KINDS: Final = ("namespaces", "sessions", "semaphores", "pins", "register
 @wire(145)
 @value
 class RecordPage:
-    """A page of records, sorted by number. If `upto` is nonzero, more may follow it, even if this page is empty."""
+    """A page of records, sorted by number. If `cursor` is nonzero, more may follow, even if this page is empty."""
 
     records: Annotated[tuple[RecordInfo, ...], MaxItems(limits.LIST_PAGE_MAX)]
     upto: int
@@ -392,7 +392,7 @@ class RecordPage:
 @wire(146)
 @value
 class EventPage:
-    """The path's events after the requested revision, complete up to revision `upto`.
+    """The path's events after the requested revision, complete up to the revision in `cursor`.
 
     If `missed_upto` is nonzero, events up to that revision are no longer retained, so some may be missing.
     """

@@ -219,12 +219,12 @@ def _check_operation_on_path(operation: Any) -> None:
 
 def _check_claim(claim: Claim) -> None:
     _check_namespace(claim.namespace)
-    count, all_free = len(claim.resources), False
+    count, wants_all_free = len(claim.resources), False
     if not 1 <= count <= limits.RESOURCES_PER_CLAIM_MAX:
         raise BadRequest(f"a claim must have 1 to {limits.RESOURCES_PER_CLAIM_MAX} resources, got {count}")
     for resource in claim.resources:
         check_resource(resource)
-        all_free |= resource.count == ALL_FREE
+        wants_all_free |= resource.count == ALL_FREE
     if count > 1:
         size = sum(len(segment.encode()) for resource in claim.resources for segment in resource.path)
         if size > limits.CLAIM_PATHS_BYTES_MAX:
@@ -232,7 +232,7 @@ def _check_claim(claim: Claim) -> None:
                 f"the paths of a claim must have at most {limits.CLAIM_PATHS_BYTES_MAX} bytes in total, got {size}"
             )
         _check_combination(claim.resources)
-    if all_free and (count > 1 or claim.wait_ms):
+    if wants_all_free and (count > 1 or claim.wait_ms):
         raise BadRequest("a claim for all free units must have one resource and must not wait")
     check_holder(claim.holder)
     _check_data(claim.data)
