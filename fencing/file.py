@@ -157,7 +157,7 @@ class FileGuard:
 
     @contextmanager
     def open(self, token: int) -> Iterator[BinaryIO]:
-        """Yield a temporary file that replaces the current content if the block exits without an error.
+        """Yield a temporary file (the draft) that replaces the current content if the block exits without an error.
 
         The token is checked on entry, which immediately fences off all older tokens, and again on exit.
 

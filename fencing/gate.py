@@ -49,7 +49,7 @@ class Gate(Protocol):
 
 
 class TokenGate:
-    """A thread-safe in-memory gate for up to `names_max` names. Use it for resources that end with the process."""
+    """A thread-safe in-memory gate for up to `names_max` names, for resources that do not outlive the process."""
 
     def __init__(self, names_max: int = limits.FENCED_NAMES_MAX) -> None:
         self._names_max = names_max

@@ -2,7 +2,7 @@
 
 A database that was restored from a backup, or that failed over to a lagging standby, looks consistent but has fewer
 commits than this file records. The file is written after every commit and synced no later than the next save of the
-lease state, which happens twice a second. If a power failure drops commits from the file, peers still remember them.
+lease state, which happens twice a second. If a power failure loses the latest count, peers still remember it.
 """
 
 import os

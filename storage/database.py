@@ -1,7 +1,7 @@
 """The storage interface behind the journal and the lease tables, implemented by `sqlite.py` and `postgresql.py`.
 
 Every backend guarantees that:
-- a committed transaction is durable (P2);
+- a committed transaction is durable, as Paxos requires (P2);
 - a connection is never written to again after a failure, because the outcome of the failed write is unknown;
 - a database that is corrupt, belongs to another node or was written by a newer release is left untouched.
 

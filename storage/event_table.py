@@ -35,42 +35,42 @@ class EventTable:
     """Mirrors a `History` in the table: appends new events and deletes those that the history no longer retains."""
 
     def __init__(self) -> None:
-        self._written_upto = 0
-        self._committed_upto = 0
+        self._written_revision = 0
+        self._committed_revision = 0
 
     def write(self, connection: StoreConnection, history: History, count: int = limits.EVENTS_RETAINED) -> int:
         """Write up to `count` new events and return the approximate number of bytes added to the write-ahead log."""
-        events = history.after(self._written_upto)[:count]
+        events = history.after(self._written_revision)[:count]
         if not events:
             return 0
         rows = [_encode_row(events[start : start + EVENTS_PER_ROW]) for start in range(0, len(events), EVENTS_PER_ROW)]
         connection.executemany(_UPSERT, rows)
-        self._written_upto = events[-1].revision
-        connection.execute(_DELETE_UPTO, (self._written_upto - limits.EVENTS_RETAINED,))
+        self._written_revision = events[-1].revision
+        connection.execute(_DELETE_UPTO, (self._written_revision - limits.EVENTS_RETAINED,))
         return sum(len(data) for _, _, data, _ in rows)
 
     def replace(self, connection: StoreConnection, history: History) -> None:
         """Replace the table's contents with the events in `history`."""
         connection.execute(_DELETE_ALL)
-        self._written_upto = 0
+        self._written_revision = 0
         self.write(connection, history)
 
     def on_commit(self) -> None:
-        self._committed_upto = self._written_upto
+        self._committed_revision = self._written_revision
 
     def on_rollback(self) -> None:
-        self._written_upto = self._committed_upto
+        self._written_revision = self._committed_revision
 
     def load(self, connection: StoreConnection, history: History, revision: int) -> None:
         """Restore `history` for a state that was saved at `revision`."""
         events: list[Event] = []
         for row in connection.execute(_SELECT_ALL).fetchall():
             batch = _decode_row(row)
-            if not batch:
+            if not batch:  # corrupt row: discard all earlier events too
                 events.clear()
             events += batch
         history.restore(events, revision)
-        self._written_upto = self._committed_upto = revision
+        self._written_revision = self._committed_revision = revision
 
 
 def _encode_row(events: list[Event]) -> tuple[int, int, bytes, int]:

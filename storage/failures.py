@@ -21,7 +21,7 @@ class StorageFailed(LessorError):
     indefinite = True
 
     cause = ""
-    """The message without the remedy, which applies only to a running node. Empty if the two cannot be separated."""
+    """The message minus its remedy (remedies apply only to a running node). Empty if the two cannot be separated."""
 
 
 class StorageForbidden(StorageFailed):

@@ -1,6 +1,6 @@
 """Restricts a node's files to their owner, because they contain session keys.
 
-Relying on the directory's mode is not enough, because it may be a mounted volume or be created by a service manager.
+Relying on the directory's mode is not enough, because it may be a mounted volume or come from a service manager.
 """
 
 import logging

@@ -70,7 +70,8 @@ _RECORD_COLUMNS: Final[dict[str, dict[str, type]]] = {
     "registers": {"number": int, "namespace": str, "path": str, "version": int, "token": int, "data": bytes},
     "namespaces": {"number": int, "name": str, "config": str},
 }  # fmt: skip
-"""The columns of each record type, in field order. The first column is the record ID."""
+"""The columns of each record type, in field order. The first column is the record ID. Each row of `lapses` describes a
+lease that ended without being released."""
 
 _ADDED_COLUMNS: Final[dict[str, dict[str, int | str]]] = {
     "header": {"version": versions.FIRST, "cluster": 0, "members": ""},
@@ -390,7 +391,7 @@ class LeaseTables(DatabaseClient):
                     upserts.append(row := table.encode(record))
                     self._update_checksum(table, record_id, row[-1])
                     self._uncommitted_bytes += table.estimate_size(row)
-                elif record_id in checksums:  # most claims end before the next save
+                elif record_id in checksums:  # skip records that were never saved, as is the case for most claims
                     deletes.append((record_id,))
                     self._update_checksum(table, record_id, None)
                     self._uncommitted_bytes += ROW_BYTES

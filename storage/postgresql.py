@@ -287,7 +287,7 @@ class PostgresqlDatabase(Database):
 
     def begin(self) -> None:
         if self._session.info.transaction_status == TransactionStatus.IDLE:
-            if self.schema.exclusive:  # peers wait for journal commits, so pipeline each one into a single round trip
+            if self.schema.exclusive:  # the journal: peers wait for its commits, so send each in one round trip
                 self._pipeline.enter_context(self._session.pipeline())
             self._session.execute("BEGIN")
 

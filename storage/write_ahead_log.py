@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final
 
 _HEADER: Final = struct.Struct(">8I")  # magic, version, page size, checkpoint, salt 1, salt 2, checksum 1, checksum 2
-_FRAME: Final = struct.Struct(">6I")  # page, pages after the commit or 0, salt 1, salt 2, checksum 1, checksum 2
+_FRAME: Final = struct.Struct(">6I")  # page number, database size (0 unless a commit frame), 2 salts, 2 checksums
 _MAGIC: Final = 0x377F0682  # the low bit is set if checksums use big-endian words
 _WORD_MASK: Final = 0xFFFFFFFF
 PAGE_BYTES_MIN: Final = 512
@@ -42,7 +42,7 @@ def find_corruption(path: Path) -> str | None:
     checksum = _update_checksum(word_pair, log[:24], (0, 0))
     if magic & ~1 != _MAGIC or checksum != tuple(header_checksum) or page_bytes < PAGE_BYTES_MIN:
         return "its write-ahead log has an invalid header"
-    step = _FRAME.size + page_bytes
+    step = _FRAME.size + page_bytes  # the size of one frame
     frames = [(offset, _FRAME.unpack_from(log, offset)) for offset in range(_HEADER.size, len(log) - step + 1, step)]
     for index, (offset, frame) in enumerate(frames):
         checksum = _update_checksum(word_pair, log[offset : offset + 8], checksum)

@@ -38,7 +38,7 @@ class Cluster:
         Args:
             nodes: the number of nodes.
             processes: run each node in its own process, so that `kill` and `pause` send real signals. Slower to start.
-            secure: encrypt all connections, and accept only clients that use the key file `key`.
+            secure: encrypt all connections, and accept only clients that use the key file in `self.key`.
 
         Raises:
             BadRequest: the number of nodes is out of range.
@@ -168,7 +168,7 @@ class Cluster:
     def expire(self, session: BaseLease | LeaseView | int) -> int:
         """End a session immediately, along with its leases and queued claims, and return its ID.
 
-        Its leases are first released by token, which notifies its client, and then the session is closed. Waiting
+        The leases are first released by token, which notifies the holder, and then the session is closed. Waiting
         clients are granted the leases at once. For a real expiry, use `partition` to isolate all nodes from the clients
         for longer than both the session timeout and the TTL of the leases.
 

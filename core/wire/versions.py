@@ -39,7 +39,7 @@ MEMBERSHIP_CHANGES: Final = 3
 """The log may contain membership changes."""
 
 ACCESS_CONTROL: Final = 3
-"""The log may record which key sent a request, and the state stores the rights and quotas of keys."""
+"""The log may record which access key sent a request, and the state stores the rights and quotas of keys."""
 
 INCARNATIONS: Final = 4
 """The state records every member's incarnation, and nodes no longer trust a peer on first contact."""
@@ -49,7 +49,7 @@ INDIRECT_RIGHTS: Final = 4
 semaphore, or the token that it writes under."""
 
 BYTE_QUOTAS: Final = 4
-"""Every record names the key that it counts against, and keys have byte quotas."""
+"""Access keys have byte quotas, and every record names the key whose quota it counts against."""
 
 SPACE_RECLAMATION: Final = 4
 """The log may contain `PurgeRegisters`, implicit namespaces can be dropped, and a full state rejects only commands that

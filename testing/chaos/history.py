@@ -77,7 +77,10 @@ class Release:
 
 @dataclass(frozen=True, slots=True)
 class HeldInterval:
-    """An interval in which a client considered a lease held. Checking both ends suffices, because a loss is final."""
+    """An interval in which a client considered a lease held.
+
+    A lost lease is never regained, so a lease that was held at both ends was held throughout.
+    """
 
     client: str
     token: int

@@ -19,7 +19,8 @@ STATUS_TIMEOUT_S: Final = 0.3
 RECOVERY_TIMEOUT_S: Final = 60.0
 QUIET_PERIOD_S: Final = (0.5, 1.5)
 OVERLAP_PROBABILITY: Final = 0.3
-"""The probability that a second fault overlaps the first. Half the time, it waits for a new leader to be elected."""
+"""The probability that a second fault overlaps the first. If the first targets the leader, there is a 50% chance that
+the second is delayed until a new leader is elected."""
 
 
 class Victim(enum.Enum):

@@ -20,14 +20,14 @@ def main(arguments: list[str]) -> int:
     config = ProcessConfig(**json.loads(arguments[0]))
     exit_with_parent(config.parent_pid)
     recorder = Recorder(config.history_path)
-    final: list[int] = []  # empty until the final revision arrives
-    threading.Thread(target=lambda: final.append(int(sys.stdin.readline() or 0)), daemon=True).start()
+    final_revision: list[int] = []  # empty until the final revision arrives
+    threading.Thread(target=lambda: final_revision.append(int(sys.stdin.readline() or 0)), daemon=True).start()
     deadline = 0.0
     with (
         connect(config.endpoints, config.namespace, holder=config.name) as client,
         client.watch((config.prefix,), below=True, since=config.start_revision) as watch,
     ):
-        while not final or watch.revision < final[0]:
+        while not final_revision or watch.revision < final_revision[0]:
             event = watch.next(timeout=POLL_INTERVAL_S)
             if isinstance(event, Missed):
                 recorder.add(FeedGap(config.name, event.first, event.last))
@@ -37,11 +37,15 @@ def main(arguments: list[str]) -> int:
                         config.name, event.revision, event.kind, event.path, event.token, event.claim, event.holder
                     )
                 )
-            if final and not deadline:
+            if final_revision and not deadline:
                 deadline = now() + CATCH_UP_TIMEOUT_S
             if deadline and now() > deadline:
                 break
-        failure = f"the feed stalled at revision {watch.revision} of {final[0]}" if watch.revision < final[0] else ""
+        failure = (
+            f"the feed stalled at revision {watch.revision} of {final_revision[0]}"
+            if watch.revision < final_revision[0]
+            else ""
+        )
         recorder.add(ProcessExit(config.name, failure))
     return 0
 

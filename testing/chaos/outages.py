@@ -55,8 +55,8 @@ def outages_by_fault(history: list[Record]) -> list[FaultOutages]:
     # Measure up to the start of the next fault, which is injected only after the cluster has fully recovered.
     next_starts = [start for _, start, _ in spans[1:]] + [grant_times[-1] if grant_times else 0.0]
     for (name, start, end), next_start in zip(spans, next_starts, strict=False):
-        longest, _ = max(_find_gaps(grant_times, start, max(next_start, end)))
-        durations[name].append(longest)
+        longest_gap, _ = max(_find_gaps(grant_times, start, max(next_start, end)))
+        durations[name].append(longest_gap)
     return [FaultOutages(name, tuple(values)) for name, values in sorted(durations.items())]
 
 

@@ -168,10 +168,10 @@ def _write_register(worker: Worker, lease: Lease, name: str, data: str) -> None:
 def probe_availability(worker: Worker) -> None:
     """Repeatedly acquire an uncontended lease. Gaps between the grants reveal outages."""
     rng, path = worker.make_rng("probes"), worker.config.probe_path(worker.config.name)
-    is_last = False
-    while not is_last:
+    is_last_probe = False
+    while not is_last_probe:
         # Always send one request after the faults are healed, even if this process stalled until shutdown.
-        is_last = worker.stopping.is_set()
+        is_last_probe = worker.stopping.is_set()
         if grant := worker.lock(path):
             grant.release()
         worker.sleep(rng, 0.02, 0.06)

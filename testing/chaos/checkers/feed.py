@@ -40,7 +40,7 @@ class _ClaimIndex:
                 self._weakest[key] = min(weakest, resource, key=lambda claimed: (claimed.mode != READ, claimed.count))
 
     def resources(self, event: FeedEvent) -> tuple[ClaimedResource, ...]:
-        """Return an event's resources. If its token is unknown, assume the holder's weakest claim on the path."""
+        """Return an event's resources. For an unknown token, assume the holder's least restrictive claim."""
         if event.token in self._grants:
             return self._grants[event.token].wanted
         weakest = self._weakest.get((event.holder, event.path))
@@ -142,10 +142,10 @@ def _find_unexplained_grants(events: list[FeedEvent], acquires: list[Acquire]) -
     for acquire in acquires:
         count = int((acquire.returned - acquire.called) / acquire.ttl) + (acquire.outcome != OK)
         allowance.update({(acquire.client, resource.path): count for resource in acquire.wanted})
-    unknown = Counter(
+    unreported_grants = Counter(
         (event.holder, event.path) for event in events if event.event == "granted" and event.token not in known_tokens
     )
-    for (client, path), excess in (unknown - allowance).items():
+    for (client, path), excess in (unreported_grants - allowance).items():
         yield Violation(0.0, f"{client} was granted {format_path(path)} more often than requested ({excess} extra)")
 
 

@@ -61,7 +61,7 @@ def check_lease_duration(history: list[Record]) -> Verdict:
 
 
 def _unexpected_losses(history: list[Record], released_at: dict[int, float]) -> Iterator[LeaseLoss]:
-    """Yield unrequested losses, whether the client noticed them before releasing or from the release response."""
+    """Yield unrequested losses, whether the client noticed them before the release or in its response."""
     lost_tokens = set()
     for lost in select(history, LeaseLoss):
         lost_tokens.add(lost.token)
@@ -110,13 +110,13 @@ def check_token_order(history: list[Record]) -> Verdict:
     grants = [acquire for acquire in select(history, Acquire) if acquire.token]
     violations: list[Violation] = []
     completed = sorted(grants, key=lambda grant: grant.returned)
-    highest, index = None, 0
+    newest, index = None, 0
     for grant in sorted(grants, key=lambda grant: grant.called):
         while completed[index].returned < grant.called:
-            highest = max(highest or completed[index], completed[index], key=lambda grant: grant.token)
+            newest = max(newest or completed[index], completed[index], key=lambda grant: grant.token)
             index += 1
-        if highest is not None and highest.token >= grant.token:
-            message = f"{grant.client} got token {grant.token} after {highest.client} had received {highest.token}"
+        if newest is not None and newest.token >= grant.token:
+            message = f"{grant.client} got token {grant.token} after {newest.client} had received {newest.token}"
             violations.append(Violation(grant.returned, message))
     first_by_token: dict[int, Acquire] = {}
     for grant in completed:

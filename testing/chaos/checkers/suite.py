@@ -14,10 +14,10 @@ def check_liveness(history: list[Record]) -> Verdict:
     acquires = select(history, Acquire)
     clients = {acquire.client for acquire in acquires}
     for healed in select(history, FaultsHealed):
-        late = [acquire for acquire in acquires if acquire.called > healed.at]
-        starved = sorted(clients - {acquire.client for acquire in late if acquire.token})
+        after_healing = [acquire for acquire in acquires if acquire.called > healed.at]
+        starved = sorted(clients - {acquire.client for acquire in after_healing if acquire.token})
         violations += [Violation(healed.at, f"{name} got no lease after all faults were healed") for name in starved]
-        for acquire in late:
+        for acquire in after_healing:
             if not acquire.token:
                 path = format_path(acquire.wanted[0].path)
                 message = f"{acquire.client} failed to acquire {path} after all faults were healed"
