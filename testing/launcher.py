@@ -209,7 +209,7 @@ class Launcher(Generic[Handle]):
         return find_leader(self.status().responses, quorum(len(self.nodes)), self._is_reachable)
 
     def wait_for_leader(self, timeout: float = WAIT_TIMEOUT_S, *, other_than: int = 0) -> int:
-        """Wait until a majority follows a leader, and return its node ID."""
+        """Wait until a majority follows a leader, and return its node ID. Ignore node `other_than`."""
 
         def new_leader() -> int:
             leader = self.leader

@@ -98,14 +98,14 @@ class Network:
         self._run_task(task)
 
     def pause(self, node: int) -> None:
-        """Delay all traffic to and from a node."""
+        """Hold back all traffic to and from a node until `resume`."""
         self._update_faults(lambda: self._paused.add(node))
 
     def resume(self, node: int) -> None:
         self._update_faults(lambda: self._paused.discard(node))
 
     def block(self, directions: Iterable[Direction]) -> None:
-        """Delay all traffic in these directions."""
+        """Hold back all traffic in these directions until `heal`."""
         directions = list(directions)
         self._update_faults(lambda: self._blocked.update(directions))
 
@@ -288,6 +288,7 @@ class Side:
     """One of the two sockets of a proxied connection, with its write buffer."""
 
     party: int
+    """The ID of the node at the other end of the socket, or CLIENTS."""
     socket: socket.socket
     unsent: bytearray = field(default_factory=bytearray)
     connecting: bool = False

@@ -22,7 +22,7 @@ from .subscriptions import Subscriptions
 _UNSUBSCRIBE, _SUBSCRIBE = b"\x00", b"\x01"
 
 POLL_INTERVAL_MS = 250
-"""How often an idle publisher reads subscriptions. Until then, ZeroMQ retains those from disconnected subscribers."""
+"""How often an idle publisher reads subscriptions. ZeroMQ retains unread ones even after their sender disconnects."""
 
 POLL_BACKLOG_INTERVAL_MS = 5
 """The polling interval while more subscriptions may be pending."""
@@ -125,9 +125,9 @@ class FeedPublisher:
     def _apply_subscription(self, frames: list[zmq.Frame], identify: Callable[[str], Identity | None]) -> None:
         """Apply a subscription request, restricted to what the sender's key may see (XPUB manual mode).
 
-        ZeroMQ applies a subscription to the peer whose request was read last. Any message that is not a subscription
-        request throws this off, and ZeroMQ then confuses peers until the queue is drained. In that case no request is
-        applied, and all subscribers are forced to reconnect.
+        ZeroMQ applies a subscription to the peer whose request was read last. After any message that is not a
+        subscription request, it attributes requests to the wrong peers until the queue is drained. In that case no
+        request is applied, and all subscribers are forced to reconnect.
         """
         # In manual mode ZeroMQ does not report whether a topic has any remaining subscribers.
         self._publish_all = True

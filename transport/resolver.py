@@ -23,7 +23,7 @@ LOOKUP_INTERVAL_S: Final = 0.5
 """How often to resolve a name while its host is unreachable or unknown. A restarted container may get a new address."""
 
 CONCURRENT_LOOKUPS_MAX: Final = 10
-"""The limit per name. It is high enough for new lookups to start while the first is waiting for a lost response."""
+"""The limit per name. It is high enough for new lookups to start while the first is stalled by a lost response."""
 
 FIRST_LOOKUP_WAIT_S: Final = 0.02
 """How long a new connection waits for the first lookup. Most resolvers respond immediately."""
@@ -176,7 +176,7 @@ class AddressSelector:
 
     def __init__(self, endpoint: str) -> None:
         self.endpoint = endpoint
-        self.all_tried = False
+        self.all_tried = False  # whether every address has been tried at least once
         name, self._port = _split_endpoint(endpoint)
         self._host = get_host(name)
         self._ips = self._host.first_addresses()
@@ -184,16 +184,16 @@ class AddressSelector:
         self._unreachable_since: float | None = None
         self._timeout_s = TIMEOUT_S
         self._revalidate_at = 0.0
-        self._revalidate_after_lookup: int | None = None  # only a lookup with a higher sequence number counts
-        self._is_moving = False  # revalidation chose a new address, which is not connected yet
+        self._revalidate_after_lookup: int | None = None  # revalidation needs a lookup newer than this one
+        self._is_switching = False  # revalidation chose a new address, which is not connected yet
         self.address = self._untried.pop(0) if self._untried else ""
         """The address to connect to, or "" while none is known."""
 
     def on_connect(self) -> None:
         """Record a new connection."""
-        if not self._is_moving:
+        if not self._is_switching:
             self._revalidate_at = monotonic()
-        self._is_moving = False
+        self._is_switching = False
         self._revalidate_after_lookup = None
 
     def on_reachable(self) -> str | None:
@@ -214,7 +214,7 @@ class AddressSelector:
         self._ips = self._host.cached_addresses
         if self.address in self._candidates():
             return None
-        self._is_moving = True
+        self._is_switching = True
         self._revalidate_at = now + REVALIDATE_MOVED_S
         return self._restart(now)
 

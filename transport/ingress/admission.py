@@ -52,7 +52,7 @@ class AdmissionControl:
         self.is_blocking = False
         """Whether the kernel is dropping new connections."""
         self.is_held = False
-        """Whether new connections stay blocked until the port has been drained."""
+        """Whether `hold` is in effect, which blocks new connections until the port's backlog has been read."""
 
     @property
     def reserve_size(self) -> int:
@@ -61,7 +61,7 @@ class AdmissionControl:
 
     @property
     def has_temporary_connections(self) -> bool:
-        """Whether connections may soon need to be blocked or closed."""
+        """Whether any connection is using a reserved descriptor, and so must be closed soon."""
         return bool(self._temporary)
 
     def on_accept(self, fd: int) -> None:

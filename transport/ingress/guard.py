@@ -1,11 +1,11 @@
-"""Monitors the connections of a bound socket and closes those that send too much (P10, P11).
+"""Monitors the connections of a bound socket and closes those that send too much.
 
 ZeroMQ buffers any number of frames until a message is complete, and does not report that it is doing so. The guard
 therefore polls the kernel for the number of bytes received on each connection. A connection that has sent a lot becomes
 a suspect, and while there are suspects the guard also asks ZeroMQ which connection each complete message came from.
 
 A connection is closed if it sends too much without completing a message, or keeps sending while a large backlog of its
-messages is still unread. Our clients never do either.
+messages is still unread. Our clients never do either. See P10 and P11 in docs/guarantees.md.
 
 Only Linux exposes these statistics. Elsewhere, connections are counted but never closed.
 """
@@ -91,7 +91,7 @@ class ConnectionStats:
     received: int = 0
     baseline: int = 0
     """The value of `received` as of the last complete message, or when the connection became a suspect."""
-    over_limit_at: int | None = None
+    message_count_at_limit: int | None = None
     """The port's message count when the connection exceeded the limit for an incomplete message."""
     consumed: int = 0
     """A lower bound on the number of bytes that have been read."""
@@ -100,7 +100,7 @@ class ConnectionStats:
     sample: tuple[int, int] = (0, 0)
     """The bytes and frames read since the last check."""
     drain_count: int = 0
-    """The port's drain count as of the last check."""
+    """How many times the port had been found empty when this connection was last checked."""
     closed: bool = False
 
     @property
@@ -134,7 +134,7 @@ class Guard:
         """
         self.socket = cast(Port, socket)
         self._counters = counters
-        self._total_max = total_max
+        self._lifetime_bytes_max = total_max
         self._monitor = monitor_port(socket)
         self._connections: dict[int, ConnectionStats] = {}  # by descriptor
         self._suspects: dict[int, ConnectionStats] = {}
@@ -143,7 +143,7 @@ class Guard:
         self._message_count = 0  # only advances while some connection is a suspect or backlogged
         self.check_count = 0
         """The number of checks so far. It stops increasing when the reading thread stalls."""
-        self._recheck: list[int] = []
+        self._fds_to_recheck: list[int] = []
         self._round_robin: list[int] = []
         self._epoll: Any = select.epoll() if sys.platform == "linux" else None
         self._spare_fd = os.dup(self._epoll.fileno()) if self._epoll is not None else -1
@@ -190,7 +190,7 @@ class Guard:
         """
         started_ns = time.thread_time_ns()
         self.check_count += 1
-        if self._total_max is None and not is_readable(self.socket):
+        if self._lifetime_bytes_max is None and not is_readable(self.socket):
             self._drain_count += 1
             self._backlogged.clear()
             if self._admission.is_held:
@@ -240,7 +240,7 @@ class Guard:
                 backlogged = self._backlogged.get(fd)
                 suspect = self._suspects.pop(fd, None)  # a complete message clears the suspicion
                 if suspect is not None:
-                    suspect.baseline, suspect.over_limit_at = suspect.received, None
+                    suspect.baseline, suspect.message_count_at_limit = suspect.received, None
                 self._message_count += 1
             frames = read_frames(self.socket, first)
             if backlogged is not None:
@@ -275,7 +275,7 @@ class Guard:
         if self._admission.has_shortage != self._shortage_reported:
             self._shortage_reported = self._admission.has_shortage
             self._counters.increment(DESCRIPTOR_SHORTAGE_COUNTER, 1 if self._shortage_reported else -1)
-        if self._total_max is not None and self.socket.revocations() != self._revocations:
+        if self._lifetime_bytes_max is not None and self.socket.revocations() != self._revocations:
             self._revocations = self.socket.revocations()
             # We cannot tell which subscriber holds a revoked key, so drop them all. Valid ones will reconnect.
             for fd in list(self._connections):
@@ -286,9 +286,9 @@ class Guard:
             return []
         if not self._round_robin:
             self._round_robin = list(self._connections)
-        fds = self._round_robin[:ROUND_ROBIN_CONNECTIONS] + self._recheck
+        fds = self._round_robin[:ROUND_ROBIN_CONNECTIONS] + self._fds_to_recheck
         del self._round_robin[:ROUND_ROBIN_CONNECTIONS]
-        self._recheck = []
+        self._fds_to_recheck = []
         fds += [fd for fd, _ in self._epoll.poll(0, CHECK_CONNECTIONS_MAX)]
         return list(dict.fromkeys(fds))
 
@@ -327,8 +327,8 @@ class Guard:
             sample_bytes, sample_frames = stats.sample
             if sample_frames:
                 stats.mean_frame_bytes, stats.sample = sample_bytes / sample_frames, (0, 0)
-        if self._total_max is not None:
-            if stats.received > self._total_max:
+        if self._lifetime_bytes_max is not None:
+            if stats.received > self._lifetime_bytes_max:
                 self._drop_oversized(fd, stats, "subscriptions_endless")
         elif stats.unread_memory > limits.UNREAD_MEMORY_MAX:
             self._drop_flooding(fd, stats)
@@ -349,20 +349,20 @@ class Guard:
             buffered_by_zmq = suspect.incomplete - _get_kernel_backlog(fd)
         except OSError:
             return  # already closed
-        if buffered_by_zmq > limits.PARTIAL_MESSAGE_BYTES_MAX and self._has_had_turn(suspect):
+        if buffered_by_zmq > limits.PARTIAL_MESSAGE_BYTES_MAX and self._would_have_been_read(suspect):
             self._drop_oversized(fd, suspect, "messages_endless")
         else:
-            self._recheck.append(fd)
+            self._fds_to_recheck.append(fd)
 
-    def _has_had_turn(self, suspect: ConnectionStats) -> bool:
+    def _would_have_been_read(self, suspect: ConnectionStats) -> bool:
         """Return whether a complete message from this connection would have been read by now.
 
         ZeroMQ fair-queues one message per connection. The margin allows for closed connections that still have
         messages queued.
         """
-        if suspect.over_limit_at is None:
-            suspect.over_limit_at = self._message_count
-        messages_since = self._message_count - suspect.over_limit_at
+        if suspect.message_count_at_limit is None:
+            suspect.message_count_at_limit = self._message_count
+        messages_since = self._message_count - suspect.message_count_at_limit
         return not is_readable(self.socket) or messages_since > 2 * len(self._connections) + limits.RECEIVE_BURST
 
     # --- disconnecting -----------------------------------------------------------------------------------------------
@@ -374,7 +374,7 @@ class Guard:
         if stats.incomplete < limits.HEARTBEAT_BYTES_S * (time.monotonic() - stats.since):
             self._counters.increment("connections_renewed")  # heartbeats alone explain this much traffic
         else:
-            detail = "without completing a message" if self._total_max is None else "of subscriptions"
+            detail = "without completing a message" if self._lifetime_bytes_max is None else "of subscriptions"
             self._counters.warn(counter, f"{peer} has sent {stats.incomplete} bytes {detail}; closing the connection")
 
     def _drop_flooding(self, fd: int, stats: ConnectionStats) -> None:

@@ -1,4 +1,4 @@
-"""Bounds the backlog on ports whose role has stalled (P10).
+"""Bounds the backlog on ports whose role thread has stalled (P10 in docs/guarantees.md).
 
 Our sockets never apply backpressure (see `sockets`). While a role is blocked on a hung disk, its guard does not run
 either, yet other nodes keep sending.

@@ -164,7 +164,7 @@ def make_keys(directory: Path, nodes: Iterable[int]) -> Path:
 def read_private(path: Path) -> Credentials:
     """Read a private key file. Raise `BadRequest` if it is unreadable, malformed or world-readable."""
     require_curve()
-    if path.suffix == PUBLIC:  # checked first, because its file mode would be the reported problem
+    if path.suffix == PUBLIC:  # checked first, or the error would be about the file's permissions instead
         raise BadRequest(f"{path} is a public key; use the private key, {path.with_suffix(PRIVATE)}")
     malformed = f"{path} is not a private key file written by `lessor keys new`"
     fields: dict[str, list[str]] = {"name": [], "secret": [], SERVICE: []}
@@ -183,7 +183,7 @@ def read_private(path: Path) -> Credentials:
 
 
 def read_client(path: Path) -> Credentials:
-    """Like `read_private`, but also require the service's public key, which outgoing connections need."""
+    """Read a private key file for outgoing connections. Unlike `read_private`, require the service's public key."""
     credentials = read_private(path)
     if not credentials.service_keys:
         raise BadRequest(f"{path} lacks the service's public key, so it cannot be used to connect")
@@ -227,7 +227,7 @@ class KeyDirectory:
         """Raise `BadRequest` if any member's public key is missing.
 
         If the node already has state, a missing key is only logged. The member may have been removed while this node
-        was down, and this node has to run to find that out. The other members may also need it for a quorum.
+        was down, and this node has to run to find that out. The other members may also need this node for a quorum.
         """
         for member in members:
             if not self.has_node_key(member):
@@ -323,6 +323,7 @@ class _PublicFile:
     fingerprint: tuple[int, ...]
     """Changes when the file is written or replaced, or its permissions change."""
     is_settled: bool
+    """Whether the file was old enough when read for any later change to alter its fingerprint (see `SETTLED_NS`)."""
 
 
 def _read_if_changed(path: Path, cached: _PublicFile | None) -> _PublicFile:

@@ -3,14 +3,14 @@
 Each key has a lock and a fenced register in a dedicated namespace. While holding the lock, a request
 
 1. reads the register and, if it records a grant, replays that grant;
-2. records a pending attempt, identified by a marker;
+2. records a pending attempt, identified by a unique resource path, called its marker;
 3. acquires the lease, with the marker as an extra resource;
 4. records the grant's token, and only then responds.
 
 Writes are fenced by the lock, so the register records at most one grant, and no other grant is ever reported. If a
 process dies between steps 3 and 4, the next attempt finds the orphaned grant by its marker and releases it. Adopting
-that grant would be unsafe: a process that was merely partitioned releases it on reconnecting, while the caller is
-relying on it.
+that grant would be unsafe: if the first process was merely partitioned, it would release the grant on reconnecting,
+while the caller was still relying on it.
 """
 
 import asyncio
@@ -195,7 +195,7 @@ class IdempotencyStore:
             await asyncio.wait([self._sweep_task])
 
     async def _expire(self, key_client: Client, path: tuple[str, ...]) -> bool:
-        """Delete a key if it has expired. Return False if it is too recent, which implies that all later keys are."""
+        """Delete a key if it has expired. Return False if it is too recent, in which case all later keys are too."""
         register = await key_client.read_register(path)
         if not register:
             return True

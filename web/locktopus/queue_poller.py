@@ -6,7 +6,7 @@ from ...client.aio.client import Client
 
 
 class QueuePoller:
-    """Coalesces concurrent polls into one query. One query per connection would be too slow for a thousand of them."""
+    """Coalesces concurrent polls into one query. With a thousand connections, one query each would be too slow."""
 
     def __init__(self) -> None:
         self._query: asyncio.Task[frozenset[str]] | None = None

@@ -122,7 +122,7 @@ class LocktopusService:
                     stats_log.info("namespace %r: %d held, %d waiting", namespace, held, waiting)
 
     def stop(self) -> None:
-        """Cancel pending releases. Those locks expire instead, but not before their abandon timeout has elapsed."""
+        """Cancel pending releases. The affected locks expire instead, but not before their abandon timeout."""
         for task in self._pending_releases:
             task.cancel()
 
@@ -157,7 +157,7 @@ def _plain_error_response(error: LessorError) -> Response:
 
 
 def _compute_stats(leases: Iterable[LeaseView]) -> dict[str, int]:
-    """Count leases in Locktopus terms: a lease is a group, a resource is a lock, and a path segment is a token."""
+    """Count leases for Locktopus, which calls a lease a group, a resource a lock, and a path segment a token."""
     groups, locks = [0, 0], [0, 0]  # indexed by `waiting`
     paths = []
     for lease in leases:
