@@ -67,7 +67,7 @@ def describe_if_allowed(client: Client, path: Path) -> Description | None:
         return None
 
 
-def find_closed_ancestors(client: Client, path: Path) -> dict[Path, Lapse]:
+def find_ancestors_in_lock_delay(client: Client, path: Path) -> dict[Path, Lapse]:
     """Return the path's ancestors that are under a lock delay. A delay on an ancestor also blocks the path."""
     ancestors = {path[:depth]: describe_if_allowed(client, path[:depth]) for depth in range(len(path))}
     return {prefix: info.lapse for prefix, info in ancestors.items() if info and info.lapse and info.lapse.closed_for}

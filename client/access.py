@@ -76,7 +76,7 @@ def list_rules() -> Steps[list[KeyRule]]:
     while True:
         page = expect((yield ListKeys(cursor, limits.KEYS_PAGE_MAX)), KeyPage)
         key_rules += [to_key_rule(info) for info in page.keys]
-        cursor = page.upto
+        cursor = page.cursor
         if not cursor:
             return key_rules
 

@@ -325,7 +325,7 @@ def purge_registers(namespace: str, path: tuple[str, ...], *, below: bool, versi
     count = cursor = 0
     while True:
         page = expect((yield PurgeRegisters(namespace, path, below, expected, cursor)), Purged)
-        count, cursor = count + page.count, page.upto
+        count, cursor = count + page.count, page.cursor
         if not cursor:
             return count
 
@@ -433,7 +433,7 @@ def list_records(kind: str, namespace: str, info_type: type[InfoT], *, view: Cal
     while True:
         page = expect((yield ListRecords(kind, namespace, cursor, limits.LIST_PAGE_MAX)), RecordPage)
         views += [view(expect(record, info_type)) for record in page.records]
-        cursor = page.upto
+        cursor = page.cursor
         if not cursor:
             return views
 
@@ -446,7 +446,7 @@ def events_since(namespace: str, name: Name | None, revision: int, *, below: boo
 
     def parse(result: Result) -> Events:
         page = expect(result, EventPage)
-        return Events(page.events, page.upto, page.missed_upto)
+        return Events(page.events, page.cursor, page.missed_upto)
 
     return PreparedRequest(operation, parse=parse)
 

@@ -15,7 +15,7 @@ from .systemd import Notifier
 CHECK_INTERVAL_S: Final = 1.0
 """Timeouts are measured by counting checks, so they do not advance while the whole process is suspended."""
 
-LOG_AFTER: Final = 5
+LOG_AFTER_CHECKS: Final = 5
 """Log a condition only once it has lasted this many checks, since startup and elections cause transient conditions."""
 
 log = logging.getLogger("lessor.actors.watchdog")
@@ -36,10 +36,10 @@ class ConditionLog:
         keys = [(condition.name, condition.node) for condition in conditions]
         previous, self._streaks = self._streaks, {key: self._streaks.get(key, 0) + 1 for key in keys}
         for key, condition in zip(keys, conditions, strict=True):
-            if self._streaks[key] == LOG_AFTER:
+            if self._streaks[key] == LOG_AFTER_CHECKS:
                 log.warning("%s: %s", condition.name, condition)
         for (name, node), streak in previous.items():
-            if streak >= LOG_AFTER and (name, node) not in self._streaks:
+            if streak >= LOG_AFTER_CHECKS and (name, node) not in self._streaks:
                 log.info("%s: cleared for %s", name, f"node {node}" if node else "the cluster")
 
 

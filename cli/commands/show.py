@@ -18,7 +18,7 @@ from ..claims import (
     claims_to_json,
     conflicts_with,
     describe_if_allowed,
-    find_closed_ancestors,
+    find_ancestors_in_lock_delay,
     format_mode,
     holder_to_json,
     overlaps,
@@ -77,7 +77,7 @@ def run(options: argparse.Namespace) -> int:
     with connect_client(options) as client:
         info = client.about(path)
         claims = claims_at(path, info.leases)
-        closed_ancestors = {} if claims.held else find_closed_ancestors(client, path)
+        closed_ancestors = {} if claims.held else find_ancestors_in_lock_delay(client, path)
         blockers = _find_blockers(client, claims)
     if options.json:
         print_json(details_to_json(options.namespace, claims, info, closed_ancestors, blockers))

@@ -759,13 +759,13 @@ class LeaseClient(AdminClient):
 
     async def _list_claims(self, namespace: str, after: int) -> list[LeaseView]:
         views, page = await self._fetch_claims(ListClaims(namespace, after, limits.LIST_PAGE_MAX))
-        while page.upto:
-            more, page = await self._fetch_claims(ListClaims(namespace, page.upto, limits.LIST_PAGE_MAX))
+        while page.cursor:
+            more, page = await self._fetch_claims(ListClaims(namespace, page.cursor, limits.LIST_PAGE_MAX))
             views += more
         return views
 
     async def _fetch_remaining_claims(self, path: tuple[str, ...], page: ClaimPage) -> list[LeaseView]:
         """Fetch the claims that did not fit on a `Describe` page. `ListClaims` returns them in the same order."""
-        if not page.upto:
+        if not page.cursor:
             return []
-        return [view for view in await self._list_claims(self.namespace, page.upto) if view.path == path]
+        return [view for view in await self._list_claims(self.namespace, page.cursor) if view.path == path]

@@ -422,14 +422,14 @@ class SessionAttacher:
         self.ticket = replace(self.ticket, key=self._key, attach=result.attach)
         self._opened = result
         self._claims += result.claims
-        self._continue_after(result.upto)
+        self._continue_after(result.cursor)
 
     def _on_page(self, result: ResultOrError) -> None:
         if not isinstance(result, ClaimPage):
             self._on_done(to_error(result))
             return
         self._claims += [info for info in result.claims if info.session == self.ticket.session]
-        self._continue_after(result.upto)
+        self._continue_after(result.cursor)
 
     def _continue_after(self, cursor: int) -> None:
         """Fetch the next page, if any. It covers all namespaces, since a session's claims may be in any of them."""

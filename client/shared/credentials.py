@@ -4,7 +4,7 @@ import os
 from pathlib import Path
 from typing import Final, TypeAlias
 
-from ...transport.security.keys import Credentials, read_client
+from ...transport.security.keys import Credentials, read_client_credentials
 from ..errors import BadRequest
 from ..normalization import normalize
 
@@ -23,4 +23,4 @@ def load_credentials(key: KeyFile = None) -> Credentials | None:
     path = os.fspath(source) if isinstance(source, os.PathLike) else normalize(source)
     if not isinstance(path, str) or "\0" in path:  # do not echo the value: it may be the secret key itself
         raise BadRequest("key must be the path of a private key file, as created by `lessor keys new`")
-    return read_client(Path(path).absolute()) if path else None
+    return read_client_credentials(Path(path).absolute()) if path else None

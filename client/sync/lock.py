@@ -204,7 +204,7 @@ class Lock:
             return True
 
     def release(self, *, wait: bool | None = None) -> None:
-        """Release the most recently acquired lease that has not yet been released through this object.
+        """Release the most recent lease that was acquired through this object and has not yet been released.
 
         Leases acquired by the current thread take precedence over those acquired by others.
 

@@ -128,7 +128,7 @@ class Learner:
         self.saved_upto = state.applied_upto
         self.leading = NO_BALLOT  # the ballot under which this node is leading, if any
         self.watermark = (NO_BALLOT, 0)  # a leader's ballot, and the last slot that it announced as chosen
-        self.highest = NO_BALLOT  # the highest ballot of any applied vote
+        self.highest_ballot = NO_BALLOT  # the highest ballot of any applied vote
         self._accepted: dict[int, Vote] = {}  # accepted by the local acceptor but not yet applied
         self._accepted_by: dict[int, dict[Ballot, dict[int, None]]] = {}  # slot -> ballot -> nodes that accepted
         self._voters: dict[int, None] = {}  # the nodes that accepted the last applied slot
@@ -258,7 +258,7 @@ class Learner:
             raise Corrupt(f"cannot decode the chosen entry in slot {vote.slot}: {error}") from error
         if not isinstance(entry, (Batch, Lead, NoOp, Members)):
             raise Corrupt(f"the chosen entry in slot {vote.slot} has unexpected type {type(entry).__name__}")
-        self.highest = max(self.highest, vote.ballot)
+        self.highest_ballot = max(self.highest_ballot, vote.ballot)
         self._unsaved_bytes += len(vote.entry)
         if self._log_retained_after:
             self._log_retained_bytes += len(vote.entry)
@@ -302,12 +302,12 @@ class Learner:
         # that message.
         if self.saved_upto != self._reported_saved:
             self._reported_saved = self.saved_upto
-            progress = Progress(applied_upto, self._truncatable_upto(), self.highest, version, changed)
+            progress = Progress(applied_upto, self._truncatable_upto(), self.highest_ballot, version, changed)
             effects.send(self._acceptor, progress)
         if applied_upto != self._reported_progress:
             self._reported_progress = applied_upto
             voters = tuple(self._voters) if self.leading != NO_BALLOT else ()
-            progress = Progress(applied_upto, self.saved_upto, self.highest, version, changed, voters)
+            progress = Progress(applied_upto, self.saved_upto, self.highest_ballot, version, changed, voters)
             effects.send(self._proposer, progress)
         if changed is not None:
             effects.send(self._gateway, changed)

@@ -142,7 +142,7 @@ class Proposer:
         self._learner = Address(node, Role.LEARNER)
         self.candidacy: Candidacy | None = None
         self.term: LeaderTerm | None = None
-        self.highest = promised  # the highest ballot seen in any message
+        self.highest_ballot = promised  # the highest ballot seen in any message
         self.applied_upto = applied_upto
         self.version = version  # the state version as of `applied_upto`
         self.now_ms = 0
@@ -258,7 +258,7 @@ class Proposer:
             self.term.complete(self.applied_upto, progress.voters, self.now_ms, effects)
 
     def _observe_ballot(self, ballot: Ballot) -> None:
-        self.highest = max(self.highest, ballot)
+        self.highest_ballot = max(self.highest_ballot, ballot)
 
     def _announce_stage(self, effects: Effects) -> None:
         if self.candidacy is not None:
@@ -289,7 +289,7 @@ class Proposer:
 
     def _catch_up_to_epoch(self, ballot: Ballot, node: int, effects: Effects) -> None:
         """Catch up from `node` if `ballot` belongs to the latest known epoch, and this node has not reached it."""
-        if max(self.highest, self._highest_pre_vote, first_ballot(self.epoch + 1)).epoch <= ballot.epoch:
+        if max(self.highest_ballot, self._highest_pre_vote, first_ballot(self.epoch + 1)).epoch <= ballot.epoch:
             effects.send(self._learner, CatchUpFrom(node, INT_MAX, ballot.epoch))
 
     # --- follower ----------------------------------------------------------------------------------------------------
@@ -306,7 +306,7 @@ class Proposer:
         if ballot.node not in self.peers:
             self._catch_up_to_epoch(ballot, ballot.node, effects)
             return
-        if heartbeat.steps_down:
+        if heartbeat.stepping_down:
             if ballot == self.leader:
                 self._on_peer_lost(ballot.node)
                 if heartbeat.successor not in (0, self.node):
@@ -314,7 +314,7 @@ class Proposer:
             return
         sender = Address(ballot.node, Role.PROPOSER)
         if ballot < max(self.leader, self.ballot if self._has_prepared else first_ballot(self.epoch)):
-            effects.send(sender, Nack(ballot, self.node, self.highest))
+            effects.send(sender, Nack(ballot, self.node, self.highest_ballot))
             return
         self._observe_ballot(ballot)
         if is_new := self.stage is not Stage.FOLLOWER or self.leader != ballot:
@@ -351,7 +351,7 @@ class Proposer:
                 self._become_follower(NO_BALLOT, effects)
             self._backoff = 1.0
         self._highest_pre_vote = max(self._highest_pre_vote, request.ballot)
-        response = PreVoteResponse(request.ballot, self.node, granted, self.highest)
+        response = PreVoteResponse(request.ballot, self.node, granted, self.highest_ballot)
         effects.send(Address(request.node, Role.PROPOSER), response)
 
     def _has_live_leader(self, *, other_than: int) -> bool:
@@ -375,7 +375,7 @@ class Proposer:
     # --- candidate ---------------------------------------------------------------------------------------------------
 
     def _campaign(self, effects: Effects) -> None:
-        ballot = next_ballot(self.highest, self.epoch, self.node)
+        ballot = next_ballot(self.highest_ballot, self.epoch, self.node)
         self.candidacy = Candidacy(ballot, {self.node: None}, self.now_ms + self._candidacy_timeout_ms())
         self._announce_stage(effects)
         self._request_votes(self.candidacy, effects)
@@ -398,8 +398,8 @@ class Proposer:
             candidacy.give_up_at_ms = self.now_ms + limits.CANDIDACY_MS
 
     def _on_pre_vote_response(self, response: PreVoteResponse, effects: Effects) -> None:
-        self._observe_ballot(response.highest)
-        self._catch_up_to_epoch(response.highest, response.node, effects)
+        self._observe_ballot(response.highest_ballot)
+        self._catch_up_to_epoch(response.highest_ballot, response.node, effects)
         candidacy = self.candidacy
         if candidacy is None or candidacy.phase_one is not None or response.ballot != candidacy.ballot:
             return
@@ -409,10 +409,10 @@ class Proposer:
 
     def _count_pre_votes(self, candidacy: Candidacy, effects: Effects) -> None:
         """Start phase 1 once a majority of the members have granted pre-votes, unless a later epoch is known."""
-        if len(candidacy.pre_votes) < self.quorum or self.highest.epoch > self.epoch:
+        if len(candidacy.pre_votes) < self.quorum or self.highest_ballot.epoch > self.epoch:
             return
         # Pick the ballot again, because the responses may have reported a higher one.
-        candidacy.ballot = next_ballot(self.highest, self.epoch, self.node)
+        candidacy.ballot = next_ballot(self.highest_ballot, self.epoch, self.node)
         self._observe_ballot(candidacy.ballot)
         from_slot = self.applied_upto + 1
         candidacy.phase_one = PhaseOne(from_slot, self.now_ms, dict.fromkeys(self.members, from_slot))
@@ -546,11 +546,11 @@ class Proposer:
         return f"its {role.name.lower().replace('_', ' ')} is not responding" if role is not None else ""
 
     def _send_heartbeat(
-        self, term: LeaderTerm, effects: Effects, *, steps_down: bool = False, successor: int = 0
+        self, term: LeaderTerm, effects: Effects, *, stepping_down: bool = False, successor: int = 0
     ) -> None:
         # Flush first, or followers would fetch the slots that the heartbeat announces as chosen.
         term.fan_out.flush(self.now_ms, self.applied_upto, effects)
-        heartbeat = Heartbeat(term.ballot, self.applied_upto, steps_down, successor)
+        heartbeat = Heartbeat(term.ballot, self.applied_upto, stepping_down, successor)
         for peer in self.peers:
             effects.send(Address(peer, Role.PROPOSER), heartbeat)
 
@@ -560,7 +560,7 @@ class Proposer:
 
     def _step_down(self, term: LeaderTerm, effects: Effects, successor: int = 0) -> None:
         """End the term and tell the followers to elect a leader now. A `successor` campaigns first."""
-        self._send_heartbeat(term, effects, steps_down=True, successor=successor)
+        self._send_heartbeat(term, effects, stepping_down=True, successor=successor)
         self._election_at_ms = self._next_election_ms()
         self._become_follower(NO_BALLOT, effects)
 
@@ -613,8 +613,8 @@ class Proposer:
         All nodes see these ballots, so they back off together. Pre-votes do not use up ballots, so a partitioned node
         does not back off, and reacts as fast as ever when the network heals.
         """
-        last = max(self._last_successful_ballot, first_ballot(self.highest.epoch))
-        failure_count = self.highest.counter - last.counter - 1  # the highest ballot may still succeed
+        last = max(self._last_successful_ballot, first_ballot(self.highest_ballot.epoch))
+        failure_count = self.highest_ballot.counter - last.counter - 1  # the highest ballot may still succeed
         return min(limits.ELECTION_BACKOFF_MAX, 1 << max(0, min(failure_count, limits.ELECTION_BACKOFF_MAX)))
 
     def _candidacy_timeout_ms(self) -> int:

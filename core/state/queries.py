@@ -132,13 +132,13 @@ class Queries:
             pins=self._pins.get_entities(namespace, path),
             tombstones=(tombstone,) if tombstone is not None else (),
         )
-        return ClaimPage(page.claims, waiting, page.upto, self._context.header.revision, (path_info,))
+        return ClaimPage(page.claims, waiting, page.cursor, self._context.header.revision, (path_info,))
 
     def with_claims(self, response: SessionOpened) -> SessionOpened:
         """Add the first page of the session's claims to an attach response."""
         numbers = iter(sorted(self._sessions[response.session].claims))
         page = paginate_claims(numbers, self._claims.by_number.get, "", limits.LIST_PAGE_MAX, self.claim_info)
-        return replace(response, claims=page.claims, upto=page.upto)
+        return replace(response, claims=page.claims, cursor=page.cursor)
 
     def claim_info(self, claim: ClaimRecord) -> ClaimInfo:
         """Describe a claim in full, for operators and tools."""

@@ -135,7 +135,7 @@ class KeyPage:
     """A page of access rules, sorted by number. If `cursor` is nonzero, pass it as `after` for the next page."""
 
     keys: Annotated[tuple[KeyInfo, ...], MaxItems(limits.LIST_PAGE_MAX)]
-    upto: int
+    cursor: int
 
 
 ACCESS_COMMANDS: Final = (Allow, Revoke, ListKeys)

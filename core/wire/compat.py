@@ -120,7 +120,7 @@ def _convert_path_info(info: PathInfo) -> PathInfo:
 def _convert_claim_page(page: ClaimPage) -> ClaimPage:
     if not page.path_info:
         return page
-    return ClaimPage(page.claims, page.waiting, page.upto, page.revision, _convert_all(page.path_info))
+    return ClaimPage(page.claims, page.waiting, page.cursor, page.revision, _convert_all(page.path_info))
 
 
 _CONVERTERS: Final[dict[type, Callable[[Any], Any]]] = {
@@ -128,7 +128,7 @@ _CONVERTERS: Final[dict[type, Callable[[Any], Any]]] = {
     Notice: lambda notice: Notice(notice.session, notice.clock_ms, downgrade_to_v1(notice.status)),
     StatusResponse: _convert_status,
     Event: _convert_event,
-    EventPage: lambda page: EventPage(_convert_all(page.events), page.upto, page.missed_upto),
+    EventPage: lambda page: EventPage(_convert_all(page.events), page.cursor, page.missed_upto),
     ClaimStatus: _convert_claim_status,
     Pong: lambda pong: Pong(pong.expires_at_ms, _convert_all(pong.claims)) if pong.claims else pong,
     Denied: _convert_denied,

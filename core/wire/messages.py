@@ -104,7 +104,7 @@ class PreVoteResponse:
     ballot: Ballot
     node: int
     granted: bool
-    highest: Ballot
+    highest_ballot: Ballot
 
 
 @wire(9, added=2)
@@ -118,7 +118,7 @@ class Heartbeat:
 
     ballot: Ballot
     chosen_upto: int
-    steps_down: bool = False
+    stepping_down: bool = False
     successor: int = 0
 
 

@@ -195,7 +195,7 @@ class SessionOpened:
     expires_at_ms: int
     attach: int = 0
     claims: Annotated[tuple[ClaimInfo, ...], MaxItems(limits.LIST_PAGE_MAX)] = ()
-    upto: int = 0
+    cursor: int = 0
 
 
 @wire(132)
@@ -227,7 +227,7 @@ class ClaimPage:
 
     claims: Annotated[tuple[ClaimInfo, ...], MaxItems(limits.LIST_PAGE_MAX)]
     waiting: int
-    upto: int
+    cursor: int
     revision: int = 0
     path_info: Annotated[tuple[PathInfo, ...], MaxItems(1)] = ()
 
@@ -299,7 +299,7 @@ class Purged:
     """`count` registers were erased. If `cursor` is nonzero, pass it as `after` to continue."""
 
     count: int
-    upto: int
+    cursor: int
 
 
 @wire(139)
@@ -386,7 +386,7 @@ class RecordPage:
     """A page of records, sorted by number. If `cursor` is nonzero, more may follow, even if this page is empty."""
 
     records: Annotated[tuple[RecordInfo, ...], MaxItems(limits.LIST_PAGE_MAX)]
-    upto: int
+    cursor: int
 
 
 @wire(146)
@@ -398,7 +398,7 @@ class EventPage:
     """
 
     events: Annotated[tuple[Event, ...], MaxItems(limits.EVENT_PAGE_MAX)]
-    upto: int
+    cursor: int
     missed_upto: int
 
 

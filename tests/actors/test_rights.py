@@ -14,7 +14,7 @@ from lessor.client.status import query_status, transfer_leadership
 from lessor.core.effects import Role
 from lessor.core.endpoints import for_role
 from lessor.transport.feed import FeedSubscriber, encode_topic, restrict_topic
-from lessor.transport.security.keys import Identity, read_client
+from lessor.transport.security.keys import Identity, read_client_credentials
 
 from ..cli.commands import CliResult, run_main
 from ..support.keyed import Keyed, context_with, keyed
@@ -288,7 +288,7 @@ def test_stray_message_does_not_leak_another_readers_subscription(single: Keyed,
     feed = for_role(single.endpoints[1], Role.FEED)
     with context_with(key) as context, context_with(single.key("alice")) as admin_context:
         snooper = context.socket(zmq.XSUB)
-        credentials = read_client(key)
+        credentials = read_client_credentials(key)
         snooper.curve_publickey, snooper.curve_secretkey = credentials.public, credentials.secret
         snooper.curve_serverkey = credentials.service_keys[0]
         snooper.connect(feed)

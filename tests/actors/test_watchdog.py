@@ -12,7 +12,7 @@ import pytest
 from lessor.actors.monitoring import watchdog as module
 from lessor.actors.monitoring.monitor import Monitor
 from lessor.actors.monitoring.systemd import Notifier
-from lessor.actors.monitoring.watchdog import LOG_AFTER, ConditionLog, NodeHung, Watchdog
+from lessor.actors.monitoring.watchdog import LOG_AFTER_CHECKS, ConditionLog, NodeHung, Watchdog
 from lessor.core.diagnostics.conditions import ConditionKind
 from lessor.core.diagnostics.diagnosis import EXIT_TIMEOUT_S
 from lessor.core.diagnostics.health import LIVENESS_TIMEOUT_S, STARTUP_TIMEOUT_S
@@ -80,12 +80,12 @@ def test_the_thread_reports_a_hang_as_fatal(monkeypatch: pytest.MonkeyPatch) -> 
 def test_persistent_conditions_are_logged_once_and_again_when_they_clear(caplog: pytest.LogCaptureFixture) -> None:
     log = ConditionLog()
     with caplog.at_level(logging.INFO, module.log.name):
-        for check in range(3 * LOG_AFTER):
-            brief = [ConditionKind.NO_LEADER.create(0, "an election", "wait")] if check % LOG_AFTER else []
+        for check in range(3 * LOG_AFTER_CHECKS):
+            brief = [ConditionKind.NO_LEADER.create(0, "an election", "wait")] if check % LOG_AFTER_CHECKS else []
             log.update([ConditionKind.DISK_LOW.create(2, f"{check} left", "make room"), *brief])
         log.update([])
     logged = [record.getMessage() for record in caplog.records if record.name == module.log.name]
-    assert logged == [f"disk_low: {LOG_AFTER - 1} left; make room", "disk_low: cleared for node 2"]
+    assert logged == [f"disk_low: {LOG_AFTER_CHECKS - 1} left; make room", "disk_low: cleared for node 2"]
 
 
 def test_missing_or_full_notify_socket_logs_one_warning(path: str, caplog: pytest.LogCaptureFixture) -> None:

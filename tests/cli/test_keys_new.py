@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from lessor.cli import exit_codes
-from lessor.transport.security.keys import make_key, read_client, read_private
+from lessor.transport.security.keys import make_key, read_client_credentials, read_private
 
 from .commands import DEAD_ENDPOINT, Run
 
@@ -27,7 +27,7 @@ def test_outdated_service_public_key_is_reported(run: Run) -> None:
 
 def test_service_key_can_be_given_as_a_file(run: Run) -> None:
     assert run("keys", "new", "bob", "--keys", "bob", "--service", "keys/service.pub").code == exit_codes.OK
-    assert read_client(Path("bob/bob.key")).service_keys == (read_private(Path("keys/service.key")).public,)
+    assert read_client_credentials(Path("bob/bob.key")).service_keys == (read_private(Path("keys/service.key")).public,)
     assert "64 hexadecimal digits, got 3" in run("keys", "new", "carl", "--service", "abc").err
 
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from lessor.client.status import query_status
-from lessor.transport.security.keys import read_client, read_private
+from lessor.transport.security.keys import read_client_credentials, read_private
 
 from ..support.project import ROOT
 from ..support.sockets import free_endpoints
@@ -113,6 +113,6 @@ def test_keys_are_set_up_changed_and_rotated_as_documented(deployment: Deploymen
     deployment.run_block(use)
     deployment.run_block(add.replace("carl", "dora"))
     assert deployment.count_accepting("dora") == 3
-    assert [old in read_client(keys / f"{name}.key").service_keys for name in ("alice", "node-1", "dora")] == [
-        False
-    ] * 3
+    assert [
+        old in read_client_credentials(keys / f"{name}.key").service_keys for name in ("alice", "node-1", "dora")
+    ] == [False] * 3

@@ -349,7 +349,7 @@ class Watch:
         assert isinstance(page, EventPage)
         missed = page.missed_upto > self._revision
         assert not missed or user.service.way == "restarted", "only a restarted node may miss events"
-        self._revision = page.upto
+        self._revision = page.cursor
         words = {"data": events.DATA_CHANGED, "owners": events.OWNERS_CHANGED, "deleted": events.DELETED}
         seen = {word for word, kinds in words.items() if any(event.kind in kinds for event in page.events)}
         return {"lost"} if missed else seen

@@ -266,7 +266,7 @@ def test_rules_are_limited_and_listed_in_pages(monkeypatch: pytest.MonkeyPatch) 
         page = service.execute(0, ListKeys(after, 100))
         assert isinstance(page, KeyPage)
         listed += [info.name for info in page.keys]
-        after = page.upto
+        after = page.cursor
         if not after:
             break
     assert listed == ["ann", "eve", "c0", "c1", "c2"]

@@ -49,7 +49,7 @@ def test_a_listing_examines_a_bounded_number_of_claims_per_page_and_terminates(
         page = leases.list_claims("here", after=after, limit=10)
         assert isinstance(page, ClaimPage)
         seen += [info.path[0] for info in page.claims]
-        after, pages = page.upto, pages + 1
+        after, pages = page.cursor, pages + 1
     assert (seen, pages) == (["x0", "x7", "x14"], 5)
 
 

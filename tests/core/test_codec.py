@@ -64,7 +64,7 @@ PINNED = """
 5 Accepted ballot node slot
 6 Nack ballot node promised
 7 PreVote ballot node
-8 PreVoteResponse ballot node granted highest
+8 PreVoteResponse ballot node granted highest_ballot
 9 Heartbeat ballot chosen_upto steps_down successor
 10 HeartbeatResponse ballot node applied_upto
 11 Fetch node from_slot
@@ -105,7 +105,7 @@ PINNED = """
 57 UpdateSemaphore namespace path data
 58 DeleteSemaphore namespace path force
 59 Pin namespace path entity
-60 SessionOpened session expires_at_ms attach claims upto
+60 SessionOpened session expires_at_ms attach claims cursor
 61 SessionClosed released
 62 ClaimStatus claim phase token expires_at_ms waiters_ahead ttl_ms hold_until_ms reason cause taken_over_by pinned \
 units
@@ -118,7 +118,7 @@ units
 69 Failed code message details
 70 ClaimInfo claim namespace path phase holder session token ttl_ms since_ms expires_at_ms detached data resources \
 hold_until_ms
-71 ClaimPage claims waiting upto revision path_info
+71 ClaimPage claims waiting cursor revision path_info
 90 Event revision slot clock_ms kind namespace path claim token session holder expires_at_ms others why wall_ms \
 cause who address
 110 Request session number acked_below operation proof
@@ -160,8 +160,8 @@ hold_until_ms chain watermark owner
 142 SemaphoreInfo number namespace path limit units waiting data
 143 PinInfo number namespace path entities
 144 RegisterInfo number namespace path version token
-145 RecordPage records upto
-146 EventPage events upto missed_upto
+145 RecordPage records cursor
+146 EventPage events cursor missed_upto
 147 Transacted results
 148 Declined part index reason details
 149 Details kind name numbers
@@ -199,10 +199,10 @@ hold_until_ms chain watermark owner
 193 Revoke name key grants
 194 ListKeys after limit
 195 KeyInfo number name rule bytes_max bytes_used
-196 KeyPage keys upto
+196 KeyPage keys cursor
 197 Quota sessions claims requests
 200 PurgeRegisters namespace path below version after
-201 Purged count upto
+201 Purged count cursor
 220 Condition name level node cause remedy
 """
 """Codes used on disk and on the wire. Lines may be added, but a released code never changes its meaning."""

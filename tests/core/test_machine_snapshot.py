@@ -49,7 +49,7 @@ def test_describe_shows_the_holder_first_and_then_the_waiters_in_their_order() -
         (2, WAITING, ben),
         (3, WAITING, anna),
     ]
-    assert (page.waiting, page.upto) == (2, 0)
+    assert (page.waiting, page.cursor) == (2, 0)
 
 
 def test_describe_of_a_free_name_is_empty() -> None:
@@ -67,7 +67,7 @@ def test_describe_of_a_long_queue_counts_all_waiters_and_reports_truncation(monk
     for _ in range(5):
         leases.claim(anna, "x", wait_ms=FOREVER)
     page = leases.describe("x")
-    assert (len(page.claims), page.waiting, page.upto) == (3, 4, 3)
+    assert (len(page.claims), page.waiting, page.cursor) == (3, 4, 3)
 
 
 @pytest.mark.parametrize("limit", [1, 2, 3, 10, 11])
@@ -80,10 +80,10 @@ def test_a_paginated_listing_shows_every_claim_once(limit: int, namespace: str) 
     leases.cancel(anna, 4)
     seen: list[int] = []
     page = None
-    while page is None or page.upto:
+    while page is None or page.cursor:
         page = leases.list_claims(namespace, after=seen[-1] if seen else 0, limit=limit)
         assert len(page.claims) <= limit
-        assert page.claims or not page.upto
+        assert page.claims or not page.cursor
         seen += [info.claim for info in page.claims]
     wanted = {"": range(1, 11), "odd": range(1, 11, 2), "even": range(2, 11, 2), "none": range(0)}[namespace]
     assert seen == [number for number in wanted if number != 4]

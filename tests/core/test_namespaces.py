@@ -217,7 +217,7 @@ def test_a_listing_shows_created_and_used_namespaces() -> None:
         page = service.execute(0, ListRecords("namespaces", "", after, 1))
         assert isinstance(page, RecordPage)
         names += [info.name for info in page.records]  # type: ignore[union-attr]
-        after = page.upto
+        after = page.cursor
         if not after:
             break
     assert names == ["n", "default", "used"], "page by page, too"

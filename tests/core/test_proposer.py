@@ -112,7 +112,7 @@ class Rule:
         self.scenario = scenario
         self.sends: list[Send] = []
         self.stage, self.ballot, self.leader = core.stage, core.ballot, core.leader
-        self.highest, self.applied = core.highest, core.applied_upto
+        self.highest, self.applied = core.highest_ballot, core.applied_upto
         reports = core._reports
         self.response_is_due = reports._applied_upto != core.applied_upto or core.now_ms >= reports._respond_at_ms
         getattr(self, type(message).__name__.lower())(message)
@@ -163,7 +163,7 @@ class Rule:
 
     def prevoteresponse(self, message: PreVoteResponse) -> None:
         """One grant makes two of three, and phase 1 starts with the local acceptor alone."""
-        self.see(message.highest)
+        self.see(message.highest_ballot)
         if (
             self.stage is Stage.PRE_CANDIDATE
             and message.ballot == self.ballot
@@ -248,12 +248,12 @@ def test_p1_every_message_in_every_stage_follows_its_rule(scenario: Scenario, me
         ):
             continue  # nobody was asked yet
         core = proposer.core
-        before = (core.stage, core.ballot, core.leader, core.highest, core.applied_upto)
+        before = (core.stage, core.ballot, core.leader, core.highest_ballot, core.applied_upto)
         rule = Rule(scenario, core, message)
         sent = proposer.step(message)
         label = f"{scenario.name}: {message}"
         assert sent == Effects([], rule.sends), label
-        found = (core.stage, core.ballot, core.leader, core.highest, core.applied_upto)
+        found = (core.stage, core.ballot, core.leader, core.highest_ballot, core.applied_upto)
         assert found == (rule.stage, rule.ballot, rule.leader, rule.highest, rule.applied), label
         if sent.sends or found != before:  # otherwise it was ignored; the next message would show if not
             proposer = scenario.build()
@@ -316,7 +316,7 @@ def test_a_pre_vote_changes_no_promise_and_is_resent_only_to_unresponsive_peers(
     peers = [member for member in members if member != NODE]
     asked = [to_proposer(peer, PreVote(own, NODE)) for peer in peers]
     assert sent == announcements("candidate") + asked
-    assert proposer.core.highest == PROMISED, "a pre-vote uses no ballot"
+    assert proposer.core.highest_ballot == PROMISED, "a pre-vote uses no ballot"
     assert proposer.tick(29) == []
     assert proposer.tick(1) == asked
     if quorum(size) > 2:
@@ -359,7 +359,7 @@ def test_p1_the_ballot_of_phase_1_is_above_every_ballot_that_was_ever_seen() -> 
             prepare(proposer)
             received = seen if not isinstance(sent, Heartbeat) or seen.node in PEERS else NO_BALLOT
             assert proposer.core.ballot == Ballot(max(promised, received).counter + 1, NODE), f"{sent} after {promised}"
-            assert proposer.core.highest == proposer.core.ballot
+            assert proposer.core.highest_ballot == proposer.core.ballot
 
 
 def test_p1_each_election_of_a_node_uses_a_new_ballot() -> None:

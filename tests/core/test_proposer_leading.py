@@ -446,10 +446,10 @@ def test_a_leader_grants_no_pre_vote_and_refuses_heartbeats_of_a_former_leader()
     proposer = leader()
     for node, counter in product((1, 3), (0, 99)):
         asked = Ballot(counter, node)
-        response = PreVoteResponse(asked, NODE, False, proposer.core.highest)
+        response = PreVoteResponse(asked, NODE, False, proposer.core.highest_ballot)
         assert proposer.run(PreVote(asked, node)) == [to_proposer(node, response)]
     old = Ballot(1, 1)
-    assert proposer.run(Heartbeat(old, 99)) == [to_proposer(1, Nack(old, NODE, proposer.core.highest))]
+    assert proposer.run(Heartbeat(old, 99)) == [to_proposer(1, Nack(old, NODE, proposer.core.highest_ballot))]
 
 
 # --- time ------------------------------------------------------------------------------------------------------------

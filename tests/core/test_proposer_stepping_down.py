@@ -62,7 +62,7 @@ def test_a_leader_hands_over_to_the_named_or_the_most_advanced_follower(named: i
     proposer.run(HeartbeatResponse(ballot, 1, 4), HeartbeatResponse(ballot, 3, 5))
     sent = proposer.run(HandOver(named))
     last = [send.message for send in sent if isinstance(send.message, Heartbeat)]
-    assert last == [Heartbeat(ballot, proposer.core.applied_upto, steps_down=True, successor=successor)] * 2
+    assert last == [Heartbeat(ballot, proposer.core.applied_upto, stepping_down=True, successor=successor)] * 2
     proposer.tick(limits.ELECTION_TIMEOUT_MIN_MS - 1)
     assert proposer.core.stage is Stage.FOLLOWER, "the others get time to elect a leader"
 
@@ -80,7 +80,7 @@ def test_the_named_successor_campaigns_first(successor: int, stage: Stage) -> No
     """The others do not campaign early when their connections to the former leader break."""
     proposer = CheckedProposer()
     follow(proposer)
-    proposer.run(Heartbeat(LEADER_BALLOT, 0, steps_down=True, successor=successor))
+    proposer.run(Heartbeat(LEADER_BALLOT, 0, stepping_down=True, successor=successor))
     proposer.tick()
     proposer.run(PeerLost(LEADER_BALLOT.node))
     proposer.tick(limits.ELECTION_LEADER_LOST_JITTER_MS)
@@ -164,7 +164,7 @@ def test_a_leader_waits_no_longer_than_before_if_another_one_did_better(after_ms
     propose(proposer)
     pass_time(proposer, STUCK)
     proposer.tick(after_ms)
-    proposer.run(Heartbeat(Ballot(proposer.core.highest.counter + 1, 3), proposer.applied + 1))
+    proposer.run(Heartbeat(Ballot(proposer.core.highest_ballot.counter + 1, 3), proposer.applied + 1))
     apply(proposer, proposer.applied + 1)
     lead(proposer)
     proposer.tick()
@@ -245,7 +245,7 @@ def test_followers_start_an_election_at_once_when_the_leader_steps_down() -> Non
     ):
         proposer = CheckedProposer()
         follow(proposer)
-        proposer.run(Heartbeat(resigns, 0, steps_down=True))
+        proposer.run(Heartbeat(resigns, 0, stepping_down=True))
         proposer.tick()
         waits_ms = proposer.core.wake_at_ms - proposer.now_ms
         assert (waits_ms <= limits.ELECTION_LEADER_LOST_JITTER_MS) == at_once, f"{resigns}"
@@ -263,7 +263,7 @@ def test_a_persistent_candidate_may_go_first_only_once() -> None:
         start_ms = proposer.now_ms
         while proposer.core.stage is not Stage.CANDIDATE and proposer.now_ms < start_ms + 5_000:
             response = proposer.run(requests)[-1]
-            assert response.message == PreVoteResponse(requests.ballot, NODE, True, proposer.core.highest)
+            assert response.message == PreVoteResponse(requests.ballot, NODE, True, proposer.core.highest_ballot)
             proposer.tick(10)
             if proposer.core.stage is Stage.PRE_CANDIDATE:
                 proposer.run(PreVoteResponse(proposer.core.ballot, 1, True, NO_BALLOT))
@@ -277,11 +277,11 @@ def test_a_node_that_is_far_behind_lets_the_others_campaign_first_but_only_once(
     for behind in (0, limits.ELECTION_LAG_SLOTS, limits.ELECTION_LAG_SLOTS + 1):
         proposer = CheckedProposer()
         follow(proposer)
-        proposer.run(Heartbeat(LEADER_BALLOT, proposer.core.applied_upto + behind, steps_down=False))
+        proposer.run(Heartbeat(LEADER_BALLOT, proposer.core.applied_upto + behind, stepping_down=False))
         proposer.tick()
         since_ms = proposer.now_ms
         if resigns:
-            proposer.run(Heartbeat(LEADER_BALLOT, 0, steps_down=True))
+            proposer.run(Heartbeat(LEADER_BALLOT, 0, stepping_down=True))
             proposer.tick(0)
         while proposer.core.stage is Stage.FOLLOWER and proposer.now_ms < since_ms + 10_000:
             proposer.tick(proposer.core.wake_at_ms - proposer.now_ms)

@@ -116,7 +116,7 @@ def test_a_paginated_listing_shows_every_record_once(kind: str, limit: int) -> N
         assert isinstance(page, RecordPage)
         assert len(page.records) <= limit
         seen += page.records
-        after = page.upto
+        after = page.cursor
         if not after:
             break
     assert len(seen) == 5
@@ -139,8 +139,8 @@ def test_a_listing_examines_a_bounded_number_of_records_per_page_and_terminates(
     monkeypatch.setattr(limits, "LIST_SEARCH_MAX", 2)
     for name, expected in whole.items():
         pages: list[Any] = [service.execute(0, ListRecords(kind, name, 0, 100))]
-        while pages[-1].upto:
-            pages.append(service.execute(0, ListRecords(kind, name, pages[-1].upto, 100)))
+        while pages[-1].cursor:
+            pages.append(service.execute(0, ListRecords(kind, name, pages[-1].cursor, 100)))
         assert [info for page in pages for info in page.records] == list(expected.records)
         assert len(pages) == 3, "two of five per page"
 
@@ -159,7 +159,7 @@ def test_deleted_records_are_not_listed_and_leave_nothing_behind() -> None:  # P
         service.close(service.session())
     for kind, count in (("registers", 1), ("sessions", 2)):
         page: Any = service.execute(0, ListRecords(kind, "", 0, 100))
-        assert (len(page.records), page.upto) == (count, 0)
+        assert (len(page.records), page.cursor) == (count, 0)
     assert len(service.state.registers.table._numbers) < 1010
     assert len(service.state.open_sessions._numbers) < 1010
     check_consistent(service.state)
@@ -172,7 +172,7 @@ def test_a_page_of_large_records_is_limited_by_size() -> None:  # P10
     page = service.execute(0, ListRecords("semaphores", "", 0, 100))
     assert isinstance(page, RecordPage)
     assert 1 < len(page.records) < 8
-    assert page.upto == page.records[-1].number
+    assert page.cursor == page.records[-1].number
 
 
 def test_queries_change_nothing() -> None:
@@ -216,8 +216,8 @@ def test_the_next_page_of_events_starts_where_the_last_one_ended() -> None:
         page = service.read_events("a", after=upto, limit=3)
         assert (len(page.events) <= 3, page.missed_upto) == (True, 0)
         seen += [event.revision for event in page.events]
-        assert page.upto > upto, "each page advances the reader"
-        upto = page.upto
+        assert page.cursor > upto, "each page advances the reader"
+        upto = page.cursor
     assert seen == [event.revision for event in service.events if event.path == ("a",)]
     assert service.read_events("a", after=upto) == EventPage((), upto, 0)
 

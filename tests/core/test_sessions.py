@@ -93,7 +93,7 @@ def test_attaching_a_session_returns_the_state_of_all_its_claims() -> None:
         (("x",), ClaimPhase.HELD, 1, 9_000),
         (("y",), ClaimPhase.WAITING, 0, 0),
     ]
-    assert opened.upto == 0
+    assert opened.cursor == 0
     service.release(ben, 2)
     again = service.attach(1)
     assert [info.phase for info in again.claims] == [ClaimPhase.HELD] * 2, "a repetition returns the current state"
@@ -105,11 +105,11 @@ def test_attaching_a_session_with_many_claims_returns_the_first_page(monkeypatch
     service = Service()
     for name in ("c", "b", "a"):
         service.claim(service.anna, name)
-    assert service.attach(1).upto == 0
+    assert service.attach(1).cursor == 0
     last = service.as_owner(1, claim("d")).claim
     opened = service.attach(2)
     assert ["/".join(info.path) for info in opened.claims] == ["c", "b", "a"]
-    assert opened.upto == opened.claims[-1].claim == last - 1
+    assert opened.cursor == opened.claims[-1].claim == last - 1
 
 
 def test_attaching_a_session_returns_no_more_claims_than_fit_into_a_response() -> None:  # P10
@@ -117,7 +117,7 @@ def test_attaching_a_session_returns_no_more_claims_than_fit_into_a_response() -
     for position in range(9):
         service.execute(service.anna, replace(claim(f"x{position}"), data=b"d" * limits.DATA_BYTES_MAX))
     opened = service.attach(1)
-    assert opened.upto
+    assert opened.cursor
     assert len(encode(opened)) < limits.PAGE_BYTES + 2 * limits.DATA_BYTES_MAX < limits.PACKET_BYTES_MAX
 
 

@@ -87,7 +87,7 @@ def test_a_purge_is_paginated_identically_on_a_restored_node(monkeypatch: pytest
         page: Any = service.execute(service.admin, c.PurgeRegisters(*JOBS, below=True, after=after))
         twin.apply(twin.applied_upto + 1, service.log[-1])
         assert twin.snapshot() == service.state.snapshot()
-        after = page.upto
+        after = page.cursor
     assert [record.namespace for record in twin.registers.table.records()] == [""] * 3, "only the rules are left"
 
 

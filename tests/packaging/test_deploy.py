@@ -16,7 +16,7 @@ from lessor.cli.config import load_config
 from lessor.core import limits
 from lessor.core.diagnostics.capacity import DISK_LOW_BYTES
 from lessor.core.effects import Role
-from lessor.transport.security.keys import KeyDirectory, read_client
+from lessor.transport.security.keys import KeyDirectory, read_client_credentials
 
 from ..support.project import ROOT
 
@@ -134,7 +134,7 @@ def test_secure_containers_generate_their_keys_once(monkeypatch: pytest.MonkeyPa
     assert set(secure) == set(plain)
     for name, service in secure.items():
         variables = plain[name]["environment"] | service["environment"]
-        assert read_client(Path(variables["LESSOR_KEY"])).name == "client"
+        assert read_client_credentials(Path(variables["LESSOR_KEY"])).name == "client"
         if name.startswith("node"):
             found = parse_node_options(
                 monkeypatch, ["serve"], IMAGE | variables | {"LESSOR_CLUSTER": "1=tcp://node1:7411"}

@@ -141,14 +141,14 @@ class PacketFuzzer:
             "no member": lambda: (Sender(CLUSTER, FOREIGN_OFFSET, FOREIGN_OFFSET), messages, role),
             "the receiver's own name": lambda: (Sender(CLUSTER, receiver.number, receiver.number), messages, role),
             "another's port": lambda: (identity, messages, OTHER_ROLE[role]),
-            "another's words": lambda: (identity, (Heartbeat(receiver.proposer.highest, 0),), Role.PROPOSER),
+            "another's words": lambda: (identity, (Heartbeat(receiver.proposer.highest_ballot, 0),), Role.PROPOSER),
         }
         if self.rng.random() < 0.5:
             kind, frame = self._corrupt(encode_peer_packet(identity, messages))
         else:
             kind = self.rng.choice(list(kinds))
             author, payload, role = kinds[kind]()
-            if kind == "another's words" and receiver.proposer.highest.node == sender_id:
+            if kind == "another's words" and receiver.proposer.highest_ballot.node == sender_id:
                 return  # it is its own message
             frame = encode_peer_packet(author, payload)
         self._read(receiver, kind, role, frame, messages)
@@ -165,7 +165,7 @@ class PacketFuzzer:
         if self.rng.random() < 0.7:
             kind, frame = self._corrupt(frame)
         else:
-            kind, frame = "a role's message", encode_packet([Heartbeat(node.proposer.highest, 0)])
+            kind, frame = "a role's message", encode_packet([Heartbeat(node.proposer.highest_ballot, 0)])
         read = partial(GatewayShell._read, cast(Any, ClientIngress(node, frame)))
         self._deliver(
             node, kind, Role.GATEWAY, read, lambda message: kind == "flipped bits" and message not in original

@@ -8,7 +8,7 @@ import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.client.status import query_status
 from lessor.core.wire import versions
-from lessor.transport.security.keys import make_key, read_client
+from lessor.transport.security.keys import make_key, read_client_credentials
 from lessor.transport.sockets import Context, make_context
 
 from .sockets import free_endpoints
@@ -79,7 +79,7 @@ def keyed(root: Path, count: int) -> Iterator[Keyed]:
 @contextmanager
 def context_with(key: Path | None) -> Iterator[Context]:
     """Yield a ZeroMQ context whose connections use this key."""
-    context = make_context(credentials=read_client(key) if key else None)
+    context = make_context(credentials=read_client_credentials(key) if key else None)
     try:
         yield context
     finally:

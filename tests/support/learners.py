@@ -76,12 +76,12 @@ class CheckedLearner:
     def step(self, message: Any) -> list[Send]:
         """Step the learner, apply its writes, and check the invariants. The full effects are stored in `effects`."""
         core = self.core
-        applied, highest, saved = core.applied_upto, core.highest, core.saved_upto
+        applied, highest, saved = core.applied_upto, core.highest_ballot, core.saved_upto
         self.effects = effects = core.step(message)
         if any(isinstance(write, SaveState | ReplaceState) for write in effects.writes):
             self.tables, self.tables_upto = core.state.snapshot(), core.applied_upto
         assert core.applied_upto >= applied, "the applied slot decreased"
-        assert core.highest >= highest, "the highest ballot decreased"
+        assert core.highest_ballot >= highest, "the highest ballot decreased"
         assert saved <= core.saved_upto <= core.applied_upto
         assert self.tables_upto >= core.saved_upto, "reported as saved but not saved (P2)"
         waiting = [*core._accepted, *core._accepted_by, *core._chosen]
@@ -91,7 +91,7 @@ class CheckedLearner:
                 case Applied(ballot):
                     assert ballot == core.leading != NO_BALLOT, "answered for another node's ballot"
                 case Progress(upto, durable, ballot):
-                    assert (upto, ballot) == (core.applied_upto, core.highest)
+                    assert (upto, ballot) == (core.applied_upto, core.highest_ballot)
                     held = send.to == Address(core.node, Role.ACCEPTOR) and core._log_retained_after
                     assert durable in (core.saved_upto, min(held or core.saved_upto, core.saved_upto))
                 case NextDeadline():

@@ -43,7 +43,7 @@ def announcements(role: str, leader: Ballot = NO_BALLOT, node: int = NODE) -> li
 
 def resignations(ballot: Ballot, chosen_upto: int, peers: Iterable[int]) -> list[Send]:
     """Return the final heartbeats that a leader sends its peers when it steps down."""
-    return [to_proposer(peer, Heartbeat(ballot, chosen_upto, steps_down=True)) for peer in peers]
+    return [to_proposer(peer, Heartbeat(ballot, chosen_upto, stepping_down=True)) for peer in peers]
 
 
 def to_acceptor(node: int, message: Any) -> Send:
@@ -80,10 +80,10 @@ class CheckedProposer:
 
     def step(self, message: Any) -> Effects:
         self._record(message)
-        highest, stage, led_under = self.core.highest, self.core.stage, self.core.ballot
+        highest, stage, led_under = self.core.highest_ballot, self.core.stage, self.core.ballot
         effects = self.core.step(message)
         assert effects.writes == [], "a proposer has no disk: its own acceptor writes"
-        assert self.core.highest >= highest, "the highest ballot decreased"
+        assert self.core.highest_ballot >= highest, "the highest ballot decreased"
         resigns = self.core.stage is not Stage.LEADER and any(isinstance(s.message, Heartbeat) for s in effects.sends)
         for send in effects.sends:
             if resigns and isinstance(accept := send.message, Accept):  # flushed with its last heartbeat

@@ -445,7 +445,7 @@ def test_port_is_shut_even_if_a_connection_closes_concurrently(
     with port.peer() as peer, socketlib.socket() as ended:
         [(number, accepted)] = [(descriptor, other.dup()) for descriptor, other in iter_connections(port.number)]
         monkeypatch.setattr(guard_module, "iter_connections", lambda _: [(0, ended), (number, accepted)])
-        port.guard.shut_port()
+        port.guard.block_port()
         assert peer.is_closed()
         accepted.close()
 

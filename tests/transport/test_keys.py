@@ -11,7 +11,7 @@ import pytest
 import zmq
 
 from lessor.core.errors import BadRequest
-from lessor.transport.security.keys import Identity, KeyDirectory, make_key, read_client, read_private
+from lessor.transport.security.keys import Identity, KeyDirectory, make_key, read_client_credentials, read_private
 
 
 @pytest.fixture
@@ -37,16 +37,16 @@ def test_a_private_file_that_others_can_read_is_refused(keys: Path, caplog: pyte
     file = keys / "alice.key"
     file.chmod(0o640)
     with caplog.at_level(logging.WARNING):
-        assert read_client(file).name == "alice"
+        assert read_client_credentials(file).name == "alice"
     assert "is readable by its group" in caplog.text
     file.chmod(0o604)
     with pytest.raises(BadRequest, match=f"is world-readable; run: chmod 600 {file}"):
-        read_client(file)
+        read_client_credentials(file)
 
 
 def test_a_public_file_is_not_mistaken_for_a_readable_private_one(keys: Path) -> None:
     with pytest.raises(BadRequest, match=r"is a public key; use the private key, .*alice\.key"):
-        read_client(keys / "alice.pub")
+        read_client_credentials(keys / "alice.pub")
 
 
 def test_a_key_is_not_overwritten_unless_asked_to(keys: Path) -> None:
@@ -70,9 +70,9 @@ def test_a_client_needs_the_key_of_the_service(tmp_path: Path) -> None:
         make_key(tmp_path, "alice")
     _, service = make_key(tmp_path / "there", "service")
     private, _ = make_key(tmp_path, "alice", services=[service])
-    assert len(read_client(private).service_keys) == 1
+    assert len(read_client_credentials(private).service_keys) == 1
     with pytest.raises(BadRequest, match="lacks the service's public key"):
-        read_client(tmp_path / "there/service.key")
+        read_client_credentials(tmp_path / "there/service.key")
 
 
 def test_errors_never_reveal_file_contents(keys: Path) -> None:
@@ -111,7 +111,10 @@ def test_a_node_says_which_key_is_missing(keys: Path, missing: str, reason: str)
 
 def test_a_damaged_public_file_makes_only_its_own_keys_invalid(keys: Path, caplog: pytest.LogCaptureFixture) -> None:
     directory = KeyDirectory(keys, 1, [1])
-    alice, node = read_client(keys / "alice.key").public.decode(), read_client(keys / "node-1.key").public.decode()
+    alice, node = (
+        read_client_credentials(keys / "alice.key").public.decode(),
+        read_client_credentials(keys / "node-1.key").public.decode(),
+    )
     assert (directory.identify(alice, client=True), directory.identify(alice, client=False)) == (
         Identity("alice"),
         None,
@@ -128,7 +131,7 @@ def test_a_damaged_public_file_makes_only_its_own_keys_invalid(keys: Path, caplo
 def test_error_reports_a_zeromq_build_without_curve(keys: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(zmq, "has", lambda feature: feature != "curve")
     with pytest.raises(BadRequest, match="keys require CURVE, which this build of ZeroMQ lacks; install a wheel"):
-        read_client(keys / "alice.key")
+        read_client_credentials(keys / "alice.key")
 
 
 def are_accepted(directory: KeyDirectory, *public: str) -> list[bool]:
@@ -235,7 +238,9 @@ def test_new_key_trusts_the_current_service_key_but_not_a_retired_one(
     keys: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     make_key(keys / "next", "service")[0].replace(keys / "service.key")
-    assert read_client(make_key(keys, "carl")[0]).service_keys == (read_private(keys / "service.key").public,)
+    assert read_client_credentials(make_key(keys, "carl")[0]).service_keys == (
+        read_private(keys / "service.key").public,
+    )
     KeyDirectory(keys, 1)
     assert "service.pub does not match" in caplog.text
     assert "node-1.key lacks the line `service " in caplog.text
@@ -244,7 +249,7 @@ def test_new_key_trusts_the_current_service_key_but_not_a_retired_one(
 def test_a_key_made_during_a_rotation_trusts_both_keys_of_the_service(keys: Path) -> None:
     old = read_private(keys / "service.key").public
     new = read_private(make_key(keys, "service", replace=True)[0]).public
-    assert read_client(make_key(keys, "carl")[0]).service_keys == (new, old)
+    assert read_client_credentials(make_key(keys, "carl")[0]).service_keys == (new, old)
 
 
 def test_node_warns_if_its_own_public_key_file_is_outdated(keys: Path, caplog: pytest.LogCaptureFixture) -> None:

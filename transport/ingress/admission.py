@@ -51,7 +51,7 @@ class AdmissionControl:
         self.has_shortage = False
         self.is_blocking = False
         """Whether the kernel is dropping new connections."""
-        self.is_held = False
+        self.is_on_hold = False
         """Whether `hold` is in effect, which blocks new connections until the port's backlog has been read."""
 
     @property
@@ -87,11 +87,11 @@ class AdmissionControl:
     def hold(self) -> None:
         """Block new connections until `release`. Another thread may call this while the owner is stalled."""
         self._set_filter(drop=True)
-        self.is_held = True
+        self.is_on_hold = True
 
     def release(self) -> None:
         """Admit new connections again."""
-        self.is_held = False
+        self.is_on_hold = False
         self._set_filter(drop=False)
 
     def poll(self) -> list[int]:
@@ -100,7 +100,7 @@ class AdmissionControl:
             return []
         now = time.monotonic()
         next_fd, max_fds, reserve = get_lowest_free_fd(), get_fd_limit(), self.reserve_size
-        if self.is_blocking and not self.is_held and next_fd < max_fds - reserve * 3 // 4:
+        if self.is_blocking and not self.is_on_hold and next_fd < max_fds - reserve * 3 // 4:
             self._set_filter(drop=False)
         if next_fd < max_fds - reserve and not self._temporary and now - self._last_temporary_at >= RECOVERY_S:
             self.has_shortage = False

@@ -193,7 +193,7 @@ class Guard:
         if self._lifetime_bytes_max is None and not is_readable(self.socket):
             self._drain_count += 1
             self._backlogged.clear()
-            if self._admission.is_held:
+            if self._admission.is_on_hold:
                 self._admission.release()
         self._read_monitor()
         self._enforce_admission()
@@ -205,7 +205,7 @@ class Guard:
             return max(CHECK_SUSPECT_MS, int(elapsed_ms / CHECK_SUSPECT_CPU_SHARE))
         return max(CHECK_MS, int(elapsed_ms / CHECK_CPU_SHARE))
 
-    def shut_port(self) -> None:
+    def block_port(self) -> None:
         """Close all connections, and block new ones until the port has been drained.
 
         Called from another thread while the owner is stalled.

@@ -44,4 +44,4 @@ class IngressWatchdog:
         self._backlog[guard] += sum(max(0, total - previous.get(fd, 0)) for fd, total in current.items())
         if self._backlog[guard] > limits.HUNG_ROLE_BYTES_MAX:
             self._backlog[guard] = 0
-            guard.shut_port()
+            guard.block_port()

@@ -182,7 +182,7 @@ def read_private(path: Path) -> Credentials:
     return Credentials(fields["name"][0], path, secret, tuple(trusted_keys))
 
 
-def read_client(path: Path) -> Credentials:
+def read_client_credentials(path: Path) -> Credentials:
     """Read a private key file for outgoing connections. Unlike `read_private`, require the service's public key."""
     credentials = read_private(path)
     if not credentials.service_keys:
@@ -210,7 +210,7 @@ class KeyDirectory:
             raise BadRequest(f"{path} has no private key {missing[0]!r}; create it with `lessor keys new {missing[0]}`")
         service = read_private(path / f"{SERVICE}{PRIVATE}")
         self.service_secret = service.secret
-        self.credentials = read_client(path / f"{node_key_name(node)}{PRIVATE}")
+        self.credentials = read_client_credentials(path / f"{node_key_name(node)}{PRIVATE}")
         self._refresh_lock = threading.Lock()  # keeps a stale scan from overwriting a newer one and reviving a key
         self._files: dict[Path, _PublicFile] = {}
         self._problems: set[str] = set()  # each is logged only once for as long as it persists

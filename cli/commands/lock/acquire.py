@@ -12,7 +12,7 @@ from ....client.views import Lapse, LeaseView
 from ....core.errors import LessorError
 from ....core.wire.resources import Mode, Resource
 from ... import exit_codes
-from ...claims import claims_at, conflicts_with, find_closed_ancestors, format_mode, resource_at
+from ...claims import claims_at, conflicts_with, find_ancestors_in_lock_delay, format_mode, resource_at
 from ...errors import diagnose_outage
 from ...names import quote_path
 from ...options import get_command_name
@@ -129,14 +129,12 @@ def _describe_blockers(client: Client, resources: Sequence[Resource]) -> str:
                 holders[view.claim] = _describe_holder(view, resource, include_name=len(resources) > 1)
         ahead |= {view.claim for view in takewhile(lambda view: view.holder != client.holder, claims.waiting)}
         if not holders:
-            lapses += filter(None, (info.lapse, *find_closed_ancestors(client, resource.path).values()))
+            lapses += filter(None, (info.lapse, *find_ancestors_in_lock_delay(client, resource.path).values()))
     lapse = max(lapses, key=lambda candidate: candidate.closed_for, default=None)
     if not holders and lapse is not None and lapse.closed_for:
         if not lapse.token:  # the delay was caused by a restore from backup, not by a lease ending
             return f"closed for {format_duration(lapse.closed_for)}: {printable(lapse.why)}"
-        return (
-            f"closed for {format_duration(lapse.closed_for)} after its last lease expired or was broken (lock delay)"
-        )
+        return f"closed for {format_duration(lapse.closed_for)} after its last lease expired or was broken (lock delay)"
     parts = list(holders.values())[:1]
     if len(holders) > 1:
         parts.append(f"also blocked by {pluralize(len(holders) - 1, 'other holder')}")

@@ -40,6 +40,8 @@ class Barrier:
         self._client = client
         self._parties = check_count("parties", parties)
         self._ttl = ttl
+        # The lock on `_gate` serializes arrivals. Its register holds the round ID, and erasing it opens the barrier.
+        # Each waiting party holds a read lease on `_presence`, with the round ID as its data.
         self._gate, self._presence = subpath(name, "gate"), subpath(name, "here")
         check_name_and_ttl(self._gate, ttl)
 

@@ -73,7 +73,7 @@ class Group:
         Raises:
             NoSuchGroup: the group does not exist.
             MemberExists: the member name is taken. A dead member's name stays taken for up to one TTL.
-            AcquireTimeout: the group's own name is held, for example by a lock.
+            AcquireTimeout: a conflicting lease, such as a lock, is held on the group's name.
         """
         member = normalize(member)
         resources = [units(self._members), write(*self._names, member)]

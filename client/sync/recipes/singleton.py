@@ -101,7 +101,7 @@ def singleton(
                         cooldown_path(name), min_hold, timeout=deadline.remaining(), detached=True, auto_renew=False
                     )
             except AcquireTimeout as error:
-                if error.indefinite:  # the service is unreachable, so the job may not be running anywhere
+                if error.indefinite:  # the service is unreachable, so the job might not be running elsewhere
                     raise
                 return SKIPPED
             stack.callback(_job_lease.reset, _job_lease.set(lease))

@@ -117,7 +117,7 @@ class Agreement(Checker):
                 if self.proposed.setdefault((message.slot, message.ballot), message.entry) != message.entry:
                     raise self.fail(f"two values were proposed in slot {message.slot} under {message.ballot}")
                 self._check_announcement(message.ballot, message.chosen_upto)
-            elif type(message) is Heartbeat and not message.steps_down:
+            elif type(message) is Heartbeat and not message.stepping_down:
                 self._check_announcement(message.ballot, message.chosen_upto)
 
     def _check_announcement(self, ballot: Ballot, chosen_upto: int) -> None:
