@@ -247,7 +247,7 @@ class Launcher(Generic[Handle]):
         reasons = {node: handle.failure for node, handle in self.handles.items() if handle.failure}
         if not reasons:
             return ""
-        summary = "; ".join(f"node {node} ended: {reason}" for node, reason in reasons.items())
+        summary = "; ".join(f"node {node} died: {reason}" for node, reason in reasons.items())
         return f"{summary}{context}{self.log_tail(*reasons)}"
 
 

@@ -101,8 +101,8 @@ def test_known_node_cannot_impersonate_another(tmp_path: Path) -> None:
     ("owner", "reason"),
     [
         ("nobody", "accepts only clients with a key"),
-        ("stranger", "does not accept the key of 'eve'"),
-        ("node-1", "does not accept the key of 'node-1'"),
+        ("stranger", "rejected the key of 'eve'"),
+        ("node-1", "rejected the key of 'node-1'"),
     ],
 )
 def test_client_error_explains_why_its_key_was_refused(single: Keyed, owner: str, reason: str) -> None:
@@ -127,7 +127,7 @@ def test_error_reports_a_service_key_mismatch(single: Keyed, tmp_path: Path) -> 
     private, _ = make_key(tmp_path, "alice")
     with (
         lessor.connect(single.connect_to, key=private, request_timeout=300) as client,
-        pytest.raises(lessor.KeyRefused, match="has another service key, not the one in"),
+        pytest.raises(lessor.KeyRefused, match="has a different service key than the one in"),
     ):
         client.leases()
 
@@ -160,7 +160,7 @@ def test_keys_are_added_and_removed_while_the_node_runs(single: Keyed, caplog: p
             try:
                 client.leases()
             except lessor.KeyRefused as error:
-                assert "does not accept the key of 'carol'" in str(error)  # noqa: PT017 - raised only after a few successful requests
+                assert "rejected the key of 'carol'" in str(error)  # noqa: PT017 - raised only after a few successful requests
                 return True
             return False
 

@@ -129,7 +129,7 @@ def test_revoking_a_right_or_a_key_takes_effect_immediately(single: Keyed, opera
         with pytest.raises(lessor.NotAllowed):
             carl.acquire("mine", timeout=0)
         assert operator.revoke_key("carl")
-        with pytest.raises(lessor.KeyRefused, match="does not accept the key of 'carl'"):
+        with pytest.raises(lessor.KeyRefused, match="rejected the key of 'carl'"):
             carl.leases()
 
 

@@ -107,7 +107,7 @@ def test_a_node_that_only_this_machine_cannot_reach_is_not_down() -> None:
 
 
 def test_an_outdated_service_key_is_not_blamed_on_the_network() -> None:
-    result = probe(status(1), status(2), "tcp://h3:7411 has another service key")
+    result = probe(status(1), status(2), "tcp://h3:7411 has a different service key")
     expect_problem(result, FAULT, "endpoints", "add the new `service` line")
 
 

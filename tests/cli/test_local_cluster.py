@@ -44,7 +44,7 @@ def test_nodes_can_be_killed_stopped_paused_and_restarted(tmp_path: Path) -> Non
 def test_a_failed_start_is_reported_with_the_last_log_lines(tmp_path: Path) -> None:
     with LocalCluster(1, tmp_path) as cluster:
         cluster.start(options=("--log-level", "nonsense"))
-        with pytest.raises(ClusterFailed, match=r"node 1 ended: .* code 2 \(while waiting for a leader") as failed:
+        with pytest.raises(ClusterFailed, match=r"node 1 died: .* code 2 \(while waiting for a leader") as failed:
             cluster.wait_for_leader()
     assert "debug, info, warning, error" in str(failed.value)
 

@@ -65,7 +65,7 @@ PINNED = """
 6 Nack ballot node promised
 7 PreVote ballot node
 8 PreVoteResponse ballot node granted highest_ballot
-9 Heartbeat ballot chosen_upto steps_down successor
+9 Heartbeat ballot chosen_upto stepping_down successor
 10 HeartbeatResponse ballot node applied_upto
 11 Fetch node from_slot
 12 Fetched node votes truncated_upto

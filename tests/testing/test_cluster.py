@@ -353,7 +353,7 @@ def test_a_node_that_ends_by_itself_is_reported(monkeypatch: pytest.MonkeyPatch)
                 cluster._launcher.wait_until(ask, "its end", 60)
             client.close()
 
-    message = "node 1 ended: its acceptor failed: the disk is gone"
+    message = "node 1 died: its acceptor failed: the disk is gone"
     with pytest.raises(ClusterFailed, match=f"^{message}"):
         body()
 
@@ -396,7 +396,7 @@ def test_a_node_in_a_process_gets_real_signals() -> None:
         lease.renew()
         client.close()
         process_of(cluster, 1).send_signal(signal.SIGABRT)
-        with pytest.raises(ClusterFailed, match="node 1 ended: its process exited with code -6"):
+        with pytest.raises(ClusterFailed, match="node 1 died: its process exited with code -6"):
             cluster._launcher.wait_until(lambda: False, "its end", 60)
         cluster.kill(1)  # so that it is not reported again
 

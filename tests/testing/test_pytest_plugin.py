@@ -88,7 +88,7 @@ def test_of_a_node_that_fails(lessor_node, monkeypatch):
     def ask():
         with pytest.raises(ConnectionError):
             client.try_acquire("job")
-    with pytest.raises(Exception, match="node 1 ended"):
+    with pytest.raises(Exception, match="node 1 died"):
         lessor_node._launcher.wait_until(ask, "it", 60)
 """
     )
@@ -96,5 +96,5 @@ def test_of_a_node_that_fails(lessor_node, monkeypatch):
     assert 'ImportError: lessor.testing requires the server extra; run: pip install "lessor[testing]"' in output
     assert "ZeroDivisionError" in output
     assert "nodes must be between 1 and 9, got 0" in output
-    assert "node 1 ended: its acceptor failed: the disk is gone" in output
+    assert "node 1 died: its acceptor failed: the disk is gone" in output
     assert list(project.temporary.iterdir()) == []

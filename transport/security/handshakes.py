@@ -63,7 +63,7 @@ class HandshakeTracker:
             case zmq.EVENT_HANDSHAKE_FAILED_AUTH if self._credentials is not None:
                 key = self._credentials
                 self.refusal = (
-                    f"{self._endpoint} does not accept the key of {key.name!r} in {key.path}: the key is unknown or "
+                    f"{self._endpoint} rejected the key of {key.name!r} in {key.path}: the key is unknown or "
                     "has been removed"
                 )
             case zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL if not self._is_probing:
@@ -83,7 +83,7 @@ class HandshakeTracker:
         if mechanism == ("NULL" if self._credentials else "CURVE"):
             self.refusal = self._describe_mismatch()
         elif mechanism == "CURVE" and self._credentials is not None:
-            self.refusal = f"{self._endpoint} has another service key, not the one in {self._credentials.path}"
+            self.refusal = f"{self._endpoint} has a different service key than the one in {self._credentials.path}"
         self._probed_at = time.monotonic()
         self.is_diagnosing = self._is_probing = False
 

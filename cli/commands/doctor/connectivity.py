@@ -40,7 +40,7 @@ def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
     elif cluster.members and not node_id and not cluster.unresponsive:
         cause = f"{node.error}, and no member of this cluster has this address"
         remedy = f"correct or remove the endpoint; all members are responding at {', '.join(cluster.members.values())}"
-    elif "another service key" in node.error:
+    elif "a different service key" in node.error:
         cause, remedy = node.error, "add the new `service` line to that file, or correct the endpoint"
     elif peers := cluster.peers_in_contact(node_id):
         cause = f"{node.error}, although {format_nodes(peers)} recently heard from it"
