@@ -306,7 +306,7 @@ def test_data_that_zeromq_has_not_read_does_not_make_a_connection_suspect(
             peer.send(PART)
             port.turn()
         until(
-            lambda: port.turn() is not None and port.guard._recheck, "the connection to become suspect", interval=0.002
+            lambda: port.turn() is not None and port.guard._fds_to_recheck, "the connection to become suspect", interval=0.002
         )
         assert port.counts.texts == []
         unread[0] = 0
@@ -329,7 +329,7 @@ def test_short_lived_connections_leak_nothing_in_the_guard(port: GuardedPort) ->
     )
     assert (port.guard.connection_count, port.guard.suspect_count, port.counts["connections_open"]) == (0, 0, 0)
     port.turn()
-    assert port.guard._recheck == port.guard._round_robin == []
+    assert port.guard._fds_to_recheck == port.guard._round_robin == []
     # one more is the epoll descriptor of the guard; ZeroMQ reports the end of a connection before it closes it
     until(lambda: len(list(Path("/proc/self/fd").iterdir())) <= descriptors + 1, "the descriptors to be closed")
 
