@@ -40,6 +40,9 @@ def main() -> int:
         finally:
             if interruptible:
                 signal.signal(signal.SIGINT, _exit_immediately)
+            # CPython flags a KeyboardInterrupt that leaves an `exec` as unhandled, even if it is caught later, and then
+            # ends the process with SIGINT instead of the exit code. Another `exec` clears the flag.
+            exec("")  # noqa: S102 - a constant
     except KeyboardInterrupt:
         return INTERRUPTED
 

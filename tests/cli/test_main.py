@@ -212,3 +212,18 @@ def test_errors_of_an_embedded_node_are_public() -> None:
     assert issubclass(lessor.StorageFailed, lessor.LessorError)
     assert lessor.ForeignDatabase is ForeignDatabase
     assert lessor.AddressInUse is AddressInUse
+
+
+INTERRUPTED_IN_GENERATED_CODE = """
+import sys
+from lessor.cli import app, main
+app.main = lambda on_loaded: exec("raise KeyboardInterrupt")
+sys.exit(main.main())
+"""
+
+
+def test_ctrl_c_inside_generated_code_gives_the_same_exit_code(tmp_path: Path) -> None:
+    """Dataclasses and codecs are generated with `exec` on first use, so Ctrl-C can arrive there."""
+    (tmp_path / "interrupted.py").write_text(INTERRUPTED_IN_GENERATED_CODE)
+    result = subprocess.run([sys.executable, "-m", "interrupted"], cwd=tmp_path, check=False)
+    assert result.returncode == exit_codes.INTERRUPTED

@@ -306,7 +306,9 @@ def test_data_that_zeromq_has_not_read_does_not_make_a_connection_suspect(
             peer.send(PART)
             port.turn()
         until(
-            lambda: port.turn() is not None and port.guard._fds_to_recheck, "the connection to become suspect", interval=0.002
+            lambda: port.turn() is not None and port.guard._fds_to_recheck,
+            "the connection to become suspect",
+            interval=0.002,
         )
         assert port.counts.texts == []
         unread[0] = 0
