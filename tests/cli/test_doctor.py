@@ -144,7 +144,9 @@ def test_another_program_at_an_endpoint_is_reported() -> None:
 def test_two_endpoints_of_one_node_are_a_warning() -> None:
     healthy = probe(status(1), status(2), status(3))
     duplicate = dataclasses.replace(healthy.nodes[0], endpoint="tcp://again:7411")
-    expect_problem(dataclasses.replace(healthy, nodes=(*healthy.nodes, duplicate)), WARNING, "endpoints", "(node 1)")
+    expect_problem(
+        dataclasses.replace(healthy, nodes=(*healthy.nodes, duplicate)), WARNING, "endpoints", "same node (node 1)"
+    )
 
 
 @pytest.mark.parametrize(

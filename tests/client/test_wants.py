@@ -50,7 +50,7 @@ def test_a_list_of_names_is_refused_outside_lock_all(want: Any) -> None:
 
 @pytest.mark.parametrize("name", [None, 7, b"x", ["x", b"y"], {"x"}])
 def test_an_invalid_name_is_refused(name: Any) -> None:
-    with pytest.raises(BadRequest, match="must be a string"):
+    with pytest.raises(BadRequest, match=r"^(a name|each path segment) must be a string"):
         to_path(name)
 
 
