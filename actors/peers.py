@@ -12,8 +12,8 @@ REPEAT_MS = 30_000
 REPEAT_MS_MAX = 600_000
 
 MISMATCH_GRACE_MS = 2_000
-"""Report a cluster or boot mismatch only after this long without a valid packet from the peer. This tolerates a lost
-hello and keeps forged packets from flooding the log."""
+"""How long a peer must go without sending a valid packet before its rejected packets are reported. This tolerates a
+lost hello and keeps forged packets from flooding the log."""
 
 STALL_MS = 3_000
 """If two checks are further apart than this, the node was stalled and cannot tell whether its peers were silent."""
@@ -115,8 +115,8 @@ class PeerHealth:
             )
         if node in self._foreign and silent_ms >= MISMATCH_GRACE_MS:
             return "config_mismatch", (
-                f"node {node} is configured for another cluster and is ignored: its --cluster-name, or the node IDs "
-                f"in its --cluster (here {self._member_list}), differ from this node's"
+                f"node {node} is configured for another cluster and is ignored; check that it has the same "
+                f"--cluster-name as this node, and the same node IDs in --cluster ({self._member_list})"
             )
         if node in self._superseded and silent_ms >= MISMATCH_GRACE_MS:
             return "superseded", (
@@ -124,16 +124,16 @@ class PeerHealth:
                 "process permanently and restart the node"
             )
         if disconnected_ms >= SILENCE_MS:
-            summary = f"node {node} could not be reached at {peer.endpoint} for {disconnected_ms // 1000} s"
+            summary = f"node {node} has been unreachable at {peer.endpoint} for {disconnected_ms // 1000} s"
             if silent_ms < SILENCE_MS:
                 return (
                     "wrong_address",
-                    f"{summary}, though its packets arrive; check its address in this node's --cluster",
+                    f"{summary}, but we still receive its packets; check its address in this node's --cluster",
                 )
             return "unreachable", f"{summary}; is it running and listening on that address?"
         if silent_ms >= SILENCE_MS:
             return "silent", (
-                f"node {node} at {peer.endpoint} has been silent for {silent_ms // 1000} s, though that address "
+                f"node {node} at {peer.endpoint} has been silent for {silent_ms // 1000} s, although that address "
                 f"accepts connections; check that its --cluster lists this node at {self._own_endpoint}"
             )
         return "", ""

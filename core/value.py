@@ -28,6 +28,7 @@ def frozen(cls: type[T]) -> type[T]:
 
 def _with_lazy_methods(cls: type[T], *, frozen: bool) -> type[T]:
     """Generate each dataclass method on first use. Generating them eagerly would double the CLI's startup time."""
+    cls.__doc__ = cls.__doc__ or cls.__name__  # otherwise `dataclass` derives one from the signature, which is slow
     slotted = dataclass(slots=True, frozen=frozen, init=False, repr=False, eq=False)(cls)
     for name in _DATACLASS_OPTIONS:
         if name not in vars(slotted):

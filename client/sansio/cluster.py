@@ -29,7 +29,7 @@ arrived.
 """
 
 
-class Verdict(enum.Enum):
+class ResponseOrigin(enum.Enum):
     """Where a response came from. The values are used as error messages."""
 
     OURS = ""
@@ -38,7 +38,7 @@ class Verdict(enum.Enum):
     RESTORED = "the service was restored to an earlier state"
 
 
-OURS: Final = Verdict.OURS
+OURS: Final = ResponseOrigin.OURS
 
 
 class ClusterTracker:
@@ -72,7 +72,7 @@ class ClusterTracker:
         now_ms: int,
         announced: bool,
         clock_jumped: bool,
-    ) -> Verdict:
+    ) -> ResponseOrigin:
         """Decide whether a response comes from the known cluster, and adopt the new identity if it has changed.
 
         Args:
@@ -88,20 +88,22 @@ class ClusterTracker:
             self._unidentified_count = 0
             return OURS
         if cluster and self.cluster not in (0, cluster):
-            verdict = Verdict.REPLACED
+            origin = ResponseOrigin.REPLACED
         elif clock_ms < min_clock_ms:
-            verdict = Verdict.RESTORED if cluster == self.cluster else Verdict.REPLACED
+            origin = ResponseOrigin.RESTORED if cluster == self.cluster else ResponseOrigin.REPLACED
         elif self.cluster and not cluster:
             if announced and sent_ms > self._counted_at_ms:
                 self._unidentified_count, self._counted_at_ms = self._unidentified_count + 1, now_ms
-            verdict = Verdict.REPLACED if self._unidentified_count >= UNIDENTIFIED_MAX else Verdict.UNIDENTIFIED
+            origin = (
+                ResponseOrigin.REPLACED if self._unidentified_count >= UNIDENTIFIED_MAX else ResponseOrigin.UNIDENTIFIED
+            )
         elif not self.cluster and clock_jumped:
-            verdict = Verdict.REPLACED  # without the jump, it could be the same cluster with a new identity
+            origin = ResponseOrigin.REPLACED  # without the jump, it could be the same cluster with a new identity
         else:
-            verdict = Verdict.OURS
-        if verdict is not Verdict.UNIDENTIFIED:
+            origin = ResponseOrigin.OURS
+        if origin is not ResponseOrigin.UNIDENTIFIED:
             self.cluster, self._unidentified_count = cluster, 0
-        return verdict
+        return origin
 
 
 class LeaderLocator:

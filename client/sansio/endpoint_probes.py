@@ -188,7 +188,7 @@ class EndpointProbes:
                     self._probe_only[endpoint] = None
         return packets
 
-    def take_unused(self, target: str) -> list[str]:
+    def pop_idle_endpoints(self, target: str) -> list[str]:
         """Remove and return the endpoints whose sockets were opened only for probes and are no longer needed.
 
         If these sockets stayed open, every follower would keep a connection to each of the leader's clients.

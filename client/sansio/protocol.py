@@ -22,7 +22,7 @@ from ..clock import Anchor
 from ..errors import SessionStolen, to_error
 from ..states import LeaseState, Loss
 from .acquire import AcquireTable
-from .cluster import Verdict
+from .cluster import ResponseOrigin
 from .dispatch import Dispatcher
 from .held_leases import HeldLeases
 from .pings import PingScheduler
@@ -66,7 +66,7 @@ class Protocol:
             namespace: the namespace whose settings apply to the session.
             ticket: identifies a session to take over instead of opening a new one.
             auto_ping: whether to keep the session alive in the background.
-            probe: whether to check that the endpoints belong to one cluster; see `take_unused`.
+            probe: whether to check that the endpoints belong to one cluster; see `pop_idle_endpoints`.
         """
         hooks = RequestHooks(
             on_notice=self._on_notice,
@@ -270,11 +270,11 @@ class Protocol:
         """Close the client after a fatal error: every lease is lost, and every pending request fails."""
         self._notify_session_end(str(error))
         self._session.closed, self._session.failure = True, str(error)
-        self.lose_all(str(error), Loss.STOLEN if isinstance(error, SessionStolen) else Loss.FAILED)
+        self.mark_leases_lost(str(error), Loss.STOLEN if isinstance(error, SessionStolen) else Loss.FAILED)
         self._acquires.fail(error)
         self._session.fail_calls(error)
 
-    def lose_all(self, reason: str, loss: Loss) -> None:
+    def mark_leases_lost(self, reason: str, loss: Loss) -> None:
         for lease in self._leases.list_all():
             self._leases.end(lease, LeaseState.LOST, reason, loss)
 
@@ -324,9 +324,9 @@ class Protocol:
         self._session.fail_blocked_calls_on_conflict()
         return self._requests.take_output()
 
-    def take_unused(self) -> list[str]:
+    def pop_idle_endpoints(self) -> list[str]:
         """Return the endpoints that the engine should disconnect from. It must not report these as disconnects."""
-        return self._requests.probes.take_unused(self.target)
+        return self._requests.probes.pop_idle_endpoints(self.target)
 
     def wake_at_ms(self) -> int | None:
         """Return when to call `tick` next, or None. The time may be too early; each tick recomputes it."""
@@ -359,17 +359,17 @@ class Protocol:
         self._acquires.requeue(self._acquires.take_waiting())
         self._session.reopen(has_leases=bool(self.leases))
 
-    def _on_cluster_replaced(self, verdict: Verdict) -> None:
+    def _on_cluster_replaced(self, origin: ResponseOrigin) -> None:
         """Continue in a different cluster, or in an earlier state of this one, where the client holds nothing."""
-        self._notify_session_end(verdict.value)
+        self._notify_session_end(origin.value)
         self._pings.in_flight, self._inherited = False, []
         calls = self._session.reset()
         waiting = self._acquires.take_waiting()
         self._acquires.on_cluster_replaced()
         for lease in self._leases.list_all():
             lease.session = 0  # the new session may get the same number
-        self.lose_all(verdict.value, Loss.REPLACED)
-        self._session.restart_after_reset(calls, verdict.value)
+        self.mark_leases_lost(origin.value, Loss.REPLACED)
+        self._session.restart_after_reset(calls, origin.value)
         self._acquires.requeue(waiting)
 
     def _notify_session_end(self, reason: str) -> None:

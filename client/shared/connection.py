@@ -108,7 +108,7 @@ class BaseConnection:
     def reset_after_fork(self) -> None:
         """Start afresh in a forked child. Existing leases stay with the parent."""
         self._abandon_engine()
-        self.protocol.lose_all("this process was forked from the one that holds it", Loss.FORK)
+        self.protocol.mark_leases_lost("this process was forked from the one that holds it", Loss.FORK)
         self._protocol = self._make_protocol()
 
     def _abandon_engine(self) -> None:

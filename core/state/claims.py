@@ -30,7 +30,7 @@ from ..wire.results import (
     Result,
 )
 from .context import Context, failed
-from .deadlines import LEASE_ENDS, NAME_OPENS, WAIT_ENDS, Deadlines
+from .deadlines import LEASE_ENDS, LOCK_DELAY_ENDS, WAIT_ENDS, Deadlines
 from .namespaces import Namespaces
 from .paging import numbers_after
 from .pins import Pins
@@ -153,7 +153,7 @@ class Claims:
         """Block a namespace on first use if leases from before a restore may still be held (P3)."""
         if self._tombstones.all_blocked and (tombstone := self._tombstones.block_namespace(namespace)):
             self.block_paths(tombstone)
-            self._deadlines.add(tombstone.closed_until_ms, NAME_OPENS, tombstone.number)
+            self._deadlines.add(tombstone.closed_until_ms, LOCK_DELAY_ENDS, tombstone.number)
 
     def _check_claim(self, operation: Claim, config: NamespaceConfig, strict: bool) -> Failed | None:  # noqa: FBT001
         """Return a refusal if the claim is invalid or exceeds a limit. Conflicts are not checked here."""
@@ -401,7 +401,7 @@ class Claims:
             self._context.stats.losses[cause] += 1
             number = self._tombstones.add(claim, cause, reason, delay_ms)
             if delay_ms:  # the resources stay held in the queues until the lock delay has passed
-                self._deadlines.add(self._context.clock_ms + delay_ms, NAME_OPENS, number)
+                self._deadlines.add(self._context.clock_ms + delay_ms, LOCK_DELAY_ENDS, number)
                 return
         self.release_resources(claim.claim, claim.namespace, claim.resources)
 

@@ -3,7 +3,7 @@
 import heapq
 from collections.abc import Callable, Iterator
 
-LEASE_ENDS, NAME_OPENS, WAIT_ENDS, SESSION_ENDS = range(4)
+LEASE_ENDS, LOCK_DELAY_ENDS, WAIT_ENDS, SESSION_ENDS = range(4)
 """Deadline kinds, in the order in which they fire within one millisecond. Lease expiries and lock delays are handled
 before wait timeouts, so that a waiter still gets its turn."""
 

@@ -74,7 +74,7 @@ from ..wire.results import (
 from .access import AccessControl, all_visible
 from .claims import Claims
 from .context import Context, Outcome, failed
-from .deadlines import NAME_OPENS, SESSION_ENDS, Deadline, Deadlines
+from .deadlines import LOCK_DELAY_ENDS, SESSION_ENDS, Deadline, Deadlines
 from .deadlocks import DeadlockDetector
 from .namespaces import Namespaces
 from .pins import Pins
@@ -369,7 +369,7 @@ class StateMachine:
         for deadline_ms, kind, number in self._deadlines.pop_due(clock_ms):
             if kind == SESSION_ENDS:
                 self._expire_session_if_due(number, deadline_ms)
-            elif kind == NAME_OPENS:
+            elif kind == LOCK_DELAY_ENDS:
                 tombstone = self.tombstones.unblock(number)
                 if tombstone is not None and tombstone.namespace != ALL_NAMESPACES:
                     self.claims.release_resources(tombstone.claim, tombstone.namespace, tombstone.resources)
@@ -391,7 +391,7 @@ class StateMachine:
         _, kind, number = deadline
         if kind == SESSION_ENDS:
             return self.open_sessions.get(number) is None
-        if kind == NAME_OPENS:
+        if kind == LOCK_DELAY_ENDS:
             return self.tombstones.record(number) is None
         return self.claims.is_deadline_stale(number, kind)
 
@@ -598,7 +598,7 @@ class StateMachine:
         for record in tombstones:
             self.tombstones.insert(record)
             if record.closed_until_ms:
-                self._deadlines.add(record.closed_until_ms, NAME_OPENS, record.number)
+                self._deadlines.add(record.closed_until_ms, LOCK_DELAY_ENDS, record.number)
         blocking = [record for record in tombstones if record.closed_until_ms and record.namespace != ALL_NAMESPACES]
         grants = [claim for claim in claims if claim.token]
         for record in sorted((*blocking, *grants), key=lambda record: record.token):
@@ -613,7 +613,7 @@ class StateMachine:
 
 
 def _with_incarnations(voters: tuple[Voter, ...], recorded: tuple[Voter, ...]) -> tuple[Voter, ...]:
-    """Fill in the initial members' incarnations, which a membership change made before the upgrade lacks."""
+    """Copy missing incarnations of the initial members from `recorded`. Entries before state version 4 omit them."""
     initial = {voter.node: voter.incarnation for voter in recorded if not voter.since}
     return tuple([replace(voter, incarnation=voter.incarnation or initial.get(voter.node, 0)) for voter in voters])
 

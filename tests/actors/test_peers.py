@@ -37,7 +37,7 @@ def test_responsive_peers_are_not_logged() -> None:
 
 def test_an_unreachable_peer_is_logged_with_its_endpoint_at_growing_intervals() -> None:
     lines = run_checks(PeerHealth(1, ENDPOINTS), 7_200, seen={3}, connected={3})
-    assert lines[5].startswith("node 2 could not be reached at tcp://h2:7411 for 5 s; is it running")
+    assert lines[5].startswith("node 2 has been unreachable at tcp://h2:7411 for 5 s; is it running")
     times = list(lines)
     gaps = [later - earlier for earlier, later in pairwise(times)]
     assert times[0] == SILENCE_MS // 1000
@@ -68,7 +68,7 @@ def test_peer_that_sends_but_is_unreachable_is_logged() -> None:
     """The --cluster of this node has a wrong endpoint for that peer."""
     lines = run_checks(PeerHealth(1, ENDPOINTS), 20, seen={2, 3}, connected={3})
     assert lines == {
-        5: "node 2 could not be reached at tcp://h2:7411 for 5 s, though its packets arrive; "
+        5: "node 2 has been unreachable at tcp://h2:7411 for 5 s, but we still receive its packets; "
         "check its address in this node's --cluster"
     }
 
@@ -121,8 +121,8 @@ def test_a_peer_of_another_cluster_is_logged_soon_and_not_for_each_packet() -> N
         assert peers.on_foreign_packet(2)
         lines += [line for line in peers.check(second * 1000, {2}) if "node 2" in line]
     (line,) = lines
-    assert line.startswith("node 2 is configured for another cluster and is ignored: its --cluster-name, or ")
-    assert line.endswith("the node IDs in its --cluster (here 1, 2, 3), differ from this node's")
+    assert line.startswith("node 2 is configured for another cluster and is ignored; check that it has the same ")
+    assert line.endswith("--cluster-name as this node, and the same node IDs in --cluster (1, 2, 3)")
     assert not peers.on_foreign_packet(7), (
         "it is no peer; to keep every number that is claimed would take room without bound"
     )
@@ -156,12 +156,12 @@ def test_a_node_logs_which_peers_are_missing_and_when_they_return(
     with caplog.at_level(logging.INFO):
         pair.start(1)
         until(
-            lambda: f"node 2 could not be reached at {pair.endpoints[2]}" in caplog.text,
+            lambda: f"node 2 has been unreachable at {pair.endpoints[2]}" in caplog.text,
             "the peer to be reported unreachable",
         )
         pair.start(2)
         until(lambda: "node 2 is responding again" in caplog.text, "the peer to return")
-    before_warning, _, _ = caplog.text.partition("could not be reached")
+    before_warning, _, _ = caplog.text.partition("has been unreachable")
     assert before_warning.count("no leader is known") == 1, "it stands again and again, and that is told once"
 
 

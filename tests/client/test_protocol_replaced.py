@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import pytest
 
 from lessor.client.errors import Unavailable
-from lessor.client.sansio.cluster import UNIDENTIFIED_MAX, UNKNOWN_KIND, ClusterTracker, Verdict
+from lessor.client.sansio.cluster import UNIDENTIFIED_MAX, UNKNOWN_KIND, ClusterTracker, ResponseOrigin
 from lessor.client.states import LeaseState, Loss
 from lessor.core.wire.commands import Break, CreateSemaphore, Describe, Release, Renew, Transact, Validate
 from lessor.core.wire.requests import Announce, Rejected, Response
@@ -67,24 +67,26 @@ def test_a_cluster_that_gets_an_identity_counts_as_the_same() -> None:
     assert client.protocol._requests.tracker.cluster == IDENTITY
 
 
-def judged(origin: ClusterTracker, cluster: int, sent_ms: int) -> Verdict:
+def classify(tracker: ClusterTracker, cluster: int, sent_ms: int) -> ResponseOrigin:
     how = {"min_clock_ms": 132, "announced": True, "clock_jumped": False}
-    return origin.classify(cluster, 170, sent_ms=sent_ms, now_ms=sent_ms + 1, **how)
+    return tracker.classify(cluster, 170, sent_ms=sent_ms, now_ms=sent_ms + 1, **how)
 
 
 def test_a_node_that_forgets_the_announcement_is_not_taken_for_another_cluster() -> None:
-    origin = ClusterTracker()
-    assert judged(origin, IDENTITY, 0) is Verdict.OURS
+    tracker = ClusterTracker()
+    assert classify(tracker, IDENTITY, 0) is ResponseOrigin.OURS
     for start in (100, 200, 300):
-        assert {judged(origin, 0, start + 2 * turn) for turn in range(UNIDENTIFIED_MAX - 1)} == {Verdict.UNIDENTIFIED}
-        assert judged(origin, IDENTITY, start + 90) is Verdict.OURS
-    assert [judged(origin, 0, 400 + 2 * turn) for turn in range(UNIDENTIFIED_MAX)][-1] is Verdict.REPLACED
+        assert {classify(tracker, 0, start + 2 * turn) for turn in range(UNIDENTIFIED_MAX - 1)} == {
+            ResponseOrigin.UNIDENTIFIED
+        }
+        assert classify(tracker, IDENTITY, start + 90) is ResponseOrigin.OURS
+    assert [classify(tracker, 0, 400 + 2 * turn) for turn in range(UNIDENTIFIED_MAX)][-1] is ResponseOrigin.REPLACED
 
 
 def test_many_answers_to_one_burst_do_not_show_another_cluster() -> None:
-    origin = ClusterTracker()
-    assert judged(origin, IDENTITY, 0) is Verdict.OURS
-    assert {judged(origin, 0, 100) for _ in range(10 * UNIDENTIFIED_MAX)} == {Verdict.UNIDENTIFIED}
+    tracker = ClusterTracker()
+    assert classify(tracker, IDENTITY, 0) is ResponseOrigin.OURS
+    assert {classify(tracker, 0, 100) for _ in range(10 * UNIDENTIFIED_MAX)} == {ResponseOrigin.UNIDENTIFIED}
 
 
 def test_a_node_that_forgot_the_announcement_gets_it_again_and_no_lease_is_lost() -> None:

@@ -104,7 +104,7 @@ class Network:
             self.probes[endpoint] += any(isinstance(one, StatusRequest) for one in decode_packet(packet.frame))
             node = ENDPOINTS.index(endpoint) + 1
             self._respond(endpoint, self.at[endpoint].handle(node, ClientConnection(b"1"), packet.frame, self.now))
-        for endpoint in self.protocol.take_unused():
+        for endpoint in self.protocol.pop_idle_endpoints():
             del self.sockets[endpoint]
 
     def _respond(self, endpoint: str, sends: list[Any]) -> None:

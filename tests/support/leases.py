@@ -6,7 +6,7 @@ from typing import Any
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot
-from lessor.core.state.deadlines import LEASE_ENDS, NAME_OPENS, SESSION_ENDS, WAIT_ENDS
+from lessor.core.state.deadlines import LEASE_ENDS, LOCK_DELAY_ENDS, SESSION_ENDS, WAIT_ENDS
 from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.state.record_checks import check_records
 from lessor.core.wire import versions
@@ -347,7 +347,7 @@ def check_deadlines(state: StateMachine) -> None:
             due[LEASE_ENDS if record.token else WAIT_ENDS, record.claim] = record.ends_at_ms
     for tombstone in state.tombstones.records():
         if tombstone.closed_until_ms:
-            due[NAME_OPENS, tombstone.number] = tombstone.closed_until_ms
+            due[LOCK_DELAY_ENDS, tombstone.number] = tombstone.closed_until_ms
     for entry, deadline_ms in due.items():
         assert heap[entry] <= deadline_ms, f"{entry} is due at {deadline_ms} but the heap has a later entry"
     next_ms = state.next_deadline_ms()

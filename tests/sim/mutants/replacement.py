@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 from unittest import mock
 
-from lessor.client.sansio.cluster import ClusterTracker, Verdict
+from lessor.client.sansio.cluster import ClusterTracker, ResponseOrigin
 from lessor.core.state import restore
 
 from ..checkers.p3_exclusion import Exclusion
@@ -21,7 +21,7 @@ NO_OTHER_PHASES: Final[dict[str, Any]] = {"wide": 0, "one_faulty": 0, "older_cop
 )
 def _identity_ignored() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def judge(self: ClusterTracker, cluster: int, clock_ms: int, **kwargs: Any) -> Verdict:
+        def judge(self: ClusterTracker, cluster: int, clock_ms: int, **kwargs: Any) -> ResponseOrigin:
             self.cluster = cluster
             return original(self, cluster, clock_ms, **kwargs)  # type: ignore[no-any-return]
 
@@ -39,7 +39,7 @@ def _identity_ignored() -> Iterator[None]:
 )
 def _earlier_state_not_noticed() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def judge(self: ClusterTracker, cluster: int, clock_ms: int, **kwargs: Any) -> Verdict:
+        def judge(self: ClusterTracker, cluster: int, clock_ms: int, **kwargs: Any) -> ResponseOrigin:
             return original(self, cluster, clock_ms, **kwargs | {"min_clock_ms": 0})  # type: ignore[no-any-return]
 
         return judge
