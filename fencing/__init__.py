@@ -8,6 +8,7 @@ Traceback (most recent call last):
 lessor.fencing.gate.StaleToken: token 6 for 'nightly-report' is stale: the newest one is 7
 """
 
+from .confirm import LeaseValidator, PoisonedFence, TokenNotHeld
 from .file import FileGate, FileGuard, guarded_write
 from .gate import Gate, GuardBusy, StaleToken, TokenGate, resource_of
 from .http import TOKEN_HEADER, AsyncFencingMiddleware, FencingMiddleware, Presented, parse_token, token_headers
@@ -21,12 +22,15 @@ __all__ = [
     "FileGuard",
     "Gate",
     "GuardBusy",
+    "LeaseValidator",
     "NoTransaction",
+    "PoisonedFence",
     "Presented",
     "SqlGate",
     "SqlGuard",
     "StaleToken",
     "TokenGate",
+    "TokenNotHeld",
     "guarded_write",
     "parse_token",
     "resource_of",

@@ -25,7 +25,7 @@ class StaleToken(LessorError):
 
 
 class GuardBusy(LessorError):
-    """The guard timed out while checking the token, or cannot track any more names. Nothing was written."""
+    """The guard timed out, could not reach the service, or cannot track any more names. Nothing was written."""
 
 
 class HasToken(Protocol):
@@ -104,4 +104,9 @@ def resource_of(lease: HasToken) -> str:
     >>> resource_of(SimpleNamespace(namespace="default", name="reports/nightly", token=7))
     'default/reports/nightly'
     """
-    return f"{quote(lease.namespace, safe='')}/{lease.name}"
+    return f"{namespace_prefix(lease.namespace)}{lease.name}"
+
+
+def namespace_prefix(namespace: str) -> str:
+    """Return the prefix that `resource_of` adds to the names in a namespace."""
+    return f"{quote(namespace, safe='')}/"

@@ -2,10 +2,11 @@
 
 import re
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager, suppress
 from typing import Any, Final, Literal, Protocol
 
 from ..core.errors import BadRequest, LessorError
+from .confirm import LeaseValidator, Name, PoisonedFence, check_validator, confirm, to_row_name
 from .gate import reject_if_stale, validate
 
 Paramstyle = Literal["qmark", "format", "pyformat", "numeric", "named"]
@@ -20,12 +21,13 @@ _PLACEHOLDERS: Final[dict[str, str]] = {
 }
 _TABLE_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)?")
 
+_STORE: Final = (
+    "INSERT INTO {table} AS seen (name, token) VALUES ({name}, {token}) "
+    "ON CONFLICT (name) DO UPDATE SET token = excluded.token"
+)
 # PostgreSQL locks the conflicting row even if the WHERE clause is false. In the common case of an unchanged token, this
 # blocks other tokens until the transaction ends, without writing a new row version.
-_ADMIT: Final = (
-    "INSERT INTO {table} AS seen (name, token) VALUES ({name}, {token}) "
-    "ON CONFLICT (name) DO UPDATE SET token = excluded.token WHERE seen.token < excluded.token"
-)
+_ADMIT: Final = _STORE + " WHERE seen.token < excluded.token"
 # Read the row back instead of relying on `rowcount`, which PEP 249 allows to be -1. PostgreSQL assigns a transaction ID
 # on the first write, so if there is none after the INSERT, the connection is in autocommit mode.
 _SELECT: Final[dict[Dialect, str]] = {
@@ -33,6 +35,7 @@ _SELECT: Final[dict[Dialect, str]] = {
     "postgresql": "SELECT token, txid_current_if_assigned() IS NOT NULL FROM {table} WHERE name = {name}",
 }
 _SCHEMA: Final = "CREATE TABLE IF NOT EXISTS {table} (name TEXT NOT NULL PRIMARY KEY, token BIGINT NOT NULL)"
+_FAIL_TRANSACTION: Final = "DO 'BEGIN RAISE EXCEPTION ''lessor could not confirm the fencing token''; END'"
 
 
 class NoTransaction(LessorError):
@@ -54,13 +57,22 @@ class DbApiConnection(Protocol):
 class SqlGuard:
     """Rejects stale tokens inside the caller's transaction. It holds no connection, so threads can share it."""
 
-    def __init__(self, dialect: Dialect, paramstyle: Paramstyle, table: str = "lessor_fencing") -> None:
+    def __init__(
+        self,
+        dialect: Dialect,
+        paramstyle: Paramstyle,
+        table: str = "lessor_fencing",
+        *,
+        confirm_with: LeaseValidator | None = None,
+    ) -> None:
         """Prefer `SqlGuard.sqlite()` or `SqlGuard.postgresql()` to calling this directly.
 
         Args:
             dialect: the SQL dialect of the database.
             paramstyle: the driver module's `paramstyle`.
             table: the table that stores the tokens, as `name` or `schema.name`.
+            confirm_with: a blocking client. The guard then accepts a token only if the service confirms that it is held
+                and is an exclusive lock on the name, in this client's namespace.
         """
         if dialect not in _SELECT:
             raise BadRequest(f"dialect must be one of {', '.join(_SELECT)}, got {dialect!r}")
@@ -68,6 +80,9 @@ class SqlGuard:
             raise BadRequest(f"paramstyle must be one of {', '.join(_PLACEHOLDERS)}, got {paramstyle!r}")
         if not _TABLE_NAME.fullmatch(table):
             raise BadRequest(f"table must be name or schema.name, using ASCII letters, digits and _, got {table!r}")
+        if confirm_with is not None:
+            check_validator(confirm_with)
+        self._client = confirm_with
         self._dialect: Dialect = dialect
         self._uses_named_parameters = paramstyle in ("pyformat", "named")
         placeholders = {
@@ -76,64 +91,122 @@ class SqlGuard:
         }
         self.schema = _SCHEMA.format(table=table)
         """The CREATE TABLE statement, for use in a migration."""
+        self._store_sql = _STORE.format(table=table, **placeholders)
         self._admit_sql = _ADMIT.format(table=table, **placeholders)
         self._select_sql = _SELECT[dialect].format(table=table, **placeholders)
 
     @classmethod
-    def sqlite(cls, paramstyle: Paramstyle = "qmark", table: str = "lessor_fencing") -> "SqlGuard":
+    def sqlite(
+        cls,
+        paramstyle: Paramstyle = "qmark",
+        table: str = "lessor_fencing",
+        *,
+        confirm_with: LeaseValidator | None = None,
+    ) -> "SqlGuard":
         """Return a guard for SQLite 3.24 or newer. The defaults suit the standard library's `sqlite3`."""
-        return cls("sqlite", paramstyle, table)
+        return cls("sqlite", paramstyle, table, confirm_with=confirm_with)
 
     @classmethod
-    def postgresql(cls, paramstyle: Paramstyle = "pyformat", table: str = "lessor_fencing") -> "SqlGuard":
+    def postgresql(
+        cls,
+        paramstyle: Paramstyle = "pyformat",
+        table: str = "lessor_fencing",
+        *,
+        confirm_with: LeaseValidator | None = None,
+    ) -> "SqlGuard":
         """Return a guard for PostgreSQL 10 or newer. The defaults suit psycopg."""
-        return cls("postgresql", paramstyle, table)
+        return cls("postgresql", paramstyle, table, confirm_with=confirm_with)
 
     def create_table(self, connection: DbApiConnection) -> None:
         """Create the table if it does not exist, and commit."""
         _execute(connection, self.schema).close()
         connection.commit()
 
-    def admit(self, connection: DbApiConnection, name: str, token: int) -> None:
+    def admit(self, connection: DbApiConnection, name: Name, token: int) -> None:
         """Check and record the token in the connection's current transaction.
 
         This protects every write in the transaction, whether it comes before or after the call, because no other token
         can be accepted until the transaction ends. On SQLite, this issues BEGIN IMMEDIATE if no transaction is open.
 
+        With `confirm_with`, this also queries the service, so call it just before the commit. Any error then discards
+        the writes made so far, even if the caller goes on to commit.
+
         Raises:
-            StaleToken: a newer token has been seen. The caller must roll back.
+            StaleToken: a newer token has been seen. The caller must roll back. With `confirm_with`, the error is
+                `TokenNotHeld` or `PoisonedFence`.
+            GuardBusy: the service did not confirm the token within the client's `request_timeout`.
             NoTransaction: the connection is in autocommit mode.
             BadRequest: the name or the token is invalid.
         """
-        validate(name, token)
+        if self._client is not None:
+            self._admit_confirmed(self._client, connection, name, token, allow_older=False)
+            return
+        row_name = to_row_name(name)
+        validate(row_name, token)
+        self._lock_row(connection, row_name, token)
+
+    @contextmanager
+    def transaction(self, connection: DbApiConnection, name: Name, token: int) -> Iterator[Any]:
+        """Check the token, yield a cursor for the protected writes, and commit. Roll back on error.
+
+        With `confirm_with`, the token is checked again just before the commit.
+
+        Raises:
+            StaleToken, GuardBusy, NoTransaction, BadRequest: see `admit`. The transaction is rolled back.
+        """
+        with _commit_or_roll_back(connection):
+            self.admit(connection, name, token)
+            with closing(connection.cursor()) as cursor:
+                yield cursor
+            if self._client is not None:
+                self.admit(connection, name, token)
+
+    def repair(self, connection: DbApiConnection, name: Name, token: int) -> None:
+        """Replace the recorded token with the current holder's, even if that is lower, and commit.
+
+        This is the remedy for `PoisonedFence`. Former holders stay fenced off, because their tokens are lower still.
+
+        Raises:
+            TokenNotHeld, GuardBusy, NoTransaction: see `admit`. The recorded token is unchanged.
+            BadRequest: the guard has no `confirm_with`, or the name or the token is invalid.
+        """
+        if self._client is None:
+            raise BadRequest(
+                "repair must confirm the token with the service; create the guard with confirm_with=client"
+            )
+        with _commit_or_roll_back(connection):
+            self._admit_confirmed(self._client, connection, name, token, allow_older=True)
+
+    def _admit_confirmed(
+        self, client: LeaseValidator, connection: DbApiConnection, name: Name, token: int, *, allow_older: bool
+    ) -> None:
+        try:
+            row_name = to_row_name(name)
+            validate(row_name, token)
+            # Lock first and confirm second: a successor can then only reach the row after this transaction has ended.
+            newest = self._lock_row(connection, row_name)
+            confirm(client, name, token, newest)
+            if token < newest and not allow_older:
+                raise PoisonedFence(row_name, token, newest)  # noqa: TRY301
+            # Write even an unchanged token. Under REPEATABLE READ, the new row version makes PostgreSQL reject a
+            # waiting successor, whose snapshot would not include this transaction.
+            _execute(connection, self._store_sql, self._parameters(name=row_name, token=token)).close()
+        except BaseException:
+            _abort(connection, self._dialect)
+            raise
+
+    def _lock_row(self, connection: DbApiConnection, name: str, token: int = 0) -> int:
+        """Lock the name's row and return its newest token. If `token` is given, check and record it as well."""
         if self._dialect == "sqlite":
             _begin_immediate(connection)
         _execute(connection, self._admit_sql, self._parameters(name=name, token=token)).close()
-        cursor = _execute(connection, self._select_sql, self._parameters(name=name))
-        newest, in_transaction = _row_to_tuple(cursor.fetchone())
-        cursor.close()
-        reject_if_stale(name, token, newest)
+        with closing(_execute(connection, self._select_sql, self._parameters(name=name))) as cursor:
+            newest, in_transaction = _row_to_tuple(cursor.fetchone())
+        if token:
+            reject_if_stale(name, token, newest)
         if not in_transaction:
             raise NoTransaction("the connection is in autocommit mode; begin a transaction first")
-
-    @contextmanager
-    def transaction(self, connection: DbApiConnection, name: str, token: int) -> Iterator[Any]:
-        """Check the token, yield a cursor for the protected writes, and commit. Roll back on error.
-
-        Raises:
-            StaleToken, NoTransaction, BadRequest: see `admit`. The block does not run.
-        """
-        try:
-            self.admit(connection, name, token)
-            cursor = connection.cursor()
-            try:
-                yield cursor
-            finally:
-                cursor.close()
-            connection.commit()
-        except BaseException:
-            connection.rollback()
-            raise
+        return int(newest)
 
     def _parameters(self, **values: str | int) -> Any:
         return values if self._uses_named_parameters else tuple(values.values())
@@ -151,14 +224,34 @@ class SqlGate:
         """Check and record the token in its own transaction.
 
         Raises:
-            StaleToken, NoTransaction, BadRequest: see `SqlGuard.admit`.
+            StaleToken, GuardBusy, NoTransaction, BadRequest: see `SqlGuard.admit`.
         """
-        connection = self._connect()
-        try:
-            with self._guard.transaction(connection, name, token):
-                pass
-        finally:
-            connection.close()
+        with closing(self._connect()) as connection, _commit_or_roll_back(connection):
+            self._guard.admit(connection, name, token)
+
+
+@contextmanager
+def _commit_or_roll_back(connection: DbApiConnection) -> Iterator[None]:
+    try:
+        yield
+        connection.commit()
+    except BaseException:
+        connection.rollback()
+        raise
+
+
+def _abort(connection: Any, dialect: Dialect) -> None:
+    """Discard the transaction's writes and release its locks, but leave it to the caller to end the transaction.
+
+    Calling `rollback` would not do: psycopg forbids it inside a transaction block, sqlite3 ignores it with
+    `autocommit=True`, and the caller's own ROLLBACK statement would fail afterwards.
+    """
+    if dialect == "postgresql":
+        with suppress(Exception):  # the statement fails on purpose, and each driver has its own exception classes
+            _execute(connection, _FAIL_TRANSACTION)
+    elif connection.in_transaction:
+        _execute(connection, "ROLLBACK").close()
+        _execute(connection, "BEGIN").close()
 
 
 def _begin_immediate(connection: Any) -> None:

@@ -101,5 +101,11 @@ def test_the_docstring_examples_are_correct(module: Any) -> None:
 
 def test_the_page_names_every_public_name() -> None:
     text = (ROOT / PAGE).read_text(encoding="utf-8")
-    exempt = {"Gate", "Presented", "TOKEN_HEADER", "parse_token"}  # only needed to write a new gate or client
+    exempt = {
+        "Gate",
+        "LeaseValidator",
+        "Presented",
+        "TOKEN_HEADER",
+        "parse_token",
+    }  # only needed to write a new gate or client
     assert [name for name in lessor.fencing.__all__ if name not in text and name not in exempt] == []

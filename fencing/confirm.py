@@ -1,0 +1,103 @@
+"""Confirms with the service that a token belongs to a current, exclusive lease on a name."""
+
+import inspect
+from collections.abc import Sequence
+from typing import Protocol
+
+from ..core.errors import BadRequest, LessorError
+from ..core.wire.resources import WRITE, Resource, covers
+from .gate import GuardBusy, StaleToken, namespace_prefix
+
+Name = str | tuple[str, ...]
+"""A lock's name, its `resource_of`, or its path."""
+
+
+class TokenNotHeld(StaleToken):
+    """The service reports that the token is not held, or that its lease is not an exclusive lock on the name."""
+
+    def __init__(self, name: str, token: int, newest: int, reason: str) -> None:
+        super().__init__(name, token, newest)
+        self._reason = reason
+
+    def __str__(self) -> str:
+        return f"token {self.token} for {self.name!r} {self._reason}"
+
+
+class PoisonedFence(StaleToken):
+    """The token is held, but the guard has recorded a higher one, which cannot have been granted for this lock."""
+
+    def __str__(self) -> str:
+        return (
+            f"token {self.token} for {self.name!r} is held, but the guard has recorded token {self.newest}, which was "
+            "invented or belongs to another lock or cluster; stop whatever wrote it, then call SqlGuard.repair"
+        )
+
+
+class HeldLease(Protocol):
+    """The attributes of `lessor.LeaseView` that a guard uses."""
+
+    @property
+    def namespace(self) -> str: ...
+
+    @property
+    def resources(self) -> Sequence[Resource]: ...
+
+
+class LeaseValidator(Protocol):
+    """The members of `lessor.Client` that a guard uses."""
+
+    @property
+    def namespace(self) -> str: ...
+
+    def validate(self, token: int) -> HeldLease | None: ...
+
+
+def check_validator(client: object) -> None:
+    """Raise `BadRequest` unless `client` is a blocking client."""
+    method = getattr(client, "validate", None)
+    if method is None or inspect.iscoroutinefunction(method):
+        got = type(client).__name__ if method is None else "an asyncio client"
+        raise BadRequest(f"confirm_with must be a blocking client from lessor.connect(), got {got}")
+
+
+def confirm(client: LeaseValidator, name: Name, token: int, newest: int) -> None:
+    """Check that the token is held and covers `name` in the client's namespace. `newest` is only used in the error.
+
+    Raises:
+        TokenNotHeld: the token is not held, or does not cover the name.
+        GuardBusy: the service could not be queried.
+    """
+    try:
+        lease = client.validate(token)
+    except LessorError as error:
+        # The client's error may be indefinite, but the guarded write definitely has no effect (P9).
+        raise GuardBusy(f"could not confirm token {token} for {to_row_name(name)!r}: {error}") from error
+    lock = name.removeprefix(namespace_prefix(client.namespace)) if isinstance(name, str) else name
+    if lease is None:
+        reason = "is not held: its lease has ended, never existed, or is not visible to the guard's client"
+    elif lease.namespace != client.namespace:
+        reason = f"belongs to namespace {lease.namespace!r}, but the guard's client uses {client.namespace!r}"
+    elif any(_is_exclusive_lock_on(resource, lock) for resource in lease.resources):
+        return
+    else:
+        reason = f"is not an exclusive lock on {lock!r}; it holds {', '.join(map(_describe, lease.resources))}"
+    raise TokenNotHeld(to_row_name(name), token, newest, reason)
+
+
+def to_row_name(name: Name) -> str:
+    """Join a path with slashes, like `Lease.name`. Any other value is left for validation to accept or reject."""
+    is_path = isinstance(name, tuple) and all(isinstance(segment, str) for segment in name)
+    return "/".join(name) if is_path else name  # type: ignore[return-value]
+
+
+def _is_exclusive_lock_on(resource: Resource, lock: Name) -> bool:
+    if isinstance(lock, tuple):
+        return covers(resource, Resource(lock, WRITE))
+    # A string may be a plain name or a joined path. It is never split, because a lock on "users" does not exclude the
+    # holder of the plain name "users/42".
+    return resource.mode == WRITE and (not resource.path or "/".join(resource.path) == lock)
+
+
+def _describe(resource: Resource) -> str:
+    name = resource.path[0] if len(resource.path) == 1 else resource.path
+    return f"{name!r} ({'exclusive' if resource.mode == WRITE else 'shared'})"
