@@ -80,7 +80,8 @@ def confirm(client: LeaseValidator, name: Name, token: int, newest: int) -> None
     elif any(_is_exclusive_lock_on(resource, lock) for resource in lease.resources):
         return
     else:
-        reason = f"is not an exclusive lock on {lock!r}; it holds {', '.join(map(_describe, lease.resources))}"
+        held = ", ".join(map(_describe, lease.resources))
+        reason = f"was granted for {held}, which is not an exclusive lock on {lock!r}"
     raise TokenNotHeld(to_row_name(name), token, newest, reason)
 
 

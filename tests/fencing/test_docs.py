@@ -53,7 +53,7 @@ def test_the_code_on_the_page_runs(names: dict[str, Any], capsys: pytest.Capture
     for block in blocks(postgresql=False):
         exec(block, names)
         count += 1
-    assert count == 7
+    assert count == 9
     names["connection"].close()
     statuses: list[str] = []
     for method in ("GET", "PUT"):
@@ -61,7 +61,7 @@ def test_the_code_on_the_page_runs(names: dict[str, Any], capsys: pytest.Capture
     assert [status[:3] for status in statuses] == ["200", "428"], "as in the table of the page"
     token = names["lease"].token
     with closing(sqlite3.connect("app.sqlite3")) as connection:
-        assert connection.execute("SELECT total FROM reports").fetchall() == [(43,)]
+        assert connection.execute("SELECT total FROM reports").fetchall() == [(44,)]
         assert connection.execute("SELECT * FROM lessor_fencing").fetchall() == [("nightly-report", token)]
     assert Path("report.csv").read_bytes() == b"day,total\n2024-05-17,42\n"
     assert FileGuard("report.csv").newest() == token
