@@ -93,7 +93,7 @@ class AcceptorShell(Shell):
         return self.core.promised
 
     def on_receive(self, batch: Batch) -> None:
-        if self.core.comparing:  # the check for a rolled-back journal waits only for connected peers
+        if self.core.is_checking:  # the check for a rolled-back journal waits only for connected peers
             self.core.connected = self.links.send_hello(Role.ACCEPTOR)
         super().on_receive(batch)
 

@@ -45,7 +45,7 @@ class TurnEnded(BaseException):
 
 
 class Batch:
-    """The messages for one turn, which may be none if a timer triggered the turn. A batch acts as its own envelope.
+    """The messages for one turn; possibly empty if a timer triggered the turn. A batch acts as its own envelope.
 
     `error` holds any exception that occurred while reading. Raising it in the inbox would silently kill the loop's
     thread.

@@ -22,7 +22,7 @@ DISK_FULL_BYTES: Final = limits.JOURNAL_HOLD_BYTES_MAX
 """The journal can grow by this much within two minutes while a peer installs a snapshot."""
 
 INODES_MIN: Final = 8
-"""A node creates fewer files than this at startup."""
+"""The free inodes needed for a restart. A node creates fewer files than this at startup."""
 
 WAL_SLACK_BYTES: Final = 16 * 1024 * 1024
 """The write-ahead log of the lease tables can be this large even if the state is empty."""

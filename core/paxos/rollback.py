@@ -1,6 +1,6 @@
 """Detects that a node's disk was rolled back to an older copy, before the node votes again.
 
-Such a node has lost promises and votes, and could help to choose a second value in a slot. It cannot detect this by
+Such a node has lost promises and votes, and could let two values be chosen for one slot. It cannot detect this by
 itself, so its peers act as witnesses. A journal counts its commits and records the count each time its node boots.
 Every packet from a voting node carries the journal's durable position (P2), which its peers remember. A journal that is
 behind such a position was rolled back. Boot IDs are partly random, so two boots from the same copy get different IDs.
@@ -12,7 +12,7 @@ A starting node queries its peers for these positions and defers `Prepare` and `
 The node repeats this check whenever it or another member is admitted, because the new member may have joined before the
 disk was restored.
 
-A peer responds even if it may not vote yet, so nodes that start together do not wait for each other. An unreachable
+A peer responds even if it cannot vote yet, so nodes that start together do not wait for each other. An unreachable
 peer is queried as soon as it is back. If that peer remembers a later position, the node stops, even if it has voted in
 the meantime.
 
@@ -184,8 +184,8 @@ class RollbackCheckingAcceptor(Acceptor):
         self.position = position
         self.peer_journals = peers
         self.version = version
-        self.comparing = False  # whether voting is suspended until the peers report this journal's position
-        self.connected: Sequence[int] = ()  # connected peers; set by the shell before each batch while comparing
+        self.is_checking = False  # whether voting is suspended until the peers report this journal's position
+        self.connected: Sequence[int] = ()  # connected peers; set by the shell before each batch while checking
         self._recovered = False  # before recovery, membership changes come from the saved state
         self._counts_commits = False
         self._pending_peers = tuple([member for member in self.members if member != self.node])
@@ -203,13 +203,13 @@ class RollbackCheckingAcceptor(Acceptor):
         self._recovered = True
         if self.boot_history or self.version > versions.FIRST:
             self._record_boot(effects)
-            self.comparing = bool(self._pending_peers)
+            self.is_checking = bool(self._pending_peers)
         return effects
 
     def step(self, message: Any) -> Effects:
         match message:
             case Accept() | Prepare():
-                if self.comparing:
+                if self.is_checking:
                     self._deferred.append(message)
                     return Effects()
                 effects = super().step(message)
@@ -242,11 +242,11 @@ class RollbackCheckingAcceptor(Acceptor):
 
     @property
     def publishes_position(self) -> bool:
-        """Whether packets may carry the journal's position. Only a voter that has finished comparing publishes it.
+        """Whether packets may carry the journal's position. Only a voter that has finished checking publishes it.
 
-        Otherwise a node that stops because it is running on an older copy could not restart from the current one.
+        Otherwise peers would record a boot from the stale copy, and the up-to-date disk would then look rolled back.
         """
-        return self.is_voter and not self.comparing
+        return self.is_voter and not self.is_checking
 
     def _change_members(self, membership: Membership, effects: Effects) -> None:
         """Compare the journal with what the new members have observed as well.
@@ -260,7 +260,7 @@ class RollbackCheckingAcceptor(Acceptor):
         new = [peer for peer in peers if peer in joined or peer not in self.members]
         self._pending_peers = tuple([peer for peer in peers if peer in new or peer in self._pending_peers])
         if new and self._recovered:
-            self.comparing = True
+            self.is_checking = True
             self._majority_at_ms = None
         for former in self.voters:
             if former.incarnation and all(voter.incarnation != former.incarnation for voter in membership.voters):
@@ -268,9 +268,9 @@ class RollbackCheckingAcceptor(Acceptor):
         super()._change_members(membership, effects)
         if joined:
             effects.write(WritePeerPositions(self._member_positions()))
-        if self.comparing and not self._counts_commits:
+        if self.is_checking and not self._counts_commits:
             self._record_boot(effects)
-        elif self.comparing and not self._pending_peers:
+        elif self.is_checking and not self._pending_peers:
             self._start_voting(effects)
 
     def _member_positions(self) -> PeerPositions:
@@ -296,7 +296,7 @@ class RollbackCheckingAcceptor(Acceptor):
         if was_rolled_back(self.boot_history, report.positions):
             raise JournalRolledBack(self.node, report.node)
         self._pending_peers = tuple([peer for peer in self._pending_peers if peer != report.node])
-        if self.comparing and not self._pending_peers:
+        if self.is_checking and not self._pending_peers:
             self._start_voting(effects)
 
     def _tick(self, effects: Effects) -> None:
@@ -311,7 +311,7 @@ class RollbackCheckingAcceptor(Acceptor):
         self._has_new_writes = False
 
     def _request_positions(self, effects: Effects) -> None:
-        if self.comparing and len(self.members) - len(self._pending_peers) >= quorum(len(self.members)):
+        if self.is_checking and len(self.members) - len(self._pending_peers) >= quorum(len(self.members)):
             if self._majority_at_ms is None:
                 self._majority_at_ms = self._now_ms
             any_connected = any(peer in self.connected for peer in self._pending_peers)
@@ -321,14 +321,14 @@ class RollbackCheckingAcceptor(Acceptor):
             if self._now_ms - self._majority_at_ms >= timeout_ms:
                 self._start_voting(effects)
         if self._now_ms >= self._request_at_ms:
-            retry_ms = limits.ELECTION_RESEND_MS if self.comparing else limits.POSITION_QUERY_RETRY_MS
+            retry_ms = limits.ELECTION_RESEND_MS if self.is_checking else limits.POSITION_QUERY_RETRY_MS
             self._request_at_ms = self._now_ms + retry_ms
             for peer in self._pending_peers:
                 effects.send(Address(peer, Role.ACCEPTOR), PositionQuery(self.node, self.boot_id))
 
     def _start_voting(self, effects: Effects) -> None:
         """Finish the comparison and handle the deferred requests."""
-        self.comparing = False
+        self.is_checking = False
         while self._deferred:
             deferred = super().step(self._deferred.popleft())
             effects.writes += deferred.writes

@@ -1,7 +1,9 @@
-"""The replicated state machine: applies log entries to the lease clock and the records.
+"""The replicated state machine: applies log entries, which advance the lease clock and update the records.
 
-The state is a pure function of the log. Invariants (docs/protocol.md, "Time" and "Claims"):
-- A batch is ignored unless its term matches the highest preceding `Lead`. A `Lead` with a lower ballot is ignored too.
+The state is a pure function of the log. See "Time" and "Claims" in docs/protocol.md; P1, P4 and so on refer to
+docs/guarantees.md. Invariants:
+- A batch is ignored unless its term is the highest ballot of any preceding `Lead`. A `Lead` with a lower ballot is
+  ignored too.
 - Deadlines at or before a batch's timestamp fire, in order, before the batch's commands run.
 - Only the holder or an operator can end a grant early. A grant without a TTL also ends with its session (P4).
 - Tokens are unique and strictly increasing (P5).
@@ -127,7 +129,7 @@ class StateMachine:
         self.access = AccessControl(self.context, self.registers, self.claims, self.open_sessions)
         self._space = SpaceChecker(self.context, self.claims, self.pins, self.registers, self.semaphores, self.access)
         self._redactor = Redactor(self.claims, self.tombstones)
-        self._strict = False  # whether the current command requires its namespace to have been created
+        self._strict = False  # whether the current command requires an explicitly created namespace
         self._handlers: dict[type, Callable[[Any, Session], Result]] = {
             Claim: lambda op, session: self.claims.claim(op, session, strict=self._strict),
             Cancel: lambda op, session: self.claims.cancel(op.claim, session),

@@ -120,7 +120,7 @@ class Cluster:
         for send in sends:
             to = send.to
             if isinstance(to, Address) and to.role in self.nodes[number].cores:
-                votes = disk.life and not self.core(number, Role.ACCEPTOR).comparing
+                votes = disk.life and not self.core(number, Role.ACCEPTOR).is_checking
                 journal_position = JournalPosition(disk.life, disk.position) if votes else UNKNOWN_POSITION
                 self.in_flight.append((number, journal_position, to, send.message))
 
@@ -249,7 +249,7 @@ def test_without_the_comparison_two_values_are_chosen(monkeypatch: pytest.Monkey
     monkeypatch.setattr(RollbackCheckingAcceptor, "_on_position_report", lambda *_: None)
     monkeypatch.setattr(limits, "POSITION_QUERY_TIMEOUT_MS", 0)
     monkeypatch.setattr(
-        RollbackCheckingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False
+        RollbackCheckingAcceptor, "is_checking", property(lambda _: False, lambda *_: None), raising=False
     )
     conflicts = 0
     for seed in range(2):
@@ -282,7 +282,7 @@ def test_a_node_waits_for_a_briefly_stalled_peer(cluster: Cluster) -> None:  # P
     cluster.stalled = {leader}
     cluster.start(other)
     cluster.run(limits.POSITION_QUERY_CONNECTED_TIMEOUT_MS - 100)
-    assert cluster.core(other, Role.ACCEPTOR).comparing
+    assert cluster.core(other, Role.ACCEPTOR).is_checking
     cluster.stalled = set()
     cluster.run(100)
     assert cluster.nodes[other].stopped
@@ -295,7 +295,7 @@ def test_a_node_does_not_wait_forever_for_a_peer_that_hangs(cluster: Cluster) ->
     cluster.kill(other)
     cluster.stalled = {leader}
     cluster.start(other)
-    assert cluster.run(10_000, lambda: not cluster.core(other, Role.ACCEPTOR).comparing) < 1_500
+    assert cluster.run(10_000, lambda: not cluster.core(other, Role.ACCEPTOR).is_checking) < 1_500
     cluster.run(5_000, lambda: any(number != leader for number in cluster.leaders()))
     assert any(number != leader for number in cluster.leaders())
 
@@ -363,7 +363,7 @@ def test_comparing_does_not_delay_nodes_that_start_together(
 
     took = [start_all(seed) for seed in range(4)]
     monkeypatch.setattr(
-        RollbackCheckingAcceptor, "comparing", property(lambda _: False, lambda *_: None), raising=False
+        RollbackCheckingAcceptor, "is_checking", property(lambda _: False, lambda *_: None), raising=False
     )
     before = [start_all(seed) for seed in range(4)]
     assert max(took) < 5_000
@@ -409,7 +409,7 @@ def test_a_response_for_an_earlier_boot_is_ignored() -> None:  # a forged or lat
     one.step(Tick(0))
     one.step(PositionReport(2, one.boot_id + 1, (JournalPosition(99 * RANDOM_RANGE, 9),)))
     one.step(PositionReport(7, one.boot_id, (JournalPosition(99 * RANDOM_RANGE, 9),)))
-    assert one.comparing
+    assert one.is_checking
     with pytest.raises(JournalRolledBack, match="node 2 has observed commits"):
         one.step(PositionReport(2, one.boot_id, (JournalPosition(99 * RANDOM_RANGE, 9),)))
 
@@ -426,7 +426,7 @@ def test_a_starting_node_queries_the_current_members() -> None:  # P1
     one.promised = first_ballot(3)  # its journal knows the last change
     one.step(membership(3, (1, 0), (4, 1), (5, 3)))
     one.recover()
-    assert one.comparing
+    assert one.is_checking
     assert queried_nodes(one.step(Tick(0))) == [4, 5]
 
 
@@ -473,9 +473,9 @@ def test_an_unreachable_new_member_delays_the_others_only_briefly() -> None:
     one.step(membership(1, (1, 0), (2, 0), (3, 0), (4, 1)))
     one.step(Tick(5_000))
     one.step(Tick(4_999 + limits.POSITION_QUERY_TIMEOUT_MS))
-    assert one.comparing
+    assert one.is_checking
     one.step(Tick(5_000 + limits.POSITION_QUERY_TIMEOUT_MS))
-    assert not one.comparing
+    assert not one.is_checking
 
 
 def test_a_single_node_votes_without_comparing() -> None:

@@ -37,7 +37,7 @@ def _admitted_unasked() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def follow(self: RollbackCheckingAcceptor, changed: Membership, effects: Effects) -> None:
             original(self, changed, effects)
-            if self.comparing:
+            if self.is_checking:
                 self._pending_peers = ()
                 self._start_voting(effects)
 
