@@ -4,6 +4,7 @@ import errno
 import hashlib
 import logging
 import os
+import socket
 import threading
 import time
 import weakref
@@ -31,12 +32,13 @@ from ..storage.failures import replacement_advice
 from ..storage.postgresql_url import PostgresqlUrl
 from ..transport.clock import now_ms
 from ..transport.feed import FeedPublisher
+from ..transport.ingress.admission import AdmissionControl
 from ..transport.ingress.authentication import KeyAuthenticator
-from ..transport.ingress.inspection import close_ports
+from ..transport.ingress.inspection import close_ports, iter_connections
 from ..transport.packets import Sender
 from ..transport.ports import AddressInUse
 from ..transport.security.keys import KeyDirectory
-from ..transport.sockets import Context, SecureContext, Socket, bind_router, make_context, terminate_context
+from ..transport.sockets import Context, Port, SecureContext, bind_router, make_context, terminate_context
 from .acceptor import AcceptorShell
 from .base import SavedState, Shell, Supervisor
 from .expiry_timer import ExpiryTimerShell
@@ -135,8 +137,12 @@ class Node:
             self.directory.joined,
         )
         self._headers = Headers(Admission(settings, self.directory.roster))
-        self.context: Context = make_context(keys.credentials if keys else None)
-        self._ports: dict[Role, Socket] = {}
+        try:
+            self.context: Context = make_context(keys.credentials if keys else None)
+        except BaseException:
+            self.directory.close()
+            raise
+        self._ports: dict[Role, Port] = {}
         _nodes.add(self)
         try:
             if keys is not None:
@@ -145,18 +151,26 @@ class Node:
             for role in (Role.GATEWAY, Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER):
                 self._ports[role] = self._bind(role, partial(bind_router, self.context, clients=role is Role.GATEWAY))
             self._feed = self._bind(Role.FEED, lambda endpoint: FeedPublisher(self.context, endpoint))
+            self._ports[Role.FEED] = self._feed.socket
         except BaseException:
-            for port in self._ports.values():
-                port.close()
             self._close()
             raise
 
     @property
     def endpoints(self) -> str:
-        """The client endpoints in the form that `lessor.connect` accepts, with this node's first."""
-        own = self.config.endpoints[self.config.node]
-        others = [endpoint for node, endpoint in self.config.endpoints.items() if node != self.config.node]
-        return ",".join([own, *others])
+        """The members' client endpoints in the form that `lessor.connect` accepts, with this node's first."""
+        own = [] if self.is_removed else [self.config.endpoints[self.config.node]]
+        others = [endpoint for endpoints in self._headers.admission.routes.values() for endpoint in endpoints]
+        return ",".join(own + others)
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether this node is known to have lost its vote.
+
+        A node that joined its cluster and was restarted after its removal looks like one that is still being admitted.
+        """
+        admission = self._headers.admission
+        return admission.was_voter and not admission.membership.is_voter
 
     def start(self) -> "Node":
         """Start the roles in dependency order and return once all are ready.
@@ -187,12 +201,19 @@ class Node:
             raise
         return self
 
+    def abort_start(self, error: BaseException) -> None:
+        """Make `start` raise `error` rather than keep waiting for a role. Has no effect once the node has started."""
+        self._supervisor.fail("startup", error, starting=True)
+
     def request_report(self, role: Role, callback: Callable[[Shell], None]) -> None:
         """Have a role run `callback` between two batches. An exception in the callback stops the node."""
         self._recipients[role].tell(ProxyCall(("report_to",), (callback,), {}))
 
     def stop(self) -> None:
-        """Stop the roles in the reverse of their startup order and close everything. Idempotent and thread-safe."""
+        """Stop the roles in the reverse of their startup order and close everything. Idempotent and thread-safe.
+
+        If a role is hung, the node is cut off from the network instead, and is closed once that role has stopped.
+        """
         with self._lifecycle_lock:
             if self._stopped.is_set():
                 return
@@ -203,11 +224,11 @@ class Node:
                     ref.stop(block=True, timeout=STOP_TIMEOUT_S)
                 except (pykka.Timeout, pykka.ActorDeadError):
                     log.debug("%s had already stopped, or did not stop in time", ref)
-            self._supervisor.wait_stopped(STOP_TIMEOUT_S)  # a failed role closes its own files
-            launched_count = len(self._refs)
-            for role in list(self._ports)[launched_count:]:
-                self._ports[role].close()
-            self._close()
+            if self._supervisor.wait_stopped(STOP_TIMEOUT_S):  # a failed role closes its own files
+                self._close()
+            else:
+                self._isolate()
+                _start_stop_thread(self._close_when_stopped)
             self._stopped.set()
 
     def wait(self, timeout_s: float | None = None) -> tuple[str, BaseException] | None:
@@ -217,8 +238,7 @@ class Node:
 
     def detach_after_fork(self) -> None:
         """In a forked child, close the inherited ports and mark the node as stopped. The parent still owns it."""
-        _, base = parse(self.config.endpoints[self.config.node])
-        close_ports((self.config.bind_port or base) + int(role) for role in Role if role != Role.EXPIRY_TIMER)
+        close_ports(self._get_port_number(role) for role in Role if role != Role.EXPIRY_TIMER)
         self._lifecycle_lock, self._stopped = threading.Lock(), threading.Event()
         self._stopped.set()
 
@@ -230,10 +250,12 @@ class Node:
 
     # --- private -----------------------------------------------------------------------------------------------------
 
+    def _get_port_number(self, role: Role) -> int:
+        return (self.config.bind_port or parse(self.config.endpoints[self.config.node])[1]) + int(role)
+
     def _bind(self, role: Role, bind: Callable[[str], T]) -> T:
-        host, base = parse(self.config.endpoints[self.config.node])
-        host = self.config.bind or host
-        endpoint = f"tcp://{host}:{(self.config.bind_port or base) + int(role)}"
+        host = self.config.bind or parse(self.config.endpoints[self.config.node])[0]
+        endpoint = f"tcp://{host}:{self._get_port_number(role)}"
         try:
             return bind(endpoint)
         except zmq.ZMQError as error:
@@ -264,8 +286,8 @@ class Node:
             if self.failure is not None:
                 raise self.failure[1]
             ref = shell.start(self._supervisor, links, *args)
+            self._refs.append(ref)  # before the wait, so that `stop` also reaches a role whose startup was aborted
             result = self._supervisor.wait_ready()
-            self._refs.append(ref)
             self._recipients[role].bind(ref)
             return result
 
@@ -308,19 +330,48 @@ class Node:
         log.critical("the %s of node %d failed: %s", role, self.config.node, error, exc_info=error)
         if self._on_fatal is not None:
             self._on_fatal(role, error)
-        while True:
-            try:  # on a new thread, because a role cannot wait for itself to stop
-                threading.Thread(target=self.stop, name="lessor-stop", daemon=True).start()
-            except RuntimeError:  # out of threads
-                time.sleep(THREAD_RETRY_S)
-            else:
-                return
+        _start_stop_thread(self.stop)  # a role cannot wait for itself to stop
+
+    def _isolate(self) -> None:
+        """Drop all traffic to the ports that are still open, because a hung role cannot close them.
+
+        Nothing else may close them either: ZeroMQ can abort the process if two threads use one socket. The directory
+        stays locked too, or the role could wake up and write behind the back of a new node.
+        """
+        log.error(
+            "a role of node %d is hung; its ports and %s remain in use until it returns or the process exits",
+            *(self.config.node, self.config.data),
+        )
+        for role, port in self._ports.items():
+            if not port.closed:
+                number = self._get_port_number(role)
+                AdmissionControl(number, port.listeners, peers_only=port.peers_only).hold()
+                for _, connection in iter_connections(number):
+                    with suppress(OSError):  # already disconnected
+                        connection.shutdown(socket.SHUT_RDWR)
+
+    def _close_when_stopped(self) -> None:
+        self._supervisor.wait_stopped(None)
+        self._close()
 
     def _close(self) -> None:
+        for port in self._ports.values():
+            port.close()
         if self._authenticator is not None:
             self._authenticator.stop()
         terminate_context(self.context)
+        _nodes.discard(self)  # its port numbers may be reused, and a forked child must then leave them alone
         self.directory.close()
+
+
+def _start_stop_thread(target: Callable[[], None]) -> None:
+    while True:
+        try:
+            threading.Thread(target=target, name="lessor-stop", daemon=True).start()
+        except RuntimeError:  # out of threads
+            time.sleep(THREAD_RETRY_S)
+        else:
+            return
 
 
 _nodes: "weakref.WeakSet[Node]" = weakref.WeakSet()

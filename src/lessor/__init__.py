@@ -12,10 +12,13 @@ import sys
 
 TYPE_CHECKING = False  # recognized by type checkers, and avoids importing `typing`
 if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping
     from pathlib import Path
+    from typing import Any
 
     from . import aio, recipes
     from .actors.embedded import Embedded as Embedded
+    from .actors.errors import NodeHung, NodeNotReady
     from .client.access import KeyRight, KeyRule
     from .client.durations import Duration
     from .client.errors import (
@@ -62,7 +65,7 @@ if TYPE_CHECKING:
     from .core.errors import Corrupt, ForeignDatabase
     from .core.wire.events import DATA_CHANGED, DELETED, OWNERS_CHANGED, Event
     from .core.wire.resources import Mode, Resource
-    from .storage.failures import StorageFailed
+    from .storage.failures import DirectoryInUse, StorageFailed
     from .transport.ports import AddressInUse
 
 __version__ = "0.3.0"
@@ -82,6 +85,7 @@ __all__ = [
     "Corrupt",
     "DeadlockDetected",
     "Description",
+    "DirectoryInUse",
     "Duration",
     "Event",
     "Events",
@@ -108,6 +112,8 @@ __all__ = [
     "NamespaceInUse",
     "NoSuchNamespace",
     "NoSuchSemaphore",
+    "NodeHung",
+    "NodeNotReady",
     "NotAllowed",
     "NotCovered",
     "NotHeldError",
@@ -144,6 +150,7 @@ __all__ = [
 
 _LAZY_IMPORTS = {
     "actors.embedded": "Embedded",
+    "actors.errors": "NodeHung NodeNotReady",
     "client.access": "KeyRight KeyRule",
     "client.operations": "Events Namespace Pinned Register RegisterView Semaphore Session Transaction",
     "client.views": "Description Lapse LeaseView",
@@ -165,7 +172,7 @@ _LAZY_IMPORTS = {
     "core.errors": "Corrupt ForeignDatabase",
     "core.wire.events": "DATA_CHANGED DELETED OWNERS_CHANGED Event",
     "core.wire.resources": "Mode Resource",
-    "storage.failures": "StorageFailed",
+    "storage.failures": "DirectoryInUse StorageFailed",
     "transport.ports": "AddressInUse",
 }
 
@@ -198,13 +205,50 @@ def _close_clients() -> None:
 atexit.register(_close_clients)
 
 
-def embedded(data: "str | Path | None" = None, port: int | None = None, *, secure: bool = False) -> "Embedded":
-    """Start a single-node service in this process. Requires the `lessor[server]` extra.
+def embedded(
+    data: "str | Path | None" = None,
+    port: int | None = None,
+    *,
+    secure: bool = False,
+    node_id: int | None = None,
+    cluster: "str | Mapping[int, str] | None" = None,
+    cluster_name: str = "lessor",
+    bind: str | None = None,
+    join: bool = False,
+    strict_namespaces: bool = False,
+    keys: "str | Path | None" = None,
+    store: "str | Callable[..., Any] | None" = None,
+    http_port: int | None = None,
+    http_host: str | None = None,
+    on_failure: "Callable[[str, BaseException], object] | None" = None,
+) -> "Embedded":
+    """Start a node in this process, and return without waiting for a quorum. Requires the `lessor[server]` extra.
+
+    With `node_id` and `cluster`, the node is one member of a cluster. Otherwise it is a service of its own, on the
+    loopback interface. The arguments from `node_id` to `http_host` correspond to the options of `lessor serve`.
 
     Args:
-        data: the directory in which state persists across restarts. Defaults to a temporary directory.
-        port: the base port on the loopback interface. Defaults to a free port.
-        secure: encrypt all connections. Clients then need the key: `lessor.connect(node.endpoints, key=node.key)`.
+        data: the directory in which state persists across restarts. A single node defaults to a temporary one.
+        port: the base port of a single node. Defaults to a free port.
+        secure: generate keys for a single node. Clients then use `lessor.connect(node.endpoints, key=node.key)`.
+        node_id: this node's ID in `cluster`.
+        cluster: the ID and client endpoint of each member, as a dict or as "1=tcp://h1:7411,2=tcp://h2:7411,...".
+        cluster_name: a name that identifies the cluster. It must match on all members.
+        bind: the address to listen on. Defaults to this node's host in `cluster`.
+        join: if the data directory is empty, wait for `lessor init` or `lessor member`.
+        strict_namespaces: allow only explicitly created namespaces. It must match on all members.
+        keys: encrypt all connections, and accept only the keys in this directory.
+        store: where to keep the journal and the lease state instead of in `data`: a PostgreSQL URL, or a custom store.
+        http_port: serve /livez, /readyz and /metrics on this port. 0 picks a free port.
+        http_host: the address to serve HTTP on. Defaults to 127.0.0.1.
+        on_failure: called once as `on_failure(role, error)`, on another thread, after the node has failed and stopped.
+
+    Raises:
+        BadRequest: an argument is invalid, or a key is missing.
+        AddressInUse: a port is taken, or a host name cannot be resolved.
+        DirectoryInUse: another node is running on the directory.
+        ForeignDatabase, Corrupt: the directory is not usable.
+        StorageFailed: the directory or the store cannot be read or written.
     """
     try:
         from .actors.embedded import Embedded  # noqa: PLC0415 - the base install has no pykka
@@ -212,4 +256,19 @@ def embedded(data: "str | Path | None" = None, port: int | None = None, *, secur
         raise ImportError(
             f'an embedded node requires the server extra; run: pip install "lessor[server]" ({error})'
         ) from error
-    return Embedded(data, port, secure=secure)
+    return Embedded(
+        data,
+        port,
+        secure=secure,
+        node_id=node_id,
+        cluster=cluster,
+        cluster_name=cluster_name,
+        bind=bind,
+        join=join,
+        strict_namespaces=strict_namespaces,
+        keys=keys,
+        store=store,
+        http_port=http_port,
+        http_host=http_host,
+        on_failure=on_failure,
+    )

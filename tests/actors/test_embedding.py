@@ -1,5 +1,6 @@
 """An embedded node in a host program that forks or runs its own actors."""
 
+import fcntl
 import subprocess
 import sys
 import textwrap
@@ -9,7 +10,7 @@ import pykka
 
 import lessor
 from lessor.core.effects import Role
-from lessor.transport.ingress.inspection import close_ports
+from lessor.transport.ingress.inspection import close_ports, iter_connections
 
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
@@ -90,6 +91,54 @@ def test_a_forked_child_may_start_its_own_node() -> None:
         node.stop()
         """
     assert run(program) == "1"
+
+
+def test_a_forked_child_does_not_wait_for_its_parents_node_or_keep_its_http_port() -> None:
+    program = """
+        import asyncio, os, socket, urllib.parse, uvloop, lessor
+        asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
+        node = lessor.embedded(http_port=0)
+        node.wait_ready(60)
+        end, told = os.pipe(), os.pipe()
+        child = os.fork()
+        if not child:
+            os.close(end[1])
+            try:
+                node.wait_ready()
+            except lessor.NodeNotReady as error:
+                print(node.running, node.ready, str(error).partition("; ")[2], flush=True)
+            os.write(told[1], b"!")
+            os.read(end[0], 1)
+            os._exit(0)
+        os.read(told[0], 1)
+        node.stop()
+        socket.create_server(("127.0.0.1", urllib.parse.urlsplit(node.http_url).port)).close()
+        os.close(end[1])
+        os.waitpid(child, 0)
+        """
+    assert run(program) == "False False a forked child can only connect to it"
+
+
+def test_a_monkey_patched_process_is_refused() -> None:
+    program = """
+        from gevent import monkey
+        monkey.patch_all()
+        import lessor
+        try:
+            lessor.embedded()
+        except lessor.BadRequest as error:
+            print(error)
+        """
+    assert "gevent or eventlet has monkey-patched" in run(program)
+
+
+def test_searching_for_connections_keeps_the_programs_file_locks(tmp_path: Path) -> None:
+    probe = "import fcntl, sys; fcntl.lockf(open(sys.argv[1], 'w'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
+    with (tmp_path / "lock").open("w") as file:
+        fcntl.lockf(file, fcntl.LOCK_EX)
+        assert list(iter_connections(free_port())) == []
+        result = subprocess.run([sys.executable, "-c", probe, file.name], capture_output=True, text=True, check=False)
+    assert "BlockingIOError" in result.stderr
 
 
 def test_stopping_all_actors_of_the_program_does_not_stop_the_node() -> None:

@@ -1,0 +1,134 @@
+"""Validates the arguments of `lessor.embedded`, and rewords a node's errors to name those arguments."""
+
+import inspect
+import os
+import re
+from collections.abc import Mapping
+from datetime import timedelta
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from ..core.endpoints import parse_cluster, parse_host
+from ..core.errors import BadRequest, LessorError
+from ..storage.failures import DirectoryInUse
+from ..storage.postgresql_url import PostgresqlUrl
+from ..transport.ports import PORT_MAX
+
+_ARGUMENT_OF_FLAG: Final = {
+    "--bind": "bind=",
+    "--cluster": "cluster=",
+    "--cluster-name": "cluster_name=",
+    "--data": "data=",
+    "--http-host": "http_host=",
+    "--http-port": "http_port=",
+    "--join": "join=True",
+    "--keys": "keys=",
+    "--node-id": "node_id=",
+    "--store": "store=",
+    "--strict-namespaces": "strict_namespaces=True",
+}
+
+_FLAG: Final = re.compile(r"`[^`]*`|(?<= )--[a-z-]+(?![^ ,;:.)])")
+"""A flag that stands alone. Quoted commands match as a whole, which protects their flags from being replaced."""
+
+_PRE_FORK_HINT: Final = "Under a server with several workers, start the node only once, in the master process"
+
+E = TypeVar("E", bound=BaseException)
+
+
+def reword(error: E) -> E:
+    """Replace the flags of `lessor serve` in an error's message with the corresponding arguments. Return the error."""
+    if isinstance(error, LessorError) and len(error.args) == 1:
+        message = _FLAG.sub(lambda match: _ARGUMENT_OF_FLAG.get(match[0], match[0]), str(error))
+        if isinstance(error, DirectoryInUse) and not message.endswith(_PRE_FORK_HINT):
+            message += f". {_PRE_FORK_HINT}"
+        error.args = (message,)
+    return error
+
+
+def validate_directory(name: str, value: Any) -> Path:
+    """Convert `value` to a path. Reject "", which is more likely an unset variable than the current directory."""
+    try:
+        path = os.fspath(value)
+        if isinstance(path, str) and path and b"\0" not in os.fsencode(path):
+            return Path(path).absolute()  # the application may change its working directory later
+    except (TypeError, UnicodeEncodeError):
+        pass
+    raise BadRequest(f"a node's {name} directory must be a path, got {value!r:.80}")
+
+
+def validate_members(cluster: Any, node_id: Any) -> dict[int, str]:
+    """Return the endpoints by node ID, given either a mapping or the text form of `--cluster`."""
+    if isinstance(cluster, Mapping):
+        cluster = ",".join(f"{node}={endpoint}" for node, endpoint in cluster.items())
+    if not isinstance(cluster, str):
+        raise BadRequest(f'cluster must be a dict or a string like "1=tcp://h1:7411,2=...", got {cluster!r:.80}')
+    try:
+        members = parse_cluster(cluster)
+    except BadRequest as error:
+        raise BadRequest(f"cluster is invalid: {error}") from None
+    if not _is_int(node_id) or node_id not in members:
+        raise BadRequest(f"node_id must be an int and one of the IDs in cluster, {list(members)}, got {node_id!r:.80}")
+    return members
+
+
+def validate_host(name: str, value: Any) -> str:
+    """Return a host name or an IP address, or "" for the default."""
+    try:
+        return "" if value is None else parse_host(validate_type(name, value, str))
+    except BadRequest:
+        raise BadRequest(f"{name} must be a host name or an IP address, got {value!r:.80}") from None
+
+
+def validate_http_port(value: Any) -> int:
+    if not _is_int(value) or not 0 <= value <= PORT_MAX:
+        raise BadRequest(f"http_port must be an int between 0 and {PORT_MAX}, got {value!r:.80}")
+    return int(value)
+
+
+def validate_store(value: Any) -> Any:
+    """Parse a database URL. Any other kind of store is for the storage layer to load and validate."""
+    if not isinstance(value, str) or "://" not in value:
+        return value
+    try:
+        url = PostgresqlUrl.parse(value)
+    except BadRequest as error:
+        raise BadRequest(f"store {error}") from None
+    if find_spec("psycopg") is None:
+        raise ImportError("a PostgreSQL store requires psycopg; install lessor with the postgresql extra")
+    return url
+
+
+def validate_callback(value: Any) -> None:
+    """Reject an `on_failure` that could not be called, since that would otherwise show only once the node fails."""
+    if inspect.iscoroutinefunction(value):
+        raise BadRequest(
+            "on_failure is called from another thread, so it cannot be a coroutine function; "
+            "pass a regular function that uses loop.call_soon_threadsafe"
+        )
+    try:
+        inspect.signature(value).bind("role", "error")
+    except ValueError:
+        pass  # some built-in functions have no signature
+    except TypeError:
+        raise BadRequest(f"on_failure must be a function that takes (role, error), got {value!r:.80}") from None
+
+
+def validate_timeout(value: Any) -> float:
+    """Return a timeout in seconds. None means no timeout."""
+    seconds = value.total_seconds() if isinstance(value, timedelta) else float("inf") if value is None else value
+    if (_is_int(seconds) or isinstance(seconds, float)) and seconds >= 0:
+        return float(seconds)
+    raise BadRequest(f"timeout must be a non-negative number of seconds, a timedelta or None, got {value!r:.80}")
+
+
+def validate_type(name: str, value: Any, kind: type) -> Any:
+    """Return `value` if it has this type. A string such as "false" from the environment must not count as True."""
+    if not isinstance(value, kind):
+        raise BadRequest(f"{name} must be a {kind.__name__}, got {value!r:.80}")
+    return value
+
+
+def _is_int(value: Any) -> bool:
+    return isinstance(value, int) and not isinstance(value, bool)

@@ -1,0 +1,77 @@
+"""Runs a node with its watchdog and its monitoring port, for `lessor serve` and `lessor.embedded` alike.
+
+Nothing here affects the process as a whole. Signals, limits and the response to a failure are up to the caller.
+"""
+
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+
+from ..transport.ports import AddressInUse, listen
+from ..transport.resolver import describe_unresolved_hosts
+from .monitoring.monitor import Monitor
+from .monitoring.systemd import Notifier
+from .monitoring.watchdog import Watchdog
+from .node import Node, NodeConfig
+
+log = logging.getLogger("lessor")
+
+
+@dataclass(frozen=True, slots=True)
+class Service:
+    """A running node."""
+
+    node: Node
+    monitor: Monitor
+    http_url: str
+    """The base URL of the health and metrics pages, or "" if they are not served."""
+
+
+@contextmanager
+def run_service(
+    config: NodeConfig,
+    on_fatal: Callable[[str, BaseException], None],
+    *,
+    http_address: tuple[str, int] | None = None,
+    notify_socket: str = "",
+) -> Iterator[Service]:
+    """Run a node for the duration of the `with` block. Raises the same errors as `Node` and `Node.start`.
+
+    Args:
+        config: the node's configuration.
+        on_fatal: called from another thread if a role fails or hangs. It must end the `with` block or the process.
+        http_address: the host and port at which to serve the health and metrics pages.
+        notify_socket: the address at which to notify systemd.
+    """
+    node: Node | None = None
+
+    def on_hang(role: str, error: BaseException) -> None:
+        on_fatal(role, error)
+        if node is not None:
+            node.abort_start(error)
+
+    with ExitStack() as stack:
+        watchdog = stack.enter_context(Watchdog(config.node, Notifier(notify_socket), on_hang))
+        node = stack.enter_context(_open_node(config, on_fatal))
+        monitor = Monitor(node)
+        watchdog.watch(monitor)
+        http_url = ""
+        if http_address is not None:
+            listener = listen(*http_address, "choose another --http-port or --http-host")
+            http_url = stack.enter_context(monitor.serve(listener)).url
+            log.info("serving metrics at %s/metrics", http_url)
+        node.start()
+        watchdog.notify_started()
+        yield Service(node, monitor, http_url)
+        watchdog.notify_stopping()
+
+
+def _open_node(config: NodeConfig, on_fatal: Callable[[str, BaseException], None]) -> Node:
+    try:
+        return Node(config, on_fatal)
+    except AddressInUse:  # ZeroMQ reports an unknown host name like any other failure to bind
+        endpoint = f"tcp://{config.bind}:1" if config.bind else config.endpoints[config.node]
+        if reason := describe_unresolved_hosts([endpoint]):
+            raise AddressInUse(f"{reason}; set --bind to the address to listen on") from None
+        raise
