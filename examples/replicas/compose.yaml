@@ -1,0 +1,48 @@
+# Three replicas of app.py, at localhost:8001, :8002 and :8003. They elect a primary with no other service.
+#
+# lessor's ports are not published. To operate the cluster, use a replica: `docker compose exec replica1 lessor status`.
+
+x-replica: &replica
+  image: lessor-replica
+  build:
+    context: ../..
+    dockerfile: examples/replicas/Dockerfile
+    network: host
+  restart: unless-stopped # a replica exits if its node fails
+  init: true
+
+x-environment: &environment
+  CLUSTER: 1=tcp://replica1:7411,2=tcp://replica2:7411,3=tcp://replica3:7411
+  DATA_DIR: /data
+  LESSOR_ENDPOINTS: tcp://replica1:7411,tcp://replica2:7411,tcp://replica3:7411 # for the `lessor` command
+
+services:
+  replica1:
+    <<: *replica
+    environment:
+      <<: *environment
+      NODE_ID: 1
+    ports: ["127.0.0.1:8001:8000"]
+    volumes: ["./app.py:/app/app.py:ro", "replica1:/data"]
+
+  replica2:
+    <<: *replica
+    environment:
+      <<: *environment
+      NODE_ID: 2
+    ports: ["127.0.0.1:8002:8000"]
+    volumes: ["./app.py:/app/app.py:ro", "replica2:/data"]
+
+  replica3:
+    <<: *replica
+    environment:
+      <<: *environment
+      NODE_ID: 3
+    ports: ["127.0.0.1:8003:8000"]
+    volumes: ["./app.py:/app/app.py:ro", "replica3:/data"]
+
+# Each member needs a volume of its own that outlives its container.
+volumes:
+  replica1:
+  replica2:
+  replica3:
