@@ -9,11 +9,11 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from ..core.endpoints import parse_cluster, parse_host
+from ..core.endpoints import parse_cluster
 from ..core.errors import BadRequest, LessorError
 from ..storage.failures import DirectoryInUse
 from ..storage.postgresql_url import PostgresqlUrl
-from ..transport.ports import PORT_MAX
+from ..transport.ports import PORT_MAX, parse_host
 
 _ARGUMENT_OF_FLAG: Final = {
     "--bind": "bind=",
@@ -88,15 +88,17 @@ def validate_http_port(value: Any) -> int:
 
 
 def validate_store(value: Any) -> Any:
-    """Parse a database URL. Any other kind of store is for the storage layer to load and validate."""
-    if not isinstance(value, str) or "://" not in value:
+    """Parse a PostgreSQL URL. Any other kind of store is for the storage layer to load and validate."""
+    if not isinstance(value, str) or not value.startswith(("postgresql:", "postgres:")):
         return value
     try:
         url = PostgresqlUrl.parse(value)
     except BadRequest as error:
         raise BadRequest(f"store {error}") from None
     if find_spec("psycopg") is None:
-        raise ImportError("a PostgreSQL store requires psycopg; install lessor with the postgresql extra")
+        raise ImportError(
+            'a PostgreSQL store requires psycopg; in a clone of the lessor repository, run: pip install ".[postgresql]"'
+        )
     return url
 
 

@@ -165,9 +165,9 @@ class Node:
 
     @property
     def is_removed(self) -> bool:
-        """Whether this node is known to have lost its vote.
+        """Whether this node is known to have been removed from its cluster.
 
-        A node that joined its cluster and was restarted after its removal looks like one that is still being admitted.
+        If it was created with `joins` and restarted after its removal, it looks like a node that is being admitted.
         """
         admission = self._headers.admission
         return admission.was_voter and not admission.membership.is_voter
@@ -336,7 +336,7 @@ class Node:
         """Drop all traffic to the ports that are still open, because a hung role cannot close them.
 
         Nothing else may close them either: ZeroMQ can abort the process if two threads use one socket. The directory
-        stays locked too, or the role could wake up and write behind the back of a new node.
+        stays locked too, or the role could wake up and overwrite what a restarted node has written.
         """
         log.error(
             "a role of node %d is hung; its ports and %s remain in use until it returns or the process exits",
