@@ -52,10 +52,11 @@ class Supervisor:
         self._stop_events.append(event)
         return event
 
-    def wait_stopped(self, timeout_s: float) -> None:
-        """Wait for all roles to stop, allowing `timeout_s` for each."""
+    def wait_stopped(self, timeout_s: float | None) -> bool:
+        """Wait for all roles to stop, allowing `timeout_s` for each. Return whether they have."""
         for event in self._stop_events:
             event.wait(timeout_s)
+        return all(event.is_set() for event in self._stop_events)
 
     def report_ready(self, result: Any) -> None:
         """Report that a role has started. `result` is the return value of its `set_up`."""
@@ -103,7 +104,11 @@ class Shell(pykka.ThreadingActor):
         return Inbox()
 
     def _start_actor_loop(self) -> None:
-        self.supervisor.loop.add(self)
+        try:
+            self.supervisor.loop.add(self)
+        except BaseException:
+            self._stop_event.set()  # the role never ran, so the node must not wait for it
+            raise
 
     def start_up(self) -> bool:
         """Run Pykka's startup and the first turn. Return whether the actor is running."""

@@ -1,16 +1,16 @@
 """Options shared by several commands, and the argument types that parse option values."""
 
 import argparse
-import ipaddress
 import math
 import re
 from collections.abc import Callable
 from typing import Any, Final
 
 from ..client.sync.client import Client, connect
-from ..core.endpoints import parse, parse_list
+from ..core.endpoints import parse_list
 from ..core.errors import BadRequest
 from ..core.wire.commands import DEFAULT_NAMESPACE
+from ..transport.ports import parse_host
 from .parser import Commands, Parser
 from .process import decode_argument
 
@@ -46,13 +46,10 @@ def positive_duration(text: str) -> float:
 
 
 def host(text: str) -> str:
-    """Parse a host name or an IP address. An empty string means no host."""
     try:
-        if ":" in text:  # either an IPv6 address or a stray port number
-            ipaddress.IPv6Address(text.removeprefix("[").removesuffix("]"))
-        return parse(f"tcp://{text}:1")[0] if text else ""
-    except ValueError:  # includes BadRequest
-        raise argparse.ArgumentTypeError(f"must be a host name or an IP address, got {text!r}") from None
+        return parse_host(text)
+    except BadRequest as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
 
 
 def positive_int(text: str) -> int:

@@ -1,5 +1,6 @@
 """Finds and reserves free local ports for embedded nodes and local clusters, and opens TCP listeners."""
 
+import ipaddress
 import random
 import socket
 import sys
@@ -8,7 +9,8 @@ from pathlib import Path
 from typing import Final
 
 from ..core import limits
-from ..core.errors import LessorError
+from ..core.endpoints import parse
+from ..core.errors import BadRequest, LessorError
 
 LOWEST_PORT: Final = 10_000
 PORT_MAX: Final = 65_535
@@ -63,6 +65,16 @@ def free_base_port(host: str = "127.0.0.1") -> int:
     """Return a free base port, or raise `AddressInUse`. Another process may take it before the caller binds it."""
     with closing(ReservedPorts(1, host)) as ports:
         return ports.bases[0]
+
+
+def parse_host(text: str) -> str:
+    """Validate a host name or an IP address to listen on. An empty string means no host."""
+    try:
+        if ":" in text:  # either an IPv6 address or a stray port number
+            ipaddress.IPv6Address(text.removeprefix("[").removesuffix("]"))
+        return parse(f"tcp://{text}:1")[0] if text else ""
+    except ValueError:  # includes BadRequest
+        raise BadRequest(f"must be a host name or an IP address, got {text!r}") from None
 
 
 def listen(host: str, port: int, hint: str, backlog: int = 100) -> socket.socket:

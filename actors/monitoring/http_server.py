@@ -5,8 +5,10 @@ The number of connections and the duration of each are bounded, and no role ever
 
 import asyncio
 import logging
+import os
 import socket
 import threading
+import weakref
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from http import HTTPStatus
@@ -42,9 +44,10 @@ class MonitoringServer:
         """Take ownership of a listening socket. `pages` maps each path to the function that renders it."""
         self.url = format_listener_url(listener)
         self._listener = listener
+        _listeners.add(listener)
         self._pages = pages
         self._handlers: dict[asyncio.Task[None], asyncio.StreamWriter] = {}  # oldest first
-        self._loop = asyncio.new_event_loop()
+        self._loop = asyncio.SelectorEventLoop()  # regardless of the event loop policy of a host application
         self._closing = asyncio.Event()
         self._thread = threading.Thread(target=self._run, name="lessor-http", daemon=True)
         self._thread.start()
@@ -134,3 +137,15 @@ class MonitoringServer:
         except Exception:
             log.exception("failed to render %s", target)
             return method, Page(b"internal error; see the node's log\n", HTTPStatus.INTERNAL_SERVER_ERROR)
+
+
+_listeners: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
+
+
+def _after_fork_in_child() -> None:
+    """Close inherited listeners, which would otherwise keep their ports bound until the child exits."""
+    for listener in list(_listeners):
+        listener.close()
+
+
+os.register_at_fork(after_in_child=_after_fork_in_child)

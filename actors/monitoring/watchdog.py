@@ -7,8 +7,8 @@ from typing import Final, Self
 
 from ...core.diagnostics.diagnosis import EXIT_TIMEOUT_S, diagnose_starting
 from ...core.diagnostics.health import LIVENESS_TIMEOUT_S, STARTUP_TIMEOUT_S
-from ...core.errors import LessorError
 from ...core.wire.requests import Condition
+from ..errors import NodeHung
 from .monitor import Monitor
 from .systemd import Notifier
 
@@ -19,10 +19,6 @@ LOG_AFTER_CHECKS: Final = 5
 """Log a condition only once it has lasted this many checks, since startup and elections cause transient conditions."""
 
 log = logging.getLogger("lessor.actors.watchdog")
-
-
-class NodeHung(LessorError):
-    """Part of the node did not respond within its deadline."""
 
 
 class ConditionLog:
@@ -47,7 +43,7 @@ class Watchdog:
     """A context manager. Enter it before the node opens its storage, and exit it after the node has stopped."""
 
     def __init__(self, node: int, notifier: Notifier, on_fatal: Callable[[str, BaseException], None]) -> None:
-        """`on_fatal` must terminate the process, because a hung thread cannot be stopped."""
+        """`on_fatal` must terminate the process or stop the node, which then abandons the hung thread."""
         self._node = node
         self._notifier = notifier
         self._on_fatal = on_fatal

@@ -7,16 +7,14 @@ import os
 import signal
 import sys
 import threading
-from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import Any, Final, NoReturn
 
 from ...core.endpoints import parse_cluster
 from ...core.errors import BadRequest, Corrupt, ForeignDatabase, LessorError
 from ...transport.fd_limits import raise_fd_limit
-from ...transport.ports import AddressInUse, listen
+from ...transport.ports import AddressInUse
 from ...transport.prctl import exit_with_parent
-from ...transport.resolver import describe_unresolved_hosts
 from .. import exit_codes
 from ..allocator import use_single_arena
 from ..errors import MissingExtra, guard_server_import
@@ -24,9 +22,6 @@ from ..log import CommandLog, add_log_format
 from ..options import Choice, host, port, positive_int
 from ..parser import Commands, Parser
 from ..streams import drain_output, non_blocking_output
-
-if TYPE_CHECKING:
-    from ...actors.monitoring.monitor import Monitor
 
 SUMMARY = "Run one node of a cluster in the foreground until SIGTERM or Ctrl-C."
 NOTES = """
@@ -192,10 +187,8 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
         command_log.report("a node requires assertions to be enabled; run Python without -O and PYTHONOPTIMIZE")
         return exit_codes.USAGE
     with guard_server_import("lessor serve"):
-        from ...actors.monitoring.monitor import Monitor
-        from ...actors.monitoring.systemd import Notifier
-        from ...actors.monitoring.watchdog import Watchdog
-        from ...actors.node import Node, NodeConfig
+        from ...actors.node import NodeConfig
+        from ...actors.service import run_service
         from ...storage.failures import StorageFailed
     if options.store:
         try:
@@ -219,42 +212,24 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
         keys=options.keys,
         store=options.store,
     )
-    notifier = Notifier(os.environ.get("NOTIFY_SOCKET", ""))
+    http_address = None if options.http_port is None else (options.http_host or LOOPBACK, options.http_port)
     try:
-        with Watchdog(options.node_id, notifier, _abort) as watchdog, Node(config, on_fatal=_abort) as node:
-            monitor = Monitor(node)
-            watchdog.watch(monitor)
-            with _serve_http(options, monitor):
-                node.start()
-                watchdog.notify_started()
-                # Messages contain no reference cycles, and a full collection would pause all threads to scan the state.
-                gc.freeze()
-                gc.set_threshold(*GC_THRESHOLDS)
-                signal_name = stop_signal.wait()
-                watchdog.notify_stopping()
+        with run_service(config, _abort, http_address=http_address, notify_socket=os.environ.get("NOTIFY_SOCKET", "")):
+            # Messages contain no reference cycles, and a full collection would pause all threads to scan the state.
+            gc.freeze()
+            gc.set_threshold(*GC_THRESHOLDS)
+            signal_name = stop_signal.wait()
     except BadRequest as error:
         command_log.report(str(error))
         return exit_codes.USAGE
     except AddressInUse as error:
-        endpoint = f"tcp://{options.bind}:1" if options.bind else options.cluster[options.node_id]
-        reason = describe_unresolved_hosts([endpoint])
-        command_log.report(f"{reason}; set --bind to the address to listen on" if reason else str(error))
+        command_log.report(str(error))
         return exit_codes.FAILED
     except (Corrupt, ForeignDatabase, StorageFailed) as error:
         command_log.report(str(error))
         return _exit_code_for(error)
     log.info("node %d stopped on %s", options.node_id, signal_name)
     return exit_codes.OK
-
-
-def _serve_http(options: argparse.Namespace, monitor: "Monitor") -> AbstractContextManager[Any]:
-    """Return a context manager that serves the health and metrics endpoints, if `--http-port` is set."""
-    if options.http_port is None:
-        return nullcontext()
-    listener = listen(options.http_host or LOOPBACK, options.http_port, "choose another --http-port or --http-host")
-    server = monitor.serve(listener)
-    log.info("serving metrics at %s/metrics", server.url)
-    return server
 
 
 class StopSignal:

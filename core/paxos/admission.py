@@ -91,6 +91,7 @@ class Admission:
         self.clock_ms = 0  # the lease clock
         self._inherited = False  # the state comes from a backup or an earlier release
         self._binding = {JOINING: self.roster[JOINING]} if JOINING in self.roster else {}
+        self.was_voter = False  # whether this node has had a vote since it started
         self._planned = Members()
         self._former_incarnations: dict[int, int] = {}  # the incarnations of the members before the last change
         self._view: tuple[Membership, dict[int, int]] = (Membership(0, (), is_voter=False), {})
@@ -106,6 +107,7 @@ class Admission:
         """Adopt the membership in the saved lease state."""
         self._former_incarnations = {node: self.incarnation_of(node) for node in self.membership.nodes}
         self._view = new, {voter.node: voter.incarnation for voter in resolve_voters(new, {})}
+        self.was_voter |= new.is_voter
 
     def plan(self, members: Members) -> None:
         """Allow the new node in a planned change to copy the log. Passing `Members()` revokes this."""

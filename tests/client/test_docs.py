@@ -50,9 +50,8 @@ def test_every_state_and_loss_is_documented() -> None:
 
 
 def test_the_pages_name_every_public_method_and_error() -> None:
-    text = "".join(
-        (ROOT / f"docs/{page}.md").read_text(encoding="utf-8") for page in ("client", "leases", "recipes", "security")
-    )
+    pages = ("client", "embedding", "leases", "recipes", "security")
+    text = "".join((ROOT / f"docs/{page}.md").read_text(encoding="utf-8") for page in pages)
     offered = [name for owner in (lessor.Client, lessor.Lease, lessor.Transaction) for name in vars_of(owner)]
     offered += [name for name in lessor.__all__ if is_error(getattr(lessor, name))]
     assert len(offered) > 100

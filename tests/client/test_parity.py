@@ -3,6 +3,7 @@
 import dataclasses
 import inspect
 import typing
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
@@ -158,10 +159,11 @@ def test_every_type_that_a_public_call_returns_is_exported() -> None:
     """The types of properties and fields count, too."""
     modules = (lessor, lessor.aio, lessor.recipes, lessor.recipes.aio)
     exported = [getattr(module, name) for module in modules for name in module.__all__]
+    lazily_imported = {"Any": Any, "Callable": Callable, "Embedded": lessor.Embedded, "Mapping": Mapping, "Path": Path}
 
     def returned_by(offered: Any) -> list[Any]:
         if inspect.isfunction(offered):
-            return [typing.get_type_hints(offered, localns={"Embedded": lessor.Embedded, "Path": Path}).get("return")]
+            return [typing.get_type_hints(offered, localns=lazily_imported).get("return")]
         if not inspect.isclass(offered):
             return []
         public = [member for name, member in inspect.getmembers(offered) if name[0] != "_" or "enter__" in name]

@@ -2,6 +2,7 @@
 
 import os
 import socket
+import stat
 from collections.abc import Iterable, Iterator
 from contextlib import closing
 from pathlib import Path
@@ -34,6 +35,8 @@ def iter_connections(port: int) -> Iterator[tuple[int, socket.socket]]:
     """
     for fd in _list_open_fds():
         try:
+            if not stat.S_ISSOCK(os.fstat(fd).st_mode):
+                continue  # closing a duplicate of a file would release the process's POSIX locks on it
             duplicate = os.dup(fd)  # ZeroMQ may close the original at any time
         except OSError:
             continue
