@@ -1,17 +1,17 @@
-"""The storage interface behind the journal and the lease tables, implemented by `sqlite.py` and `postgresql.py`.
+"""The storage interface behind the journal and the lease tables, with operations on rows.
+
+`sqlite.py` and `postgresql.py` implement it with SQL (`sql.py`), and `key_value.py` on a store that the user provides.
 
 Every backend guarantees that:
 - a committed transaction is durable, as Paxos requires (P2);
 - a connection is never written to again after a failure, because the outcome of the failed write is unknown;
 - a database that is corrupt, belongs to another node or was written by a newer release is left untouched.
-
-Statements use the SQL subset common to all backends, with `?` placeholders.
 """
 
 import zlib
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, ClassVar, Final, Literal, Protocol, Self
@@ -25,6 +25,9 @@ from .failures import corruption_error, data_loss_error
 
 PAGE_BYTES: Final = 4096
 """SQLite's default page size. A commit adds at least one page to the write-ahead log for each table it changes."""
+
+DISPLAY_NAMES: Final = {"journal": "the journal", "leases": "the lease state"}
+"""What error messages call each kind of database, unless it has a file name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,6 +52,31 @@ class Schema:
     def next_deferred(self, applied: Collection[str]) -> str | None:
         """Return the first deferred migration that is not in `applied`, or None."""
         return next((name for name in (self.deferred, self.second_deferred) if name and name not in applied), None)
+
+
+Row = tuple[Any, ...]
+"""The values of a table's columns, followed by their checksum."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Table:
+    """A table as of one schema version.
+
+    Attributes:
+        columns: all columns but the checksum. The first is the primary key, a non-negative integer.
+        defaults: the default values of the trailing columns that were added by migrations. See `strip_defaults`.
+    """
+
+    name: str
+    columns: tuple[str, ...]
+    defaults: tuple[int | str, ...] = ()
+
+    @property
+    def key(self) -> str:
+        return self.columns[0]
+
+
+META: Final = Table("meta", ("id", "kind", "cluster", "node", "incarnation"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,47 +120,21 @@ def strip_defaults(columns: Sequence[Any], defaults: Sequence[Any]) -> Sequence[
     return columns[:count]
 
 
-def append_checksum(columns: Sequence[Any], defaults: Sequence[Any] = ()) -> tuple[Any, ...]:
+def append_checksum(columns: Sequence[Any], defaults: Sequence[Any] = ()) -> Row:
     """Return a complete row: the columns followed by their checksum. See `strip_defaults` for `defaults`."""
     return (*columns, checksum(*strip_defaults(columns, defaults)))
 
 
-def build_upsert(table: str, columns: Iterable[str]) -> str:
-    """Build a statement that inserts or replaces a row. The first column is the primary key."""
-    names = [f'"{column}"' for column in columns]
-    assignments = ", ".join(f"{name} = excluded.{name}" for name in names[1:])
-    return (
-        f"INSERT INTO {table} ({', '.join(names)}) VALUES ({', '.join('?' * len(names))}) "  # noqa: S608 - constants
-        f"ON CONFLICT ({names[0]}) DO UPDATE SET {assignments}"
-    )
+class Rows(Protocol):
+    """The result of a table scan, which the caller must close."""
 
-
-class StoreCursor(Protocol):
-    """The subset of a DB-API cursor that the storage layer uses."""
-
-    @property
-    def rowcount(self) -> int:
-        """The number of affected rows, or -1 if it is not known yet."""
-
-    def fetchone(self) -> Any: ...
-
-    def fetchall(self) -> list[Any]: ...
-
-    def __iter__(self) -> Iterator[Any]: ...
+    def __iter__(self) -> Iterator[Row]: ...
 
     def close(self) -> None: ...
 
 
-class StoreConnection(Protocol):
-    """The subset of `sqlite3.Connection` that every backend provides."""
-
-    def execute(self, statement: str, parameters: Sequence[Any] = ..., /) -> StoreCursor: ...
-
-    def executemany(self, statement: str, rows: Iterable[Sequence[Any]], /) -> object: ...
-
-
 class Transaction:
-    """A reusable context manager that yields the connection inside a transaction.
+    """A reusable context manager that runs a block inside a transaction.
 
     `with database.transaction` commits the block atomically and durably. `with database.uncommitted` leaves the
     transaction open for the next block of either kind. Any failure rolls back and disables the database.
@@ -144,14 +146,13 @@ class Transaction:
         self._database = database
         self._commit_on_exit = commit_on_exit
 
-    def __enter__(self) -> StoreConnection:
+    def __enter__(self) -> None:
         database = self._database
         database.raise_if_failed()
         try:
             database.begin()
         except database.driver_errors as error:
             raise database.fail(error, "write to") from error
-        return database.connection
 
     def __exit__(
         self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
@@ -182,8 +183,6 @@ class Database(ABC):
 
     wrong_owner_hint: ClassVar[str] = "point --data at another directory"
     """Advice for the operator if the database belongs to another node."""
-
-    connection: StoreConnection
 
     upgraded: bool
     """Whether the first group of deferred migrations has been applied."""
@@ -240,11 +239,45 @@ class Database(ABC):
     def close(self) -> None:
         """Close the connection. Idempotent."""
 
+    # --- rows: read inside `reading` or a transaction, and write inside a transaction --------------------------------
+
+    @abstractmethod
+    def rows(self, table: Table) -> Rows:
+        """Return all rows in key order. The caller verifies their checksums."""
+
+    @abstractmethod
+    def last_key(self, table: Table) -> int:
+        """Return the largest key, or 0 if the table is empty."""
+
+    @abstractmethod
+    def sum_checksums(self, table: Table, first: int, last: int) -> int:
+        """Add up the stored checksums of the rows with keys from `first` to `last`, inclusive."""
+
+    @abstractmethod
+    def put(self, table: Table, row: Row) -> None:
+        """Insert a row, or replace the one with the same key."""
+
+    @abstractmethod
+    def put_many(self, table: Table, rows: Iterable[Row]) -> None:
+        """Insert or replace several rows."""
+
+    @abstractmethod
+    def delete_many(self, table: Table, keys: Iterable[int]) -> None:
+        """Delete the rows with these keys, where they exist."""
+
+    @abstractmethod
+    def delete_upto(self, table: Table, last: int) -> int:
+        """Delete the rows with keys up to and including `last`. Return their number, or 0 if it is not known yet."""
+
+    @abstractmethod
+    def clear(self, table: Table) -> None:
+        """Delete all rows."""
+
     # --- ownership ---------------------------------------------------------------------------------------------------
 
     def read_owner(self) -> Owner | None:
         """Return the recorded owner, or None if there is none yet."""
-        row = self.read_single_row("meta", ("id", "kind", "cluster", "node", "incarnation"))
+        row = self.read_single_row(META)
         if row is None:
             return None
         _, kind, cluster, node, incarnation = row
@@ -255,7 +288,7 @@ class Database(ABC):
     def write_owner(self, owner: Owner) -> None:
         """Record the owner. Must be called inside a transaction."""
         row = (1, self.schema.kind, owner.cluster, owner.node, owner.incarnation)
-        self.connection.execute("INSERT INTO meta VALUES (?, ?, ?, ?, ?, ?)", append_checksum(row))
+        self.put(META, append_checksum(row))
 
     def verify_owner(self, expected: Owner) -> None:
         """Raise `ForeignDatabase` unless the database belongs to the expected cluster, node and data directory."""
@@ -272,20 +305,15 @@ class Database(ABC):
 
     # --- reading and error handling ----------------------------------------------------------------------------------
 
-    def read_single_row(
-        self, table: str, columns: Sequence[str], defaults: Sequence[Any] = ()
-    ) -> tuple[Any, ...] | None:
-        """Read and verify the only row of a table. Return None if the table is empty.
-
-        `defaults` holds the default values of any trailing columns that were added by migrations.
-        """
-        with self.reading():
-            rows = self.connection.execute(f"SELECT {', '.join(columns)}, checksum FROM {table}").fetchall()  # noqa: S608 - constants
+    def read_single_row(self, table: Table) -> tuple[Any, ...] | None:
+        """Read and verify the only row of a table, and return its columns. Return None if the table is empty."""
+        with self.reading(), closing(self.rows(table)) as scan:
+            rows = list(scan)
         if not rows:
             return None
         *values, stored_checksum = rows[0]
-        if len(rows) != 1 or checksum(*strip_defaults(values, defaults)) != stored_checksum:
-            raise self.corruption_error(f"the row in table {table} is invalid")
+        if len(rows) != 1 or checksum(*strip_defaults(values, table.defaults)) != stored_checksum:
+            raise self.corruption_error(f"the row in table {table.name} is invalid")
         return tuple(values)
 
     @contextmanager
@@ -360,3 +388,6 @@ class Store(Protocol):
             Corrupt: the database is corrupt.
             StorageFailed: the database cannot be opened, read or written.
         """
+
+    def close(self) -> None:
+        """Release whatever the databases share. Close them first. Idempotent."""

@@ -13,6 +13,7 @@ import secrets
 import threading
 import weakref
 from collections.abc import Iterable, Mapping
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
@@ -21,7 +22,7 @@ import sqlite_utils
 
 from ..core.errors import ForeignDatabase
 from ..core.wire.codec import INT_MAX
-from .database import Owner, Store, append_checksum, build_upsert, checksum, define_schema
+from .database import Owner, Store, Table, append_checksum, checksum, define_schema
 from .failures import DirectoryInUse, StorageFailed, data_loss_error, translate_os_error
 from .fsync import sync_directory
 from .journal import Journal
@@ -35,8 +36,8 @@ In both cases the membership comes from the lease state rather than from the com
 
 SCHEMA: Final = define_schema("node", irreplaceable=True)
 
-_UPSERT_CLUSTER: Final = build_upsert("cluster", ("id", "members", "roster_sum", "checksum"))
-_UPSERT_PEER: Final = build_upsert("roster", ("node", "incarnation", "checksum"))
+CLUSTER: Final = Table("cluster", ("id", "members", "roster_sum"))
+_ROSTER: Final = Table("roster", ("node", "incarnation"))
 
 
 @SCHEMA.migrations()
@@ -186,11 +187,11 @@ class DataDirectory:
 
     def _write_cluster(self, *, roster_sum: int) -> None:
         row = (1, self._stored_members, roster_sum)
-        self._database.connection.execute(_UPSERT_CLUSTER, append_checksum(row))
+        self._database.put(CLUSTER, append_checksum(row))
 
     def _read_cluster(self) -> tuple[str, int]:
         """Return the member list as JSON, and the sum of the roster's row checksums."""
-        row = self._database.read_single_row("cluster", ("id", "members", "roster_sum"))
+        row = self._database.read_single_row(CLUSTER)
         if row is None:
             raise self._database.corruption_error("its member list is missing")
         _, members_json, roster_sum = row
@@ -238,8 +239,8 @@ class DataDirectory:
         """
         roster: dict[int, int] = {}
         roster_sum = 0
-        with self._database.reading():
-            rows = self._database.connection.execute("SELECT node, incarnation, checksum FROM roster").fetchall()
+        with self._database.reading(), closing(self._database.rows(_ROSTER)) as scan:
+            rows = list(scan)
         for node, incarnation, stored_checksum in rows:
             if checksum(node, incarnation) != stored_checksum:
                 raise self._database.corruption_error(f"the roster entry for node {node} is invalid")
@@ -252,8 +253,8 @@ class DataDirectory:
     def _write_roster(self, node: int, incarnation: int) -> None:
         row = (node, incarnation)
         row_checksum = checksum(*row)
-        with self._database.transaction as connection:
-            connection.execute(_UPSERT_PEER, (*row, row_checksum))
+        with self._database.transaction:
+            self._database.put(_ROSTER, (*row, row_checksum))
             self._write_cluster(roster_sum=self._read_cluster()[1] + row_checksum)
         self._roster[node] = incarnation
 

@@ -5,6 +5,7 @@ continues from there. The state does not depend on events: if a row is corrupt o
 ones are reported to readers as missed.
 """
 
+from contextlib import closing
 from typing import Final
 
 import sqlite_utils
@@ -14,15 +15,12 @@ from ..core.errors import Malformed
 from ..core.state.history import History
 from ..core.wire.codec import dumps, from_list, loads, to_list
 from ..core.wire.events import Event
-from .database import StoreConnection, build_upsert, checksum
+from .database import Database, Row, Table, checksum
 
 EVENTS_PER_ROW: Final = 500
 """Maximum batch size. Compared with one event per row, batching takes a third of the time and half the space."""
 
-_UPSERT: Final = build_upsert("events", ("last", "count", "events", "checksum"))
-_SELECT_ALL: Final = "SELECT last, count, events, checksum FROM events ORDER BY last"
-_DELETE_UPTO: Final = "DELETE FROM events WHERE last <= ?"
-_DELETE_ALL: Final = "DELETE FROM events"
+_EVENTS: Final = Table("events", ("last", "count", "events"))
 
 
 def create(db: sqlite_utils.Database) -> None:
@@ -38,22 +36,22 @@ class EventTable:
         self._written_revision = 0
         self._committed_revision = 0
 
-    def write(self, connection: StoreConnection, history: History, count: int = limits.EVENTS_RETAINED) -> int:
+    def write(self, database: Database, history: History, count: int = limits.EVENTS_RETAINED) -> int:
         """Write up to `count` new events and return the approximate number of bytes added to the write-ahead log."""
         events = history.after(self._written_revision)[:count]
         if not events:
             return 0
         rows = [_encode_row(events[start : start + EVENTS_PER_ROW]) for start in range(0, len(events), EVENTS_PER_ROW)]
-        connection.executemany(_UPSERT, rows)
+        database.put_many(_EVENTS, rows)
         self._written_revision = events[-1].revision
-        connection.execute(_DELETE_UPTO, (self._written_revision - limits.EVENTS_RETAINED,))
+        database.delete_upto(_EVENTS, self._written_revision - limits.EVENTS_RETAINED)
         return sum(len(data) for _, _, data, _ in rows)
 
-    def replace(self, connection: StoreConnection, history: History) -> None:
+    def replace(self, database: Database, history: History) -> None:
         """Replace the table's contents with the events in `history`."""
-        connection.execute(_DELETE_ALL)
+        database.clear(_EVENTS)
         self._written_revision = 0
-        self.write(connection, history)
+        self.write(database, history)
 
     def on_commit(self) -> None:
         self._committed_revision = self._written_revision
@@ -61,14 +59,15 @@ class EventTable:
     def on_rollback(self) -> None:
         self._written_revision = self._committed_revision
 
-    def load(self, connection: StoreConnection, history: History, revision: int) -> None:
+    def load(self, database: Database, history: History, revision: int) -> None:
         """Restore `history` for a state that was saved at `revision`."""
         events: list[Event] = []
-        for row in connection.execute(_SELECT_ALL).fetchall():
-            batch = _decode_row(row)
-            if not batch:  # corrupt row: discard all earlier events too
-                events.clear()
-            events += batch
+        with closing(database.rows(_EVENTS)) as rows:
+            for row in rows:
+                batch = _decode_row(row)
+                if not batch:  # corrupt row: discard all earlier events too
+                    events.clear()
+                events += batch
         history.restore(events, revision)
         self._written_revision = self._committed_revision = revision
 
@@ -78,7 +77,7 @@ def _encode_row(events: list[Event]) -> tuple[int, int, bytes, int]:
     return (*columns, checksum(*columns))
 
 
-def _decode_row(row: tuple[int, int, bytes, int]) -> list[Event]:
+def _decode_row(row: Row) -> list[Event]:
     """Return the events in a row, or an empty list if the row is corrupt."""
     *columns, stored_checksum = row
     if checksum(*columns) != stored_checksum:

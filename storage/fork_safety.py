@@ -51,8 +51,12 @@ class ForkSafeCursor(sqlite3.Cursor):
         self.connection.call_lock.release()
 
     def execute(self, statement: str, parameters: Any = (), /) -> Self:
-        with self:
-            return super().execute(statement, parameters)
+        with self.connection.call_lock:  # hot path: `with self` would cost two more calls for each statement
+            try:
+                return super().execute(statement, parameters)
+            except BaseException:
+                super().close()
+                raise
 
     def executemany(self, statement: str, rows: Iterable[Any], /) -> Self:
         with self:

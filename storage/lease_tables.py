@@ -27,12 +27,12 @@ from ..core.wire.resources import Resource
 from . import event_table
 from .database import (
     PAGE_BYTES,
+    Database,
     DatabaseClient,
     Owner,
     Store,
-    StoreConnection,
+    Table,
     append_checksum,
-    build_upsert,
     checksum,
     define_schema,
     strip_defaults,
@@ -171,15 +171,13 @@ def m006_byte_quotas(db: sqlite_utils.Database) -> None:
 
 
 class _HeaderCodec:
-    """SQL statements and row encoding for the header table."""
+    """Row encoding for the header table."""
 
     def __init__(self, added: dict[str, int | str]) -> None:
         self._added = tuple(added)
-        self.defaults = tuple(added.values())
-        self.columns = (*_HEADER_COLUMNS, *added)
-        self.upsert_sql = build_upsert("header", (*self.columns, "checksum"))
+        self.table = Table("header", (*_HEADER_COLUMNS, *added), tuple(added.values()))
 
-    def write(self, connection: StoreConnection, state: StateMachine, snapshot_upto: int, rows_sum: int) -> None:
+    def write(self, database: Database, state: StateMachine, snapshot_upto: int, rows_sum: int) -> None:
         header = state.header
         columns = (
             1,
@@ -197,7 +195,7 @@ class _HeaderCodec:
             snapshot_upto,
             *[_CONVERTERS.get(name, _IDENTITY)[0](getattr(header, name)) for name in self._added],
         )
-        connection.execute(self.upsert_sql, append_checksum(columns, self.defaults))
+        database.put(self.table, append_checksum(columns, self.table.defaults))
 
     def decode_added(self, columns: Sequence[Any]) -> list[Any]:
         """Decode the columns added by later state versions."""
@@ -205,17 +203,13 @@ class _HeaderCodec:
 
 
 class _TableCodec:
-    """SQL statements and row encoding for one record type."""
+    """Row encoding for one record type."""
 
     def __init__(self, name: str, added: dict[str, int | str]) -> None:
         columns = (*_RECORD_COLUMNS[name], *added)
         self._defaults = tuple(added.values())
         self.name = name
-        self.upsert_sql = build_upsert(name, (*columns, "checksum"))
-        self.delete_sql = f"DELETE FROM {name} WHERE {columns[0]} = ?"  # noqa: S608
-        self.delete_all_sql = f"DELETE FROM {name}"  # noqa: S608
-        names = ", ".join(f'"{column}"' for column in columns)
-        self.select_all_sql = f"SELECT {names}, checksum FROM {name} ORDER BY {columns[0]}"  # noqa: S608
+        self.table = Table(name, columns, self._defaults)
         self._record_class: type = RECORD_KINDS[name]
         self._get_fields = attrgetter(*columns)
         self._converters = [
@@ -251,7 +245,7 @@ class _Format:
 
     def __init__(self, added: dict[str, dict[str, int | str]]) -> None:
         self.header = _HeaderCodec(added.get("header", {}))
-        self.tables = [_TableCodec(name, added.get(name, {})) for name in RECORD_KINDS]
+        self.records = [_TableCodec(name, added.get(name, {})) for name in RECORD_KINDS]
 
 
 _FORMATS: Final = {
@@ -295,9 +289,9 @@ class LeaseTables(DatabaseClient):
     def create(cls, store: Store, owner: Owner) -> None:
         """Durably create empty lease tables for `owner`."""
         with closing(store.create(SCHEMA, owner)) as database:
-            with database.transaction as connection:
+            with database.transaction:
                 database.write_owner(owner)
-                _FORMATS[database.pending_migration].header.write(connection, StateMachine(), 0, 0)
+                _FORMATS[database.pending_migration].header.write(database, StateMachine(), 0, 0)
             database.checkpoint()
 
     def load(self) -> StateMachine:
@@ -308,9 +302,9 @@ class LeaseTables(DatabaseClient):
         header, expected_count, expected_sum = self._read_header()
         self._reset_checksums()
         records_by_kind: list[list[Any]] = []
-        for table in self._format.tables:
-            with database.reading(), closing(database.connection.execute(table.select_all_sql)) as rows:
-                records_by_kind.append([self._decode_record(table, row) for row in rows])
+        for codec in self._format.records:
+            with database.reading(), closing(database.rows(codec.table)) as rows:
+                records_by_kind.append([self._decode_record(codec, row) for row in rows])
         actual_count = sum(map(len, records_by_kind))
         if actual_count != expected_count:
             raise database.corruption_error(f"it has {actual_count} records, but its header specifies {expected_count}")
@@ -322,7 +316,7 @@ class LeaseTables(DatabaseClient):
             raise database.corruption_error(str(error)) from error
         if database.upgraded:
             with database.reading():
-                self._events.load(database.connection, self._state.history, header.revision)
+                self._events.load(database, self._state.history, header.revision)
         return self._state
 
     def save(self, state: StateMachine) -> None:
@@ -336,11 +330,11 @@ class LeaseTables(DatabaseClient):
         """
         self._require_loaded(state)
         self._upgrade_if_needed(state)
-        with self._database.transaction as connection:
-            self._write_changes(connection, state, state.count_changes())
+        with self._database.transaction:
+            self._write_changes(state, state.count_changes())
             if self._database.upgraded:
-                self._uncommitted_bytes += self._events.write(connection, state.history)
-            self._format.header.write(connection, state, self.snapshot_upto, self._rows_sum)
+                self._uncommitted_bytes += self._events.write(self._database, state.history)
+            self._format.header.write(self._database, state, self.snapshot_upto, self._rows_sum)
         bytes_committed = self._uncommitted_bytes + 4 * PAGE_BYTES
         self._events.on_commit()
         self._clear_uncommitted()
@@ -354,10 +348,10 @@ class LeaseTables(DatabaseClient):
         """
         self._require_loaded(state)
         self._upgrade_if_needed(state)
-        with self._database.uncommitted as connection:
-            self._uncommitted.append(self._write_changes(connection, state, count))
+        with self._database.uncommitted:
+            self._uncommitted.append(self._write_changes(state, count))
             if self._database.upgraded:
-                self._uncommitted_bytes += self._events.write(connection, state.history, count)
+                self._uncommitted_bytes += self._events.write(self._database, state.history, count)
 
     def replace(self, state: StateMachine) -> None:
         """Replace the contents with a state restored from a snapshot. As in `save`, storage errors are fatal."""
@@ -365,46 +359,46 @@ class LeaseTables(DatabaseClient):
         self._upgrade_if_needed(state)
         self._reset_checksums()
         state_tables = state.tables
-        with self._database.transaction as connection:
-            for table in self._format.tables:
-                connection.execute(table.delete_all_sql)
-                connection.executemany(table.upsert_sql, self._encode_rows(table, state_tables[table.name].records()))
+        with self._database.transaction:
+            for codec in self._format.records:
+                self._database.clear(codec.table)
+                self._database.put_many(codec.table, self._encode_rows(codec, state_tables[codec.name].records()))
             if self._database.upgraded:
-                self._events.replace(connection, state.history)
-            self._format.header.write(connection, state, state.applied_upto, self._rows_sum)
+                self._events.replace(self._database, state.history)
+            self._format.header.write(self._database, state, state.applied_upto, self._rows_sum)
         self._events.on_commit()
         self.snapshot_upto = state.applied_upto
         self._state = state
         state.clear_changes()
         self._database.checkpoint()
 
-    def _write_changes(self, connection: StoreConnection, state: StateMachine, count: int) -> dict[str, list[int]]:
+    def _write_changes(self, state: StateMachine, count: int) -> dict[str, list[int]]:
         """Write the current values of up to `count` changed records, and return their IDs by table."""
         changes = state.take_changes(count)
         state_tables = state.tables
-        for table in self._format.tables:
+        for codec in self._format.records:
             upserts, deletes = [], []
-            get_record, checksums = state_tables[table.name].record, self._checksums[table.name]
-            for record_id in changes[table.name]:
+            get_record, checksums = state_tables[codec.name].record, self._checksums[codec.name]
+            for record_id in changes[codec.name]:
                 record = get_record(record_id)
                 if record is not None:
-                    upserts.append(row := table.encode(record))
-                    self._update_checksum(table, record_id, row[-1])
-                    self._uncommitted_bytes += table.estimate_size(row)
+                    upserts.append(row := codec.encode(record))
+                    self._update_checksum(codec, record_id, row[-1])
+                    self._uncommitted_bytes += codec.estimate_size(row)
                 elif record_id in checksums:  # skip records that were never saved, as is the case for most claims
-                    deletes.append((record_id,))
-                    self._update_checksum(table, record_id, None)
+                    deletes.append(record_id)
+                    self._update_checksum(codec, record_id, None)
                     self._uncommitted_bytes += ROW_BYTES
             if deletes:
-                connection.executemany(table.delete_sql, deletes)
+                self._database.delete_many(codec.table, deletes)
             if upserts:
-                connection.executemany(table.upsert_sql, upserts)
+                self._database.put_many(codec.table, upserts)
         return changes
 
-    def _encode_rows(self, table: _TableCodec, records: Iterable[Any]) -> Iterator[tuple[Any, ...]]:
+    def _encode_rows(self, codec: _TableCodec, records: Iterable[Any]) -> Iterator[tuple[Any, ...]]:
         for record in records:
-            row = table.encode(record)
-            self._update_checksum(table, row[0], row[-1])
+            row = codec.encode(record)
+            self._update_checksum(codec, row[0], row[-1])
             yield row
 
     def _rollback_uncommitted(self) -> None:
@@ -436,9 +430,9 @@ class LeaseTables(DatabaseClient):
         self._checksums = {name: {} for name in RECORD_KINDS}
         self._rows_sum = 0
 
-    def _update_checksum(self, table: _TableCodec, record_id: int, row_checksum: int | None) -> None:
+    def _update_checksum(self, codec: _TableCodec, record_id: int, row_checksum: int | None) -> None:
         """Update a row's contribution to the checksum total. Pass None for a deleted row."""
-        checksums = self._checksums[table.name]
+        checksums = self._checksums[codec.name]
         self._rows_sum -= checksums.pop(record_id, 0)
         if row_checksum is not None:
             self._rows_sum += row_checksum
@@ -447,7 +441,7 @@ class LeaseTables(DatabaseClient):
     def _read_header(self) -> tuple[StateHeader, int, int]:
         """Return the header, the row count and the checksum total. Also sets `snapshot_upto`."""
         codec = self._format.header
-        row = self._database.read_single_row("header", codec.columns, codec.defaults)
+        row = self._database.read_single_row(codec.table)
         if row is None:
             raise self._database.corruption_error("it has no header")
         base, added = row[: len(_HEADER_COLUMNS)], row[len(_HEADER_COLUMNS) :]
@@ -458,10 +452,10 @@ class LeaseTables(DatabaseClient):
         )
         return header, rows, rows_sum
 
-    def _decode_record(self, table: _TableCodec, row: tuple[Any, ...]) -> Any:
+    def _decode_record(self, codec: _TableCodec, row: tuple[Any, ...]) -> Any:
         try:
-            record = table.decode(row)
+            record = codec.decode(row)
         except (Malformed, ValueError, TypeError) as error:
-            raise self._database.corruption_error(f"row {row[0]} of {table.name} is invalid: {error}") from error
-        self._update_checksum(table, row[0], row[-1])
+            raise self._database.corruption_error(f"row {row[0]} of {codec.name} is invalid: {error}") from error
+        self._update_checksum(codec, row[0], row[-1])
         return record

@@ -22,11 +22,12 @@ from psycopg.pq import TransactionStatus
 
 from ..core.errors import ForeignDatabase, LessorError
 from .commit_marks import CommitMarks
-from .database import Database, Owner, Schema, StoreCursor
+from .database import DISPLAY_NAMES, Owner, Schema
 from .failures import StorageFailed, StorageForbidden, data_loss_error, replacement_advice, translate_os_error
 from .migrations import column_defaults, expected_layout, is_upgraded
 from .postgresql_types import register_types
 from .postgresql_url import PostgresqlUrl
+from .sql import SqlCursor, SqlDatabase
 
 LOCK_TIMEOUT_S: Final = 5
 """How long to wait for a lock, such as one held by a session that is shutting down."""
@@ -35,7 +36,6 @@ LOCK_CLASS: Final = 0x6C657373
 """Separates lessor's advisory locks from those of other applications."""
 
 LOCK_IDS: Final = {"journal": 1, "leases": 2}
-_DISPLAY_NAMES: Final = {"journal": "the journal", "leases": "the lease state"}
 
 _CONNECT_DEFAULTS: Final = {
     "connect_timeout": 10,
@@ -122,8 +122,11 @@ class PostgresqlStore:
     def open(self, schema: Schema, owner: Owner) -> "PostgresqlDatabase":
         return PostgresqlDatabase(self._url, schema, owner, self._marks)
 
+    def close(self) -> None:
+        """Do nothing: each database has its own connection."""
 
-class PostgresqlDatabase(Database):
+
+class PostgresqlDatabase(SqlDatabase):
     """One schema in the database, accessed through a connection that holds the schema's advisory lock."""
 
     driver_errors = (psycopg.Error, UnicodeDecodeError, OSError)  # OSError comes from `CommitMarks`
@@ -137,7 +140,7 @@ class PostgresqlDatabase(Database):
         In addition to the errors listed in `Store.open`, this raises `ForeignDatabase` if commits have been lost, and
         `StorageFailed` if another process holds the lock.
         """
-        super().__init__(f"{_DISPLAY_NAMES[schema.kind]} in {url}", schema, owner.node)
+        super().__init__(f"{DISPLAY_NAMES[schema.kind]} in {url}", schema, owner.node)
         self._marks = marks
         self._commit_count = 0
         self._pipeline = ExitStack()
@@ -348,12 +351,12 @@ class PostgresqlDatabase(Database):
 
 
 class _QmarkConnection:
-    """Adapts a psycopg connection to `StoreConnection`, whose statements use `?` placeholders."""
+    """Adapts a psycopg connection to `SqlConnection`, whose statements use `?` placeholders."""
 
     def __init__(self, session: "psycopg.Connection[Any]") -> None:
         self._session = session
 
-    def execute(self, statement: str, parameters: Sequence[Any] = ()) -> StoreCursor:
+    def execute(self, statement: str, parameters: Sequence[Any] = ()) -> SqlCursor:
         return self._session.cursor(binary=True).execute(_convert_placeholders(statement), parameters)
 
     def executemany(self, statement: str, rows: Iterable[Sequence[Any]]) -> None:

@@ -19,8 +19,8 @@ from ..core.state.machine import StateMachine
 from ..core.wire.messages import Learn, Watermark
 from . import journal, lease_tables
 from .database import Owner
+from .directory import CLUSTER, read_lock_holder
 from .directory import SCHEMA as NODE_SCHEMA
-from .directory import read_lock_holder
 from .postgresql_url import PostgresqlUrl
 from .sqlite import SqliteDatabase, SqliteStore
 from .write_ahead_log import wal_path
@@ -141,7 +141,7 @@ def _copy_databases(path: Path, scratch: Path, url: PostgresqlUrl | None) -> Non
 def _read_identity(path: Path) -> tuple[Owner, tuple[int, ...]]:
     """Return the directory's owner and the cluster's initial members (empty if this node does not know them)."""
     with closing(SqliteDatabase(path, NODE_SCHEMA, UNKNOWN_NODE)) as database:
-        owner, row = database.read_owner(), database.read_single_row("cluster", ("id", "members", "roster_sum"))
+        owner, row = database.read_owner(), database.read_single_row(CLUSTER)
     if owner is None or row is None:
         raise UnusableNode(f"{path} is empty: its node has never started")
     return owner, tuple(json.loads(row[1]))
