@@ -1,1 +1,1 @@
-"""A node's durable storage: its identity, its Paxos journal and its lease state, in SQLite or PostgreSQL."""
+"""A node's durable storage: its identity, Paxos journal and lease state, in SQLite, PostgreSQL or a key-value store."""

@@ -220,19 +220,16 @@ class Database(ABC):
     def upgrade(self) -> None:
         """Apply the next group of deferred migrations. Older releases cannot open the database afterwards."""
 
-    @abstractmethod
-    def check_integrity(self) -> None:
+    def check_integrity(self) -> None:  # noqa: B027 - optional: only SQLite needs this
         """Verify the backend's own structures, which row checksums do not cover."""
 
     def probe(self) -> None:  # noqa: B027 - optional: a local disk can only be probed by writing to it
         """Make a round trip to the backend, so that a hung store is noticed even while the cluster is idle."""
 
-    @abstractmethod
-    def maybe_checkpoint(self, bytes_committed: int) -> None:
+    def maybe_checkpoint(self, bytes_committed: int) -> None:  # noqa: B027 - optional: only SQLite needs this
         """Account for the approximate size of a commit, and checkpoint once enough data has accumulated."""
 
-    @abstractmethod
-    def checkpoint(self) -> None:
+    def checkpoint(self) -> None:  # noqa: B027 - optional: only SQLite needs this
         """Checkpoint the write-ahead log now, typically after a large transaction."""
 
     @abstractmethod

@@ -1,6 +1,6 @@
 """A node's data directory: its identity, process lock and roster of peers, and the checks for missing files.
 
-The directory contains `lock`, `node.db`, `journal.db` and `leases.db`; the last two may live in PostgreSQL instead.
+The directory contains `lock`, `node.db`, `journal.db` and `leases.db`; the last two may be in another store instead.
 Every database records the directory's incarnation, a random number chosen when the directory was created. This makes it
 possible to detect a database that was lost or copied from another directory. It also reveals when a peer has lost its
 directory and come back with an empty one, because that peer then has a new incarnation.
@@ -13,7 +13,7 @@ import secrets
 import threading
 import weakref
 from collections.abc import Iterable, Mapping
-from contextlib import closing
+from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Self
@@ -26,9 +26,12 @@ from .database import Owner, Store, Table, append_checksum, checksum, define_sch
 from .failures import DirectoryInUse, StorageFailed, data_loss_error, translate_os_error
 from .fsync import sync_directory
 from .journal import Journal
+from .key_value import KeyValueBackend
 from .lease_tables import LeaseTables
 from .postgresql_url import PostgresqlUrl
 from .sqlite import SqliteDatabase, SqliteStore
+from .store_files import MARKS_FILE, describe_store_mismatch
+from .store_spec import CustomStore, StoreSpec, resolve_store
 
 JOINED, CHANGED = "[]", "{}"
 """Sentinels that replace the member list if the node joined a running cluster or the membership has changed.
@@ -62,7 +65,7 @@ class DataDirectory:
     """An open data directory, locked against other processes until it is closed."""
 
     def __init__(
-        self, path: Path | str, identity: Identity, *, joins: bool = False, store: PostgresqlUrl | None = None
+        self, path: Path | str, identity: Identity, *, joins: bool = False, store: StoreSpec | None = None
     ) -> None:
         """Open the directory, creating it if necessary.
 
@@ -70,9 +73,11 @@ class DataDirectory:
             path: the location of the directory.
             identity: the node that must own it.
             joins: if True and the directory is new, the node does not vote until a log entry makes it a member.
-            store: an external database for the journal and the lease state.
+            store: where to keep the journal and the lease state instead of SQLite: a string as for `--store`, or the
+                factory of a key-value store.
 
         Raises:
+            BadRequest: `store` is invalid or cannot be loaded.
             ForeignDatabase: the directory is in use by another process, belongs to another node, cluster or member
                 list, was written by a newer release, or is missing a file. The message names the file and the remedy.
             Corrupt: `node.db` is corrupt.
@@ -83,6 +88,7 @@ class DataDirectory:
         self._is_joining = joins
         self._node_db = self.path / "node.db"
         self._write_lock = threading.Lock()
+        resolved_store = resolve_store(store)  # first, so that a typo leaves nothing behind
         try:
             if not self._node_db.exists():
                 self.check_for_misplaced_files()
@@ -91,24 +97,18 @@ class DataDirectory:
         except OSError as error:
             raise translate_os_error(error, self.path) from error
         _open_directories.add(self)
-        try:
-            self._store = self._select_store(store)
-            self._database = self._open_node_db()
-            try:
-                self._owner = self._load_or_create_owner()
-                self._verify_members()
-                self._roster = self._read_roster()
-                if not self._roster:
-                    self._create_databases()
-                self.open_journal().close()  # opening a database verifies it
-                self.open_lease_tables().close()
-            except BaseException:
-                self._database.close()
-                raise
-        except BaseException:
-            _open_directories.discard(self)
-            os.close(self._lock_fd)
-            raise
+        with ExitStack() as cleanup:
+            cleanup.callback(self._release_lock)
+            self._store = cleanup.enter_context(closing(self._open_store(resolved_store)))
+            self._database = cleanup.enter_context(closing(self._open_node_db()))
+            self._owner = self._load_or_create_owner()
+            self._verify_members()
+            self._roster = self._read_roster()
+            if not self._roster:
+                self._create_databases()
+            self.open_journal().close()  # opening a database verifies it
+            self.open_lease_tables().close()
+            self._cleanup = cleanup.pop_all()
 
     def check_for_misplaced_files(self) -> None:
         """Raise `ForeignDatabase` if a subdirectory holds a node's files, as after `cp -r` into an existing directory.
@@ -122,23 +122,23 @@ class DataDirectory:
                     f"directory, or move its files up into {self.path}. If they are not needed, move them elsewhere"
                 )
 
-    def _select_store(self, url: PostgresqlUrl | None) -> Store:
+    def _open_store(self, store: PostgresqlUrl | CustomStore | None) -> Store:
         """Return the storage backend. A directory can never switch backends."""
-        sqlite_store, marks_path = SqliteStore(self.path), self.path / "commits"
-        if url is None:
-            if marks_path.exists():
-                raise ForeignDatabase(
-                    f"{self.path} belongs to a node whose journal is in a PostgreSQL database; pass its URL in --store"
-                )
+        if mismatch := describe_store_mismatch(self.path, store):
+            raise ForeignDatabase(mismatch)
+        sqlite_store = SqliteStore(self.path)
+        if store is None:
             return sqlite_store
         if sqlite_store.is_initialized():
             raise ForeignDatabase(
                 f"{self.path} already contains a journal, which cannot be moved to --store; start the node without "
-                '--store, or replace it with a node that has an empty directory (docs/operations.md, "PostgreSQL")'
+                '--store, or replace it with a node that has an empty directory (docs/operations.md, "A lost node")'
             )
+        if isinstance(store, CustomStore):
+            return KeyValueBackend(store, self.path, self.identity.node)
         from .postgresql import PostgresqlStore  # noqa: PLC0415 - psycopg is optional
 
-        return PostgresqlStore(url, marks_path, self.identity.node)
+        return PostgresqlStore(store, self.path / MARKS_FILE, self.identity.node)
 
     @property
     def incarnation(self) -> int:
@@ -283,9 +283,11 @@ class DataDirectory:
     def close(self) -> None:
         """Release the directory. Close the journal and the lease tables first. Idempotent."""
         if self._lock_fd >= 0:
-            self._database.close()
-            _open_directories.discard(self)
-            self.close_lock_file()
+            self._cleanup.close()
+
+    def _release_lock(self) -> None:
+        _open_directories.discard(self)
+        self.close_lock_file()
 
     def close_lock_file(self) -> None:
         """Close this process's descriptor for the lock file."""

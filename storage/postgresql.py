@@ -335,15 +335,6 @@ class PostgresqlDatabase(SqlDatabase):
             return self.corruption_error(message)
         return StorageFailed(f"{cause} ({type(error).__name__}); the node is shutting down and must be restarted")
 
-    def check_integrity(self) -> None:
-        """Do nothing: rows have checksums, and the server verifies its own structures."""
-
-    def maybe_checkpoint(self, bytes_committed: int) -> None:
-        """Do nothing: the server manages its own write-ahead log."""
-
-    def checkpoint(self) -> None:
-        """Do nothing: the server checkpoints and vacuums on its own."""
-
     def close(self) -> None:
         """Close the connection, which releases the advisory lock. Idempotent."""
         self.rollback()

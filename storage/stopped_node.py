@@ -1,14 +1,15 @@
 """Reads a stopped node's state for a backup, without modifying its directory or database.
 
 Opening a store writes to it: SQLite recovers its write-ahead log, and both backends run migrations. The databases are
-therefore copied first, and the copies are opened with all the checks that a starting node would run.
+therefore copied first, and the copies are opened with all the checks that a starting node would run. A key-value store
+is opened on a copy of its subdirectory, and is only read.
 """
 
 import fcntl
 import json
 import shutil
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -18,11 +19,14 @@ from ..core.paxos.learner import Learner
 from ..core.state.machine import StateMachine
 from ..core.wire.messages import Learn, Watermark
 from . import journal, lease_tables
-from .database import Owner
+from .database import Owner, Store
 from .directory import CLUSTER, read_lock_holder
 from .directory import SCHEMA as NODE_SCHEMA
+from .key_value import KeyValueBackend
 from .postgresql_url import PostgresqlUrl
 from .sqlite import SqliteDatabase, SqliteStore
+from .store_files import MARKS_FILE, NAME_FILE, STORE_DIRECTORY, describe_store_mismatch
+from .store_spec import CustomStore, StoreSpec, resolve_store
 from .write_ahead_log import wal_path
 
 SCHEMAS: Final = (journal.SCHEMA, lease_tables.SCHEMA)
@@ -44,24 +48,24 @@ class StoppedNode:
     warnings: tuple[str, ...]
 
 
-def read_stopped_node(path: Path, scratch: Path, url: PostgresqlUrl | None = None) -> StoppedNode:
+def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None) -> StoppedNode:
     """Load the lease tables, and apply the later entries that the journal records as chosen.
 
     Args:
         path: the data directory.
         scratch: an empty directory for the copies.
-        url: the node's external database. Ignored if the journal is in the directory.
+        store: the node's `--store`. Ignored if the journal is in the directory.
 
     Raises:
-        BadRequest: `path` is not a data directory, or `url` is required but missing.
+        BadRequest: `path` is not a data directory, or `store` is missing, of the wrong kind, or cannot be loaded.
         UnusableNode: the node is running or has no state, or its data is corrupt or unreadable.
         OSError: a file cannot be read or copied.
     """
     require_data_directory(path)
-    if not (path / "commits").exists():
-        url = None
-    elif url is None:
-        raise BadRequest(f"{path} belongs to a node whose journal is in a PostgreSQL database; pass its URL in --store")
+    spec = resolve_store(store) if any((path / name).exists() for name in (MARKS_FILE, NAME_FILE)) else None
+    if mismatch := describe_store_mismatch(path, spec):
+        raise BadRequest(mismatch)
+    url = spec if isinstance(spec, PostgresqlUrl) else None
 
     def describe(error: LessorError) -> str:
         """Reword an error to name the original, not the copy. Drop the remedy, which is meant for a starting node."""
@@ -71,24 +75,31 @@ def read_stopped_node(path: Path, scratch: Path, url: PostgresqlUrl | None = Non
         return text.replace(str(scratch), str(path))
 
     with _lock_directory(path):
-        _copy_databases(path, scratch, url)
+        _copy_databases(path, scratch, spec)
     warnings = []
     if (path / "refused").exists():
         reason = (path / "refused").read_text(encoding="utf-8", errors="replace").partition(". ")[0]
         warnings.append(f"this node refuses to start, and its state may be stale: {reason}")
-    try:
-        owner, initial_members = _read_identity(scratch / "node.db")
-        with lease_tables.LeaseTables(SqliteStore(scratch), owner) as tables:
-            state = tables.load()
-    except LessorError as error:
-        raise UnusableNode(f"{describe(error)}. Use another node's data or an earlier backup") from error
-    try:
-        with journal.Journal(SqliteStore(scratch), owner) as journal_copy:
-            contents = journal_copy.load()
-    except LessorError as error:  # on their own, the lease tables are still a valid earlier state of the cluster
-        warnings.append(f"only the lease tables were backed up, because {describe(error)}")
-    else:
-        _replay(state, contents, owner.node, initial_members)
+    with ExitStack() as stack:
+        try:
+            owner, initial_members = _read_identity(scratch / "node.db")
+            backend: Store = SqliteStore(scratch)
+            if isinstance(spec, CustomStore):
+                backend = stack.enter_context(closing(KeyValueBackend(spec, scratch, owner.node, read_only=True)))
+            with lease_tables.LeaseTables(backend, owner) as tables:
+                state = tables.load()
+        except BadRequest:
+            raise
+        except LessorError as error:
+            remedy = "Check --store, or use" if isinstance(spec, CustomStore) else "Use"
+            raise UnusableNode(f"{describe(error)}. {remedy} another node's data or an earlier backup") from error
+        try:
+            with journal.Journal(backend, owner) as journal_copy:
+                contents = journal_copy.load()
+        except LessorError as error:  # on their own, the lease tables are still a valid earlier state of the cluster
+            warnings.append(f"only the lease tables were backed up, because {describe(error)}")
+        else:
+            _replay(state, contents, owner.node, initial_members)
     if not state.applied_upto:
         details = "".join(f" ({warning})" for warning in warnings)
         raise UnusableNode(f"node {owner.node} in {path} has no state to save{details}; use another node's data")
@@ -126,16 +137,30 @@ def _lock_directory(path: Path) -> Iterator[None]:
         yield
 
 
-def _copy_databases(path: Path, scratch: Path, url: PostgresqlUrl | None) -> None:
-    for schema in (NODE_SCHEMA, *(() if url else SCHEMAS)):
+def _copy_databases(path: Path, scratch: Path, store: PostgresqlUrl | CustomStore | None) -> None:
+    for schema in (NODE_SCHEMA, *(() if store else SCHEMAS)):
         database = path / f"{schema.kind}.db"
         for file in (database, wal_path(database)):  # after a crash, the latest commits exist only in the log
             if file.exists():
                 shutil.copyfile(file, scratch / file.name)
-    if url:
+    if isinstance(store, CustomStore):
+        shutil.copyfile(path / NAME_FILE, scratch / NAME_FILE)
+        if (path / STORE_DIRECTORY).exists():
+            _copy_tree(path / STORE_DIRECTORY, scratch / STORE_DIRECTORY)
+    elif store:
         from .postgresql_copy import copy_to_sqlite  # noqa: PLC0415 - psycopg is optional
 
-        copy_to_sqlite(url, SCHEMAS, scratch)
+        copy_to_sqlite(store, SCHEMAS, scratch)
+
+
+def _copy_tree(source: Path, target: Path) -> None:
+    """Copy a directory. Unlike `shutil.copytree`, this makes the copy writable even if the original is not."""
+    target.mkdir(mode=0o700)
+    for entry in source.iterdir():
+        if entry.is_dir():
+            _copy_tree(entry, target / entry.name)
+        elif entry.is_file():
+            shutil.copyfile(entry, target / entry.name)
 
 
 def _read_identity(path: Path) -> tuple[Owner, tuple[int, ...]]:

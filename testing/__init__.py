@@ -15,8 +15,17 @@ if TYPE_CHECKING:
     from .cluster import Cluster
     from .launcher import ClusterFailed
     from .shared_node import share_node
+    from .store_contract import StoreContract, check_store
 
-__all__ = ["Cluster", "ClusterFailed", "share_node"]
+__all__ = ["Cluster", "ClusterFailed", "StoreContract", "check_store", "share_node"]
+
+_MODULES = {
+    "Cluster": ".cluster",
+    "ClusterFailed": ".cluster",
+    "StoreContract": ".store_contract",
+    "check_store": ".store_contract",
+    "share_node": ".shared_node",  # the only one that depends on pytest
+}
 
 
 def __getattr__(name: str) -> Any:
@@ -24,8 +33,7 @@ def __getattr__(name: str) -> Any:
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     try:
-        # Only `share_node` depends on pytest.
-        module = import_module(".shared_node" if name == "share_node" else ".cluster", __name__)
+        module = import_module(_MODULES[name], __name__)
     except ModuleNotFoundError as error:
         if error.name not in ("pykka", "sqlite_utils"):
             raise

@@ -9,7 +9,7 @@ from lessor.storage.directory import DataDirectory, Identity
 
 from ..support import postgres
 from .histories import ALICE
-from .stores import postgres_url
+from .stores import MemoryStore, lmdb_store, postgres_url
 
 
 @pytest.fixture
@@ -28,9 +28,13 @@ def server(postgres_host: str) -> str:
 
 @pytest.fixture
 def directory(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[DataDirectory]:
-    """An open data directory of node 1. `on_each_store` also runs the test against PostgreSQL."""
-    store = None
-    if getattr(request, "param", "sqlite") == "postgresql":
+    """An open data directory of node 1. `on_each_store` also runs the test against the other backends."""
+    store, backend = None, getattr(request, "param", "sqlite")
+    if backend == "memory":
+        store = MemoryStore().open
+    elif backend == "lmdb":
+        store = lmdb_store()
+    elif backend == "postgresql":
         store = postgres_url(request.getfixturevalue("server"))
         # these tests read the lease tables while they are open
         monkeypatch = request.getfixturevalue("monkeypatch")

@@ -159,7 +159,7 @@ def test_the_event_table_is_limited_to_the_retained_events(
             if state.applied_upto % 4 == 0:
                 tables.save(state)
         tables.save(state)
-        ((retained,),) = tables._database.connection.execute("SELECT sum(count) FROM events").fetchall()
+        retained = sum(count for _, count, _, _ in tables._database.rows(event_table._EVENTS))
     assert state.revision > 100
     assert 30 <= retained < 30 + 7
     assert all_events(load(directory)) == all_events(state)

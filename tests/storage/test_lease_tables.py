@@ -357,7 +357,8 @@ def test_names_in_any_script_are_stored_unchanged(directory: DataDirectory, rng:
         state.apply(1, Lead(Ballot(1, 1)))
         state.apply(2, Batch(Ballot(1, 1), 0, tuple(map(encode, commands))))
         tables.save(state)
-        column = [row[0] for row in tables._database.connection.execute("SELECT resources FROM claims")]
+        claims = next(codec.table for codec in tables._format.records if codec.name == "claims")
+        column = [row[claims.columns.index("resources")] for row in tables._database.rows(claims)]
         assert [json.loads(text) for text in column] == [[[[name], 0, 0, 0]] for name in names]
     loaded = load(directory)
     assert [claim.resources for claim in loaded.claims.records()] == resources

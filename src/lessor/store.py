@@ -1,0 +1,63 @@
+"""The interface for keeping a node's journal and lease state in a key-value store of your own. See docs/stores.md.
+
+Implement `KeyValueStore`, test it with `lessor.testing.StoreContract`, and pass its factory to `lessor serve --store`
+or `lessor.embedded(store=...)`. This module needs only the standard library.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Final, Protocol, TypeAlias
+
+__all__ = ["ENTRY_POINT_GROUP", "KEY_BYTES_MAX", "VALUE_BYTES_MAX", "KeyValueStore", "StoreConfig", "StoreFactory"]
+
+ENTRY_POINT_GROUP: Final = "lessor.stores"
+"""The entry point group in which a package registers its `StoreFactory`, so that `--store NAME` finds it."""
+
+KEY_BYTES_MAX: Final = 64
+"""The longest key that a store must accept. Keys consist of `a` to `z`, `0` to `9`, `/`, `-` and `_`."""
+
+VALUE_BYTES_MAX: Final = 8 * 1024 * 1024
+"""The largest value that a store must accept: a batch of events that all have the longest paths. Most values take a
+few hundred bytes."""
+
+
+class KeyValueStore(Protocol):
+    """An ordered map from bytes to bytes that belongs to one node.
+
+    The node makes one call at a time, but not always from the same thread. If a call raises an exception, the node
+    stops, and `close` is the only call that follows.
+    """
+
+    def read(self, start: bytes, stop: bytes, /) -> Iterable[tuple[bytes, bytes]]:
+        """Return the pairs with `start <= key < stop`, in bytewise order of their keys.
+
+        The result must reflect every commit that has returned. It is consumed before the next call.
+        """
+
+    def commit(self, batch: Mapping[bytes, bytes | None], /) -> None:
+        """Store each value under its key, and delete each key whose value is None, if it exists.
+
+        The batch must take effect completely or not at all, even if the process is killed or the power fails. Return
+        only once it would survive both. Never retry a failed sync; raise an exception instead.
+        """
+
+    def close(self) -> None:
+        """Release the store's resources. It is not called if the process is killed."""
+
+
+@dataclass(frozen=True, slots=True)
+class StoreConfig:
+    """What a node passes to a `StoreFactory`.
+
+    Attributes:
+        directory: an existing directory for the store's own files, inside the node's data directory.
+        options: the options that follow the store's name, as in `--store 'NAME?size=10&mode=fast'`.
+    """
+
+    directory: Path
+    options: Mapping[str, str] = field(default_factory=dict, repr=False)  # may hold passwords
+
+
+StoreFactory: TypeAlias = Callable[[StoreConfig], KeyValueStore]
+"""A class or function that opens a store, creating it if necessary. A node calls it once, when it starts."""
