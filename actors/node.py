@@ -29,7 +29,7 @@ from ..core.paxos.rollback import JournalRolledBack
 from ..core.wire.messages import HandOver
 from ..storage.directory import DataDirectory, Identity
 from ..storage.failures import replacement_advice
-from ..storage.postgresql_url import PostgresqlUrl
+from ..storage.store_spec import StoreSpec
 from ..transport.clock import now_ms
 from ..transport.feed import FeedPublisher
 from ..transport.ingress.admission import AdmissionControl
@@ -78,8 +78,8 @@ class NodeConfig:
     """If the data directory is empty, wait for `lessor init` or wait to be admitted to a running cluster."""
     keys: Path | None = None
     """A key directory. If set, all connections are encrypted and only known keys are accepted."""
-    store: PostgresqlUrl | None = None
-    """If set, the journal and the lease state are stored in this database rather than in `data`."""
+    store: StoreSpec | None = None
+    """If set, the journal and the lease state are kept in this store rather than in SQLite."""
 
 
 class Node:

@@ -91,11 +91,12 @@ def register(commands: "Commands[Parser]") -> None:
     parser.option("--data", metavar="DIR", parse=_parse_directory, required=True, help="this node's data directory")
     parser.option(
         "--store",
-        metavar="URL",
+        metavar="STORE",
         parse=parse_store_url,
         default_text="files in --data",
         redact=lambda text: str(parse_store_url(text)),
-        help="a dedicated PostgreSQL database for this node's journal and state: postgresql://user@host/database",
+        help="where to keep this node's journal and state: a dedicated PostgreSQL database, as "
+        "postgresql://user@host/database, or a key-value store, as NAME or module:factory, then ?key=value options",
     )
     parser.option(
         "--bind",
@@ -165,10 +166,10 @@ def _parse_directory(text: str) -> Path:
 
 
 def parse_store_url(text: str) -> Any:
-    from ...storage.postgresql_url import PostgresqlUrl
+    from ...storage.store_spec import parse_store
 
     try:
-        return PostgresqlUrl.parse(text)
+        return parse_store(text)
     except BadRequest as error:
         raise argparse.ArgumentTypeError(str(error)) from None
 
@@ -190,7 +191,8 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
         from ...actors.node import NodeConfig
         from ...actors.service import run_service
         from ...storage.failures import StorageFailed
-    if options.store:
+        from ...storage.postgresql_url import PostgresqlUrl
+    if isinstance(options.store, PostgresqlUrl):
         try:
             from ...storage import postgresql  # noqa: F401 - fails early if psycopg is missing
         except ModuleNotFoundError as error:

@@ -8,7 +8,7 @@ from pathlib import Path
 from ..support.project import PACKAGES
 
 # The contents of src/lessor besides the links: modules that users import, `python -m lessor`, and the type marker.
-ROOT_FILES = ("__init__.py", "__main__.py", "aio.py", "recipes.py", "py.typed")
+ROOT_FILES = ("__init__.py", "__main__.py", "aio.py", "recipes.py", "store.py", "py.typed")
 
 # The side-effect-free modules that core may import.
 PURE = frozenset(

@@ -131,7 +131,7 @@ def test_a_node_serves_after_every_kind_of_installation(
         installed = {str(path.relative_to(site / "lessor")) for path in (site / "lessor").rglob("*.py")}
         files = [path for package in PACKAGES for path in (checkout / package).rglob("*.py")]
         sources = {str(path.relative_to(checkout)) for path in files}
-        assert installed - {"__init__.py", "__main__.py", "aio.py", "recipes.py"} == sources
+        assert installed - {"__init__.py", "__main__.py", "aio.py", "recipes.py", "store.py"} == sources
         assert (site / "lessor" / "py.typed").exists()
     assert "lessor" in run(python.with_name("lessor"), "--version")
     assert run(python, "-c", ONE_LEASE) == "1\n"

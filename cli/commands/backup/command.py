@@ -73,11 +73,11 @@ def register(commands: "Commands[Parser]") -> None:
     )
     parser.option(
         "--store",
-        metavar="URL",
+        metavar="STORE",
         parse=parse_store_url,
         default_text="none",
         redact=lambda text: str(parse_store_url(text)),
-        help="with --from-data: the node's PostgreSQL database, if it uses one",
+        help="with --from-data: the node's --store, if it has one",
     )
     setup_cluster_command(parser, run)
 
@@ -120,8 +120,9 @@ def _back_up_cluster(options: argparse.Namespace, destination: Destination) -> B
 
 def _back_up_stopped_node(options: argparse.Namespace, destination: Destination) -> BackupHeader:
     with guard_server_import("lessor backup --from-data"):
+        from ....storage.postgresql_url import PostgresqlUrl
         from ....storage.stopped_node import UnusableNode, read_stopped_node, require_data_directory
-    if options.store and find_spec("psycopg") is None:
+    if isinstance(options.store, PostgresqlUrl) and find_spec("psycopg") is None:
         raise MissingExtra('psycopg is not installed; run: pip install "lessor[postgresql]"')
     data_dir = options.from_data
     try:
