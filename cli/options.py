@@ -1,23 +1,19 @@
 """Options shared by several commands, and the argument types that parse option values."""
 
 import argparse
-import math
-import re
 from collections.abc import Callable
 from typing import Any, Final
 
+from ..client.durations import parse_seconds
 from ..client.sync.client import Client, connect
-from ..core.endpoints import parse_list
+from ..core.endpoints import DEFAULT_PORT, parse_list
 from ..core.errors import BadRequest
 from ..core.wire.commands import DEFAULT_NAMESPACE
 from ..transport.ports import parse_host
 from .parser import Commands, Parser
 from .process import decode_argument
 
-DEFAULT_ENDPOINTS: Final = "tcp://127.0.0.1:7411"
-
-_UNITS: Final = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
-_DURATION: Final = re.compile(r"(\d+(?:\.\d+)?)\s*(ms|s|m|h|d|)")
+DEFAULT_ENDPOINTS: Final = f"tcp://127.0.0.1:{DEFAULT_PORT}"
 
 
 # --- argument types --------------------------------------------------------------------------------------------------
@@ -29,11 +25,10 @@ def duration(text: str) -> float:
     >>> [duration(text) for text in ("30", "1.5s", "250ms", "2m", "1h")]
     [30.0, 1.5, 0.25, 120.0, 3600.0]
     """
-    match = _DURATION.fullmatch(text.strip())
-    seconds = float(match[1]) * _UNITS[match[2]] if match else math.inf
-    if not math.isfinite(seconds):
+    seconds = parse_seconds(text)
+    if seconds is None:
         raise argparse.ArgumentTypeError(
-            f"must be a number of seconds or a duration like 250ms, 30s, 5m or 1h, got {text!r}"
+            f"must be a number of seconds or a duration like 250ms, 30s, 5m or 1h30m, got {text!r}"
         )
     return seconds
 
@@ -117,7 +112,7 @@ def add_endpoints(parser: Parser) -> None:
         parse=endpoint_list,
         default=[DEFAULT_ENDPOINTS],
         default_text=DEFAULT_ENDPOINTS,
-        help="comma-separated client endpoints of the nodes",
+        help=f"comma-separated client endpoints of the nodes, as HOST:PORT, or HOST for port {DEFAULT_PORT}",
     )
     parser.option(
         "--key",

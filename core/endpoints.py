@@ -1,6 +1,9 @@
 """Parses and validates endpoints, raising `BadRequest` for invalid ones.
 
 A node listens for clients on its base port and for its peers on the ports just above it.
+
+Everything that users type goes through `normalize`, which accepts the usual spellings. `parse` accepts only
+tcp://HOST:PORT. It validates replicated membership changes, so every release must accept exactly the same strings.
 """
 
 import itertools
@@ -12,8 +15,32 @@ from .effects import Role
 from .errors import BadRequest
 from .wire.codec import INT_MAX
 
-_HOST: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z._-]*|\[?[0-9A-Fa-f:.]+(%[0-9A-Za-z]+)?\]?")
+DEFAULT_PORT: Final = 7411
+
+_IP_ADDRESS: Final = re.compile(r"[0-9A-Fa-f:.]+(%[0-9A-Za-z]+)?")
+_HOST: Final = re.compile(rf"[0-9A-Za-z][0-9A-Za-z._-]*|\[?{_IP_ADDRESS.pattern}\]?")
 """A host name, or an IPv4 or IPv6 address. ZeroMQ rejects most other strings only when it tries to connect."""
+
+
+def normalize(text: str) -> str:
+    """Validate an endpoint such as `h1`, `h1:7411`, `[::1]:7411` or `TCP://h1:7411/`, and return it as tcp://HOST:PORT.
+
+    A string that already has this form is returned unchanged, because nodes compare it with stored endpoints.
+    """
+    text = text.strip()
+    if is_valid(text):
+        return text
+    scheme, separator, address = text.partition("://") if "://" in text else ("tcp", "", text)
+    address = address.removesuffix("/")
+    # A lone number is meant as a port, but the resolver would read it as an IPv4 address.
+    if scheme.lower() != "tcp" or not address or address.removeprefix(":").isdigit():
+        raise BadRequest(f"an endpoint must look like tcp://HOST:PORT, HOST:PORT or HOST, got {_quote(text)}")
+    if address.count(":") > 1 and _IP_ADDRESS.fullmatch(address) and not (separator and is_valid(f"tcp://{address}")):
+        raise BadRequest(f"an IPv6 address must be in brackets, as in [::1]:{DEFAULT_PORT}, got {_quote(text)}")
+    has_port = ":" in address and not address.endswith("]")
+    endpoint = f"tcp://{address}" if has_port else f"tcp://{address}:{DEFAULT_PORT}"
+    parse(endpoint)
+    return endpoint
 
 
 def parse(endpoint: str) -> tuple[str, int]:
@@ -45,17 +72,15 @@ def is_valid(endpoint: str) -> bool:
 
 
 def parse_list(endpoints: str) -> list[str]:
-    """Split and validate a non-empty, comma-separated list of endpoints."""
-    parsed = [endpoint.strip() for endpoint in endpoints.split(",") if endpoint.strip()]
+    """Split and normalize a non-empty, comma-separated list of endpoints."""
+    parsed = [normalize(endpoint) for endpoint in endpoints.split(",") if endpoint.strip()]
     if not parsed:
         raise BadRequest("specify at least one endpoint, such as tcp://127.0.0.1:7411")
-    for endpoint in parsed:
-        parse(endpoint)
     return parsed
 
 
 def parse_cluster(cluster: str) -> dict[int, str]:
-    """Parse `1=tcp://h1:7411,2=tcp://h2:7411` into endpoints by node ID."""
+    """Parse `1=tcp://h1:7411,2=h2` into normalized endpoints by node ID."""
     members: dict[int, str] = {}
     for part in cluster.split(","):
         node_text, equals, endpoint = part.strip().partition("=")
@@ -64,8 +89,7 @@ def parse_cluster(cluster: str) -> dict[int, str]:
             raise BadRequest(f"a member must look like 1=tcp://HOST:PORT, got {_quote(part.strip())}")
         if node in members:
             raise BadRequest(f"node {node} is listed twice")
-        parse(endpoint)
-        members[node] = endpoint.strip()
+        members[node] = normalize(endpoint)
     if len(members) > limits.NODES_MAX:
         raise BadRequest(f"a cluster must have at most {limits.NODES_MAX} nodes, got {len(members)}")
     check_overlap(members)

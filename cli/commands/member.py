@@ -5,7 +5,7 @@ import time
 from typing import Any, Final
 
 from ...client.status import ClusterStatus, change_member, query_status
-from ...core.endpoints import parse
+from ...core.endpoints import normalize
 from ...core.errors import BadRequest, LessorError
 from ...core.wire.requests import ChangeKind, ChangeMember, MemberStatus, StatusResponse
 from .. import exit_codes
@@ -61,6 +61,8 @@ lessor member replace 2 tcp://10.0.0.9:7411      at a new endpoint
 }
 """The one-line help, summary and examples of each subcommand."""
 
+OUTCOMES: Final = {"add": "added", "remove": "removed", "replace": "replaced", "update": "updated the address of"}
+
 NO_OP_REASONS: Final = {
     "add": "is already a member",
     "remove": "is not a member",
@@ -98,10 +100,9 @@ def register(commands: "Commands[Parser]") -> None:
 
 def _parse_endpoint(text: str) -> str:
     try:
-        parse(text)
+        return normalize(text)
     except BadRequest as error:
         raise argparse.ArgumentTypeError(str(error)) from None
-    return text.strip()
 
 
 def run(options: argparse.Namespace) -> int:
@@ -149,11 +150,15 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
             )
         progress.show(message)
         time.sleep(POLL_INTERVAL_S)
-    if status.epoch == initial_epoch:
+    is_changed = status.epoch != initial_epoch
+    if not is_changed:
         print_error(command, f"nothing to do: node {options.node} {NO_OP_REASONS[options.kind]}")
         for hint in describe_non_members(poll_members(endpoints)):  # the user may have meant a different change
             print_error(command, hint)
-    return _wait_for_leader(endpoints, deadline, min_epoch=status.epoch)[0]
+    leader, _ = _wait_for_leader(endpoints, deadline, min_epoch=status.epoch)
+    if is_changed and not options.json:
+        print_error(command, f"{OUTCOMES[options.kind]} node {options.node}")
+    return leader
 
 
 def _build_request(options: argparse.Namespace, leader: StatusResponse) -> ChangeMember:

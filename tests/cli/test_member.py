@@ -18,6 +18,7 @@ from lessor.transport.security.keys import make_key
 
 from ..support.elections import leading_ballot
 from ..support.keyed import Keyed
+from ..support.progress import without_progress
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, CliResult, Run
@@ -167,7 +168,7 @@ def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixt
     assert f"node 4 is not responding at {endpoint}" in members.run("add", "4", endpoint).err
     members.nodes[4] = members.start_node(4, endpoint=endpoint, joins=True)
     added = members.run("add", "4", endpoint)
-    assert (added.code, added.err) == (exit_codes.OK, "")
+    assert (added.code, without_progress(added.err)) == (exit_codes.OK, "lessor member add: added node 4\n")
     assert members.run("list").out == added.out
     assert added.out.split()[-2:] == ["4", endpoint]
     if elected:
@@ -240,7 +241,7 @@ def test_a_node_is_not_admitted_while_it_cannot_reach_the_address_that_would_be_
 
 
 def test_an_endpoint_that_is_not_valid_is_a_usage_error(run: Run) -> None:
-    result = run("member", "add", "4", "h4:7411", "--endpoints", DEAD_ENDPOINT)
+    result = run("member", "add", "4", "7411", "--endpoints", DEAD_ENDPOINT)
     assert result.code == exit_codes.USAGE
     assert "must look like tcp://HOST:PORT" in result.err
 

@@ -7,6 +7,7 @@ _WAITS = re.compile(
     (?:[-\d]+T[:.\d]+Z\ warning\ +)?waiting\ for\ the\ lock\ service\ at\ .+\ for\ [1-9]\d*\ s:\ .+;\ still\ trying
     | lessor\ (?:lock|hold):\ waiting\ for\ '.+':\ .+
     | lessor\ (?:lock|hold):\ acquired\ '.+'\ after\ .+\ with\ token\ \d+
+    | lessor\ (?:init|member\ \w+):\ waiting:\ .+
     )\n""",
     re.MULTILINE | re.VERBOSE,
 )

@@ -4,7 +4,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.effects import Role
-from lessor.core.endpoints import for_role, parse, parse_cluster, parse_list
+from lessor.core.endpoints import for_role, is_valid, normalize, parse, parse_cluster, parse_list
 from lessor.core.errors import BadRequest
 from lessor.core.wire.codec import INT_MAX
 
@@ -71,6 +71,52 @@ def test_an_invalid_endpoint_is_refused_with_the_reason(endpoint: str, reason: s
         parse(endpoint)
 
 
+@pytest.mark.parametrize(
+    ("text", "endpoint"),
+    [
+        ("h1:7421", "tcp://h1:7421"),
+        (" h1 ", "tcp://h1:7411"),
+        ("cafe", "tcp://cafe:7411"),
+        ("10.0.0.1", "tcp://10.0.0.1:7411"),
+        ("tcp://h1", "tcp://h1:7411"),
+        ("TCP://h1:7421", "tcp://h1:7421"),
+        ("tcp://h1:7421/", "tcp://h1:7421"),
+        ("[::1]:7421", "tcp://[::1]:7421"),
+        ("[fe80::1%eth0]/", "tcp://[fe80::1%eth0]:7411"),
+    ],
+)
+def test_the_usual_spellings_are_normalized_but_never_replicated(text: str, endpoint: str) -> None:
+    assert normalize(text) == endpoint
+    assert parse_list(f"{text},{text}") == [endpoint, endpoint]
+    assert parse_cluster(f"1={text}") == {1: endpoint}
+    assert not is_valid(text)
+
+
+@pytest.mark.parametrize("endpoint", ["tcp://H1:7411", "tcp://h1:07411", "tcp://::1:7411"])
+def test_an_endpoint_that_an_earlier_release_may_have_stored_is_unchanged(endpoint: str) -> None:
+    assert normalize(endpoint) == endpoint
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [
+        ("7411", "must look like"),
+        (":7411", "must look like"),
+        ("http://h1:7411", "must look like"),
+        ("tcp://", "must look like"),
+        ("::1", "must be in brackets"),
+        ("fd00::1:7411", "must be in brackets"),
+        ("tcp://fd00::a", "must be in brackets"),
+        ("h1:", "port of an endpoint"),
+        ("h1:7411/locks", "port of an endpoint"),
+        ("h1 h2", "host of an endpoint"),
+    ],
+)
+def test_an_ambiguous_or_invalid_spelling_is_refused(text: str, reason: str) -> None:
+    with pytest.raises(BadRequest, match=reason):
+        normalize(text)
+
+
 def test_a_list_of_endpoints_may_have_spaces_and_extra_commas() -> None:
     assert parse_list(" tcp://h1:7411 , tcp://h2:7411,,") == ["tcp://h1:7411", "tcp://h2:7411"]
 
@@ -80,7 +126,7 @@ def test_a_list_of_endpoints_may_have_spaces_and_extra_commas() -> None:
     [
         ("", "specify at least one endpoint, such as tcp://"),
         (" , ,", "specify at least one endpoint"),
-        ("tcp://h1:7411,h2:7411", "must look like tcp://HOST:PORT, got 'h2:7411'"),
+        ("tcp://h1:7411,7421", "must look like tcp://HOST:PORT, HOST:PORT or HOST, got '7421'"),
         ("tcp://h1:7411 tcp://h2:7411", "host of an endpoint"),
         ("tcp://h1:7411;tcp://h2:7411", "host of an endpoint"),
     ],
@@ -115,8 +161,8 @@ def test_the_largest_cluster_and_the_largest_node_number_are_accepted() -> None:
         ("1 =tcp://h1:7411", "a member must look like .*, got '1 ="),
         (f"{INT_MAX + 1}=tcp://h1:7411", "a member must look like .*, got '9223372036854775808="),
         ("9" * 5000 + "=tcp://h1:7411", "a member must look like .*, got '9{80}…'"),
-        ("1=h1:7411", "must look like tcp://HOST:PORT, got 'h1:7411'"),
-        ("1==tcp://h1:7411", "must look like tcp://HOST:PORT, got '=tcp:"),
+        ("1=h1,2=tcp://h1:7411", "nodes 1 and 2 overlap"),
+        ("1==tcp://h1:7411", "must look like tcp://HOST:PORT, .* got '=tcp:"),
         ("1=tcp://h1:99999", "port of an endpoint"),
         ("1=tcp://h1:7411,1=tcp://h2:7411", "node 1 is listed twice"),
         ("1=tcp://h1:7411,01=tcp://h2:7411", "node 1 is listed twice"),
