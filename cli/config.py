@@ -1,18 +1,15 @@
 """Loads and validates the TOML configuration file. Tolerates any letter case, line endings or byte order mark."""
 
-import codecs
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 
 from ..core.errors import BadRequest
+from ..core.text import decode_file
 from .command_tree import build_command_tree
 from .parser import ConfigFile, Parser, Setting
 from .suggestions import did_you_mean
-
-BOMS: Final = {codecs.BOM_UTF8: "utf-8", codecs.BOM_UTF16_LE: "utf-16-le", codecs.BOM_UTF16_BE: "utf-16-be"}
-"""The byte order marks that some Windows editors and shells write, and the encoding that each one indicates."""
 
 BOOLEAN_SETTING: Final = re.compile(r"^(\s*[\w\"'-]+\s*=\s*)(true|false)(?=\s*(?:#|$))", re.IGNORECASE | re.MULTILINE)
 TABLE_HEADER: Final = re.compile(r"\s*\[([^\[\]]+)\]\s*(?:#.*)?")
@@ -29,18 +26,22 @@ def load_config(path: str, root_parser: Parser) -> ConfigFile | None:
         command = commands[name]
         _check_keys(settings, set() if command.subcommands else command.parser.option_names(), f"`lessor {name}`", {})
     shared = {option for command in commands.values() for option in command.parser.shared_option_names()}
-    # Iterate in reverse, so that the hint names the first command that has the option.
-    sections = {option: name for name in reversed(commands) for option in commands[name].parser.option_names()}
+    sections: dict[str, list[str]] = {}
+    for name, command in commands.items():
+        for option in command.parser.option_names():
+            sections.setdefault(option, []).append(f"[{name}]")
     _check_keys(config.top_level, shared, "lessor", sections)
     return config
 
 
-def _check_keys(settings: Mapping[str, Setting], valid: set[str], command: str, sections: Mapping[str, str]) -> None:
-    """Reject keys that are not options of `command`. `sections` maps a misplaced key to the table it belongs in."""
+def _check_keys(
+    settings: Mapping[str, Setting], valid: set[str], command: str, sections: Mapping[str, list[str]]
+) -> None:
+    """Reject keys that are not options of `command`. `sections` maps a misplaced key to its possible tables."""
     for key, setting in settings.items():
         if key in valid - {"config"}:
             continue
-        hint = f"; it belongs under [{sections[key]}]" if key in sections else did_you_mean(key, valid)
+        hint = f"; it belongs under {' or '.join(sections[key])}" if key in sections else did_you_mean(key, valid)
         raise BadRequest(f"{setting.origin}: {command} has no option {key!r}{hint}")
 
 
@@ -69,14 +70,11 @@ def _read_file(path: str, commands: frozenset[str]) -> ConfigFile:
 
 
 def _decode(path: str, data: bytes) -> str:
-    bom, encoding = next(((bom, name) for bom, name in BOMS.items() if data.startswith(bom)), (b"", "utf-8"))
     try:
-        text = data[len(bom) :].decode(encoding)
+        return decode_file(data)
     except UnicodeDecodeError as error:
-        number = data.count(b"\n", 0, len(bom) + error.start) + 1
+        number = error.object.count(b"\n", 0, error.start) + 1
         raise BadRequest(f"{path}, line {number}: not valid UTF-8; save the file as UTF-8") from None
-    # Text pasted from a web page often contains non-breaking spaces, and no option value needs one.
-    return text.replace("\r\n", "\n").replace("\r", "\n").replace("\u00a0", " ")
 
 
 def _flatten(tables: Mapping[str, Any], commands: frozenset[str], parent: str = "") -> Iterator[tuple[str, str, Any]]:

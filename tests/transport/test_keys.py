@@ -11,7 +11,14 @@ import pytest
 import zmq
 
 from lessor.core.errors import BadRequest
-from lessor.transport.security.keys import Identity, KeyDirectory, make_key, read_client_credentials, read_private
+from lessor.transport.security.keys import (
+    Identity,
+    KeyDirectory,
+    make_key,
+    read_client_credentials,
+    read_private,
+    read_public,
+)
 
 
 @pytest.fixture
@@ -270,3 +277,12 @@ def test_a_new_key_replaces_no_link_or_pipe(keys: Path) -> None:
     with pytest.raises(BadRequest, match="is not a regular file"):
         make_key(keys, "carl", replace=True)
     assert (keys / "carl.key").is_fifo()
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_key_files_may_be_edited_on_windows(encoding: str, keys: Path) -> None:
+    private, public = keys / "alice.key", keys / "alice.pub"
+    before = read_private(private), read_public(public)
+    for path in (private, public):
+        path.write_text(f"{path.read_text()}# für Jörg\n", encoding=encoding, newline="\r\n")
+    assert (read_private(private), read_public(public)) == before

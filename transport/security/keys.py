@@ -25,6 +25,7 @@ from zmq.utils import z85
 
 from ...core import limits
 from ...core.errors import BadRequest
+from ...core.text import decode_file
 from ...core.value import frozen
 from ...core.wire.access import AccessRule, Grant
 from ...core.wire.validation import KEY_NAME_PATTERN
@@ -172,7 +173,7 @@ def read_private(path: Path) -> Credentials:
         label, _, value = line.partition(" ")
         if label not in fields:
             raise BadRequest(malformed)
-        fields[label].append(value.strip())
+        fields[label].append(value)
     if len(fields["name"]) != 1 or len(fields["secret"]) != 1 or KEY_NAME_PATTERN.fullmatch(fields["name"][0]) is None:
         raise BadRequest(malformed)
     secret, *trusted_keys = (
@@ -386,10 +387,11 @@ def _read_lines(path: Path, *, private: bool) -> list[str]:
             content = file.read(FILE_BYTES_MAX + 1)
     except OSError as error:
         raise BadRequest(f"cannot read the key {path}: {error.strerror}") from None
-    if len(content) > FILE_BYTES_MAX or not content.isascii():
+    lines = [" ".join(line.split()) for line in decode_file(content, "replace").split("\n")]
+    lines = [line for line in lines if line and not line.startswith("#")]
+    if len(content) > FILE_BYTES_MAX or not all(map(str.isascii, lines)):
         raise BadRequest(f"{path} is not a key file written by `lessor keys new`")
-    lines = (line.strip() for line in content.decode("ascii").splitlines())
-    return [line for line in lines if line and not line.startswith("#")]
+    return lines
 
 
 def check_mode(path: Path, mode: int, description: str) -> None:
