@@ -1,4 +1,4 @@
-"""Output helpers: JSON, tables, durations, confirmation prompts and terminal colours."""
+"""Output helpers: JSON, listings, durations, confirmation prompts and terminal colours."""
 
 import argparse
 import base64
@@ -14,6 +14,7 @@ from ..client.serialization import decode_text
 from ..core.errors import BadRequest
 from . import exit_codes
 from .options import get_command_name
+from .tables import format_table
 
 COLOURS: Final = {"red": 31, "green": 32, "yellow": 33, "blue": 34, "magenta": 35, "cyan": 36, "bold": 1, "dim": 2}
 
@@ -76,17 +77,6 @@ def confirm(command: str, prompt: str, *, yes: bool) -> bool:
         return True
     print_error(command, "aborted; nothing was changed")
     return False
-
-
-def format_table(header: Sequence[str], rows: Iterable[Sequence[Any]], align_right: Iterable[str] = ()) -> str:
-    """Format rows as aligned columns under a header. Columns named in `align_right` are right-aligned."""
-    lines = [list(header), *([str(cell) for cell in row] for row in rows)]
-    widths = [max(len(line[column]) for line in lines) for column in range(len(header))]
-    justifiers = [str.rjust if name in set(align_right) else str.ljust for name in header]
-    return "\n".join(
-        "  ".join(justify(cell, width) for cell, width, justify in zip(line, widths, justifiers, strict=True)).rstrip()
-        for line in lines
-    )
 
 
 def print_list(

@@ -27,8 +27,9 @@ from ..options import (
     positive_duration,
     positive_int,
 )
-from ..output import format_duration, format_table, print_error, print_json
+from ..output import format_duration, print_error, print_json
 from ..parser import Commands, Parser
+from ..tables import format_table
 from ..tempdir import TempDir, temporary_directory
 
 SUMMARY = "Test a cluster under faults: record every request and response of a client workload, then check them."

@@ -9,9 +9,10 @@ from .. import exit_codes
 from ..command_tree import CommandNode, build_command_tree
 from ..config import load_config
 from ..options import add_group, add_json
-from ..output import format_table, print_error, print_json, printable
+from ..output import print_error, print_json, printable
 from ..parser import DEFAULT_ORIGIN, Commands, ConfigFile, Parser, Setting
 from ..suggestions import did_you_mean
+from ..tables import format_table
 
 SUMMARY: Final = "Show the value of each option and its source: the environment, the configuration file or the default."
 NOTES: Final = """

@@ -19,8 +19,9 @@ from ....testing.local_cluster import LocalCluster
 from ... import exit_codes
 from ...errors import require_server
 from ...options import add_json, endpoint_list, positive_duration, positive_int, positive_int_list
-from ...output import format_table, print_json
+from ...output import print_json
 from ...parser import Commands, Parser, env_var_for
+from ...tables import GAP
 from ...tempdir import temporary_directory
 
 SUMMARY = "Measure how fast leases are acquired and released. Each worker uses its own lease."
@@ -306,6 +307,7 @@ def _print_result(result: BenchResult, *, with_header: bool) -> None:
     }
     for name, cores in result.cpu.items():
         cells[f"CPU {name}"] = f"{'*' if name == f'node{result.leader}' else ''}{cores * 100:.0f}%"
-    row = [f"{cell:>{len(title)}}" for title, cell in cells.items()]
-    lines = format_table(list(cells), [row], cells).splitlines()
-    print("\n".join(lines if with_header else lines[1:]), flush=True)
+    # Rows are printed as the results arrive, so the headings alone determine the column widths.
+    if with_header:
+        print(GAP.join(cells))
+    print(GAP.join(f"{cell:>{len(title)}}" for title, cell in cells.items()), flush=True)

@@ -1,0 +1,119 @@
+"""Formats tables. On a terminal they are made to fit its width; in a pipe or a file, every row is one complete line."""
+
+import shutil
+import sys
+import unicodedata
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate
+from typing import Any, Final, NamedTuple
+
+GAP: Final = "  "
+TRUNCATED_WIDTH_MIN: Final = 10
+"""Text that is any shorter than this is no longer recognizable."""
+
+
+class _Column(NamedTuple):
+    cells: Sequence[str]
+    """The heading, followed by one cell per row."""
+    width: int
+    right_aligned: bool
+
+    @property
+    def min_width(self) -> int:
+        """How far the column can shrink. Headings and numbers are never truncated."""
+        if self.right_aligned:
+            return self.width
+        return min(self.width, max(TRUNCATED_WIDTH_MIN, display_width(self.cells[0])))
+
+
+def format_table(
+    header: Sequence[str], rows: Iterable[Sequence[Any]], align_right: Iterable[str] = (), *, indent: str = ""
+) -> str:
+    """Format rows as aligned columns under a header. Columns named in `align_right` are right-aligned.
+
+    If stdout is a terminal that is too narrow, long text is truncated. If that is not enough, the remaining columns
+    continue in another table below, which repeats the first column.
+    """
+    numeric = set(align_right)
+    lines = [header, *([str(cell) for cell in row] for row in rows)]
+    columns = [
+        _Column(cells, max(map(display_width, cells)), cells[0] in numeric) for cells in zip(*lines, strict=True)
+    ]
+    if not sys.stdout.isatty():
+        return _render(columns, indent)
+    width = shutil.get_terminal_size().columns - len(indent)
+    return "\n\n".join(_render(_shrink(part, width), indent) for part in _split(columns, width))
+
+
+def display_width(text: str) -> int:
+    r"""Return the number of terminal cells that printable text occupies.
+
+    >>> display_width("lock"), display_width("\u9501"), display_width("e\u0301")
+    (4, 2, 1)
+    """
+    return len(text) if text.isascii() else sum(map(_char_width, text))
+
+
+def _char_width(char: str) -> int:
+    # Combining marks, and the vowels and final consonants of decomposed Hangul, join the preceding character.
+    if unicodedata.category(char) in ("Mn", "Me") or "\u1160" <= char <= "\u11ff":
+        return 0
+    return 2 if unicodedata.east_asian_width(char) in ("W", "F") else 1
+
+
+def _total_width(widths: Sequence[int]) -> int:
+    return sum(widths) + len(GAP) * (len(widths) - 1)
+
+
+def _split(columns: list[_Column], width: int) -> Iterator[list[_Column]]:
+    """Split a table that truncation alone cannot fit into `width`. Every part starts with the first column."""
+    if _total_width([column.min_width for column in columns]) <= width:
+        yield columns
+        return
+    part = columns[:2]
+    for column in columns[2:]:
+        if _total_width([other.width for other in (*part, column)]) > width:
+            yield part
+            part = columns[:1]
+        part.append(column)
+    yield part
+
+
+def _shrink(columns: list[_Column], width: int) -> list[_Column]:
+    """Narrow the widest columns until the table fits, or until none can shrink any further."""
+    widths, min_widths = [column.width for column in columns], [column.min_width for column in columns]
+    for _ in range(_total_width(widths) - width):
+        shrinkable = [index for index, minimum in enumerate(min_widths) if widths[index] > minimum]
+        if not shrinkable:
+            break
+        widths[max(shrinkable, key=widths.__getitem__)] -= 1
+    return [
+        column._replace(cells=[_truncate(cell, new_width) for cell in column.cells], width=new_width)
+        for column, new_width in zip(columns, widths, strict=True)
+    ]
+
+
+def _truncate(text: str, width: int) -> str:
+    """Replace the middle of long text with an ellipsis. Both ends are kept, since similar names often differ last."""
+    if display_width(text) <= width:
+        return text
+    ellipsis = "…" if "…".encode(sys.stdout.encoding or "ascii", "ignore") else "..."
+    available = width - len(ellipsis)
+    head = text[: _count_fitting(text, (available + 1) // 2)]
+    tail_length = _count_fitting(reversed(text), available - display_width(head))
+    return f"{head}{ellipsis}{text[len(text) - tail_length :]}"
+
+
+def _count_fitting(chars: Iterable[str], width: int) -> int:
+    """Return how many of the leading characters fit into `width`."""
+    return sum(total <= width for total in accumulate(map(_char_width, chars)))
+
+
+def _render(columns: Sequence[_Column], indent: str) -> str:
+    padded = [[_pad(cell, column) for cell in column.cells] for column in columns]
+    return "\n".join((indent + GAP.join(cells)).rstrip() for cells in zip(*padded, strict=True))
+
+
+def _pad(cell: str, column: _Column) -> str:
+    padding = " " * (column.width - display_width(cell))
+    return padding + cell if column.right_aligned else cell + padding
