@@ -10,9 +10,10 @@ from ...client.views import LeaseView
 from .. import exit_codes
 from ..claims import claims_at, format_mode, resource_at
 from ..names import PATH_HELP, add_name_argument, get_path, quote_path
-from ..options import connect_client, get_command_name, non_empty_str, positive_int, setup_client_command
+from ..options import get_command_name, non_empty_str, positive_int, setup_client_command
 from ..output import confirm, format_duration, pluralize, print_error, print_json, printable
 from ..parser import Commands, Parser
+from ..path_hints import connect_for_name
 
 SUMMARY = "Revoke a lease that its holder has not released. The next waiter gets it once any lock delay has passed."
 NOTES = """
@@ -53,7 +54,7 @@ def register(commands: "Commands[Parser]") -> None:
 def run(options: argparse.Namespace) -> int:
     if (options.name is None) == (options.token is None):
         options.parser.error("specify either NAME or --token")
-    with connect_client(options) as client:
+    with connect_for_name(options) as client:
         try:
             lease = _find_lease(client, options)
         except Unavailable as error:
@@ -118,7 +119,7 @@ def _print_successor(client: Client, lease: LeaseView) -> None:
     info = client.about(lease.path)
     claims = claims_at(lease.path, info.leases)
     if info.closed_for:
-        print(f"the name stays closed for {format_duration(info.closed_for)} (lock delay)")
+        print(f"the name stays blocked for {format_duration(info.closed_for)} (lock delay)")
     for view in claims.holders:
         print(f"now held by {printable(view.holder)}, token {view.token}")
     if claims.waiting:

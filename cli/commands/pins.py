@@ -9,6 +9,7 @@ from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fi
 from ..options import add_all_namespaces, connect_client, describe_scope, setup_client_command
 from ..output import print_json, print_list, printable
 from ..parser import Commands, Parser
+from ..path_hints import connect_for_name
 
 PIN_SUMMARY = "Pin a name so that the leases on it do not expire."
 PIN_NOTES = """
@@ -56,13 +57,13 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run_pin(options: argparse.Namespace) -> int:
-    with connect_client(options) as client:
+    with connect_for_name(options) as client:
         changed = client.pin(get_path(options), options.entity)
     return _report(options, "pinned" if changed else "already pinned", changed=changed)
 
 
 def run_unpin(options: argparse.Namespace) -> int:
-    with connect_client(options) as client:
+    with connect_for_name(options) as client:
         changed = client.unpin(get_path(options), options.entity)
     return _report(options, "unpinned" if changed else "was not pinned", changed=changed)
 

@@ -19,6 +19,7 @@ from ..options import (
 )
 from ..output import confirm, pluralize, print_error, print_json, print_list
 from ..parser import Commands, Parser
+from ..path_hints import connect_for_name
 
 SUMMARY = "Read and write registers: small values stored under a name and protected by fencing tokens."
 EXAMPLES = """
@@ -131,7 +132,7 @@ def run_ls(options: argparse.Namespace) -> int:
 
 def run_get(options: argparse.Namespace) -> int:
     path = get_path(options)
-    with connect_client(options) as client:
+    with connect_for_name(options) as client:
         entry = client.read_register(path)
     if options.json:
         data = data_fields(entry.data if entry else None)
@@ -149,7 +150,7 @@ def run_put(options: argparse.Namespace) -> int:
     path = get_path(options)
     data = sys.stdin.buffer.read() if options.value == "-" else options.value.encode(errors="surrogateescape")
     try:
-        with connect_client(options) as client:
+        with connect_for_name(options) as client:
             entry = client.write_register(path, data, options.token, version=options.version)
     except (NotHeldError, VersionConflict) as error:
         return _report_rejection(options, error)
@@ -169,7 +170,7 @@ def run_erase(options: argparse.Namespace) -> int:
         options.parser.error("missing --token N, or --force to erase without a lease")
     path = get_path(options)
     try:
-        with connect_client(options) as client:
+        with connect_for_name(options) as client:
             changed = client.erase_register(path, options.token, version=options.version)
     except (NotHeldError, VersionConflict) as error:
         return _report_rejection(options, error)
@@ -187,7 +188,7 @@ def _purge(options: argparse.Namespace) -> int:
     if options.below and not confirm(get_command_name(options), f"Erase all registers at {scope}?", yes=options.yes):
         return exit_codes.FAILED
     try:
-        with connect_client(options) as client:
+        with connect_for_name(options) as client:
             count = client.purge_registers(path, below=options.below, version=options.version)
     except VersionConflict as error:
         return _report_rejection(options, error)

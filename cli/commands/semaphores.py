@@ -20,6 +20,7 @@ from ..options import (
 )
 from ..output import confirm, format_data, pluralize, print_error, print_json, print_list
 from ..parser import Commands, Parser
+from ..path_hints import connect_for_name
 from .show import details_to_json, print_details
 
 SUMMARY = "List persistent semaphores with their limits, units held and number of waiters."
@@ -140,26 +141,26 @@ def _semaphore_to_json(semaphore: Semaphore) -> dict[str, Any]:
 
 
 def run_create(options: argparse.Namespace) -> int:
-    with connect_client(options) as client:
+    with connect_for_name(options) as client:
         client.create_semaphore(get_path(options), options.limit, options.data.encode(errors="surrogateescape"))
     return _report(options, "created")
 
 
 def run_update(options: argparse.Namespace) -> int:
-    with connect_client(options) as client:
+    with connect_for_name(options) as client:
         changed = client.update_semaphore(get_path(options), options.data.encode(errors="surrogateescape"))
     return _report(options, "updated", changed=changed)
 
 
 def run_resize(options: argparse.Namespace) -> int:
-    with connect_client(options) as client:
+    with connect_for_name(options) as client:
         changed = client.resize_semaphore(get_path(options), options.limit)
     return _report(options, "resized", changed=changed)
 
 
 def run_delete(options: argparse.Namespace) -> int:
     path, command = get_path(options), get_command_name(options)
-    with connect_client(options) as client:
+    with connect_for_name(options) as client:
         if options.force:
             claims = claims_at(path, client.describe(path))
             usage = f"{pluralize(len(claims.holders), 'holder')} and {pluralize(len(claims.waiting), 'waiter')}"
@@ -176,7 +177,7 @@ def run_delete(options: argparse.Namespace) -> int:
 
 def run_show(options: argparse.Namespace) -> int:
     path = get_path(options)
-    with connect_client(options) as client:
+    with connect_for_name(options) as client:
         info = client.about(path)
     claims = claims_at(path, info.leases)
     if options.json:

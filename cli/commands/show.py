@@ -1,6 +1,6 @@
 """`lessor show`: prints the holders and waiters of a path, and anything else that is blocking it.
 
-A lapse is a lease that expired or was broken. After a lapse, the path is closed (it cannot be acquired) until the lock
+A lapse is a lease that expired or was broken. After a lapse, the path is blocked (it cannot be acquired) until the lock
 delay has passed.
 """
 
@@ -10,6 +10,7 @@ from typing import Any
 from ...client.serialization import data_fields
 from ...client.sync.client import Client
 from ...client.views import Description, Lapse, LeaseView
+from ...core.wire import causes
 from ...core.wire.resources import Mode
 from .. import exit_codes
 from ..claims import (
@@ -25,9 +26,11 @@ from ..claims import (
     resource_at,
 )
 from ..names import PATH_HELP, Path, add_name_argument, format_path, get_path, quote_path
-from ..options import connect_client, setup_client_command
-from ..output import format_data, format_duration, format_table, pluralize, print_error, print_json, printable
+from ..options import setup_client_command
+from ..output import format_data, format_duration, pluralize, print_error, print_json, printable
 from ..parser import Commands, Parser
+from ..path_hints import connect_for_name
+from ..tables import format_table
 
 SUMMARY = "Show who holds a name and for how long, who is waiting for it, and what is blocking it."
 NOTES = """
@@ -36,9 +39,9 @@ Only the fields that apply are printed:
   holder, token   the current holder. The mode is write (exclusive), read (shared) or a number of semaphore units
   above, below    a lease on a path above or below this one that blocks it
   waiting         the queue, in first-come, first-served order
-  blocked         the first waiter requested several names together, and one of the others is not free
+  blocked         the first waiter requested several names together, and one of the others is not free; or the last
+                  lease expired or was broken, and the lock delay has not passed yet
   pinned by       who has pinned the name; a pinned lease does not expire
-  closed          the last lease expired or was broken, so the name cannot be acquired until the lock delay has passed
   last lapse      the most recent lease that expired or was broken, and the reason
 
 The output may be stale by the time you read it. To decide who may do the work, acquire the lease instead.
@@ -74,7 +77,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 def run(options: argparse.Namespace) -> int:
     path = get_path(options)
-    with connect_client(options) as client:
+    with connect_for_name(options) as client:
         info = client.about(path)
         claims = claims_at(path, info.leases)
         closed_ancestors = {} if claims.held else find_ancestors_in_lock_delay(client, path)
@@ -87,7 +90,7 @@ def run(options: argparse.Namespace) -> int:
         return exit_codes.OK
     if not options.json:
         closed_for = _remaining_lock_delay(info, closed_ancestors)
-        delay = f", but it stays closed for {format_duration(closed_for)}" if closed_for else ""
+        delay = f", but it stays blocked for {format_duration(closed_for)}" if closed_for else ""
         print_error("show", f"nobody holds {quote_path(path)} in namespace {options.namespace!r}{delay}")
     return exit_codes.FAILED
 
@@ -150,6 +153,7 @@ def _lapse_to_json(lapse: Lapse) -> dict[str, Any]:
         "holder": lapse.holder,
         "token": lapse.token,
         "why": lapse.why,
+        "cause": lapse.cause or None,
         "ended_ago": lapse.ended_ago,
         "held_for": lapse.held_for,
     }
@@ -187,14 +191,14 @@ def print_details(
     for path, lapse in closed_ancestors.items():
         delay = " (lock delay)" if lapse.token else ""
         _print_field(
-            "closed",
+            "blocked",
             f"for another {format_duration(lapse.closed_for)} on {quote_path(path)}{delay}: {_format_lapse(lapse)}",
         )
     if info.lapse is not None:
         _print_field("last lapse", _format_lapse(info.lapse))
         if info.closed_for:
             delay = " (lock delay)" if info.lapse.token else ""
-            _print_field("closed", f"for another {format_duration(info.closed_for)}{delay}")
+            _print_field("blocked", f"for another {format_duration(info.closed_for)}{delay}")
     if info.version:
         _print_field("register", f"version {info.version}")
 
@@ -229,7 +233,7 @@ def _print_holders(claims: PathClaims) -> None:
     else:
         _print_field("holders", f"{len(claims.holders)}")
         rows = [_build_row(view, claims.path) for view in claims.holders]
-        print("\n".join("  " + text for text in format_table(HEADER, rows, NUMERIC_COLUMNS).splitlines()))
+        print(format_table(HEADER, rows, NUMERIC_COLUMNS, indent="  "))
 
 
 def _build_row(view: LeaseView, path: Path) -> list[Any]:
@@ -265,7 +269,8 @@ def _format_lapse(lapse: Lapse) -> str:
     if not lapse.token:  # the delay was caused by a restore from backup, not by a lease ending
         return printable(lapse.why)
     lease = f"lease held by {printable(lapse.holder)} (token {lapse.token})"
-    return f"{lease} ended {format_duration(lapse.ended_ago)} ago: {printable(lapse.why)}"
+    verb = "was broken" if lapse.cause == causes.BROKEN else "ended"
+    return f"{lease} {verb} {format_duration(lapse.ended_ago)} ago: {printable(lapse.why)}"
 
 
 def _print_field(label: str, text: str) -> None:

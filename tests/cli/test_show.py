@@ -139,8 +139,8 @@ def test_show_prints_pins_and_the_register_version(service: str, client: lessor.
         client.unpin("kept", "ops")
 
 
-def test_show_reports_how_long_and_why_a_name_is_closed(service: str, client: lessor.Client, run: Run) -> None:
-    """Paths below it are closed, too."""
+def test_show_reports_how_long_and_why_a_name_is_blocked(service: str, client: lessor.Client, run: Run) -> None:
+    """Paths below it are blocked, too."""
     client.create_namespace("delayed", lock_delay=60)
     with lessor.connect(service, "delayed", holder="late") as late:
         lease = late.acquire("x")
@@ -148,15 +148,16 @@ def test_show_reports_how_long_and_why_a_name_is_closed(service: str, client: le
         target_args = ("--namespace", "delayed", "--endpoints", service)
         result = run("show", "x", *target_args)
         assert result.code == exit_codes.FAILED
-        assert f"last lapse:  lease held by late (token {lease.token}) ended" in result.out
+        assert f"last lapse:  lease held by late (token {lease.token}) was broken" in result.out
         assert "its disk is full" in result.out
-        assert "stays closed for" in result.err
+        assert "stays blocked for" in result.err
         details = run("show", "x", "--json", *target_args).json
         assert 0 < details["closed_for"] <= 60
         assert (details["lapsed"]["token"], details["lapsed"]["why"]) == (lease.token, "its disk is full")
+        assert details["lapsed"]["cause"] == "broken"
         below = run("show", "--path", "x/y", *target_args)
         assert "on 'x' (lock delay)" in below.out
-        assert "stays closed for" in below.err
+        assert "stays blocked for" in below.err
 
 
 def test_observers_are_not_in_the_queue(service: str, client: lessor.Client, run: Run) -> None:

@@ -1,0 +1,42 @@
+"""A path that is copied from `lessor ls` without `--path` is a plain name, and commands say so."""
+
+import pytest
+
+import lessor
+
+from ..support.progress import without_progress
+from .commands import Run, run_process
+
+pytestmark = pytest.mark.system
+
+HINT = "is treated as a plain name; pass --path if you mean the path '/users/42', which is in use"
+
+
+@pytest.mark.parametrize("command", ["show", "break --yes --reason test", "semaphore show", "register get"])
+def test_commands_suggest_path_while_the_path_is_in_use(
+    command: str, service: str, client: lessor.Client, run: Run
+) -> None:
+    arguments = (*command.split(), "--endpoints", service)
+    assert "--path" not in run(*arguments, "/users/42").err
+    with client.lock(("users", "42"), ttl=600):
+        assert f"'/users/42' {HINT}" in run(*arguments, "/users/42").err
+        assert f"'users/42' {HINT}" in run(*arguments, "users/42").err
+        assert "--path" not in run(*arguments, "users//42").err
+
+
+def test_a_lease_above_the_path_counts_as_a_use(service: str, client: lessor.Client, run: Run) -> None:
+    with client.lock("users", ttl=600):
+        assert HINT in run("show", "users/42", "--endpoints", service).err
+        assert HINT not in run("show", "--path", "users/42", "--endpoints", service).err
+
+
+def test_lock_warns_even_with_quiet_and_still_runs_the_command(service: str, client: lessor.Client) -> None:
+    with client.lock(("users", "42"), ttl=600):
+        result = run_process("lock", "/users/42", "-q", "--endpoints", service, "--", "echo", "ran")
+    assert (result.code, result.out, result.err) == (0, "ran\n", f"lessor lock: '/users/42' {HINT}\n")
+
+
+@pytest.mark.deep
+def test_lock_does_not_warn_about_its_own_lease(service: str) -> None:
+    result = run_process("lock", "users", "users/42", "--endpoints", service, "--", "true")
+    assert (result.code, without_progress(result.err)) == (0, "")
