@@ -426,7 +426,7 @@ def test_operators_reason_is_reported(service: str, client: lessor.Client) -> No
 class SuspendedMachine:
     """A lease, a command and signals on a machine that is suspended soon after the command has started."""
 
-    namespace, token, why_lost = "n", 1, "it expired while the machine was suspended"
+    namespace, token, held, why_lost = "n", 1, True, "it expired while the machine was suspended"
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, asleep_s: float) -> None:
         self.actions: list[tuple[str, float]] = []

@@ -17,7 +17,9 @@ from ...errors import diagnose_outage
 from ...names import quote_path
 from ...options import get_command_name
 from ...output import format_duration, pluralize, print_error, printable
+from ...path_hints import find_path_hints
 from .messages import report
+from .min_hold import describe_start, find_recent_start, mark_start
 from .signals import TERMINATING, SignalReceiver
 
 # Progress is reported after 1, 5, 25 and 125 seconds of waiting, and every 300 seconds from then on.
@@ -31,12 +33,14 @@ QUERY_TIMEOUT_S: Final = 2.0
 class Acquisition:
     """Acquires the lease on a background thread, leaving the main thread free to receive signals.
 
-    Once `done` is set, `outcome` is the lease, an exception, or None if the name was not free and `--timeout` is 0.
+    Once `done` is set, `outcome` is the lease, an exception, or None if the name was not free and `--timeout` is 0,
+    or if `--min-hold` skips the run.
     """
 
     def __init__(self, client: Client, options: argparse.Namespace, signals: SignalReceiver) -> None:
         self.done = False
         self.outcome: Lease | BaseException | None = None
+        self.warnings: list[str] = []
         self._client = client
         self._options = options
         self._signals = signals
@@ -44,18 +48,35 @@ class Acquisition:
         threading.Thread(target=self._run, name="lessor-acquire", daemon=True).start()
 
     def _run(self) -> None:
-        options = self._options
         try:
-            if options.timeout == 0:
-                self.outcome = self._client.try_acquire(options.resources, options.ttl, max_hold=options.max_hold)
-            else:
-                self.outcome = self._client.acquire(
-                    options.resources, options.ttl, timeout=options.timeout, max_hold=options.max_hold
-                )
+            self.outcome = self._acquire()
         except BaseException as error:  # noqa: BLE001 - re-raised by the main thread
             self.outcome = error
         self.done = True
         self._signals.wake()
+
+    def _acquire(self) -> Lease | None:
+        client, options = self._client, self._options
+        if options.timeout == 0:
+            lease = client.try_acquire(options.resources, options.ttl, max_hold=options.max_hold)
+        elif find_recent_start(client, options):  # check now, since the marker could expire during the wait
+            lease = None
+        else:
+            lease = client.acquire(options.resources, options.ttl, timeout=options.timeout, max_hold=options.max_hold)
+        if lease is None:
+            return None
+        if not mark_start(client, options):
+            lease.release()
+            return None
+        self.warnings = _find_path_hints(client, options, lease)
+        return lease
+
+
+def _find_path_hints(client: Client, options: argparse.Namespace, lease: Lease) -> list[str]:
+    try:
+        return find_path_hints(client, options, own_token=lease.token)
+    except LessorError:
+        return []  # the lease is granted, and a failed lookup is no reason to give it up
 
 
 def wait_for_lease(acquisition: Acquisition, signals: SignalReceiver, options: argparse.Namespace) -> int:
@@ -80,8 +101,13 @@ def wait_for_lease(acquisition: Acquisition, signals: SignalReceiver, options: a
 
 def report_not_granted(client: Client, options: argparse.Namespace) -> None:
     """Report that the lease was not granted, and what is blocking it."""
+    if options.quiet and (options.markers or not options.conflict_exit_code):
+        return  # a skipped run is not an error, and cron would mail the message
     try:
-        reason = _describe_blockers(client, options.resources)
+        if marker := find_recent_start(client, options):
+            print_error(get_command_name(options), f"skipped {format_names(options)}: {describe_start(marker)}")
+            return
+        reason = _describe_blockers(client, [*options.resources, *options.markers])
     except LessorError:
         reason = ""  # the outcome is already known, and the lookup only adds detail
     status = "is not free" if options.timeout == 0 else f"was not granted within {format_duration(options.timeout)}"
@@ -115,7 +141,7 @@ def _diagnose_wait(options: argparse.Namespace) -> str:
 def _describe_blockers(client: Client, resources: Sequence[Resource]) -> str:
     """Describe who holds the resources and how many clients are ahead in the queue.
 
-    If nobody holds them but a lock delay keeps them closed, describe the longest such delay instead. Return "" if
+    If nobody holds them but a lock delay blocks them, describe the longest such delay instead. Return "" if
     nothing is blocking the request.
     """
     lapses: list[Lapse] = []  # recent leases that expired or were broken
@@ -133,8 +159,10 @@ def _describe_blockers(client: Client, resources: Sequence[Resource]) -> str:
     lapse = max(lapses, key=lambda candidate: candidate.closed_for, default=None)
     if not holders and lapse is not None and lapse.closed_for:
         if not lapse.token:  # the delay was caused by a restore from backup, not by a lease ending
-            return f"closed for {format_duration(lapse.closed_for)}: {printable(lapse.why)}"
-        return f"closed for {format_duration(lapse.closed_for)} after its last lease expired or was broken (lock delay)"
+            return f"blocked for {format_duration(lapse.closed_for)}: {printable(lapse.why)}"
+        return (
+            f"blocked for {format_duration(lapse.closed_for)} after its last lease expired or was broken (lock delay)"
+        )
     parts = list(holders.values())[:1]
     if len(holders) > 1:
         parts.append(f"also blocked by {pluralize(len(holders) - 1, 'other holder')}")

@@ -39,7 +39,7 @@ LeaseCallback = Callable[[Lease, SignalReceiver], int]
 """Runs while the lease is held and returns the exit code, which is LEASE_LOST if the lease ended first."""
 
 
-def add_claim_options(parser: Parser, *, max_hold_help: str) -> None:
+def add_claim_options(parser: Parser, *, max_hold_help: str, timeout_default_text: str = "no limit") -> None:
     parser.switch("--read", help="acquire a shared lease, which excludes writers but not other readers")
     parser.option("--count", metavar="N", parse=positive_int, help="acquire N units of the semaphore NAME")
     parser.option(
@@ -61,7 +61,7 @@ def add_claim_options(parser: Parser, *, max_hold_help: str) -> None:
         "--timeout",
         metavar="TIME",
         parse=duration,
-        default_text="no limit",
+        default_text=timeout_default_text,
         help="how long to wait for the lease, including any time the service is down; with 0, fail if the lease is "
         "taken, and wait only for the service to respond (see --request-timeout)",
     )
@@ -81,8 +81,11 @@ def add_claim_options(parser: Parser, *, max_hold_help: str) -> None:
         default=exit_codes.NOT_ACQUIRED,
         help="the exit code if the lease is not granted in time",
     )
-    parser.switch("-q", "--quiet", help="suppress progress messages while waiting; errors are still printed")
+    parser.switch(
+        "-q", "--quiet", help="print nothing while waiting, or about a skipped run (-E 0); errors are still printed"
+    )
     add_client_options(parser)
+    parser.set_defaults(markers=())  # set by --min-hold
 
 
 def resolve_resources(options: argparse.Namespace) -> None:
@@ -127,6 +130,8 @@ def _acquire_and_run(options: argparse.Namespace, signals: SignalReceiver, callb
         if isinstance(outcome, BaseException):
             raise outcome
         assert isinstance(outcome, Lease)
+        for warning in acquisition.warnings:
+            report(get_command_name(options), warning)
         code = callback(outcome, signals)
         if outcome.held and code != exit_codes.LEASE_LOST:
             release(outcome, get_command_name(options))

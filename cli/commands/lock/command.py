@@ -13,6 +13,7 @@ from ...options import duration
 from ...output import format_duration, print_error
 from ...parser import Commands, Parser
 from .claim import acquire_and_run, add_claim_options, resolve_resources
+from .min_hold import resolve_markers
 from .supervisor import run_under_lease
 
 SUMMARY = "Acquire a lease on NAME, run a command while holding it, and release it when the command exits."
@@ -29,6 +30,13 @@ The command runs with these environment variables:
 
 Waiting: without --timeout, `lessor lock` waits indefinitely, even while the service is down. After one second it
 reports who holds the lease or why the service is not responding.
+
+Cron: with --min-hold, the command starts at most once per TIME across all hosts. A run is skipped if another one is in
+progress or started less than TIME ago, even if that one failed or was killed. Choose a TIME that is longer than the
+clock skew between the hosts and shorter than the interval between runs. A skipped run exits with the code set by -E,
+and prints nothing with -q. --timeout defaults to 0; if set, it only waits for a run that started more than TIME ago.
+Each start is recorded as the lease NAME.started, which Python's `singleton` also uses. That lease is exclusive even
+with --read or --count. To run the job again early, revoke it with `lessor break`.
 
 Multiple NAMEs are acquired atomically, which prevents deadlocks. Nested `lessor lock` commands can deadlock.
 
@@ -49,6 +57,7 @@ EXAMPLES = """
 lessor lock nightly-report -- ./report.sh --all
 lessor lock deploy --timeout 0 -- make deploy                fail immediately if the lease is taken
 lessor lock backup --timeout 0 -E 0 -- ./backup.sh           for cron: skip this run if another is in progress
+lessor lock backup --min-hold 5m -E 0 -q -- ./backup.sh      for cron on several hosts: run on only one of them
 lessor lock --timeout 5s -- -odd-name -- ./work              a name that starts with a dash
 lessor lock --path users/42 reports/may -- ./move            lock two paths and everything below them
 lessor lock catalogue --read -- ./export                     share the lease with other readers
@@ -70,7 +79,18 @@ def register(commands: "Commands[Parser]") -> None:
         codes="120 121 122 126 127 128+N 2",
     )
     add_name_argument(parser, "the name to lock; multiple names are acquired atomically", runs_command=True)
-    add_claim_options(parser, max_hold_help="the maximum time to hold the lease; the command is stopped before then")
+    add_claim_options(
+        parser,
+        max_hold_help="the maximum time to hold the lease; the command is stopped before then",
+        timeout_default_text="no limit, or 0 with --min-hold",
+    )
+    parser.option(
+        "--min-hold",
+        metavar="TIME",
+        parse=duration,
+        default_text="none",
+        help="the minimum time between two starts of the command on any host; a run that comes sooner is skipped",
+    )
     parser.option(
         "--grace",
         metavar="TIME",
@@ -92,6 +112,7 @@ def run(options: argparse.Namespace) -> int:
         grace = f"--grace ({format_duration(options.grace)})"
         options.parser.error(f"--max-hold must be longer than {grace}, got {format_duration(options.max_hold)}")
     resolve_resources(options)
+    resolve_markers(options)
     error_code = _check_command(options.command_line[0])
     return error_code or acquire_and_run(options, lambda lease, signals: run_under_lease(lease, options, signals))
 

@@ -21,6 +21,9 @@ OTHER_USER_HINT: Final = "it runs as another user (use: sudo lessor lock NAME --
 
 def run_under_lease(lease: Lease, options: argparse.Namespace, signals: SignalReceiver) -> int:
     """Run the command under the lease. Return its exit code, or LEASE_LOST if it had to be stopped."""
+    if not lease.held:
+        report("lock", f"the lease was lost before the command could start: {lease.why_lost}")
+        return exit_codes.LEASE_LOST
     variables = {
         "LESSOR_LOCK_NAME": "\n".join(["/".join(resource.path) for resource in options.resources]),
         "LESSOR_LOCK_NAMESPACE": lease.namespace,

@@ -57,7 +57,7 @@ def singleton(
 
     Args:
         name: the name of the job, and of the lease held while it runs. A second lease, with the suffix ".started",
-            records that the job has started.
+            records that the job has started. `lessor lock --min-hold` uses the same two leases.
         client: the client to use. By default, each call opens its own connection to LESSOR_ENDPOINTS.
         timeout: how long to wait if the job is running elsewhere or has just run. After that, the call is skipped and
             returns SKIPPED. If the service is unreachable, the call raises AcquireTimeout or Unavailable instead.
