@@ -25,7 +25,7 @@ command it ran.
 """
 EXAMPLES = """
 lessor demo                                        run a 15-second demo on this machine
-lessor serve --node-id 1 --cluster 1=tcp://127.0.0.1:7411 --data ./node1
+lessor serve --dev                                 run a single node for development
 lessor lock nightly-report -- ./report.sh          run a command while holding a lease
 lessor show nightly-report                         show the holder of a lease and its wait queue
 lessor status                                      show the leader and the progress of each node

@@ -14,7 +14,7 @@ from ..client.errors import (
     SemaphoreExists,
     Unavailable,
 )
-from ..client.status import query_status
+from ..client.status import ClusterStatus, query_status
 from ..core.diagnostics.conditions import ConditionKind, find_outage
 from ..core.diagnostics.diagnosis import RECOVERY_HINT
 from ..transport.fd_limits import NoDescriptors
@@ -23,6 +23,8 @@ from .options import DEFAULT_ENDPOINTS
 from .output import printable
 
 STATUS_TIMEOUT_S: Final = 1.0
+
+DEV_HINT: Final = "run `lessor serve --dev` to start a node for development"
 
 SERVER_PACKAGES: Final = frozenset({"pykka", "prometheus_client", "sqlite_utils"})
 """The packages that the `lessor[server]` extra adds to the base install."""
@@ -39,6 +41,10 @@ HINTS: Final[dict[type[Exception], str]] = {
 
 class MissingExtra(Exception):
     """A command requires an extra, such as `lessor[server]`, that is not installed."""
+
+    def __init__(self, problem: str, extra: str) -> None:
+        # lessor is not on PyPI, so `pip install lessor` would fail or install an unrelated package.
+        super().__init__(f'{problem}; in a clone of the lessor repository, run: pip install ".[{extra}]"')
 
 
 def explain_error(error: Exception, endpoints: Sequence[str] = (), *, read_only: bool = False) -> str:
@@ -77,15 +83,19 @@ def diagnose_outage(endpoints: Sequence[str]) -> str:
         down = [node.endpoint for node in cluster.nodes if node.response is None]
         detail = f", and {', '.join(down)} {'is' if len(down) == 1 else 'are'} not responding" if down else ""
         return f"no leader is known{detail} (is a majority of the nodes running?){advice}"
-    refusals = [node.error for node in cluster.nodes if node.key_refused]
-    if refusals:
-        return refusals[0]
+    if refusal := find_key_refusal(cluster):
+        return refusal
     text = f"no response from {', '.join(endpoints)}"
     if dns_error := describe_unresolved_hosts(endpoints):
         text += f"; {dns_error}"
     elif list(endpoints) == [DEFAULT_ENDPOINTS]:
-        text += " (the default); set --endpoints or LESSOR_ENDPOINTS to the addresses of your nodes"
+        text += f" (the default); set --endpoints or LESSOR_ENDPOINTS to the addresses of your nodes, or {DEV_HINT}"
     return text
+
+
+def find_key_refusal(cluster: ClusterStatus) -> str:
+    """Return the error of the first node that refused the client's key or requires one, or "" if none did."""
+    return next((node.error for node in cluster.nodes if node.key_refused), "")
 
 
 @contextmanager
@@ -96,7 +106,7 @@ def guard_import(extra: str, *packages: str) -> Iterator[None]:
     except ModuleNotFoundError as error:
         if (package := str(error.name).partition(".")[0]) not in packages:
             raise
-        raise MissingExtra(f'{package} is not installed; run: pip install "lessor[{extra}]"') from None
+        raise MissingExtra(f"{package} is not installed", extra) from None
 
 
 @contextmanager
@@ -107,9 +117,7 @@ def guard_server_import(feature: str) -> Iterator[None]:
     except ModuleNotFoundError as error:
         if error.name is None or error.name.partition(".")[0] not in SERVER_PACKAGES:
             raise
-        raise MissingExtra(
-            f'{feature} requires the server extra ({error.name} is not installed); run: pip install "lessor[server]"'
-        ) from None
+        raise MissingExtra(f"{feature} requires the server extra ({error.name} is not installed)", "server") from None
 
 
 def require_server(feature: str) -> None:

@@ -13,7 +13,7 @@ from .suggestions import suggest_command, suggest_option
 ENV_PREFIX: Final = "LESSOR_"
 WIDTH_MAX: Final = 110
 HELP_FOOTER: Final = """
-TIME is a number of seconds or a duration like 250ms, 30s, 5m or 1h.
+TIME is a number of seconds or a duration like 250ms, 30s, 5m or 1h30m.
 [LESSOR_...] is the option's environment variable; the command line takes precedence. To turn off a switch that a
 variable enables, pass --no-SWITCH, such as --no-json. See `lessor config show --help` for the --config file format.
 """
@@ -53,6 +53,9 @@ class _Option(NamedTuple):
     """Empty if the option has no environment variable."""
     default: Any
     required: bool
+    unless: str
+    """The switch that makes a required option optional, if there is one."""
+    deferred: bool
     default_text: str
     redact: Callable[[str], str]
 
@@ -113,6 +116,8 @@ class Parser(argparse.ArgumentParser):
         default: Any = None,
         default_text: str = "",
         required: bool = False,
+        unless: str = "",
+        deferred: bool = False,
         metavar: str | None = None,
         env_var: str | None = None,
         repeated: bool = False,
@@ -125,6 +130,8 @@ class Parser(argparse.ArgumentParser):
             help: the help text, to which the default and the environment variable are appended.
             default_text: how to display the default in the help. Defaults to `str(default)`.
             required: whether the option must be set on the command line, in the environment or in the file.
+            unless: a switch, such as `--dev`, that makes a required option optional.
+            deferred: if this is the only required option that is missing, leave it to the command to report it.
             env_var: overrides the environment variable derived from the flag. Pass "" for none, which is needed
                 when another command gives that variable a different meaning.
             repeated: allow the option more than once, and concatenate the lists that `parse` returns.
@@ -135,7 +142,16 @@ class Parser(argparse.ArgumentParser):
         text = f"{help} (default: {default_text})" if default_text else help
         action_type = _ExtendAction if repeated else "store"
         action = self.add_argument(*flags, action=action_type, metavar=metavar, type=parse, default=_UNSET, help=text)
-        self._register(action, default, env_var, required=required, default_text=default_text, redact=redact)
+        self._register(
+            action,
+            default,
+            env_var,
+            required=required,
+            unless=unless,
+            deferred=deferred,
+            default_text=default_text,
+            redact=redact,
+        )
 
     def switch(self, *flags: str, help: str) -> None:  # noqa: A002 - same name as in argparse
         """Add a boolean flag, plus a hidden --no- form for overriding the environment."""
@@ -245,7 +261,7 @@ class Parser(argparse.ArgumentParser):
 
     def resolve_options(self, args: argparse.Namespace, config: ConfigFile | None = None) -> None:
         """Resolve options not given on the command line, trying the environment, then the file, then the default."""
-        missing = []
+        unset = []
         args.on_command_line = set()
         for option in self._options:
             if getattr(args, option.action.dest) is not _UNSET:
@@ -254,12 +270,24 @@ class Parser(argparse.ArgumentParser):
             setting = self._find_setting(option, config)
             if setting is not None:
                 setattr(args, option.action.dest, self._parse_setting(option.action, setting))
-            elif option.required:
-                missing.append(f"--{option.name}" + (f" (or {option.env_var})" if option.env_var else ""))
             else:
                 setattr(args, option.action.dest, option.default)
-        if missing:
-            self.error(f"missing {', '.join(missing)}")
+                unset.append(option)
+        self._check_required(args, [option for option in unset if option.required])
+
+    def _check_required(self, args: argparse.Namespace, unset: Sequence[_Option]) -> None:
+        """Report the required options that are not set, unless a switch has made them optional."""
+        missing = [
+            option
+            for option in unset
+            if not (option.unless and getattr(args, self._option_string_actions[option.unless].dest))
+        ]
+        if all(option.deferred for option in missing):
+            return
+        flags = [f"--{option.name}" + (f" (or {option.env_var})" if option.env_var else "") for option in missing]
+        # Suggest the switch only to a user who has set none of the options that it replaces.
+        can_replace_all = missing == [option for option in self._options if option.unless]
+        self.error(f"missing {', '.join(flags)}" + (f"; or pass {missing[0].unless}" if can_replace_all else ""))
 
     def get_config_path(self, args: argparse.Namespace) -> str:
         """Return the configuration file named on the command line or in the environment, or "" if there is none."""
@@ -314,6 +342,8 @@ class Parser(argparse.ArgumentParser):
         env_var: str | None,
         *,
         required: bool = False,
+        unless: str = "",
+        deferred: bool = False,
         default_text: str = "",
         redact: Callable[[str], str] = str,
     ) -> None:
@@ -321,7 +351,7 @@ class Parser(argparse.ArgumentParser):
             env_var = env_var_for(action.option_strings[-1])
         if env_var:
             action.help = f"{action.help} [{env_var}]"
-        self._options.append(_Option(action, env_var, default, required, default_text, redact))
+        self._options.append(_Option(action, env_var, default, required, unless, deferred, default_text, redact))
 
     def _parse_setting(self, action: argparse.Action, setting: Setting) -> Any:
         assert callable(action.type)

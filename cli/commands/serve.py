@@ -22,16 +22,23 @@ from ..log import CommandLog, add_log_format
 from ..options import Choice, host, port, positive_int
 from ..parser import Commands, Parser
 from ..streams import drain_output, non_blocking_output
+from . import serve_dev
+from .serve_dev import LOOPBACK
 
 SUMMARY = "Run one node of a cluster in the foreground until SIGTERM or Ctrl-C."
 NOTES = """
+Development: --dev runs a single node on 127.0.0.1 and needs no other options. Its data is deleted on exit, unless you
+pass --data. Without --dev, the options --node-id, --cluster and --data are required.
+
 Ports: clients connect to the port in --cluster. The next four ports are used for peer traffic and the event feed.
 
 Bootstrap: start every node with --join, then run `lessor init` once. Without --join, nodes with empty data directories
-form a new cluster on their own, even if they used to belong to another cluster and lost their data.
+form a new cluster on their own. It is safe to keep --join, which has no effect once the directory has data.
 
 Data: a data directory is permanently tied to one node ID. If it is lost, start the node with --join on an empty
-directory and run `lessor member replace`.
+directory and run `lessor member replace`. Without --join, the node exits with code 78 as soon as its former cluster
+contacts it, and the directory must be emptied again. Until then, if it can form a majority with other empty nodes or
+alone, it may grant locks that are already held.
 
 Database: the node needs its data directory even with --store. Put the password in LESSOR_STORE or the configuration
 file, because other users can read the command line.
@@ -44,14 +51,13 @@ notifies systemd if NOTIFY_SOCKET is set.
 Shutdown: SIGTERM, Ctrl-C or SIGHUP stops the node gracefully, with exit code 0. A second signal stops it immediately.
 """
 EXAMPLES = """
+lessor serve --dev                                                                 for development
 lessor serve --node-id 1 --cluster 1=tcp://127.0.0.1:7411 --data ./node1           a single node
 lessor serve --node-id 2 --cluster 1=tcp://h1:7411,2=tcp://h2:7411,3=tcp://h3:7411 --data /var/lib/lessor
 LESSOR_NODE_ID=3 LESSOR_CLUSTER=... LESSOR_DATA=/data lessor serve --bind 0.0.0.0  in a container
 """
 
 CODES: Final = "0 1 2 70 78"
-
-LOOPBACK: Final = "127.0.0.1"
 
 GC_THRESHOLDS: Final = (10_000, 4, 2_500)
 """Garbage collector thresholds. The third makes full collections rare, since they would free almost nothing. The first
@@ -79,16 +85,27 @@ def register(commands: "Commands[Parser]") -> None:
         codes=CODES,
         failure="a port is in use, or a host name cannot be resolved",
     )
-    parser.option("--node-id", metavar="N", parse=positive_int, required=True, help="this node's ID in --cluster")
+    serve_dev.add_options(parser)
+    parser.option(
+        "--node-id", metavar="N", parse=positive_int, required=True, unless="--dev", help="this node's ID in --cluster"
+    )
     parser.option(
         "--cluster",
         metavar="MEMBERS",
         parse=parse_members,
         required=True,
+        unless="--dev",
         help="the ID and client endpoint of each node, such as 1=tcp://h1:7411,2=tcp://h2:7411; "
         "must match on all nodes",
     )
-    parser.option("--data", metavar="DIR", parse=_parse_directory, required=True, help="this node's data directory")
+    parser.option(
+        "--data",
+        metavar="DIR",
+        parse=_parse_directory,
+        required=True,
+        unless="--dev",
+        help="this node's data directory",
+    )
     parser.option(
         "--store",
         metavar="STORE",
@@ -175,17 +192,18 @@ def parse_store_url(text: str) -> Any:
 
 
 def run(options: argparse.Namespace) -> int:
-    use_single_arena()
-    command_log = CommandLog("serve", options.log_format, options.node_id)
-    with non_blocking_output(command_log.format_drop_notice):
-        return _run_node(options, command_log)
+    with serve_dev.configure(options):
+        use_single_arena()
+        command_log = CommandLog("serve", options.log_format, options.node_id)
+        with non_blocking_output(command_log.format_drop_notice):
+            return _run_node(options, command_log)
 
 
 def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
     if options.parent:
         exit_with_parent(options.parent)
     if not __debug__:
-        command_log.report("a node requires assertions to be enabled; run Python without -O and PYTHONOPTIMIZE")
+        command_log.report("a node requires assertions to be enabled; run Python without -O or PYTHONOPTIMIZE")
         return exit_codes.USAGE
     with guard_server_import("lessor serve"):
         from ...actors.node import NodeConfig
@@ -198,7 +216,7 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
         except ModuleNotFoundError as error:
             if error.name != "psycopg":
                 raise
-            raise MissingExtra('psycopg is not installed; run: pip install "lessor[postgresql]"') from None
+            raise MissingExtra("psycopg is not installed", "postgresql") from None
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     command_log.start(options.log_level)
     log.debug("the file descriptor limit is %d", raise_fd_limit())
@@ -217,6 +235,8 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
     http_address = None if options.http_port is None else (options.http_host or LOOPBACK, options.http_port)
     try:
         with run_service(config, _abort, http_address=http_address, notify_socket=os.environ.get("NOTIFY_SOCKET", "")):
+            if options.dev:
+                serve_dev.print_instructions(options)
             # Messages contain no reference cycles, and a full collection would pause all threads to scan the state.
             gc.freeze()
             gc.set_threshold(*GC_THRESHOLDS)
@@ -225,7 +245,7 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
         command_log.report(str(error))
         return exit_codes.USAGE
     except AddressInUse as error:
-        command_log.report(str(error))
+        command_log.report(serve_dev.explain_port_error(error, options))
         return exit_codes.FAILED
     except (Corrupt, ForeignDatabase, StorageFailed) as error:
         command_log.report(str(error))

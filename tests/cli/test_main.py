@@ -107,7 +107,7 @@ def test_commands_that_need_the_server_report_how_to_install_it(
     arguments = ("--node-id", "1", "--cluster", "1=tcp://127.0.0.1:7411", "--data", "x") if command == "serve" else ()
     result = run(command, *arguments)
     assert (result.code, result.out) == (exit_codes.USAGE, "")
-    assert 'pip install "lessor[server]"' in result.err
+    assert 'pip install ".[server]"' in result.err
     assert "pykka" in result.err
 
 

@@ -9,10 +9,11 @@ from typing import cast
 import pytest
 
 import lessor
-from lessor.cli import exit_codes, names, options, output, parser
+from lessor.cli import exit_codes, names, options, output, parser, tables
 from lessor.cli.app import build_parser
 from lessor.cli.options import duration, positive_int
 from lessor.cli.parser import Parser, boolean, env_var_for, split_command
+from lessor.client import durations
 
 from .commands import Run
 
@@ -39,6 +40,7 @@ def test_the_main_commands_exist() -> None:
 
 FLAGS_ONLY = {
     "bench": {"--endpoints"},  # a variable must not make it load a running service
+    "serve": {"--port"},  # `lessor web` has a --port with another meaning
     "semaphore create": {"--data"},  # LESSOR_DATA is the directory of a node, also in the container image
     "semaphore update": {"--data"},
     "register put": {"--version"},  # LESSOR_VERSION is what images and build scripts call the version of lessor
@@ -300,7 +302,7 @@ def test_names_can_be_mixed_with_options() -> None:
     assert (namespace.name, namespace.value) == ("x", "value")
 
 
-@pytest.mark.parametrize("module", [options, output, names, parser])
+@pytest.mark.parametrize("module", [durations, options, output, names, parser, tables])
 def test_the_docstring_examples_are_correct(module: types.ModuleType) -> None:
     results = doctest.testmod(module)
     assert results.attempted

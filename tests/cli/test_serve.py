@@ -121,7 +121,7 @@ def test_node_refuses_to_run_with_assertions_disabled(arguments: list[str], tmp_
     """The assertions are part of the node (docs/architecture.md, "The roles of a node")."""
     result = expect_refusal(*arguments, options=("-O",))
     assert result.code == exit_codes.USAGE
-    assert "run Python without -O and PYTHONOPTIMIZE" in result.err
+    assert "run Python without -O or PYTHONOPTIMIZE" in result.err
     assert expect_refusal(*arguments, env=os.environ | {"PYTHONOPTIMIZE": "1"}).code == exit_codes.USAGE
     assert not (tmp_path / "data").exists()
 

@@ -91,7 +91,8 @@ def test_only_a_node_with_a_store_needs_the_driver(arguments: list[str]) -> None
     command = [sys.executable, "-c", node, *arguments, "--store", "postgresql://h/db"]
     result = subprocess.run(command, capture_output=True, text=True, check=False)
     assert result.returncode == exit_codes.USAGE
-    assert result.stderr == 'lessor serve: psycopg is not installed; run: pip install "lessor[postgresql]"\n'
+    hint = 'in a clone of the lessor repository, run: pip install ".[postgresql]"'
+    assert result.stderr == f"lessor serve: psycopg is not installed; {hint}\n"
 
 
 def test_config_show_hides_the_password(run: Run, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

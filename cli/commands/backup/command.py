@@ -123,7 +123,7 @@ def _back_up_stopped_node(options: argparse.Namespace, destination: Destination)
         from ....storage.postgresql_url import PostgresqlUrl
         from ....storage.stopped_node import UnusableNode, read_stopped_node, require_data_directory
     if isinstance(options.store, PostgresqlUrl) and find_spec("psycopg") is None:
-        raise MissingExtra('psycopg is not installed; run: pip install "lessor[postgresql]"')
+        raise MissingExtra("psycopg is not installed", "postgresql")
     data_dir = options.from_data
     try:
         require_data_directory(data_dir)

@@ -1,0 +1,94 @@
+"""`lessor serve --dev`: a single node on the loopback interface that needs no other options."""
+
+import argparse
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from ...core import endpoints
+from ...core.errors import BadRequest
+from ...transport.ports import AddressInUse
+from ..options import DEFAULT_ENDPOINTS, port
+from ..parser import Parser
+from ..tempdir import temporary_directory
+
+LOOPBACK: Final = "127.0.0.1"
+NODE_ID: Final = 1
+
+
+def add_options(parser: Parser) -> None:
+    parser.switch("--dev", help=f"run a single node on {LOOPBACK} for development; not for production")
+    parser.option(
+        "--port",
+        metavar="PORT",
+        parse=port,
+        default_text=str(endpoints.DEFAULT_PORT),
+        env_var="",  # `lessor web` has a --port with another meaning
+        help="with --dev, the port for clients",
+    )
+
+
+@contextmanager
+def configure(options: argparse.Namespace) -> Iterator[None]:
+    """Fill in the options that `--dev` implies. Unless `--data` is set, the data is deleted when the block exits."""
+    if not options.dev:
+        if options.port is not None:
+            options.parser.error("--port requires --dev; other nodes take their port from --cluster")
+        yield
+        return
+    _reject_conflicts(options)
+    if options.port is None:
+        options.port = endpoints.DEFAULT_PORT
+    try:
+        options.cluster = {NODE_ID: endpoints.normalize(f"{LOOPBACK}:{options.port}")}
+    except BadRequest as error:
+        options.parser.error(f"--port: {error}")
+    options.node_id, options.is_temporary = NODE_ID, options.data is None
+    if not options.is_temporary:
+        yield
+        return
+    with temporary_directory("lessor-dev-") as directory:
+        options.data = directory.path
+        yield
+
+
+def _reject_conflicts(options: argparse.Namespace) -> None:
+    """Reject the options of a production node, even if they come from the environment or the configuration file."""
+    conflicts = (
+        ("cluster", options.cluster, "runs a single node on --port"),
+        ("node-id", options.node_id not in (None, NODE_ID), f"runs node {NODE_ID}"),
+        ("join", options.join, "forms a cluster of its own"),
+        ("bind", options.bind not in ("", LOOPBACK), f"listens only on {LOOPBACK}"),
+        ("http-host", options.http_host not in ("", LOOPBACK), f"listens only on {LOOPBACK}"),
+        ("keys", options.keys, "accepts clients without keys"),
+        ("store", options.store and not options.data, "deletes the node's directory on exit unless --data is set"),
+    )
+    for name, is_conflict, reason in conflicts:
+        if is_conflict:
+            variable = options.parser.env_vars()[f"--{name}"]
+            origin = "" if name in options.on_command_line else f" (set by {variable} or the configuration file)"
+            options.parser.error(f"--{name}{origin} cannot be used with --dev, which {reason}")
+
+
+def print_instructions(options: argparse.Namespace) -> None:
+    """Print where the node is listening, where its data is, and how to connect to it."""
+    endpoint = options.cluster[NODE_ID]
+    lifetime = " (deleted on exit; pass --data DIR to keep it)" if options.is_temporary else ""
+    flag = "" if endpoint == DEFAULT_ENDPOINTS else f" --endpoints {endpoint}"
+    sys.stdout.write(  # in a single write, so that log lines cannot end up in the middle
+        f"lessor is running in development mode at {endpoint}. Press Ctrl-C to stop it.\n"
+        "Do not use this mode in production: it has no replicas and no authentication.\n\n"
+        f"  Data:    {options.data.absolute()}{lifetime}\n"
+        f"  Shell:   lessor lock my-job{flag} -- echo hello\n"
+        f'  Python:  client = lessor.connect("{endpoint}")\n'
+        f"  Or set:  export LESSOR_ENDPOINTS={endpoint}\n\n"
+    )
+    sys.stdout.flush()
+
+
+def explain_port_error(error: AddressInUse, options: argparse.Namespace) -> str:
+    """Suggest `--port` if one of the ports of a development node is taken."""
+    if not options.dev or "--http-port" in str(error):
+        return str(error)
+    return f"{error} Stop it, or choose another port, as in: lessor serve --dev --port {options.port + 10}"
