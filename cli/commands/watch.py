@@ -4,8 +4,10 @@ import argparse
 import datetime as dt
 import math
 import sys
+import textwrap
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from ...client.errors import ServiceBusy, Unavailable
@@ -14,14 +16,17 @@ from ...client.serialization import serialize_event
 from ...client.status import ClusterStatus, query_status
 from ...client.sync.client import Client
 from ...client.sync.watch import Watch
-from ...core.wire.events import Event
+from ...core.wire.events import KINDS, Event
 from ...core.wire.reasons import format_reason
 from ...transport.resolver import describe_unresolved_hosts
 from .. import exit_codes
+from ..errors import find_key_refusal
 from ..names import PATH_HELP, Path, add_name_argument, format_path, get_path
 from ..options import add_endpoints, add_json, add_request_timeout, connect_client, non_empty_str, non_negative_int
 from ..output import colourize, format_duration, print_error, print_json_line, printable, supports_colour
 from ..parser import Commands, Parser
+from ..path_hints import print_path_hints
+from ..suggestions import did_you_mean
 
 SUMMARY = "Print events as they happen: a lease is queued, granted, renewed, released, expired or broken."
 NOTES = """
@@ -32,13 +37,15 @@ running version 0.1 do not timestamp their events.
 --since replays past events. Every node retains the last 10,000 events, even across restarts. Older events are reported
 as missed.
 """
+KINDS_HELP = textwrap.fill(f"The kinds of events are {', '.join(KINDS)}.", 118)
 EXAMPLES = """
 lessor watch                              the `default` namespace
 lessor watch nightly-report               one name
 lessor watch --path users --below         /users and everything below it
 lessor watch --since 0                    replay all retained events first
 lessor watch --all                        all namespaces, including session events
-lessor watch --json | jq -c 'select(.kind == "expired")'
+lessor watch --kind expired,broken        only leases that were lost
+lessor watch --json | jq -r .holder
 """
 
 IDLE_TIMEOUT_S: Final = 2.0
@@ -66,12 +73,21 @@ def register(commands: "Commands[Parser]") -> None:
         "watch",
         help="print events as they happen",
         summary=SUMMARY,
-        notes=NOTES + PATH_HELP,
+        notes=f"{NOTES}\n{KINDS_HELP}\n{PATH_HELP}",
         examples=EXAMPLES,
         codes="2 74 121 128+N",
     )
     add_name_argument(parser, "print only events for this name", required=False)
     parser.switch("--below", help="include events for all paths below NAME")
+    parser.option(
+        "--kind",
+        metavar="KINDS",
+        parse=_parse_kinds,
+        default=[],
+        default_text="all kinds",
+        repeated=True,
+        help="print only events of these comma-separated kinds",
+    )
     parser.option(
         "--since", metavar="REVISION", parse=non_negative_int, default_text="now", help="start after this revision"
     )
@@ -89,11 +105,22 @@ def register(commands: "Commands[Parser]") -> None:
     parser.set_defaults(run=run, parser=parser)
 
 
+def _parse_kinds(text: str) -> list[str]:
+    kinds = [kind.strip().lower().replace("-", "_") for kind in text.split(",")]
+    for kind in kinds:
+        if kind not in KINDS:
+            raise argparse.ArgumentTypeError(f"unknown event kind {kind!r}{did_you_mean(kind, KINDS)}")
+    return kinds
+
+
 def run(options: argparse.Namespace) -> int:
     if options.all and options.name is not None:
         options.parser.error("NAME cannot be used with --all")
     if options.below and options.name is None:
         options.parser.error("--below requires a NAME")
+    for kind in options.kind:
+        if _is_session_event(kind) and not options.all:
+            options.parser.error(f"--kind {kind} requires --all")
     path = () if options.name is None else get_path(options)
     try:
         with connect_client(options) as client:
@@ -101,6 +128,8 @@ def run(options: argparse.Namespace) -> int:
             since: int | None = options.since
             while since is None:
                 since = monitor.poll_revision()
+            with suppress(Unavailable):  # the watch itself outlasts an outage
+                print_path_hints(client, options)
             with client.watch(None if options.all else path, below=options.below or not path, since=since) as watch:
                 _follow(watch, monitor, path, options)
     except KeyboardInterrupt:
@@ -123,7 +152,7 @@ def _follow(watch: Watch, monitor: "OutageMonitor", path: Path, options: argpars
         last_revision = revision
         if isinstance(event, Missed):
             _print_missed(event, options)
-        elif options.all or _matches_filter(event, path, options):
+        elif _matches_filter(event, path, options):
             _print_event(event, options, None if event.wall_ms else estimator.estimate(event))
 
 
@@ -173,7 +202,7 @@ class OutageMonitor:
 
 def _describe_outage(cluster: ClusterStatus, endpoints: list[str]) -> str:
     if not cluster.responses:
-        return f"no response from {', '.join(endpoints)}"
+        return find_key_refusal(cluster) or f"no response from {', '.join(endpoints)}"
     if not cluster.leader:
         return "no leader is known, so no events can occur"
     return ""
@@ -197,8 +226,16 @@ class EventTimeEstimator:
 
 
 def _matches_filter(event: Event, path: Path, options: argparse.Namespace) -> bool:
+    if options.kind and event.kind not in options.kind:
+        return False
+    if options.all:
+        return True
     below = options.below or options.name is None
-    return not event.kind.startswith("session_") and event.concerns(options.namespace, path, below=below)
+    return not _is_session_event(event.kind) and event.concerns(options.namespace, path, below=below)
+
+
+def _is_session_event(kind: str) -> bool:
+    return kind.startswith("session_")
 
 
 def _print_missed(missed: Missed, options: argparse.Namespace) -> None:

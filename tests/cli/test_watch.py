@@ -232,3 +232,20 @@ def test_watch_continues_after_an_outage(tmp_path: Path) -> None:
     assert events.count(("granted", "after")) == 1
     process.kill()
     finish(process)
+
+
+def test_watch_filters_by_kind(service: str, client: lessor.Client) -> None:
+    client.acquire("x").release()
+    client.break_lease(client.acquire("y").token, "stuck")
+    with watching(service, "--json", "--since", "0", "--kind", "Broken,timed-out", "--kind", "released") as process:
+        events = read_events(process, 2)
+    assert [(event["kind"], event["name"]) for event in events] == [("released", "x"), ("broken", "y")]
+
+
+@pytest.mark.parametrize(
+    ("kind", "message"), [("expire", "did you mean `expired`"), ("session_opened", "requires --all")]
+)
+def test_a_kind_that_can_never_match_is_rejected(kind: str, message: str, run: Run) -> None:
+    result = run("watch", "--kind", kind, "--endpoints", DEAD_ENDPOINT)
+    assert result.code == exit_codes.USAGE
+    assert message in result.err
