@@ -1,6 +1,5 @@
 """Status polling and progress messages for commands that wait for a cluster change to complete."""
 
-import sys
 import time
 from typing import Final
 
@@ -29,7 +28,7 @@ def poll_members(endpoints: list[str]) -> ClusterStatus:
 
 
 class Progress:
-    """Reports what a command is waiting for, if stderr is a terminal."""
+    """Reports what a command is waiting for, once the wait is long enough to look like a hang."""
 
     def __init__(self, command: str) -> None:
         self._command = command
@@ -38,6 +37,6 @@ class Progress:
 
     def show(self, text: str) -> None:
         """Print the text if it has changed, at most once every `PROGRESS_INTERVAL_S`."""
-        if text != self._last_text and time.monotonic() >= self._next_report_at and sys.stderr.isatty():
+        if text != self._last_text and time.monotonic() >= self._next_report_at:
             self._last_text, self._next_report_at = text, time.monotonic() + PROGRESS_INTERVAL_S
             print_error(self._command, f"waiting: {text}")

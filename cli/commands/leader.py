@@ -88,10 +88,16 @@ def _find_transfer_problem(cluster: ClusterStatus, successor: int | None) -> str
 
 
 def _describe_unreachable(cluster: ClusterStatus, node_id: int) -> str:
-    """Return a message saying that a node did not respond. If the node is a member, suggest adding its address."""
-    addresses = [member.endpoint for status in cluster.responses for member in status.members if member.node == node_id]
-    hint = f"; try adding {addresses[0]}" if addresses else ""
-    return f"node {node_id} did not respond at any address in --endpoints{hint}"
+    """Explain why a node did not respond: it is not a member, it is missing from `--endpoints`, or it is down."""
+    newest = max(cluster.responses, key=lambda status: status.epoch)
+    members = {member.node: member.endpoint for member in newest.members}
+    if node_id not in members:
+        if not members:  # older releases do not report their members
+            return f"node {node_id} did not respond at any address in --endpoints"
+        return f"node {node_id} is not a member of the cluster, whose nodes are {', '.join(map(str, members))}"
+    if all(node.endpoint != members[node_id] for node in cluster.nodes):
+        return f"node {node_id} did not respond at any address in --endpoints; try adding {members[node_id]}"
+    return f"node {node_id} is not responding at {members[node_id]}; start it, then try again"
 
 
 def _wait_for_new_leader(options: argparse.Namespace, before: ClusterStatus) -> int:

@@ -75,8 +75,9 @@ def register(commands: "Commands[Parser]") -> None:
         "--longest-lease",
         metavar="TIME",
         parse=_parse_longest_lease,
-        default_text="none, required",
-        help="the maximum duration of a lease from the old cluster; 0 if none of its clients remain",
+        required=True,
+        deferred=True,  # until the backup has been read, which suggests a value
+        help="required: the maximum duration of a lease from the old cluster; 0 if none of its clients remain",
     )
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)

@@ -26,9 +26,11 @@ from ..parser import Commands, Parser
 
 SUMMARY = "Simulate clusters and their clients under faults, and check every guarantee."
 NOTES = """
+This command needs a source checkout, because the simulator is part of the test suite and is not installed with the
+package. In a clone of the lessor repository, run: pip install -e ".[server]"
+
 Each simulated world is generated from a seed, and the same seed always produces the same sequence of events. If a
-guarantee is violated, the command prints a command line that reproduces the failure and exits with code 1. It requires
-a source checkout, because the simulator is part of the test suite.
+guarantee is violated, the command prints a command line that reproduces the failure and exits with code 1.
 
 To catch runs with poor coverage, a run of 100 or more worlds also fails unless it reaches every common state, and a run
 of 2000 or more fails unless it reaches every interesting state.
@@ -61,7 +63,7 @@ class SourcesMissing(LessorError):
 def register(commands: "Commands[Parser]") -> None:
     parser = commands.add_parser(
         "sim",
-        help="run the deterministic simulator",
+        help="run the deterministic simulator (needs a source checkout)",
         summary=SUMMARY,
         notes=NOTES,
         examples=EXAMPLES,

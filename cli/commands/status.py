@@ -12,9 +12,11 @@ from ...core.wire.requests import StatusResponse
 from ...transport.ingress.guard import DESCRIPTOR_SHORTAGE_COUNTER
 from ...transport.resolver import find_unresolved_hosts, parse_host
 from .. import exit_codes
-from ..options import add_endpoints, add_json, add_request_timeout
-from ..output import format_duration, format_table, pluralize, print_error, print_json, printable
+from ..errors import DEV_HINT, find_key_refusal
+from ..options import DEFAULT_ENDPOINTS, add_endpoints, add_json, add_request_timeout
+from ..output import format_duration, pluralize, print_error, print_json, printable
 from ..parser import Commands, Parser
+from ..tables import format_table
 
 SUMMARY = "Show the status of each node, and whether the service is ready."
 NOTES = """
@@ -26,6 +28,7 @@ Each node reports its own view:
   HELD, WAITING     the number of held and waiting claims
 
 Cluster and node conditions are listed below the table, each with its cause and remedy (docs/conditions.md).
+The exit code is 0 as long as the cluster has a majority and a leader. To fail on any fault, use `lessor doctor`.
 """
 EXAMPLES = """
 lessor status --endpoints tcp://h1:7411,tcp://h2:7411,tcp://h3:7411
@@ -120,10 +123,10 @@ def node_to_json(node: NodeStatus) -> dict[str, Any]:
 def _format_nodes(cluster: ClusterStatus) -> str:
     """Format the node table. Errors are added afterwards so that they do not widen the columns."""
     header, *lines = format_table(HEADER, [_node_to_row(node) for node in cluster.nodes], NUMERIC_COLUMNS).splitlines()
-    error_column = header.index("ROLE")
+    error_column = max(0, header.find("ROLE"))  # on a very narrow terminal, ROLE is in a later part of the table
     for index, node in enumerate(cluster.nodes):
         if node.response is None:
-            lines[index] = f"{lines[index]:{error_column}}({node.error})"
+            lines[index] = f"{lines[index] + ' ':{error_column}}({node.error})"
     return "\n".join([header, *lines])
 
 
@@ -154,7 +157,7 @@ def _format_state_summary(cluster: ClusterStatus) -> str:
     version = f"state version {latest.state_version}"
     if latest.state_version < versions.LATEST:
         version += f", will upgrade to {versions.LATEST} once every node supports it"
-    return f"also stored: {counts}; {pluralize(latest.lapsed, 'lease')} lapsed recently\n{version}"
+    return f"also stored: {counts}\n{pluralize(latest.lapsed, 'lease')} lapsed recently\n{version}"
 
 
 def _print_counters(cluster: ClusterStatus) -> None:
@@ -181,7 +184,10 @@ def find_cluster_conflict(cluster: ClusterStatus) -> str:
 
 
 def explain_unhealthy(cluster: ClusterStatus) -> str:
+    if not cluster.majority and (refusal := find_key_refusal(cluster)):
+        return refusal
     if outage := find_outage(cluster.conditions, leader=cluster.leader):
-        return printable(str(outage))
+        is_unconfigured = not cluster.responses and [node.endpoint for node in cluster.nodes] == [DEFAULT_ENDPOINTS]
+        return printable(f"{outage}, or {DEV_HINT}" if is_unconfigured else str(outage))
     responded = f"only {len(cluster.responses)} of {len(cluster.nodes)} endpoints responded"
     return f"{responded}; a majority is required. {RECOVERY_HINT}"

@@ -2,6 +2,7 @@
 
 import shutil
 from contextlib import ExitStack
+from unittest.mock import Mock
 
 import pytest
 
@@ -15,6 +16,7 @@ from lessor.core.wire.requests import ChangeKind, ChangeMember
 
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
+from .commands import DEAD_ENDPOINT
 
 pytestmark = pytest.mark.system
 
@@ -157,3 +159,12 @@ def test_invalid_endpoint_in_a_request_does_not_crash_a_node(deployment, endpoin
             in change_member(deployment.addresses[1], ChangeMember(1, kind, node, endpoint, 7, 0), 60).response.refusal
         )
     assert deployment.token()
+
+
+def test_init_says_what_it_is_waiting_for_without_a_terminal(run, monkeypatch):
+    monkeypatch.setattr("lessor.cli.polling.PROGRESS_INTERVAL_S", 0)
+    monkeypatch.setattr(
+        "lessor.cli.commands.init.time", Mock(monotonic=lambda: 0, sleep=Mock(side_effect=KeyboardInterrupt))
+    )
+    result = run("init", "--endpoints", DEAD_ENDPOINT)
+    assert result.err.startswith("lessor init: waiting: no node is responding")

@@ -66,7 +66,7 @@ def test_an_impossible_transfer_is_refused_with_the_reason(cluster: Cluster, ser
     leader, result = transfer(cluster, run, "--to", "{leader}")
     assert (result.code, result.out) == (exit_codes.OK, f"node {leader} is already the leader\n")
     for args, endpoints, message in (
-        (("--to", "9"), cluster.endpoints, "node 9 did not respond at any address in --endpoints"),
+        (("--to", "9"), cluster.endpoints, "node 9 is not a member of the cluster, whose nodes are 1, 2, 3"),
         ((), service, "the cluster has only one node"),
         ((), DEAD_ENDPOINT, "no node is responding; start the nodes, or correct --endpoints"),
     ):
@@ -85,3 +85,14 @@ def test_error_suggests_the_address_of_a_leader_missing_from_the_endpoints(clust
         return result if expected in result.err else None
 
     assert until(refused, "the leader is named").code == exit_codes.FAILED
+
+
+def test_a_transfer_to_a_stopped_node_says_where_it_is_missing(cluster: Cluster, run: Run) -> None:
+    follower = cluster.wait_for_leader() % 3 + 1
+    cluster.kill(follower)
+    try:
+        expected = f"node {follower} is not responding at {cluster.endpoint_of(follower)}; start it"
+        arguments = ("leader", "transfer", "--to", str(follower), "--endpoints", cluster.endpoints)
+        until(lambda: expected in run(*arguments).err, "the node is named")
+    finally:
+        cluster.restart(follower)

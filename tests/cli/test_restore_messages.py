@@ -1,4 +1,4 @@
-"""Messages of `lessor lock` while names are closed after a restore, and of `lessor restore` on a full disk."""
+"""Messages of `lessor lock` while names are blocked after a restore, and of `lessor restore` on a full disk."""
 
 import errno
 import os
@@ -27,7 +27,7 @@ def test_lock_says_that_the_cluster_was_restored(restore: list[str], endpoint: s
     with Node(NodeConfig(1, {1: endpoint}, tmp_path / "node1")).start():
         result = run_process("lock", "x", "--timeout", "0", "--endpoints", endpoint, "--", "true")
     assert result.code == exit_codes.NOT_ACQUIRED
-    assert "'x' is not free: closed for " in result.err
+    assert "'x' is not free: blocked for " in result.err
     assert "restored from a backup" in result.err
 
 
@@ -43,3 +43,9 @@ def test_restore_onto_a_full_disk_mentions_neither_a_node_nor_a_request(
     assert result.err.endswith(
         "No space left on device; nothing was restored. Fix the problem or choose another --into\n"
     )
+
+
+def test_restore_lists_all_missing_options_at_once(run: Run) -> None:
+    result = run("restore", "backup")
+    assert result.code == exit_codes.USAGE
+    assert "--into (or LESSOR_INTO), --longest-lease (or LESSOR_LONGEST_LEASE)" in result.err

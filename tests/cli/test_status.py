@@ -36,7 +36,7 @@ def test_status_of_a_healthy_node_is_complete(service: str, run: Run) -> None:
 
 def test_status_prints_a_line_for_each_endpoint(service: str, run: Run) -> None:
     result = run("status", "--endpoints", f"{service},{DEAD_ENDPOINT}")
-    header, responsive, unresponsive, stored, version, *_conditions = result.out.splitlines()
+    header, responsive, unresponsive, stored, _lapsed, version, *_conditions = result.out.splitlines()
     assert header.split()[:5] == ["NODE", "ENDPOINT", "ROLE", "BALLOT", "LEADER"]
     assert responsive.split()[:3] == ["1", service, "leader"]
     assert unresponsive.split()[:2] == ["?", DEAD_ENDPOINT]
@@ -58,7 +58,7 @@ def test_status_counts_everything_that_is_stored(service: str, client: lessor.Cl
         return [node[name] for name in ("namespaces", "semaphores", "pins", "registers", "lapsed")] == [1] * 5
 
     until(is_counted, "each was counted")
-    assert "1 namespace, 1 semaphore, 1 pin, 1 register; 1 lease lapsed" in run("status", "--endpoints", service).out
+    assert "1 namespace, 1 semaphore, 1 pin, 1 register\n1 lease lapsed" in run("status", "--endpoints", service).out
 
 
 def test_status_reports_the_size_of_the_state(service: str, client: lessor.Client, run: Run) -> None:
@@ -111,3 +111,13 @@ def test_ping_succeeds_without_a_leader_and_fails_for_an_unresponsive_node(run: 
             exit_codes.FAILED,
             f"lessor ping: the node at {DEAD_ENDPOINT} did not respond: cannot be reached\n",
         )
+
+
+@pytest.mark.system
+def test_a_missing_key_is_not_mistaken_for_a_stopped_node(run: Run) -> None:
+    with lessor.embedded(secure=True) as node:
+        result = run("status", "--json", "--endpoints", node.endpoints)
+        assert "use a key that the node accepts" in run("doctor", "--endpoints", node.endpoints).out
+    assert result.code == exit_codes.FAILED
+    assert "key" in result.err
+    assert "start the nodes" not in result.err + result.out

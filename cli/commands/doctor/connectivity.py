@@ -42,6 +42,8 @@ def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
         remedy = f"correct or remove the endpoint; all members are responding at {', '.join(cluster.members.values())}"
     elif "a different service key" in node.error:
         cause, remedy = node.error, "add the new `service` line to that file, or correct the endpoint"
+    elif node.key_refused:
+        cause, remedy = node.error, "use a key that the node accepts, or correct the endpoint"
     elif peers := cluster.peers_in_contact(node_id):
         cause = f"{node.error}, although {format_nodes(peers)} recently heard from it"
         remedy = f"allow connections from this machine to port {parse(endpoint)[1]}"
