@@ -17,7 +17,7 @@ import tooz
 from oslo_utils import netutils
 from tooz import coordination, locking, utils
 
-from ..client.durations import to_milliseconds
+from ..client.durations import parse_seconds, to_milliseconds
 from ..client.errors import AcquireTimeout, LessorError, NotHeldError, Unavailable
 from ..client.resources import read, write
 from ..client.shared.recipes import GroupNotEmpty, Member, MemberExists, NoSuchGroup
@@ -72,7 +72,9 @@ def _parse_seconds(options: dict[str, Any], name: str, default: float | str) -> 
     try:
         return float(value)
     except (TypeError, ValueError) as error:
-        raise tooz.ToozError(f"{name} must be a number of seconds, got {value!r}") from error
+        if (seconds := parse_seconds(str(value))) is not None:
+            return seconds
+        raise tooz.ToozError(f"{name} must be a number of seconds or a duration like 1m30s, got {value!r}") from error
 
 
 @dataclass(slots=True)

@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import lessor
-from lessor.cli.output import format_table
+from lessor.cli.tables import format_table
 from lessor.testing.local_cluster import LocalCluster
 
 VARIANTS = {"a majority first": "0", "every follower": "1"}

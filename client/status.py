@@ -8,6 +8,7 @@ from operator import attrgetter
 import zmq
 
 from ..core.ballot import NO_BALLOT, Ballot, quorum
+from ..core.diagnostics.conditions import ConditionKind
 from ..core.diagnostics.diagnosis import diagnose_cluster
 from ..core.errors import Malformed
 from ..core.value import frozen
@@ -100,6 +101,9 @@ class ClusterStatus:
     @property
     def conditions(self) -> tuple[Condition, ...]:
         """The problems with the cluster and its nodes, most severe first."""
+        refusals = [node.error for node in self.nodes if node.key_refused]
+        if refusals and not self.responses:  # the nodes are running, so advice to start them would mislead
+            return (ConditionKind.NO_RESPONSE.create(0, "no node accepts this client", refusals[0]),)
         return diagnose_cluster({node.endpoint: node.response for node in self.nodes})
 
 

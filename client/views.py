@@ -4,6 +4,7 @@ import datetime as dt
 from dataclasses import replace
 
 from ..core.value import frozen
+from ..core.wire.reasons import format_reason
 from ..core.wire.resources import Mode, Resource
 from ..core.wire.results import ClaimInfo, ClaimPhase, PathInfo, Tombstone
 from . import clock
@@ -52,7 +53,8 @@ class LeaseView:
 class Lapse:
     """A lease that ended recently without having been released by its holder.
 
-    Times are in seconds. `closed_for` is the remaining lock delay, during which the name cannot be granted.
+    Times are in seconds. `closed_for` is the remaining lock delay, during which the name cannot be granted. `cause` is
+    a code such as "expired" or "broken", or empty if the node is too old to report one.
     """
 
     holder: str
@@ -61,6 +63,7 @@ class Lapse:
     held_for: float
     closed_for: float
     why: str
+    cause: str = ""
 
 
 @frozen
@@ -138,5 +141,6 @@ def _build_lapse(tombstone: Tombstone, clock_ms: int) -> Lapse:
         ended_ago=max(0, clock_ms - tombstone.ended_at_ms) / 1000,
         held_for=max(0, tombstone.ended_at_ms - tombstone.since_ms) / 1000,
         closed_for=max(0, tombstone.closed_until_ms - clock_ms) / 1000,
-        why=tombstone.reason,
+        why=format_reason(tombstone),
+        cause=tombstone.cause,
     )

@@ -38,6 +38,7 @@ def __getattr__(name: str) -> Any:
         if error.name not in ("pykka", "sqlite_utils"):
             raise
         raise ImportError(
-            f'lessor.testing requires the server extra; run: pip install "lessor[testing]" ({error})'
+            "lessor.testing requires the server extra; "
+            f'in a clone of the lessor repository, run: pip install ".[testing]" ({error})'
         ) from error
     return getattr(module, name)

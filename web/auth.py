@@ -19,7 +19,8 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ..core import limits
 from ..core.errors import BadRequest
-from ..transport.security.keys import check_mode
+from ..core.text import decode_file
+from ..transport.security.keys import FILE_BYTES_MAX, check_mode
 from .api.requests import get_string, read_json_body
 from .errors import error_response, reject
 
@@ -59,7 +60,7 @@ def read_token(path: str | None) -> str | None:
     try:
         with Path(path).open("rb") as file:
             check_mode(Path(path), os.fstat(file.fileno()).st_mode, "access token")
-            token = file.read(limits.WEB_TOKEN_CHARACTERS_MAX + 3).decode("ascii", "replace")
+            token = decode_file(file.read(FILE_BYTES_MAX), "replace")
     except OSError as error:
         raise BadRequest(f"cannot read the access token {path}: {error.strerror}") from None
     return validate_token(token.strip())

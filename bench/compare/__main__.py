@@ -26,7 +26,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from lessor.cli.output import format_table
+from lessor.cli.tables import format_table
 
 from ..processes import cpu_s
 from .chart import draw_chart

@@ -138,7 +138,8 @@ def _join_endpoints(endpoints: object) -> str:
         endpoints = os.environ.get(ENDPOINTS_VARIABLE, "")
         if not endpoints.strip():
             raise BadRequest(
-                f"no endpoints: pass them to connect() or set {ENDPOINTS_VARIABLE}, for example to tcp://127.0.0.1:7411"
+                f"no endpoints: pass them to connect() or set {ENDPOINTS_VARIABLE}, for example to "
+                "tcp://127.0.0.1:7411, where `lessor serve --dev` listens"
             )
     if isinstance(endpoints, str):
         return normalize(endpoints)

@@ -26,7 +26,6 @@ class ConditionKind(enum.StrEnum):
     NO_MAJORITY = enum.auto()
     NO_LEADER = enum.auto()
     MEMBER_DOWN = enum.auto()
-    PAUSED_AFTER_RESTORE = enum.auto()
     STATE_FULL = enum.auto()
     DISK_FULL = enum.auto()
     DISK_TOO_SLOW = enum.auto()
@@ -34,6 +33,7 @@ class ConditionKind(enum.StrEnum):
 
     STARTING = enum.auto()
     REMOVED = enum.auto()
+    PAUSED_AFTER_RESTORE = enum.auto()
     NO_FAULT_TOLERANCE = enum.auto()
     LEADER_MISMATCH = enum.auto()
     NEW_LEADER = enum.auto()

@@ -254,7 +254,8 @@ def embedded(
         from .actors.embedded import Embedded  # noqa: PLC0415 - the base install has no pykka
     except ImportError as error:
         raise ImportError(
-            f'an embedded node requires the server extra; run: pip install "lessor[server]" ({error})'
+            "an embedded node requires the server extra; "
+            f'in a clone of the lessor repository, run: pip install ".[server]" ({error})'
         ) from error
     return Embedded(
         data,

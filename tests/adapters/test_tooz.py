@@ -78,10 +78,13 @@ def test_the_documented_example_runs(node: Embedded, capsys: pytest.CaptureFixtu
 @pytest.mark.parametrize(
     ("url", "text"),
     [
-        ("lessor://127.0.0.1", "an endpoint must look like tcp://HOST:PORT"),
+        ("lessor://7411", "an endpoint must look like tcp://HOST:PORT"),
         ("lessor://", "an endpoint must look like tcp://HOST:PORT"),
         ("lessor://127.0.0.1:7411,x y:1", "the host of an endpoint"),
-        ("lessor://127.0.0.1:7411?timeout=soon", "timeout must be a number of seconds, got 'soon'"),
+        (
+            "lessor://127.0.0.1:7411?timeout=soon",
+            "timeout must be a number of seconds or a duration like 1m30s, got 'soon'",
+        ),
         ("lessor://127.0.0.1:7411?timeout=0", "session timeout must be between"),
         ("lessor://127.0.0.1:7411?timout=5", "unknown option timout; the options are timeout, membership_timeout"),
         ("lessor://127.0.0.1:7411?lock_timeout=0", "lock_timeout must be between"),
@@ -320,3 +323,9 @@ def test_the_options_of_other_drivers_set_ttls_and_the_namespace(node: Embedded)
         }
     assert coordinator.heartbeat() == 100
     coordinator.stop()
+
+
+def test_a_url_may_omit_the_port_and_use_units() -> None:
+    coordinator: Any = coordination.get_coordinator("lessor://127.0.0.1?timeout=1m30s", b"member")
+    assert "tcp://127.0.0.1:7411" in repr(coordinator._client)
+    assert coordinator._lock_ttl == 90

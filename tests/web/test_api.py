@@ -38,6 +38,7 @@ def test_a_lease_is_acquired_renewed_and_released_by_its_token(web: WebClient, c
     assert 25 < lease["expires_in"] <= 30
     url = f"/api/leases/{lease['token']}"
     assert call_api(web, "POST", f"{url}/renew", {"ttl": 600})["expires_in"] > 500
+    assert call_api(web, "POST", f"{url}/renew", {"ttl": "1h30m"})["expires_in"] > 5000
     assert call_api(web, "GET", url)["token"] == lease["token"]
     assert client.validate(lease["token"]) is not None
     assert call_api(web, "DELETE", url) == {"released": True}
@@ -190,7 +191,7 @@ def test_a_mode_that_agrees_with_the_resources_is_accepted(web: WebClient, clien
         ("POST", "/api/leases", {"ttl": 3}, "specify exactly one of"),
         ("POST", "/api/leases", {"name": "x", "path": ["x"], "ttl": 3}, "specify exactly one of"),
         ("POST", "/api/leases", {"name": 1, "ttl": 3}, "'name' must be a string, got 1"),
-        ("POST", "/api/leases", {"name": "x"}, "'ttl' must be a number of seconds, got None"),
+        ("POST", "/api/leases", {"name": "x"}, "'ttl' must be a number of seconds or a string like '1m30s', got"),
         ("POST", "/api/leases", {"name": "x", "ttl": 0}, "ttl must be between"),
         ("POST", "/api/leases", {"name": "x", "ttl": 3, "timeout": 61}, "timeout must be between 0 and 60 seconds"),
         ("POST", "/api/leases", {"name": "x", "ttl": 3, "mode": "x"}, 'mode must be "write", "read" or'),

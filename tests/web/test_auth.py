@@ -202,6 +202,9 @@ def test_the_token_comes_from_a_private_file_or_the_environment(
         read_token(str(file))
     file.chmod(0o600)
     assert read_token(str(file)) == "a-token-from-a-file"
+    for encoding in ("utf-8-sig", "utf-16"):
+        file.write_text("a-token-from-a-file\r\n", encoding=encoding)
+        assert read_token(str(file)) == "a-token-from-a-file"
     file.write_text("x" * 5_000)
     with pytest.raises(BadRequest, match="must be 16 to"):
         read_token(str(file))

@@ -155,7 +155,8 @@ def test_missing_packages_are_reported_with_the_command_to_install_them(missing:
         [sys.executable, "-c", program, missing, "web"], capture_output=True, text=True, check=False
     )
     assert result.returncode == exit_codes.USAGE
-    assert result.stderr == f'lessor web: {missing} is not installed; run: pip install "lessor[web]"\n'
+    hint = 'in a clone of the lessor repository, run: pip install ".[web]"'
+    assert result.stderr == f"lessor web: {missing} is not installed; {hint}\n"
 
 
 def test_open_event_streams_do_not_delay_shutdown(service: str) -> None:

@@ -15,7 +15,8 @@ INTEGER: Final[Schema] = {"type": "integer"}
 NUMBER: Final[Schema] = {"type": "number"}
 BOOLEAN: Final[Schema] = {"type": "boolean"}
 PATH: Final[Schema] = {"type": "array", "items": STRING, "maxItems": limits.PATH_SEGMENTS_MAX}
-TTL: Final[Schema] = NUMBER | {"minimum": limits.TTL_MS_MIN / 1000, "maximum": limits.TTL_MS_MAX / 1000}
+DURATION: Final[Schema] = {"type": ["number", "string"], "description": "Seconds, or a string such as `1m30s`."}
+TTL: Final[Schema] = DURATION | {"minimum": limits.TTL_MS_MIN / 1000, "maximum": limits.TTL_MS_MAX / 1000}
 UNITS: Final[Schema] = INTEGER | {"minimum": 1, "maximum": limits.SEMAPHORE_LIMIT_MAX}
 
 
@@ -147,7 +148,7 @@ ACQUIRE_BODY: Final[Schema] = {
         },
         "namespace": INPUT_NAMESPACE | {"default": "default"},
         "ttl": TTL,
-        "timeout": NUMBER | {"minimum": 0, "maximum": limits.WEB_WAIT_MS_MAX / 1000, "default": 0},
+        "timeout": DURATION | {"minimum": 0, "maximum": limits.WEB_WAIT_MS_MAX / 1000, "default": 0},
         "holder": _name_schema(limits.HOLDER_BYTES_MAX),
         "data": STRING,
     },

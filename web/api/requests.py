@@ -7,6 +7,7 @@ from typing import Any
 from starlette.requests import Request
 
 from ...client.aio.client import Client, Lease
+from ...client.durations import parse_seconds
 from ...client.resources import read, units, write
 from ...core import limits
 from ...core.errors import BadRequest
@@ -118,9 +119,10 @@ def get_string(body: dict[str, Any], name: str, default: str | None = None) -> s
 
 def get_seconds(body: dict[str, Any], name: str, default: float | None = None) -> float:
     value = body.get(name, default)
-    if isinstance(value, bool) or not isinstance(value, int | float):
-        raise BadRequest(f"{name!r} must be a number of seconds, got {value!r:.80}")
-    return value
+    seconds = parse_seconds(value, require_unit=True) if isinstance(value, str) else value
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float):
+        raise BadRequest(f"{name!r} must be a number of seconds or a string like '1m30s', got {value!r:.80}")
+    return seconds
 
 
 def parse_uint(text: str, name: str) -> int:
