@@ -14,7 +14,7 @@ export PYTHONDONTWRITEBYTECODE :=
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help run test deep mutants model lowest check format bench up down chaos chaos-smoke clean python links
+.PHONY: help run test deep mutants model lowest client docs check format bench up down chaos chaos-smoke clean python links client-environment
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 13
@@ -47,6 +47,14 @@ near_packages := core/test_codec.py storage transport actors client/test_sync.py
 lowest: $(VENV)-lowest/.lowest ## run tests with the lowest dependency versions that pyproject.toml allows
 	@$(say) 'running tests with the lowest dependency versions'
 	@$(VENV)-lowest/bin/python -m pytest -n 4 --dist worksteal $(addprefix tests/,$(near_packages)) $(ARGS)
+
+client: $(VENV)-client/.client ## run the client's tests in their own environment, to try another PYTHON=...
+	@$(say) "running the client's tests on $$($(VENV)-client/bin/python -V)"
+	@$(VENV)-client/bin/python -m pytest -n 4 --dist worksteal tests/client $(ARGS)
+
+docs: $(VENV)/.docs ## build the documentation into build/site; any warning is an error
+	@$(say) 'building the documentation into build/site'
+	@$(BIN)/python -m mkdocs build $(ARGS)
 
 check: $(VENV)/.dev ## check format, style, imports and types
 	@$(say) 'checking format, style, imports and types'
@@ -108,7 +116,7 @@ chaos-smoke: $(VENV)/.dev ## the same for fifty seconds
 # VENV could point anywhere, so remove it only if it is a virtual environment.
 clean: ## remove the environment, caches and builds
 	@$(say) 'removing the environment, caches and builds'
-	@if [ -f $(VENV)/pyvenv.cfg ]; then rm -rf $(VENV) $(VENV)-lowest; fi
+	@for venv in $(VENV) $(VENV)-lowest $(VENV)-client; do if [ -f $$venv/pyvenv.cfg ]; then rm -rf $$venv; fi; done
 	@rm -rf build dist src/*.egg-info .hypothesis .mypy_cache .pytest_cache .ruff_cache
 	@find . -name __pycache__ -type d -not -path './.git/*' -prune -exec rm -rf {} +
 
@@ -122,6 +130,11 @@ $(VENV)/.bench: pyproject.toml $(VENV)/pyvenv.cfg | python links
 	@$(BIN)/python -m pip install -qq -e '.[bench]'
 	@touch $@ $(VENV)/.server
 
+$(VENV)/.docs: pyproject.toml $(VENV)/pyvenv.cfg | python links
+	@$(say) 'installing lessor[docs] into $(VENV)'
+	@$(BIN)/python -m pip install -qq -e '.[docs]'
+	@touch $@
+
 $(VENV)/.dev: pyproject.toml $(VENV)/pyvenv.cfg | python links
 	@$(say) 'installing lessor[dev] into $(VENV)'
 	@$(BIN)/python -m pip install -qq -e '.[dev]'
@@ -134,6 +147,15 @@ $(VENV)-lowest/.lowest: $(VENV)/.dev tests/packaging/lowest.py
 	@$(VENV)-lowest/bin/python -m pip install -qq -e '.[server]' $$($(BIN)/python tests/packaging/lowest.py)
 	@$(BIN)/python -c '$(site)' >"$$($(VENV)-lowest/bin/python -c '$(site)')/development.pth"
 	@touch $@
+
+# The recursive make also rejects an environment that was created with a different interpreter.
+$(VENV)-client/.client: pyproject.toml | client-environment
+	@$(say) 'installing lessor[client-tests] into $(VENV)-client'
+	@$(VENV)-client/bin/python -m pip install -qq -e '.[client-tests]'
+	@touch $@
+
+client-environment:
+	@$(MAKE) --no-print-directory --silent VENV=$(VENV)-client $(VENV)-client/pyvenv.cfg
 
 # Debian keeps ensurepip in a separate package. Without it, bootstrap pip with the interpreter's own pip.
 $(VENV)/pyvenv.cfg: | python links

@@ -1,0 +1,130 @@
+# `make docs` builds this site. It is self-contained, and loads no fonts or scripts from the network.
+site_name: lessor
+site_description: A distributed lock and lease service
+site_dir: build/site
+strict: true
+use_directory_urls: false # so that the site also works when it is opened from disk
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+theme:
+  name: material
+  font: false
+  features: [content.code.copy, navigation.footer, navigation.sections, navigation.tabs, search.highlight]
+  palette:
+    - { media: "(prefers-color-scheme: light)", scheme: default }
+    - { media: "(prefers-color-scheme: dark)", scheme: slate }
+
+markdown_extensions:
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - toc: { permalink: true, toc_depth: 3 }
+
+hooks: [tools/docs_site.py]
+
+plugins:
+  - search
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [src]
+          options:
+            docstring_section_style: list
+            heading_level: 1
+            inherited_members: true
+            filters: ["!^_"]
+            merge_init_into_class: true
+            show_bases: true
+            show_if_no_docstring: true
+            show_root_heading: true
+            show_signature_annotations: true
+            separate_signature: true
+            show_source: false
+
+# docs/README.md lists the same pages for readers of the repository.
+nav:
+  - Getting started:
+      - README.md
+      - overview.md
+      - install.md
+      - tutorial.md
+      - glossary.md
+  - How-to guides:
+      - Writing applications:
+          - client.md
+          - leases.md
+          - recipes.md
+          - fencing.md
+          - operations/shell.md
+          - embedding.md
+          - testing.md
+      - Integrations:
+          - frameworks/apscheduler.md
+          - frameworks/celery.md
+          - frameworks/django.md
+          - frameworks/fastapi.md
+          - frameworks/kubernetes.md
+          - frameworks/pytest-xdist.md
+          - tooz.md
+      - Running a cluster:
+          - operations.md
+          - operations/checklist.md
+          - operations/cluster.md
+          - deployment.md
+          - security.md
+          - monitoring.md
+          - dashboard.md
+          - operations/namespaces.md
+          - operations/members.md
+          - operations/backup.md
+          - operations/upgrade.md
+          - operations/storage.md
+          - stores.md
+          - operations/troubleshooting.md
+          - chaos.md
+  - Reference:
+      - Python API:
+          - api.md
+          - lessor: api/lessor.md
+          - lessor.aio: api/lessor.aio.md
+          - lessor.recipes: api/lessor.recipes.md
+          - lessor.fencing: api/lessor.fencing.md
+          - lessor.testing: api/lessor.testing.md
+      - cli.md
+      - web.md
+      - feed.md
+      - guarantees.md
+      - conditions.md
+      - limits.md
+      - runtimes.md
+      - performance.md
+      - compatibility.md
+      - complaints.md
+      - changelog.md
+  - Internals:
+      - architecture.md
+      - protocol.md
+      - proof.md
+      - contributing.md
+      - security-policy.md
+      - Design decisions:
+          - decisions/README.md
+          - decisions/0001-cbor-in-core.md
+          - decisions/0002-terms-in-the-log.md
+          - decisions/0003-a-ttl-outlives-its-session.md
+          - decisions/0004-a-port-for-each-role.md
+          - decisions/0005-fetched-values-are-journalled.md
+          - decisions/0006-a-watermark-belongs-to-its-ballot.md
+          - decisions/0007-one-tree-of-paths.md
+          - decisions/0008-deadlock-detection-on-demand.md
+          - decisions/0009-timeouts-not-broken-connections.md
+          - decisions/0010-a-guard-for-each-port.md
+          - decisions/0011-packages-in-the-root.md
+          - decisions/0012-one-loop-for-all-roles.md
+          - decisions/0013-one-group-of-nodes.md
+          - decisions/0014-no-compiled-core.md
+          - decisions/0015-a-majority-first.md
