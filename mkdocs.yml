@@ -24,6 +24,8 @@ markdown_extensions:
   - pymdownx.superfences
   - toc: { permalink: true, toc_depth: 3 }
 
+extra_css: [site.css]
+
 hooks: [tools/docs_site.py]
 
 plugins:
@@ -34,12 +36,13 @@ plugins:
           paths: [src]
           options:
             docstring_section_style: list
-            heading_level: 1
+            extensions: ["tools/docs_site.py:FenceDoctests"]
             inherited_members: true
             filters: ["!^_"]
             merge_init_into_class: true
             show_bases: true
             show_if_no_docstring: true
+            show_root_full_path: false
             show_root_heading: true
             show_signature_annotations: true
             separate_signature: true
@@ -48,8 +51,8 @@ plugins:
 # docs/README.md lists the same pages for readers of the repository.
 nav:
   - Getting started:
-      - README.md
-      - overview.md
+      - Contents: README.md
+      - Overview: overview.md
       - install.md
       - tutorial.md
       - glossary.md
@@ -88,11 +91,12 @@ nav:
           - chaos.md
   - Reference:
       - Python API:
-          - api.md
+          - Overview: api.md
           - lessor: api/lessor.md
           - lessor.aio: api/lessor.aio.md
           - lessor.recipes: api/lessor.recipes.md
           - lessor.fencing: api/lessor.fencing.md
+          - lessor.store: api/lessor.store.md
           - lessor.testing: api/lessor.testing.md
       - cli.md
       - web.md

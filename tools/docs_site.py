@@ -4,12 +4,14 @@ They add the pages from the repository root, generate the API and CLI references
 to work in the repository.
 """
 
+import importlib
 import os
 import posixpath
 import re
 from pathlib import Path
 from unittest import mock
 
+import griffe
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
@@ -28,9 +30,21 @@ ROOT_PAGES = {
 """The pages in the repository root, and their names on the site."""
 
 API_PAGE = re.compile(r"api/(lessor[\w.]*)\.md")
+MAIN_NAMES = ("connect", "Client", "Lock", "Lease", "embedded", "Embedded")
+"""These come first on a module's page."""
+
 CODE_OR_LINK = re.compile(
     r"^ *```.*?^ *```$|(?P<label>!?\[[^\]]*\])\((?P<path>[^):#\s]+)(?P<anchor>#[^)\s]*)?\)", re.DOTALL | re.MULTILINE
 )
+DOCTEST = re.compile(r"^>>> .*(?:\n.+)*", re.MULTILINE)
+
+
+class FenceDoctests(griffe.Extension):
+    """Turns the doctests in docstrings into code blocks, which Markdown would otherwise render as quotations."""
+
+    def on_instance(self, *, obj: griffe.Object, **_: object) -> None:
+        if obj.docstring:
+            obj.docstring.value = DOCTEST.sub(r"```pycon\n\g<0>\n```", obj.docstring.value)
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
@@ -38,7 +52,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
     for source, name in ROOT_PAGES.items():
         files.append(File.generated(config, name, abs_src_path=str(ROOT / source)))
     for module in API_PAGE.findall(str(config.nav)):
-        files.append(File.generated(config, f"api/{module}.md", content=f"::: {module}\n"))
+        files.append(File.generated(config, f"api/{module}.md", content=render_module(module)))
     return files
 
 
@@ -58,6 +72,17 @@ def adapt_link(match: re.Match[str], page: str) -> str:
         return match["label"][1:-1]
     on_site = ROOT_PAGES.get(target, target.removeprefix("docs/"))
     return f"{match['label']}({posixpath.relpath(on_site, posixpath.dirname(page) or '.')}{match['anchor'] or ''})"
+
+
+def render_module(name: str) -> str:
+    """Return the mkdocstrings directives for a module's public names."""
+    module = importlib.import_module(name)
+    public = {*module.__all__} - {"aio", "recipes"}  # submodules have their own pages
+    if name == "lessor":
+        public.add("Embedded")  # not in `__all__`, because importing it requires the server extra
+    members = [member for member in MAIN_NAMES if member in public] + sorted(public - {*MAIN_NAMES})
+    directives = [f"::: {name}\n    options: {{members: false, heading_level: 1}}\n"]
+    return "\n".join(directives + [f"::: {name}.{member}\n" for member in members])
 
 
 def render_commands() -> str:

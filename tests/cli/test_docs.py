@@ -16,7 +16,9 @@ from ..support.project import PACKAGES, ROOT, project_files, python_files
 from .commands import Run
 from .test_options import commands
 
-PAGES = ["README.md", *sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*.md"))]
+DOCS = sorted(str(path.relative_to(ROOT)) for path in (ROOT / "docs").rglob("*.md"))
+PAGES = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", *DOCS]
+TROUBLESHOOTING = "docs/operations/troubleshooting.md"
 QUOTED = re.compile(r"`([^`]+)`")
 BLOCK = re.compile(r"^```[a-z]*\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 CLUSTER = "1=tcp://127.0.0.1:7411,2=tcp://127.0.0.1:7421,3=tcp://127.0.0.1:7431"
@@ -57,7 +59,7 @@ def test_every_documented_command_line_is_valid(source: str, line: str, monkeypa
 
 
 def test_the_documented_namespace_and_semaphore_commands_work(service: str, run: Run) -> None:
-    block = iter(blocks("docs/operations.md", after="## Namespaces"))
+    block = iter(blocks("docs/operations/namespaces.md"))
     for lines in (next(block), next(block)):
         assert lines.count("lessor ") >= 3
         for line in lines.splitlines():
@@ -67,7 +69,7 @@ def test_the_documented_namespace_and_semaphore_commands_work(service: str, run:
 
 
 def test_the_documented_commands_break_a_lease(service: str, run: Run, client: lessor.Client) -> None:
-    show, by_name, by_token = next(blocks("docs/operations.md", after="### Breaking")).splitlines()
+    show, by_name, by_token = next(blocks(TROUBLESHOOTING, after="### Breaking")).splitlines()
     lease = client.acquire("nightly-report", ttl=60)
     assert run(*split_arguments(show), "--endpoints", service).code == 0
     assert run(*split_arguments(by_name), "--yes", "--endpoints", service).code == 0
@@ -87,13 +89,19 @@ def anchors(page: Path) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", title.lower()).replace(" ", "-") for title in titles}
 
 
-@pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md"])
+@pytest.mark.parametrize("page", PAGES)
 def test_every_link_to_a_page_or_heading_works(page: str) -> None:
     text = BLOCK.sub("", (ROOT / page).read_text(encoding="utf-8"))
     for name, anchor in LINK.findall(text):
         target = (ROOT / page).parent / name if name else ROOT / page
         assert target.exists(), name
         assert not anchor or anchor in anchors(target), f"{name}#{anchor}"
+
+
+def test_the_index_links_to_every_page() -> None:
+    indexes = [ROOT / "docs/README.md", ROOT / "docs/decisions/README.md"]
+    linked = {index.parent / name for index in indexes for name, _ in LINK.findall(index.read_text(encoding="utf-8"))}
+    assert {ROOT / page for page in DOCS} - linked == {indexes[0]}
 
 
 FILE = re.compile(rf"`((?:{'|'.join([*PACKAGES, 'tests', 'bench', 'examples'])})/[\w/*.-]*)`")
@@ -105,18 +113,19 @@ def test_every_file_that_a_page_names_exists(page: str) -> None:
     assert [name for name in names if not list(ROOT.glob(name))] == []
 
 
-CITED = re.compile(r"""\b(docs/[\w/-]+\.md)(?:[,.]? "([^"]+)"(?: and "([^"]+)")?)?""")
+CITED = re.compile(r"""\b(docs/[\w/-]+\.md)(?:#([\w-]+))?(?:[,.]? "([^"]+)"(?: and "([^"]+)")?)?""")
 
 
 def test_every_page_and_heading_cited_in_the_sources_exists() -> None:
     count = 0
     for path in project_files():
-        if path.suffix not in {".py", ".toml", ".yaml"}:
+        if path.suffix in {".md", ".png", ".bin"}:
             continue
-        for page, *headings in CITED.findall(path.read_text(encoding="utf-8")):
+        for page, anchor, *headings in CITED.findall(path.read_text(encoding="utf-8", errors="replace")):
             count += 1
             titles = re.findall(r"^#+ (.+)$", (ROOT / page).read_text(encoding="utf-8"), re.MULTILINE)
             assert {heading for heading in headings if heading} <= set(titles), (path, page, headings)
+            assert not anchor or anchor in anchors(ROOT / page), (path, page, anchor)
     assert count > 10
 
 
@@ -127,8 +136,8 @@ def source_strings() -> str:
 
 
 def test_messages_quoted_in_troubleshooting_exist_in_the_sources() -> None:
-    text = (ROOT / "docs/operations.md").read_text(encoding="utf-8")
-    tables = text[text.index("## Troubleshooting") : text.index("## The data directory")]
+    text = (ROOT / TROUBLESHOOTING).read_text(encoding="utf-8")
+    tables = text[text.index("## Client errors") : text.index("## Counters")]
     messages = [message for row in re.findall(r"^\| (.*?) \|", tables, re.MULTILINE) for message in QUOTED.findall(row)]
     assert len(messages) > 15
     known = source_strings()

@@ -1,8 +1,9 @@
-"""The commands in docs/security.md work as written. Each host is simulated by a local directory and port."""
+"""The guides to keys, replacement and restore work as written. Each host is a local directory and port."""
 
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -10,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+import lessor
 from lessor.client.status import query_status
 from lessor.transport.security.keys import read_client_credentials, read_private
 
@@ -28,8 +30,8 @@ scp() { local to=${!#}; cp "${@:1:$#-1}" "$HOSTS/${to/:/}"; }
 """
 
 
-def blocks(heading: str) -> list[str]:
-    section = (ROOT / "docs/security.md").read_text(encoding="utf-8").partition(f"# {heading}\n")[2]
+def blocks(heading: str, page: str = "docs/security.md") -> list[str]:
+    section = (ROOT / page).read_text(encoding="utf-8").partition(f"# {heading}\n")[2]
     matches = BLOCK.findall(re.split(r"^##+ ", section, flags=re.MULTILINE)[0])
     assert matches, heading
     return matches
@@ -66,11 +68,24 @@ class Deployment:
             if node in self.nodes:
                 self.nodes[node].terminate()
                 finish(self.nodes[node])
-            line = self.localize(serve).replace("--node-id 1", f"--node-id {node}")
-            args = [f"{self.root}/h{node}{word}" if word.startswith("/") else word for word in shlex.split(line)]
-            self.nodes[node] = lessor_process(*args[1:])
-            assert str(self.root) not in read_until(self.nodes[node], "listens at"), "it warns of a file"
+            self.start(node, serve)
         until(lambda: self.count_accepting("alice") == 3, "all nodes answer")
+
+    def start(self, node: int, serve: str) -> None:
+        line = self.localize(serve).replace("--node-id 1", f"--node-id {node}")
+        args = [f"{self.root}/h{node}{word}" if word.startswith("/") else word for word in shlex.split(line)]
+        self.nodes[node] = lessor_process(*args[1:])
+        assert str(self.root) not in read_until(self.nodes[node], "listens at"), "it warns of a file"
+
+    def destroy(self, node: int) -> None:
+        """Kill a node and delete its data."""
+        process = self.nodes.pop(node)
+        process.kill()
+        finish(process)
+        shutil.rmtree(self.root / f"h{node}/var/lib/lessor")
+
+    def connect(self) -> lessor.Client:
+        return lessor.connect(list(self.endpoints.values()), key=self.root / "keys/alice.key", request_timeout=60)
 
     def count_accepting(self, name: str) -> int:
         return len(query_status(list(self.endpoints.values()), 60, self.root / "keys" / f"{name}.key").responses)
@@ -88,7 +103,7 @@ def deployment(tmp_path: Path) -> Iterator[Deployment]:
 @pytest.mark.timeout(300)
 def test_keys_are_set_up_changed_and_rotated_as_documented(deployment: Deployment) -> None:
     keys = deployment.root / "keys"
-    make, serve, use = blocks("Set-up")
+    make, serve, use = blocks("Setup")
     deployment.run_block(make)
     assert sorted(path.name for path in deployment.root.glob("h2/etc/lessor/keys/*.key")) == [
         "node-2.key",
@@ -97,17 +112,17 @@ def test_keys_are_set_up_changed_and_rotated_as_documented(deployment: Deploymen
     deployment.restart(serve)
     deployment.run_block(use)
 
-    for block in (*blocks("What a client may do"), *blocks("How much a client may use")):
+    for block in (*blocks("Permissions"), *blocks("Quotas")):
         deployment.run_block(block)
 
-    add, remove = blocks("Adding, replacing and removing keys")
+    add, remove = blocks("Managing keys")
     deployment.run_block(add)
     assert deployment.count_accepting("carl") == 3
     deployment.run_block(remove)
     until(lambda: not deployment.count_accepting("carl"), "carl is refused")
 
     old = read_private(keys / "service.key").public
-    for step in blocks("Replacing the key of the service"):
+    for step in blocks("Rotating the service key"):
         deployment.run_block(step)
         deployment.restart(serve)
     deployment.run_block(use)
@@ -116,3 +131,31 @@ def test_keys_are_set_up_changed_and_rotated_as_documented(deployment: Deploymen
     assert [
         old in read_client_credentials(keys / f"{name}.key").service_keys for name in ("alice", "node-1", "dora")
     ] == [False] * 3
+
+
+def test_a_node_is_replaced_and_a_backup_is_restored_as_documented(deployment: Deployment) -> None:
+    make, serve, use = blocks("Setup")
+    deployment.run_block(make)
+    deployment.restart(serve)
+    deployment.run_block(use)
+    with deployment.connect() as client:
+        lease = client.acquire("report", ttl=120, detached=True)
+        lease.write(b"saved")
+
+    start, admit = blocks("Replace a lost node", "docs/operations/members.md")
+    deployment.destroy(2)
+    deployment.start(2, f"{start} --keys /etc/lessor/keys")
+    deployment.run_block(admit)
+    deployment.destroy(3)  # the replacement is now needed for a quorum
+    with deployment.connect() as client:
+        assert client.validate(lease.token)
+
+    deployment.run_block(*blocks("Back up", "docs/operations/backup.md"))
+    deployment.destroy(1)
+    deployment.destroy(2)
+    for block in blocks("Restore", "docs/operations/backup.md"):
+        deployment.run_block(block)
+    deployment.restart(serve)
+    with deployment.connect() as client:
+        assert client.read_register("report").data == b"saved"
+        assert client.try_acquire("unused") is None, "grants are paused for --longest-lease"

@@ -23,7 +23,7 @@ def test_the_examples_run(page: str, count: int) -> None:
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
         names = {"client": client, "lessor": lessor, "endpoints": node.endpoints}
         for block in found:
-            exec(block, names)
+            exec(block.replace("tcp://127.0.0.1:7411", node.endpoints), names)
         assert client.leases() == []
         names["client"].close()
 
@@ -35,33 +35,18 @@ def test_the_register_example_prints_the_documented_output(capsys: pytest.Captur
     assert capsys.readouterr().out == "b'day 6'\n"
 
 
-def test_the_table_of_runtimes_names_existing_test_files() -> None:
-    page = (ROOT / "docs/runtimes.md").read_text(encoding="utf-8")
-    rows = page.split("## Supported runtimes")[1].split("\n\n")[1].splitlines()[2:]
-    named = [re.findall(r"`(tests/(?:client|frameworks)/\S+\.py)`", row) for row in rows]
-    assert rows
-    assert all(named), "each row has a test of the client"
-    assert [path for paths in named for path in paths if not (ROOT / path).is_file()] == []
-
-
 def test_every_state_and_loss_is_documented() -> None:
     for word in [*lessor.LeaseState, *lessor.Loss]:
         assert f"| `{word.name}` |" in LEASES
 
 
-def test_the_pages_name_every_public_method_and_error() -> None:
-    pages = ("client", "embedding", "leases", "recipes", "security")
-    text = "".join((ROOT / f"docs/{page}.md").read_text(encoding="utf-8") for page in pages)
-    offered = [name for owner in (lessor.Client, lessor.Lease, lessor.Transaction) for name in vars_of(owner)]
-    offered += [name for name in lessor.__all__ if is_error(getattr(lessor, name))]
-    assert len(offered) > 100
-    documented_otherwise = {"why_lost", "ask"}  # the reason as a sentence; internal to `transact`
-    assert [name for name in offered if not re.search(rf"\b{name}\b", text) and name not in documented_otherwise] == []
-
-
-def vars_of(owner: type) -> list[str]:
-    return [name for name in dir(owner) if not name.startswith("_")]
-
-
-def is_error(offered: object) -> bool:
-    return isinstance(offered, type) and issubclass(offered, Exception)
+def test_every_method_and_error_in_the_guides_exists() -> None:
+    text = "".join((ROOT / f"docs/{page}.md").read_text(encoding="utf-8") for page in ("client", "leases", "recipes"))
+    named = set(re.findall(r"`(?:with )?(client|lease|lock|lessor)\.(\w+)", text))
+    assert len(named) > 40
+    with lessor.embedded() as node, lessor.connect(node.endpoints) as client, client.lock("x") as lease:
+        owners = {"client": client, "lease": lease, "lock": client.lock("y"), "lessor": lessor}
+        assert [(owner, name) for owner, name in named if not hasattr(owners[owner], name)] == []
+    errors = re.findall(r"`([A-Z][a-z]\w+)`", (ROOT / "docs/client.md").read_text().partition("## Errors")[2])
+    assert errors
+    assert [name for name in errors if name not in lessor.__all__] == []
