@@ -31,7 +31,7 @@ def blocks(page: str, after: str = "") -> Iterator[str]:
 
 def split_arguments(line: str) -> list[str]:
     """Return the arguments that a shell would pass to `lessor`, without comments, pipes and jobs."""
-    line = re.split(r" \|\|? | [<>] | {2,}(?=[^-])| #|&$", line)[0]
+    line = re.split(r" \|\|? | [<>]| {2,}(?=[^-])| #|&$", line)[0]
     return shlex.split(line.replace("$CLUSTER", CLUSTER))[1:]
 
 

@@ -105,7 +105,7 @@ def test_the_complete_subscriber_prints_the_events_that_it_missed(
 def test_the_tables_contain_every_field_kind_and_cause() -> None:
     rows = re.findall(r"^\| (\d+) \| `(\w+)` \|", PAGE, re.MULTILINE)
     assert rows == [(str(item), field.name) for item, field in enumerate(dataclasses.fields(Event), start=1)]
-    kinds = PAGE[PAGE.index("## Kinds") : PAGE.index("## Miss nothing")]
+    kinds = PAGE[PAGE.index("## Kinds") : PAGE.index("## Reliable delivery")]
     documented = re.findall(r"`(\w+)`", kinds)
     codes = {value for name, value in vars(causes).items() if name.isupper()}
     assert {*documented} == {*KINDS} | codes - {causes.TAKEN_OVER}, "nobody is taken over without keeping it"
