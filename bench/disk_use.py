@@ -5,7 +5,7 @@
 It uses a node's real journal and lease tables on a real disk, but no sockets, threads or peers, so it runs as fast as
 one core can apply commands. Every command acquires or releases a lease with a unique name and --bytes of data, and
 --held leases are held at any time. The program reports the directory size as it runs, and fails if the size exceeds the
-bound in docs/operations.md.
+bound in docs/operations/storage.md.
 """
 
 import argparse
@@ -43,7 +43,7 @@ SLOT_MS = 100
 
 FIXED_BYTES = 400 * MB
 STATE_FACTOR = 3
-"""The bound in docs/operations.md: FIXED_BYTES plus this multiple of the total size of all records."""
+"""The bound in docs/operations/storage.md: FIXED_BYTES plus this multiple of the total size of all records."""
 
 
 class SingleNode:

@@ -3,7 +3,6 @@
 import time
 from collections.abc import Sequence
 from dataclasses import replace
-from operator import attrgetter
 
 import zmq
 
@@ -57,11 +56,11 @@ class NodeStatus:
     """The node's reason for rejecting the request, if it did."""
 
     # `lessor.testing.Cluster.status()` returns this class, so keep the field names from earlier releases as aliases.
-    answer = property(attrgetter("response"))
-    asked_ns = property(attrgetter("sent_ns"))
-    answered_ns = property(attrgetter("received_ns"))
-    refused = property(attrgetter("key_refused"))
-    rejected = property(attrgetter("rejection"))
+    answer = property(lambda self: self.response)
+    asked_ns = property(lambda self: self.sent_ns)
+    answered_ns = property(lambda self: self.received_ns)
+    refused = property(lambda self: self.key_refused)
+    rejected = property(lambda self: self.rejection)
 
 
 @frozen
@@ -70,7 +69,7 @@ class ClusterStatus:
 
     nodes: tuple[NodeStatus, ...]
 
-    answers = property(attrgetter("responses"))  # its name in earlier releases
+    answers = property(lambda self: self.responses)  # its name in earlier releases
 
     @property
     def responses(self) -> list[StatusResponse]:

@@ -63,6 +63,9 @@ class _ExitLookups(threading.local):
 
 _exit_lookups = _ExitLookups()
 
+_LOOKUP_HELPERS = frozenset({"_lookup_special", "_descriptor_get"})
+"""The functions through which `ExitStack` looks up `__exit__` since Python 3.15."""
+
 
 def current_statement() -> tuple[WithStatement, CallSite]:
     """Return the `with` statement that invoked the calling `__enter__`, and its call site."""
@@ -88,7 +91,10 @@ class _ExitDescriptor:
         self._method = method
 
     def __get__(self, instance: object, owner: type | None = None) -> Callable[..., object]:
-        statement = WithStatement(sys._getframe(1).f_code)  # noqa: SLF001
+        frame = sys._getframe(1)  # noqa: SLF001
+        while frame.f_code.co_name in _LOOKUP_HELPERS and frame.f_back is not None:
+            frame = frame.f_back
+        statement = WithStatement(frame.f_code)
         _exit_lookups.last = weakref.ref(statement)
         bound_exit = partial(self._method, statement=statement)
         return bound_exit if instance is None else MethodType(bound_exit, instance)

@@ -19,7 +19,7 @@ from .test_serve import serving
 @pytest.mark.deep
 @pytest.mark.skipif(not shutil.which("sqlite3"), reason="sqlite3 is not installed")
 def test_the_documented_copy_has_the_newest_leases(arguments: list[str], endpoint: str, tmp_path: Path) -> None:
-    page = (ROOT / "docs/operations.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/operations/storage.md").read_text(encoding="utf-8")
     assert "NFS" in page
     (command,) = re.findall(r"^sqlite3 .*$", page, re.MULTILINE)
     copy = tmp_path / "copy.db"

@@ -13,6 +13,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
+from ..support.children import WARNINGS_AS_ERRORS
 from ..support.progress import without_progress
 from ..support.sockets import free_port
 from ..support.timeouts import EXTEND_CLOSE_TIMEOUTS
@@ -33,7 +34,7 @@ def run(program: str, *arguments: str) -> str:
 def run_with_normal_exit(program: str, *arguments: str) -> str:
     """Run a program that waits for the service at its exit only as long as usual."""
     ended = subprocess.run(
-        [sys.executable, "-W", "error", "-c", program, *arguments],
+        [sys.executable, *WARNINGS_AS_ERRORS, "-c", program, *arguments],
         capture_output=True,
         text=True,
         timeout=90,

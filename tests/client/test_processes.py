@@ -15,6 +15,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
+from ..support.children import WARNINGS_AS_ERRORS
 from ..support.progress import without_progress
 from ..support.timeouts import EXTEND_CLOSE_TIMEOUTS
 
@@ -30,7 +31,7 @@ def run(program: str, observer: lessor.Client, tmp_path: Path) -> str:
     file = tmp_path / "program.py"
     file.write_text(EXTEND_CLOSE_TIMEOUTS + textwrap.dedent(program), encoding="utf-8")
     ended = subprocess.run(
-        [sys.executable, "-W", "error", str(file)],
+        [sys.executable, *WARNINGS_AS_ERRORS, str(file)],
         capture_output=True,
         text=True,
         timeout=90,

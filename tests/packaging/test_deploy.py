@@ -114,7 +114,7 @@ def test_the_recommended_disk_never_raises_the_alert() -> None:
     assert (rule["expr"], DISK_LOW_BYTES) == ("lessor_disk_free_bytes < 1024 ^ 3", 1024**3)
     page = (ROOT / "docs/deployment.md").read_text()
     ((enough, used),) = re.findall(r"(\d+) GiB for each node is enough. A node uses at most (\d+) GiB", page)
-    assert int(used) * 1024**3 >= 400e6 + 3 * limits.STATE_BYTES_MAX  # docs/operations.md, "The data directory"
+    assert int(used) * 1024**3 >= 400e6 + 3 * limits.STATE_BYTES_MAX  # docs/operations/storage.md, "Disk space"
     assert (int(enough) - int(used)) * 1024**3 > DISK_LOW_BYTES
     (claimed,) = re.findall(r"storage: (\d+)Gi", (DEPLOY / "kubernetes/lessor.yaml").read_text())
     assert int(claimed) >= int(enough)

@@ -1,9 +1,12 @@
-"""Starts child processes with default signal handling, however the test run was launched."""
+"""Starts child processes with predictable signal handling and warnings, however the test run was launched."""
 
 import signal
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+
+WARNINGS_AS_ERRORS = ("-W", "error", "-W", "ignore:This process (pid=:DeprecationWarning")
+"""Interpreter options. Python 3.12 and later warn about any fork in a process with threads, so that is exempt."""
 
 
 @contextmanager
