@@ -11,9 +11,9 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.commands.doctor import consensus
-from lessor.cli.commands.doctor.findings import run_checks
-from lessor.cli.commands.doctor.model import GOOD, Finding, ProbeResult
+from lessor.client.doctor import consensus
+from lessor.client.doctor.findings import run_checks
+from lessor.client.doctor.model import GOOD, Finding, ProbeResult
 from lessor.client.status import UNREACHABLE_ERROR, NodeStatus
 from lessor.core import limits
 from lessor.core.ballot import Ballot
@@ -328,7 +328,7 @@ def doctor(run: Run, monkeypatch: pytest.MonkeyPatch) -> Callable[..., CliResult
     """Run `lessor doctor`, without waiting for nodes to settle, and without judging the disks of this machine."""
     monkeypatch.setattr(consensus, "SETTLED_US", 0)
     monkeypatch.setattr(
-        "lessor.cli.commands.doctor.model.diagnose_cluster",
+        "lessor.client.doctor.model.diagnose_cluster",
         lambda responses: tuple(
             condition for condition in diagnose_cluster(responses) if not condition.name.startswith("disk_")
         ),

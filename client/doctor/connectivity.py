@@ -1,11 +1,11 @@
 """Checks that the nodes are reachable from this machine and belong to the same cluster."""
 
-from ....client.status import UNREACHABLE_ERROR, NodeStatus
-from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind
-from ....core.effects import Role
-from ....core.endpoints import parse
-from ....transport.resolver import parse_host
-from ...output import pluralize
+from ...core.diagnostics.conditions import FAULT, WARNING, ConditionKind
+from ...core.effects import Role
+from ...core.endpoints import parse
+from ...transport.resolver import parse_host
+from ..formatting import pluralize
+from ..status import UNREACHABLE_ERROR, NodeStatus
 from .model import GOOD, Finding, ProbedCluster, format_nodes
 
 

@@ -5,10 +5,10 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Final
 
-from ....client.status import NodeStatus
-from ....core.diagnostics.conditions import FAULT, WARNING
-from ....core.diagnostics.diagnosis import diagnose_cluster, filter_members, newest_status
-from ....core.wire.requests import Condition, StatusResponse
+from ...core.diagnostics.conditions import FAULT, WARNING
+from ...core.diagnostics.diagnosis import diagnose_cluster, filter_members, newest_status
+from ...core.wire.requests import Condition, StatusResponse
+from ..status import NodeStatus
 
 GOOD: Final = "good"
 LEVELS: Final = (FAULT, WARNING, GOOD)

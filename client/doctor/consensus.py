@@ -2,11 +2,11 @@
 
 from typing import Final
 
-from ....core import limits
-from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_condition
-from ....core.endpoints import parse
-from ....core.wire.requests import MemberStatus
-from ...output import format_duration
+from ...core import limits
+from ...core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_condition
+from ...core.endpoints import parse
+from ...core.wire.requests import MemberStatus
+from ..formatting import format_duration
 from .model import GOOD, Finding, ProbedCluster, format_nodes
 
 SETTLED_US: Final = 10_000_000

@@ -4,14 +4,14 @@ import time
 from collections.abc import Iterable, Sequence
 from typing import Final
 
-from ....client.shared.credentials import load_credentials
-from ....client.status import NodeStatus, query_status
-from ....core.effects import Role
-from ....core.endpoints import for_role
-from ....transport import sockets
-from ....transport.clock import awake_ns
-from ....transport.feed import FeedSubscriber
-from ....transport.resolver import find_unresolved_hosts
+from ...core.effects import Role
+from ...core.endpoints import for_role
+from ...transport import sockets
+from ...transport.clock import awake_ns
+from ...transport.feed import FeedSubscriber
+from ...transport.resolver import find_unresolved_hosts
+from ..shared.credentials import load_credentials
+from ..status import NodeStatus, query_status
 from .model import ProbeResult
 
 SAMPLE_INTERVAL_S: Final = 1.0

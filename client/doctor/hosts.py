@@ -2,11 +2,11 @@
 
 from typing import Final
 
-from ....client.status import NodeStatus
-from ....core import limits
-from ....core.diagnostics.capacity import format_size
-from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_condition
-from ...output import format_duration
+from ...core import limits
+from ...core.diagnostics.capacity import format_size
+from ...core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_condition
+from ..formatting import format_duration
+from ..status import NodeStatus
 from .model import GOOD, Finding, ProbedCluster
 
 DRIFT_PPM_MAX: Final = 2 * limits.CLOCK_RATE_DRIFT_PPM

@@ -3,18 +3,17 @@
 import argparse
 import sys
 from collections.abc import Sequence
-from dataclasses import asdict
-from typing import Any, Final
+from typing import Final
 
-from ....core.diagnostics.conditions import FAULT, WARNING
-from ... import exit_codes
-from ...options import add_endpoints, add_json, add_request_timeout
-from ...output import colourize, pluralize, print_json, printable, supports_colour
-from ...parser import Commands, Parser
-from ..status import node_to_json
-from .findings import run_checks
-from .model import GOOD, Finding
-from .probe import probe_cluster
+from ...client.doctor.findings import run_checks, serialize_findings
+from ...client.doctor.model import GOOD, Finding
+from ...client.doctor.probe import probe_cluster
+from ...core.diagnostics.conditions import FAULT, WARNING
+from .. import exit_codes
+from ..options import add_endpoints, add_json, add_request_timeout
+from ..output import colourize, pluralize, print_json, printable, supports_colour
+from ..parser import Commands, Parser
+from .status import node_to_json
 
 SUMMARY = "Diagnose a cluster from this machine and suggest fixes."
 NOTES = """
@@ -61,26 +60,15 @@ def register(commands: "Commands[Parser]") -> None:
 def run(options: argparse.Namespace) -> int:
     probe = probe_cluster(options.endpoints, options.request_timeout)
     results = run_checks(probe)
-    faults, warnings = [sum(finding.level == level for finding in results) for level in (FAULT, WARNING)]
+    report = serialize_findings(results)
+    faults, warnings = report["faults"], report["warnings"]
     if options.json:
-        print_json(
-            {
-                "healthy": not faults,
-                "faults": faults,
-                "warnings": warnings,
-                "findings": [_finding_to_json(finding) for finding in results],
-                "nodes": [node_to_json(node) for node in probe.nodes],
-            }
-        )
+        print_json(report | {"nodes": [node_to_json(node) for node in probe.nodes]})
     else:
         for finding in results:
             print(_format_finding(finding))
         print(_format_summary(results, faults, warnings))
     return exit_codes.FAILED if faults or (warnings and options.strict) else exit_codes.OK
-
-
-def _finding_to_json(finding: Finding) -> dict[str, Any]:
-    return {name: value or None for name, value in asdict(finding).items()}
 
 
 def _format_finding(finding: Finding) -> str:

@@ -1,9 +1,10 @@
 """Turns a probe result into findings. All checks are pure functions."""
 
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Sequence
+from dataclasses import asdict
+from typing import Any, Final
 
-from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind
+from ...core.diagnostics.conditions import FAULT, WARNING, ConditionKind
 from . import connectivity, consensus, hosts
 from .model import LEVELS, Finding, ProbedCluster, ProbeResult
 
@@ -79,3 +80,14 @@ def run_checks(probe: ProbeResult) -> list[Finding]:
     cluster = ProbedCluster(probe)
     results = [finding for check in CHECKS for finding in check(cluster)]
     return sorted(results, key=lambda finding: LEVELS.index(finding.level))
+
+
+def serialize_findings(findings: Sequence[Finding]) -> dict[str, Any]:
+    """Return the JSON form of a report, in which empty fields are null."""
+    faults, warnings = [sum(finding.level == level for finding in findings) for level in (FAULT, WARNING)]
+    return {
+        "healthy": not faults,
+        "faults": faults,
+        "warnings": warnings,
+        "findings": [{name: value or None for name, value in asdict(finding).items()} for finding in findings],
+    }

@@ -1,1 +1,0 @@
-"""`lessor doctor`: probe a cluster and diagnose its problems."""
