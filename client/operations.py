@@ -44,6 +44,7 @@ from ..core.wire.commands import (
     UpdateSemaphore,
 )
 from ..core.wire.events import Event
+from ..core.wire.labels import split_label
 from ..core.wire.results import (
     ClaimStatus,
     Done,
@@ -117,7 +118,11 @@ class Namespace:
 
 @frozen
 class Session:
-    """A client session. `timeout` is in seconds, and `held` and `waiting` are counts of its claims."""
+    """A client session. `timeout` is in seconds, and `held` and `waiting` are counts of its claims.
+
+    `holder` is the client's default holder name, and `host` is the machine that it runs on. Both are empty for a client
+    older than 0.3.0.
+    """
 
     number: int
     namespace: str
@@ -126,6 +131,8 @@ class Session:
     attach: int
     held: int
     waiting: int
+    holder: str = ""
+    host: str = ""
 
 
 @frozen
@@ -167,7 +174,13 @@ class RegisterView:
 
 @frozen
 class Events:
-    """The events up to `revision`, in order. `missed` is also a revision: events up to it may have been dropped."""
+    """A page of events, oldest first.
+
+    Attributes:
+        revision: the revision that this page reaches. Pass it as `since` to get the next page.
+        missed: 0 if no events were lost. The nodes retain only recent events, so if `since` is too old, this is the
+            last revision that they have discarded, and any events up to it are missing from the page.
+    """
 
     events: tuple[Event, ...]
     revision: int
@@ -292,8 +305,17 @@ def build_namespace_config(
 
 
 def to_session(info: SessionInfo) -> Session:
+    description, holder, host = split_label(info.description)
     return Session(
-        info.number, info.namespace, info.description, info.timeout_ms / 1000, info.attach, info.held, info.waiting
+        info.number,
+        info.namespace,
+        description,
+        info.timeout_ms / 1000,
+        info.attach,
+        info.held,
+        info.waiting,
+        holder,
+        host,
     )
 
 
@@ -359,7 +381,7 @@ class Transaction:
         return self._add_check(TokenHeld(token))
 
     def if_holder(self, name: Name, holder: str) -> "Transaction":
-        """Require that `holder` holds the name (Juju's trapdoor)."""
+        """Require that `holder` holds the name. Unlike `if_held`, this does not need the lease's token."""
         return self._add_check(HeldBy(self._namespace, to_path(name), holder))
 
     def if_free(self, name: Name) -> "Transaction":

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any, Final, Protocol
 
 from .value import value
-from .wire import commands, versions
+from .wire import commands, inspection, versions
 from .wire.access import ALL_NAMESPACES, Allow, Grant, ListKeys, Revoke, Right
 from .wire.requests import (
     Announce,
@@ -253,6 +253,10 @@ DECLARATIONS: Final[dict[type, Declaration]] = {
     commands.ListClaims: _any_key,
     commands.ListRecords: _any_key,
     commands.ReadEvents: _any_key,
+    inspection.Search: _any_key,
+    inspection.ListBlockers: _any_key,
+    inspection.ReadTimeline: _any_key,
+    inspection.ReadActivity: _any_key,
     # keys
     Allow: _operate,
     Revoke: _operate,

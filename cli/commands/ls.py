@@ -3,20 +3,34 @@
 import argparse
 from typing import Any
 
+from ...client.sync.inspector import Inspector
 from ...client.views import LeaseView
+from ...core import limits
+from ...core.wire.inspection import Search
 from ..claims import PathClaims, claims_by_path, claims_to_json, format_mode, resource_at
 from ..names import format_path
-from ..options import add_all_namespaces, connect_client, describe_scope, setup_client_command
-from ..output import format_duration, print_list, printable
+from ..options import (
+    add_all_namespaces,
+    connect_client,
+    describe_scope,
+    non_empty_str,
+    positive_int,
+    setup_client_command,
+)
+from ..output import format_duration, print_error, print_list, printable
 from ..parser import Commands, Parser
 
 SUMMARY = "List the leases in a namespace with their holders, modes, expiry times and number of waiters."
 NOTES = """
 There is one line per holder of each path. Multi-segment paths are printed in --path syntax, such as /users/42.
+
+The nodes apply the filters and the limit, which is much faster than listing everything if there are many leases. The
+filters select both holders and waiters, and each selected name is shown with its whole queue.
 """
 EXAMPLES = """
 lessor ls
 lessor ls --all                                        all namespaces
+lessor ls --search report --limit 20                   the first 20 matches, by name
 lessor ls --json | jq '.leases[] | select(.waiting != [])'
 """
 
@@ -29,12 +43,27 @@ def register(commands: "Commands[Parser]") -> None:
         "ls", help="list leases", summary=SUMMARY, notes=NOTES, examples=EXAMPLES, codes="0 2 74 121 128+N"
     )
     add_all_namespaces(parser)
+    parser.option(
+        "--search",
+        metavar="TEXT",
+        parse=non_empty_str,
+        env_var="",
+        help="only names and holders that contain this text, ignoring case",
+    )
+    parser.option("--held-by", metavar="HOLDER", parse=non_empty_str, env_var="", help="only the leases of this holder")
+    parser.option(
+        "--limit", metavar="N", parse=positive_int, env_var="", help="stop after this many holders and waiters"
+    )
     setup_client_command(parser, run)
 
 
 def run(options: argparse.Namespace) -> int:
+    is_filtered = bool(options.search or options.held_by or options.limit)
     with connect_client(options) as client:
-        entries = claims_by_path(client.leases(all_namespaces=options.all))
+        if is_filtered:
+            entries = _search(Inspector(client), options)
+        else:
+            entries = claims_by_path(client.leases(all_namespaces=options.all))
     return print_list(
         options,
         "leases",
@@ -42,8 +71,21 @@ def run(options: argparse.Namespace) -> int:
         HEADER,
         [[namespace, *row] for namespace, claims in entries for row in _build_rows(claims)],
         numeric_columns=NUMERIC_COLUMNS,
-        empty_message=f"no leases {describe_scope(options)}",
+        empty_message=f"no {'matching ' if options.search or options.held_by else ''}leases {describe_scope(options)}",
     )
+
+
+def _search(inspector: Inspector, options: argparse.Namespace) -> list[tuple[str, PathClaims]]:
+    """Return the paths of the matching claims, each with its matching holders and all of its waiters."""
+    namespace = "" if options.all else options.namespace
+    query = Search("claims", "name", namespace=namespace, text=options.search or "", holder=options.held_by or "")
+    matches = inspector.search(query, options.limit or limits.CLAIMS_MAX)
+    if matches.last is not None:
+        print_error("ls", f"showing {len(matches.rows)} of {matches.total} holders and waiters; raise --limit for more")
+    waiters = inspector.search(Search("claims", "claim", namespace=namespace, state="waiting"), limits.CLAIMS_MAX)
+    paths = {(info.namespace, resource.path) for info in matches.rows for resource in info.resources}
+    entries = claims_by_path(map(inspector.to_view, [*matches.rows, *waiters.rows]))
+    return [(namespace, claims) for namespace, claims in entries if (namespace, claims.path) in paths]
 
 
 def _build_rows(claims: PathClaims) -> list[list[Any]]:

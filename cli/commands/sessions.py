@@ -7,10 +7,12 @@ from ..options import add_all_namespaces, connect_client, describe_scope, setup_
 from ..output import format_duration, print_list, printable
 from ..parser import Commands, Parser
 
-SUMMARY = "List client sessions with their timeouts and the number of held and waiting claims."
+SUMMARY = "List client sessions with their holder names, hosts and timeouts, and the number of held and waiting claims."
 NOTES = """
 A client opens a session when it first needs one. The session ends when the client closes it or has been out of contact
 for the session timeout. Its queued requests and any leases without a TTL end with it.
+
+HOLDER is the client's default holder name. Clients older than 0.3.0 report neither it nor their HOST.
 
 ATTACH is the number of times another client has taken over the session. This command does not open a session itself.
 """
@@ -20,7 +22,7 @@ lessor sessions --all                                  all namespaces
 lessor sessions --json | jq '.sessions[] | select(.held > 100)'
 """
 
-HEADER = "SESSION NAMESPACE TIMEOUT ATTACH HELD WAITING DESCRIPTION".split()
+HEADER = "SESSION NAMESPACE HOLDER HOST TIMEOUT ATTACH HELD WAITING DESCRIPTION".split()
 NUMERIC_COLUMNS = "SESSION TIMEOUT ATTACH HELD WAITING".split()
 
 
@@ -44,6 +46,8 @@ def run(options: argparse.Namespace) -> int:
         [
             session.number,
             session.namespace,
+            printable(session.holder) or "-",
+            printable(session.host) or "-",
             format_duration(session.timeout),
             session.attach,
             session.held,

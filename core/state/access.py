@@ -7,6 +7,7 @@ from typing import TypeVar
 from .. import limits
 from ..permissions import Lookup, Requirement, find_unmet_requirement, is_satisfied
 from ..wire.access import (
+    ALL_NAMESPACES,
     NO_QUOTA,
     RULES_NAMESPACE,
     UNCHANGED,
@@ -124,6 +125,8 @@ class AccessControl:
     def visibility(self, key_name: str) -> Visibility:
         """Return a predicate for the paths that the key may see."""
         grants = self._grants(key_name)
+        if is_satisfied(grants, Requirement(Right.SEE, ALL_NAMESPACES)):
+            return all_visible  # lets a scan skip the check altogether
         return lambda namespace, path: is_satisfied(grants, Requirement(Right.SEE, namespace, path))
 
     def _grants(self, key_name: str) -> tuple[Grant, ...]:

@@ -355,6 +355,8 @@ class Claims:
         # The counter is replicated, so tokens keep increasing across leader changes and restarts (P5).
         claim.token = header.last_token = token = header.last_token + 1
         context.stats.waits_ms.observe(clock_ms - claim.since_ms)
+        if waited:
+            context.intervals.add(claim, "granted")
         claim.since_ms = clock_ms
         ends_at_ms = clock_ms + claim.ttl_ms if claim.ttl_ms else 0  # time spent waiting does not use up the TTL (P4)
         if claim.max_hold_ms:
@@ -382,6 +384,7 @@ class Claims:
             adjust_count(self.count_by_owner, claim.owner, -1)
         self.changed[number] = None
         context.emit_claim(kind, claim, 0, cause, reason)
+        context.intervals.add(claim, kind, cause, reason)
         if claim.token:
             del self.by_token[claim.token]
             context.stats.holds_ms.observe(context.header.clock_ms - claim.since_ms)

@@ -14,6 +14,7 @@ from ..wire.results import TOO_MANY, ClaimStatus, Details, Failed, Result
 from .records import ClaimRecord, StateHeader
 from .size import StateSize
 from .statistics import Statistics
+from .timeline import IntervalLog
 
 Key = tuple[str, tuple[str, ...]]
 """The namespace and path of a record."""
@@ -42,6 +43,10 @@ class Context:
     quotas: dict[str, Quota] = field(default_factory=dict)  # by key name; unlimited keys are omitted
     byte_quotas: dict[str, int] = field(default_factory=dict)  # keyed like `quotas`
     wall_ms: int = 0  # wall-clock time of the current entry; informational only
+    intervals: IntervalLog = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.intervals = IntervalLog(self.header)
 
     @property
     def clock_ms(self) -> int:

@@ -126,6 +126,7 @@ class StateMachine:
             self.namespaces,
         )
         self.history = self.queries.history
+        self.intervals = self.context.intervals
         self.access = AccessControl(self.context, self.registers, self.claims, self.open_sessions)
         self._space = SpaceChecker(self.context, self.claims, self.pins, self.registers, self.semaphores, self.access)
         self._redactor = Redactor(self.claims, self.tombstones)
@@ -231,6 +232,7 @@ class StateMachine:
                     header.term = ballot
                     header.base_ms = header.clock_ms  # time without a leader does not count against any lease (P4)
                     context.stats.leaders += 1
+                    self.intervals.on_new_leader()
                     self._add_grace()
             case Members(epoch):
                 if epoch != header.members.epoch + 1:
@@ -251,7 +253,10 @@ class StateMachine:
     def _apply_batch(self, batch: Batch, responding: bool) -> None:  # noqa: FBT001
         context, header = self.context, self.header
         context.key_name = context.address = ""
-        self._advance_clock(header.base_ms + batch.elapsed_ms)
+        clock_ms = header.base_ms + batch.elapsed_ms
+        if batch.wall_ms and batch.wall_ms - clock_ms not in self.intervals.expected_offsets:
+            self.intervals.sample_clocks(clock_ms, batch.wall_ms)
+        self._advance_clock(clock_ms)
         context.stats.batch_commands.observe(len(batch.commands))
         responses = context.outcome.responses
         for command in self._decode_commands(batch.commands):
@@ -559,9 +564,10 @@ class StateMachine:
         Raises:
             Malformed: the data is not a snapshot of a consistent state.
         """
-        header, rows, events = read_snapshot(data)
+        header, rows, events, intervals = read_snapshot(data)
         state = cls.from_records(header, *rows)
         state.history.restore(events, state.revision)
+        state.intervals.restore(*intervals)
         return state
 
     @classmethod

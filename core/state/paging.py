@@ -17,6 +17,13 @@ def numbers_after(numbers: list[int], after: int) -> Iterator[int]:
     return (numbers[index] for index in range(bisect.bisect_right(numbers, after), len(numbers)))
 
 
+def slice_after(numbers: list[int], after: int, count: int) -> tuple[list[int], int]:
+    """Return the first `count` numbers above `after` from a sorted list, and the next cursor (0 at the end)."""
+    start = bisect.bisect_right(numbers, after)
+    end = start + count
+    return numbers[start:end], numbers[end - 1] if end < len(numbers) else 0
+
+
 def paginate(
     numbers: Iterator[int],
     find: Callable[[int], Any],
@@ -52,10 +59,10 @@ def paginate_claims(
     describe: Callable[[ClaimRecord], ClaimInfo],
 ) -> ClaimPage:
     """Return a page of the claims in `namespace` ("" for all)."""
-    page, cursor = paginate(numbers, find, namespace, count_max, describe, _claim_bytes)
+    page, cursor = paginate(numbers, find, namespace, count_max, describe, claim_bytes)
     waiting = sum(claim.phase == ClaimPhase.WAITING for claim in page)
     return ClaimPage(tuple(page), waiting, cursor)
 
 
-def _claim_bytes(claim: ClaimInfo) -> int:
+def claim_bytes(claim: ClaimInfo) -> int:
     return len(claim.data) + sum(len(segment.encode()) for resource in claim.resources for segment in resource.path)

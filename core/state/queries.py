@@ -1,4 +1,4 @@
-"""Read-only queries: descriptions, listings and recent events."""
+"""Read-only queries: descriptions, listings, searches and recent history."""
 
 import itertools
 from collections.abc import Callable, Iterator
@@ -6,17 +6,20 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from .. import limits
+from ..search import filter_rows, get_key_function, select_rows
 from ..wire.access import RULES_NAMESPACE
 from ..wire.commands import (
     Describe,
     DescribeNamespace,
     GetRegister,
+    Inspection,
     ListClaims,
     ListRecords,
     Query,
     ReadEvents,
     Validate,
 )
+from ..wire.inspection import ListBlockers, QueueInfo, ReadActivity, ReadTimeline, Search, SortKey
 from ..wire.resources import ALL_UNITS, Mode
 from ..wire.results import (
     ClaimInfo,
@@ -29,22 +32,25 @@ from ..wire.results import (
     RecordPage,
     RegisterInfo,
     Result,
+    SearchPage,
     SemaphoreInfo,
     SessionInfo,
     SessionOpened,
     Valid,
 )
 from .access import Visibility, all_visible
+from .blockers import BlockerSearch
 from .claims import Claims
-from .context import Context
+from .context import Context, Key
 from .history import History
 from .namespaces import Namespaces
-from .paging import paginate, paginate_claims
+from .paging import claim_bytes, paginate, paginate_claims, slice_after
 from .pins import Pins
 from .records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, SessionRecord
 from .registers import Registers
 from .semaphores import Semaphores
 from .sessions import Sessions
+from .timeline_queries import TimelineQueries
 from .tombstones import Tombstones
 
 
@@ -76,9 +82,10 @@ class Queries:
         self._semaphores = semaphores
         self._registers = registers
         self._namespaces = namespaces
+        self._timelines = TimelineQueries(context.intervals, claims)
         self._can_see: Visibility = all_visible
 
-    def evaluate(self, query: Query, can_see: Visibility = all_visible) -> Result:
+    def evaluate(self, query: Query | Inspection, can_see: Visibility = all_visible) -> Result:
         """Return the result of a query, omitting anything that the client may not see.
 
         A claim on several paths is fully visible to anyone who may see one of them.
@@ -104,6 +111,18 @@ class Queries:
             case ReadEvents():
                 batch_event_count = len(self._context.outcome.events)
                 return self.history.page(query, self._context.header.revision, batch_event_count, can_see)
+            case Search():
+                return self._search(query)
+            case ListBlockers(number):
+                claim = self._find_claim(number)
+                search = BlockerSearch(
+                    self._claims, self._tombstones, self._pins, self._sessions, self.claim_info, can_see
+                )
+                return NotHeld() if claim is None else search.run(claim)
+            case ReadTimeline():
+                return self._timelines.read_timeline(query, can_see)
+            case ReadActivity():
+                return self._timelines.read_activity(query, can_see)
 
     def _is_claim_visible(self, claim: ClaimRecord) -> bool:
         return any(self._can_see(claim.namespace, resource.path) for resource in claim.resources)
@@ -233,7 +252,8 @@ class Queries:
 
     def _session_info(self, record: SessionRecord) -> SessionInfo:
         session = self._sessions[record.session]
-        held = sum(self._claims.by_number[claim].token > 0 for claim in session.claims)
+        by_number = self._claims.by_number
+        held = len([number for number in session.claims if by_number[number].token])
         return SessionInfo(
             number=record.session,
             namespace=record.namespace,
@@ -256,6 +276,100 @@ class Queries:
             waiting=queues.count_waiters(record.path),
             data=record.data,
         )
+
+    # --- searches ----------------------------------------------------------------------------------------------------
+
+    def _search(self, query: Search) -> SearchPage:
+        rows, cursor, waiting = self._scan(query)
+        rows = filter_rows(rows, query)
+        get_key = get_key_function(query, self._claims.expires_at_ms)
+        selected = select_rows(rows, query, get_key, query.limit + 1)
+        page: list[Any] = []
+        size = 0
+        for row in selected[: query.limit]:
+            if size >= limits.PAGE_BYTES:
+                break
+            page.append(self.claim_info(row) if query.kind == "claims" else row)
+            size += claim_bytes(page[-1]) if query.kind == "claims" else _row_bytes(row)
+            size += len(getattr(row, "description", "").encode())
+        keys = tuple([SortKey(*get_key(row)) for row in selected[: len(page)]])
+        return SearchPage(tuple(page), keys, len(rows), len(page) < len(selected), cursor, waiting)
+
+    def _scan(self, query: Search) -> tuple[list[Any], int, int]:
+        """Return the visible rows in a slice, the next slice's cursor, and the value of `SearchPage.waiting`."""
+        match query.kind:
+            case "sessions":
+                return *self._scan_sessions(query.cursor), 0
+            case "namespaces":
+                return *self._scan_namespaces(query.cursor), 0
+            case "semaphores":
+                numbers = self._semaphores.table.numbers_after(query.cursor)
+                batch = list(itertools.islice(numbers, limits.LIST_SEARCH_MAX))
+                records = filter(None, map(self._semaphores.table.record, batch))
+                rows = [self._semaphore_info(record) for record in records if self._is_record_visible(record)]
+                return rows, batch[-1] if next(numbers, 0) else 0, 0
+        claims, cursor = self._scan_claims(query.cursor)
+        match query.kind:
+            case "ephemeral_semaphores":
+                return self._find_ephemeral_semaphores(claims), cursor, 0
+            case "queues":
+                waiters = [claim for claim in claims if not claim.token and not claim.watermark]
+                return self._find_queues(waiters), cursor, len(waiters)
+            case _:
+                return claims, cursor, 0
+
+    def _scan_claims(self, cursor: int) -> tuple[list[ClaimRecord], int]:
+        sees_all = self._can_see is all_visible  # checking rights costs more than all the rest
+        count = limits.CLAIMS_SEARCH_MAX if sees_all else limits.LIST_SEARCH_MAX
+        numbers, cursor = slice_after(self._claims.numbers, cursor, count)
+        return list(filter(None, map(self._claims.by_number.get if sees_all else self._find_claim, numbers))), cursor
+
+    def _scan_sessions(self, cursor: int) -> tuple[list[SessionInfo], int]:
+        rows: list[SessionInfo] = []
+        claim_count = 0  # describing a session involves counting its claims
+        for index, number in enumerate(self._sessions.numbers_after(cursor)):
+            if index >= limits.LIST_SEARCH_MAX or claim_count >= limits.CLAIMS_SEARCH_MAX:
+                return rows, number - 1
+            record = self._find_session(number)
+            if record is not None and self._is_record_visible(record):
+                rows.append(info := self._session_info(record))
+                claim_count += info.held + info.waiting
+        return rows, 0
+
+    def _scan_namespaces(self, cursor: int) -> tuple[list[NamespaceInfo], int]:
+        """Implicit namespaces have no number, so the cursor is a position in the sorted list of names."""
+        created = [record.name for record in self._namespaces.table.by_key.values()]
+        names = sorted(dict.fromkeys([*created, *self._claims.queues, *self._sessions.count_by_namespace]))
+        end = cursor + limits.LIST_SEARCH_MAX
+        rows = [self._namespace_info(name) for name in names[cursor:end] if self._can_see(name, ())]
+        return rows, end if end < len(names) else 0
+
+    def _find_queues(self, waiters: list[ClaimRecord]) -> list[QueueInfo]:
+        """Return the queues that these claims head. Each queue therefore appears in only one slice."""
+        return [
+            QueueInfo(claim.namespace, resource.path, queues.count_waiters(resource.path), claim.since_ms)
+            for claim in waiters
+            for queues in [self._claims.queues[claim.namespace]]
+            for resource in claim.resources
+            if queues.first_waiter(resource.path) == claim.claim and self._can_see(claim.namespace, resource.path)
+        ]
+
+    def _find_ephemeral_semaphores(self, claims: list[ClaimRecord]) -> list[SemaphoreInfo]:
+        """Return the ephemeral semaphores whose oldest claim is among these. Each appears in only one slice."""
+        found: dict[Key, int] = {
+            (claim.namespace, resource.path): claim.claim
+            for claim in reversed(claims)
+            for resource in claim.resources
+            if resource.limit
+        }
+        rows: list[SemaphoreInfo] = []
+        for (namespace, path), number in found.items():
+            queues = self._claims.queues[namespace]
+            oldest = min(filter(self._claims.by_number.__contains__, queues.claims_with_limit(path)))
+            limit, is_persistent = queues.capacity(path)
+            if number == oldest and not is_persistent and self._can_see(namespace, path):
+                rows.append(self._semaphore_info(SemaphoreRecord(0, namespace, path, limit, b"")))
+        return rows
 
 
 def _has_writer(claims: Claims, record: SemaphoreRecord) -> bool:

@@ -8,7 +8,7 @@ identified by their numbers, which increase in arrival order.
 
 import itertools
 from collections import OrderedDict
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
 from .. import limits
@@ -235,6 +235,21 @@ class Queues:
         node = self._find(path)
         return 0 if node is None else len(node.waiting)
 
+    def first_waiter(self, path: tuple[str, ...]) -> int:
+        """Return the earliest claim that is waiting for this exact path, which must have one."""
+        node = self._find(path)
+        assert node is not None
+        return _head(node.waiting)
+
+    def claims_with_limit(self, path: tuple[str, ...]) -> Iterable[int]:
+        """Return the claims that keep the ephemeral semaphore on a path in existence."""
+        node = self._find(path)
+        return () if node is None else node.claim_limits
+
+    def waiters(self, path: tuple[str, ...]) -> Iterator[int]:
+        """Yield the waiting claims that overlap the path, possibly more than once."""
+        return itertools.chain.from_iterable(self._overlapping_queues(path))
+
     def max_units_requested(self, path: tuple[str, ...]) -> int:
         """Return the largest number of units that a single waiter on this path has requested."""
         node = self._find(path)
@@ -290,6 +305,14 @@ class Queues:
         blockers = dict.fromkeys(items if len(items) <= budget else ())
         blockers.pop(NO_BLOCKER, None)
         return sorted(blockers), len(items)
+
+    def list_conflicts(self, claim: int, resource: Resource, count_max: int) -> tuple[list[int], int]:
+        """Examine up to `count_max` items. Return those that block a claim on a resource, and the number examined.
+
+        Unlike `blockers`, this may return a partial result, so it is only suitable for queries.
+        """
+        items = list(itertools.islice(self._conflicts(claim, resource), count_max))
+        return [other for other in items if other != NO_BLOCKER], len(items)
 
     def first_blocker(self, claim: int, resources: tuple[Resource, ...]) -> int:
         """Return one claim that blocks this one, or 0 if all blockers are below its paths.

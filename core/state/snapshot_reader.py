@@ -9,9 +9,13 @@ from typing import IO, Any, cast
 import cbor2
 
 from ..errors import Malformed
-from ..wire.codec import DECODER_OPTIONS, from_list
+from ..wire.codec import DECODER_OPTIONS, INT_MAX, from_list
 from ..wire.events import Event
 from .records import RECORD_KINDS
+from .timeline import ClockSample, Row, parse_rows, parse_samples
+
+SavedIntervals = tuple[int, list[ClockSample], list[Row]]
+"""The arguments of `IntervalLog.restore`."""
 
 
 class _BufferReader:
@@ -39,10 +43,10 @@ class _BufferReader:
         return self._position
 
 
-def read_snapshot(data: bytes | bytearray) -> tuple[Any, list[list[Any]], list[Event]]:
-    """Return the header, the record lists in `RECORD_KINDS` order, and the recent events.
+def read_snapshot(data: bytes | bytearray) -> tuple[Any, list[list[Any]], list[Event], SavedIntervals]:
+    """Return the header, the record lists in `RECORD_KINDS` order, the recent events and the recent intervals.
 
-    The state does not depend on the events, so missing or unreadable events yield an empty list.
+    The state does not depend on events or intervals, so missing or unreadable ones yield empty lists.
 
     Raises:
         Malformed: the data does not start with a header and the expected number of record lists.
@@ -62,7 +66,17 @@ def read_snapshot(data: bytes | bytearray) -> tuple[Any, list[list[Any]], list[E
         events = _read_list(decoder)
     except Exception:  # noqa: BLE001 - as above
         events = []
-    return header, rows, events if all(isinstance(event, Event) for event in events) else []
+    return header, rows, events if all(isinstance(event, Event) for event in events) else [], _read_intervals(decoder)
+
+
+def _read_intervals(decoder: cbor2.CBORDecoder) -> SavedIntervals:
+    """Read the row count, the clock samples and the blocks of rows, which follow the events."""
+    try:
+        count, samples = decoder.decode(), parse_samples(decoder.decode())
+        rows = [row for _ in range(_read_list_header(decoder)) for row in parse_rows(decoder.decode())]
+    except Exception:  # noqa: BLE001 - as in `read_snapshot`
+        return 0, [], []
+    return (count, samples, rows) if type(count) is int and 0 <= count <= INT_MAX // 2 else (0, [], [])
 
 
 def _read_list(decoder: cbor2.CBORDecoder) -> list[Any]:

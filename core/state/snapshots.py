@@ -21,6 +21,7 @@ from ..wire.events import Event
 from ..wire.messages import FetchSnapshot, SnapshotChunk
 from ..wire.requests import BackupChunk, FetchBackup
 from .machine import StateMachine
+from .timeline import Row
 
 BLOCK_RECORDS = 1000
 """Encoded records are stored in blocks of this size, so that no single step has to copy all of them."""
@@ -157,14 +158,23 @@ def make_snapshot(state: StateMachine) -> SnapshotJob:
                 encoder.encode(number)
         slot, header = state.applied_upto, encode(state.header)
         events = state.history.after(0) if state.header.version >= versions.PERSISTENT_EVENTS else []
+        log = state.intervals
+        has_intervals = state.header.version >= versions.INSPECTION and log.samples
+        intervals = _encode_intervals(log.count, log.samples_to_primitives(), list(log.rows)) if has_intervals else None
     finally:
         for encoder in encoders:
             encoder.table.changed = dict(encoder.changes)
-    yield from _pack(slot, header, encoders, events)
+    yield from _pack(slot, header, encoders, events, intervals)
 
 
-def _pack(slot: int, header: bytes, encoders: list[_TableEncoder], events: list[Event]) -> SnapshotJob:
-    """Assemble the same bytes as `StateMachine.snapshot`, append the events, and split the result into chunks."""
+def _pack(
+    slot: int,
+    header: bytes,
+    encoders: list[_TableEncoder],
+    events: list[Event],
+    intervals: Generator[None, None, bytes] | None,
+) -> SnapshotJob:
+    """Assemble the same bytes as `StateMachine.snapshot`, append the history, and split the result into chunks."""
     size = limits.SNAPSHOT_CHUNK_BYTES
     chunks: list[bytes] = []
     buffer = bytearray(_list_header(1 + len(encoders)) + header)
@@ -186,7 +196,8 @@ def _pack(slot: int, header: bytes, encoders: list[_TableEncoder], events: list[
             if slice_bytes >= PACK_BYTES_PER_SLICE:
                 slice_bytes = 0
                 yield None
-    buffer += yield from _encode_events(events)
+    encoded_events = yield from _encode_events(events)
+    buffer += encoded_events if intervals is None else (encoded_events or _list_header(0)) + (yield from intervals)
     flush_full_chunks()
     chunks.append(bytes(buffer))
     yield Snapshot(slot, (len(chunks) - 1) * size + len(buffer), size, tuple(chunks))
@@ -206,6 +217,20 @@ def _encode_events(events: list[Event]) -> Generator[None, None, bytes]:
         blocks.append(b"".join(block))
         yield None
     return _list_header(count) + b"".join(reversed(blocks)) if count else b""
+
+
+def _encode_intervals(count: int, samples: list[Any], rows: list[Row]) -> Generator[None, None, bytes]:
+    """Encode an interval log, with as many of the newest rows as fit in `EVENTS_BYTES_MAX`."""
+    blocks: list[bytes] = []
+    size = 0
+    for end in range(len(rows), 0, -EVENTS_PER_SLICE):
+        block = dumps(rows[max(0, end - EVENTS_PER_SLICE) : end])
+        size += len(block)
+        if size > EVENTS_BYTES_MAX:
+            break
+        blocks.append(block)
+        yield None
+    return dumps(count) + dumps(samples) + _list_header(len(blocks)) + b"".join(reversed(blocks))
 
 
 def _list_header(length: int) -> bytes:

@@ -8,6 +8,7 @@ from . import versions
 from .access import ACCESS_COMMANDS, UNCHANGED, Allow, KeyName, ListKeys, PeerAddress, Revoke
 from .codec import INT_MAX, MaxBytes, MaxItems, wire
 from .entries import Voter
+from .inspection import INSPECTIONS, ListBlockers, ReadActivity, ReadTimeline, Search
 from .resources import ALL_FREE, Name, Path, Resource
 
 Namespace = Annotated[str, MaxBytes(limits.NAMESPACE_BYTES_MAX)]
@@ -483,6 +484,7 @@ class Upgrade:
 
 
 Query = Describe | ListClaims | Validate | GetRegister | DescribeNamespace | ListRecords | ReadEvents
+Inspection = Search | ListBlockers | ReadTimeline | ReadActivity
 Operation = (
     OpenSession
     | AttachSession
@@ -517,11 +519,22 @@ Operation = (
     | DescribeNamespace
     | ListRecords
     | ReadEvents
+    | Inspection
     | Allow
     | Revoke
     | ListKeys
 )
-QUERIES: Final = (Describe, ListClaims, Validate, GetRegister, DescribeNamespace, ListRecords, ReadEvents, ListKeys)
+QUERIES: Final = (
+    Describe,
+    ListClaims,
+    Validate,
+    GetRegister,
+    DescribeNamespace,
+    ListRecords,
+    ReadEvents,
+    ListKeys,
+    *INSPECTIONS,
+)
 """Read-only operations."""
 IDEMPOTENT: Final = (OpenSession, AttachSession, CloseSession, EndSession, Ping, KeepAlive, *QUERIES)
 """Operations that are safe to run twice, so their responses are not cached for retries."""
@@ -576,6 +589,8 @@ def required_version(operation: Operation, *, restricted: bool) -> int:
     match operation:
         case PurgeRegisters():
             return versions.SPACE_RECLAMATION
+        case _ if isinstance(operation, INSPECTIONS):
+            return versions.INSPECTION
         case Allow(bytes_max=bytes_max) if bytes_max != UNCHANGED:
             return versions.BYTE_QUOTAS
         case Amend() | EndSession() | DeleteSemaphore(force=True) if restricted:  # may affect others' leases

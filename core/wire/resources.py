@@ -55,6 +55,11 @@ class Resource:
         return self.count if self.mode == COUNT else 1
 
 
+def overlaps(left: tuple[str, ...], right: tuple[str, ...]) -> bool:
+    """Return whether two paths are equal or one is an ancestor of the other."""
+    return left[: len(right)] == right[: len(left)]
+
+
 def covers(resource: Resource, other: Resource) -> bool:
     """Return whether a claim on `resource` makes one on `other` redundant. Locktopus calls this shadowing."""
     if other.path[: len(resource.path)] != resource.path:

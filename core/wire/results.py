@@ -10,6 +10,7 @@ from .causes import Cause
 from .codec import MaxBytes, MaxItems, wire
 from .commands import Data, Description, Holder, Namespace, NamespaceConfig, Reason, Resources
 from .events import Event
+from .inspection import Activity, QueueInfo, SortKey, Timeline, Word
 from .resources import Name, Path
 
 
@@ -402,6 +403,59 @@ class EventPage:
     missed_upto: int
 
 
+@wire(244)
+@value
+class SearchPage:
+    """The first matches in one slice of a `Search`, with their sort keys.
+
+    `total` counts all matches in the slice. `truncated` means that more of them were within the bounds than fit on this
+    page. If `cursor` is nonzero, the next slice starts there. In a search for queues, `waiting` is the number of queued
+    claims in the slice.
+    """
+
+    rows: Annotated[tuple[ClaimInfo | QueueInfo | RecordInfo, ...], MaxItems(limits.LIST_PAGE_MAX)]
+    keys: Annotated[tuple[SortKey, ...], MaxItems(limits.LIST_PAGE_MAX)]
+    total: int
+    truncated: bool
+    cursor: int
+    waiting: int = 0
+
+
+@wire(245)
+@value
+class Blocker:
+    """Something on `path` that keeps the claim numbered `blocks` waiting. `depth` is 0 for a direct blocker.
+
+    The reason is one of:
+    - "held": the grant in `claims` conflicts with it. `pins` lists the entities that keep that grant from expiring.
+    - "capacity": the same, but on a semaphore that has `units` of its `limit` units in use.
+    - "queued": the waiter in `claims` is ahead of it.
+    - "lock_delay": the tombstone in `tombstones` is still blocking.
+    - "hidden": it is blocked by one or more claims that the client may not see.
+    """
+
+    depth: int
+    blocks: int
+    reason: Word
+    path: Path = ()
+    claims: Annotated[tuple[ClaimInfo, ...], MaxItems(1)] = ()
+    tombstones: Annotated[tuple[Tombstone, ...], MaxItems(1)] = ()
+    host: Description = ""
+    pins: Annotated[tuple[Name, ...], MaxItems(limits.PINS_PER_NAME_MAX)] = ()
+    limit: int = 0
+    units: int = 0
+
+
+@wire(246)
+@value
+class Blockers:
+    """A claim and the tree of its blockers in depth-first order. Unless `complete`, there may be more."""
+
+    claim: ClaimInfo
+    blockers: Annotated[tuple[Blocker, ...], MaxItems(limits.BLOCKERS_MAX)]
+    complete: bool
+
+
 FREE_REASON: Final = "it is free"
 """The reason given when an observing claim ends because its path has become free."""
 
@@ -506,4 +560,8 @@ Result = (
     | RecordPage
     | EventPage
     | KeyPage
+    | SearchPage
+    | Blockers
+    | Timeline
+    | Activity
 )

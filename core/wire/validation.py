@@ -4,6 +4,7 @@ Every `check_*` function raises `BadRequest` with a message that names the viola
 """
 
 import re
+from collections.abc import Collection
 from typing import Any, Final
 
 from .. import limits
@@ -56,6 +57,7 @@ from .commands import (
     UpdateSemaphore,
     Validate,
 )
+from .inspection import CLAIM_STATES, SORT_ORDERS, ListBlockers, ReadActivity, ReadTimeline, Scope, Search
 from .resources import ALL_FREE, WRITE, Mode, Resource, drop_covered
 from .results import RECORD_KINDS
 
@@ -130,14 +132,10 @@ def check_operation(operation: Operation) -> None:
         case ListClaims(namespace, after, limit):
             _check_page(namespace, after, limit)
         case ListRecords(kind, namespace, after, limit):
-            if kind not in RECORD_KINDS:
-                raise BadRequest(f"record kind must be one of {', '.join(RECORD_KINDS)}, got {kind!r}")
+            _check_choice("record kind", kind, RECORD_KINDS)
             _check_page(namespace, after, limit)
         case ReadEvents(namespace, path, _, after, limit):
-            if namespace != "":
-                _check_location(namespace, path)
-            elif path:
-                raise BadRequest("a path needs a namespace")
+            _check_optional_location(namespace, path)
             _check_number("revision", after)
             _check_range("page size", limit, 1, limits.EVENT_PAGE_MAX)
         case Allow(name, key, grants, quota, bytes_max):
@@ -149,8 +147,41 @@ def check_operation(operation: Operation) -> None:
             _check_rule(name, key, grants)
         case ListKeys(after, limit):
             _check_page("", after, limit)
+        case Search():
+            _check_search(operation)
+        case ListBlockers(claim):
+            _check_number("claim", claim)
+        case ReadTimeline(scope, lanes, exclude):
+            _check_scope(scope)
+            _check_range("lanes", lanes, 1, limits.TIMELINE_LANES_MAX)
+            check_path(exclude)
+        case ReadActivity(scope, buckets):
+            _check_scope(scope)
+            _check_range("buckets", buckets, 1, limits.ACTIVITY_BUCKETS_MAX)
         case _:
             _check_operation_on_path(operation)
+
+
+def _check_search(search: Search) -> None:
+    _check_choice("record kind", search.kind, SORT_ORDERS)
+    _check_choice("sort", search.sort, SORT_ORDERS[search.kind])
+    check_flag("descending", search.descending)
+    _check_page(search.namespace, search.cursor, search.limit)
+    _check_number("session", search.session)
+    if search.text != "":
+        _check_text("the search text", search.text, limits.NAME_BYTES_MAX)
+    if search.holder != "":
+        check_holder(search.holder)
+    if search.mode != "":
+        _check_choice("mode", search.mode, [mode.name.lower() for mode in Mode])
+    if search.state != "":
+        _check_choice("state", search.state, CLAIM_STATES)
+
+
+def _check_scope(scope: Scope) -> None:
+    _check_optional_location(scope.namespace, scope.path)
+    _check_range("the length of the time range in ms", scope.duration_ms, 1, INT_MAX)
+    _check_range("the end of the time range", scope.end_ms, 0, INT_MAX)
 
 
 def _check_rule(name: str, key: bytes, grants: tuple[Grant, ...]) -> None:
@@ -359,6 +390,13 @@ def _check_location(namespace: str, path: tuple[str, ...]) -> None:
     check_path(path)
 
 
+def _check_optional_location(namespace: str, path: tuple[str, ...]) -> None:
+    if namespace != "":
+        _check_location(namespace, path)
+    elif path:
+        raise BadRequest("a path needs a namespace")
+
+
 def check_path(path: tuple[str, ...]) -> None:
     """Validate a path's segments. The empty path is valid and means the whole namespace."""
     if len(path) > limits.PATH_SEGMENTS_MAX:
@@ -414,6 +452,11 @@ def _check_text(label: str, text: Any, bytes_max: int) -> None:
         raise BadRequest(f"{label} must have at most {bytes_max} bytes in UTF-8, got {size}")
     if re.search(_UNPRINTABLE, text):
         raise BadRequest(f"{label} must be printable: {text[:40]!r}")
+
+
+def _check_choice(label: str, choice: Any, choices: Collection[str]) -> None:
+    if type(choice) is not str or choice not in choices:
+        raise BadRequest(f"{label} must be one of {', '.join(choices)}, got {choice!r:.80}")
 
 
 def _check_range(label: str, value: Any, low: int, high: int) -> None:

@@ -55,5 +55,9 @@ SPACE_RECLAMATION: Final = 4
 """The log may contain `PurgeRegisters`, implicit namespaces can be dropped, and a full state rejects only commands that
 would grow it."""
 
+INSPECTION: Final = 4
+"""The log may contain the queries in `inspection`. Nodes save recent holds and waits with the state and include them in
+snapshots."""
+
 LATEST: Final = 4
 """The newest version that this release supports."""

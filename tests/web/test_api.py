@@ -255,7 +255,8 @@ def test_the_openapi_spec_covers_every_route_and_response_key(
     since = client.revision()
     with client.lock("x"), client.lock(lessor.units("w", 1, limit=2)):
         client.pin("x", "upgrade")
-        for path in ("/api/leases", "/api/nodes", "/api/overview", "/api/name"):
+        listings = ("leases", "sessions", "semaphores", "namespaces")
+        for path in [f"/api/{name}" for name in (*listings, "nodes", "overview", "name", "timeline", "activity")]:
             media_type = spec["paths"][path]["get"]["responses"]["200"]["content"]["application/json"]
             for query in ("?name=x", "?name=w") if path == "/api/name" else ("",):
                 check(call_api(web, "GET", path + query), media_type["schema"])

@@ -32,4 +32,4 @@ def test_the_api_conforms_to_its_spec(service: str, tmp_path: Path, monkeypatch:
         command += [f"{name}={value}" for name, value in options.items()]
         result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stdout + result.stderr
-    assert re.search(r"Tested: (9|10)\b", result.stdout)  # it may skip /api/openapi.json
+    assert re.search(r"Tested: (17|18)\b", result.stdout)  # it may skip /api/openapi.json

@@ -2,25 +2,43 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
 from typing import Any, Final
 
-CACHE_TTL_S: Final = 1.0
+Json = dict[str, Any]
+
+Fetch = Callable[[], Awaitable[tuple[Json, float]]]
+"""Computes a response, and returns it along with the number of seconds for which it may be reused."""
+
+ENTRIES_MAX: Final = 64
+"""Enough for the panels of several dashboards. The least recently used entry is evicted first."""
+
+
+@dataclass(slots=True)
+class _Entry:
+    lock: asyncio.Lock = field(default_factory=asyncio.Lock)
+    value: Json = field(default_factory=dict)
+    expires_at: float = 0.0
 
 
 class TtlCache:
-    """Caches a single value. Concurrent callers share one fetch."""
+    """Caches responses by key. Concurrent callers share one fetch."""
 
-    def __init__(self, fetch: Callable[[], Awaitable[dict[str, Any]]]) -> None:
-        self._fetch = fetch
-        self._lock = asyncio.Lock()
-        self._value: dict[str, Any] = {}
-        self._expires_at = 0.0
+    def __init__(self) -> None:
+        self._entries: dict[str, _Entry] = {}
 
-    async def get(self) -> dict[str, Any]:
+    async def get(self, key: str, fetch: Fetch) -> Json:
         """Return the cached value, refreshing it first if it has expired."""
+        self._entries[key] = entry = self._entries.pop(key, None) or _Entry()
+        if len(self._entries) > ENTRIES_MAX:
+            del self._entries[next(iter(self._entries))]
         loop = asyncio.get_running_loop()
-        async with self._lock:
-            if loop.time() >= self._expires_at:
-                self._value = await self._fetch()
-                self._expires_at = loop.time() + CACHE_TTL_S
-            return self._value
+        async with entry.lock:
+            if loop.time() >= entry.expires_at:
+                entry.value, ttl_s = await fetch()
+                entry.expires_at = loop.time() + ttl_s
+            return entry.value
+
+    def clear(self) -> None:
+        """Forget all values, including those that are still being fetched."""
+        self._entries.clear()

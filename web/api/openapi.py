@@ -4,7 +4,10 @@ from typing import Any, Final
 
 from ...core import limits
 from ...core.wire.codec import INT_MAX
+from ...core.wire.inspection import CLAIM_STATES, SORT_ORDERS
 from .idempotency import KEY_PATTERN
+from .inspection import DEFAULT_BUCKETS, DEFAULT_LANES, DEFAULT_WINDOW_S
+from .views import NAMESPACE_SETTINGS
 
 Schema = dict[str, Any]
 Parameter = tuple[str, Schema, str]
@@ -59,6 +62,15 @@ MODE: Final[Schema] = {
     "default": "write",
 }
 
+MODE_NAME: Final[Schema] = {"enum": ["write", "read", "count", "observe"]}
+NAME_FIELDS: Final = {"namespace": STRING, "name": STRING, "path": PATH}
+TIME_RANGE_FIELDS: Final = dict.fromkeys(("start_ms", "end_ms", "now_ms", "history_start_ms"), INTEGER)
+
+
+def _page(key: str, item: str) -> Schema:
+    return _object(**{key: _array(_ref(item))}, total=INTEGER, next=_nullable(STRING))
+
+
 SCHEMAS: Final[dict[str, Schema]] = {
     "Lease": _object(
         token=_nullable(INTEGER),
@@ -73,8 +85,102 @@ SCHEMAS: Final[dict[str, Schema]] = {
         resources=_array(_object(path=PATH, mode=STRING, count=_nullable(INTEGER))),
         data=_nullable(STRING),
         data_base64=STRING,
+        claim=INTEGER,
+        session=_nullable(INTEGER),
+        mode=MODE_NAME,
+        units=_nullable(INTEGER),
     ),
-    "Leases": _object(leases=_array(_ref("Lease")), total=INTEGER),
+    "Leases": _page("leases", "Lease"),
+    "Session": _object(
+        session=INTEGER,
+        namespace=STRING,
+        holder=_nullable(STRING),
+        host=_nullable(STRING),
+        description=STRING,
+        timeout=NUMBER,
+        expires_in=NUMBER,
+        held=INTEGER,
+        waiting=INTEGER,
+    ),
+    "Sessions": _page("sessions", "Session"),
+    "Semaphore": _object(
+        **NAME_FIELDS,
+        limit=INTEGER,
+        units=INTEGER,
+        waiting=INTEGER,
+        created=BOOLEAN,
+        data=_nullable(STRING),
+        data_base64=STRING,
+    ),
+    "Semaphores": _page("semaphores", "Semaphore"),
+    "Namespace": _object(
+        name=STRING,
+        created=BOOLEAN,
+        claims=INTEGER,
+        sessions=INTEGER,
+        settings=_object(**dict.fromkeys(NAMESPACE_SETTINGS, _nullable(NUMBER))),
+    ),
+    "Namespaces": _page("namespaces", "Namespace"),
+    "Blocker": _object(
+        depth=INTEGER,
+        blocks=INTEGER,
+        reason={"enum": ["held", "capacity", "queued", "lock_delay", "hidden"]},
+        text=STRING,
+        namespace=STRING,
+        name=_nullable(STRING),
+        path=_nullable(PATH),
+        lease=_nullable(_ref("Lease")),
+        holder=_nullable(STRING),
+        host=_nullable(STRING),
+        pins=_array(STRING),
+        semaphore=_nullable(_object(limit=INTEGER, units=INTEGER)),
+        closed_for=_nullable(NUMBER),
+    ),
+    "Blockers": _object(lease=_ref("Lease"), complete=BOOLEAN, blockers=_array(_ref("Blocker"))),
+    "Interval": _object(
+        kind={"enum": ["hold", "wait"]},
+        claim=INTEGER,
+        token=_nullable(INTEGER),
+        session=_nullable(INTEGER),
+        holder=STRING,
+        mode=MODE_NAME,
+        units=_nullable(INTEGER),
+        start_ms=INTEGER,
+        end_ms=_nullable(INTEGER),
+        outcome=_nullable({"enum": ["released", "expired", "broken", "granted", "cancelled", "timed_out"]}),
+        why=STRING,
+    ),
+    "Lane": _object(
+        **NAME_FIELDS, omitted=INTEGER, omitted_until_ms=_nullable(INTEGER), intervals=_array(_ref("Interval"))
+    ),
+    "Marker": _object(
+        kind={"enum": ["expired", "broken", "leader_changed"]},
+        time_ms=INTEGER,
+        **{name: _nullable(schema) for name, schema in NAME_FIELDS.items()},
+        holder=_nullable(STRING),
+        token=_nullable(INTEGER),
+        why=STRING,
+        node=_nullable(INTEGER),
+    ),
+    "Timeline": _object(
+        **TIME_RANGE_FIELDS, more_lanes=BOOLEAN, lanes=_array(_ref("Lane")), markers=_array(_ref("Marker"))
+    ),
+    "Activity": _object(
+        **TIME_RANGE_FIELDS,
+        step=NUMBER,
+        time_ms=_array(INTEGER),
+        **dict.fromkeys(("grants_per_second", "wait_mean", "wait_max", "losses"), _array(_nullable(NUMBER))),
+    ),
+    "Finding": _object(
+        level={"enum": ["fault", "warning", "good"]},
+        check=STRING,
+        text=STRING,
+        remedy=_nullable(STRING),
+        node=_nullable(INTEGER),
+        endpoint=_nullable(STRING),
+        condition=_nullable(STRING),
+    ),
+    "Diagnosis": _object(healthy=BOOLEAN, faults=INTEGER, warnings=INTEGER, findings=_array(_ref("Finding"))),
     "Name": _object(
         name=STRING,
         path=PATH,
@@ -105,7 +211,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
         held=INTEGER,
         waiting=INTEGER,
         oldest=_array(_ref("Lease")),
-        queues=_array(_object(namespace=STRING, name=STRING, path=PATH, waiting=INTEGER, longest=NUMBER)),
+        queues=_array(_object(**NAME_FIELDS, waiting=INTEGER, longest=NUMBER)),
     ),
     "Event": _object(
         revision=INTEGER,
@@ -169,14 +275,38 @@ IDEMPOTENCY_KEY_PARAM: Final = (
 )
 
 
+def _count(maximum: int, default: int) -> Schema:
+    return INTEGER | {"minimum": 1, "maximum": maximum, "default": default}
+
+
+SCOPE_PARAMS: Final = (
+    NAMESPACE_PARAM,
+    NAME_PARAM,
+    PATH_PARAM,
+    ("window", INTEGER | {"minimum": 1, "default": DEFAULT_WINDOW_S}, "The number of seconds to cover, ending now."),
+    ("start_ms", REVISION, "With `end_ms`, an alternative to `window`. In milliseconds since the Unix epoch."),
+    ("end_ms", REVISION, "See `start_ms`."),
+)
+
+
+def _listing_params(kind: str, searched: str) -> tuple[Parameter, ...]:
+    orders = [prefix + order for order in SORT_ORDERS[kind] for prefix in ("", "-")]
+    return (
+        NAMESPACE_PARAM,
+        ("search", STRING, f"Return only results whose {searched} contains this text, ignoring case."),
+        ("sort", {"enum": ["", *orders], "default": orders[0]}, "The sort order. A leading `-` reverses it."),
+        ("limit", _count(limits.WEB_LEASES_MAX, limits.WEB_LEASES_MAX), "The maximum number of results."),
+        ("cursor", STRING, "The `next` value of the previous page."),
+    )
+
+
+def _path_param(name: str, description: str) -> Schema:
+    schema = INTEGER | {"minimum": 0, "maximum": INT_MAX}
+    return {"name": name, "in": "path", "required": True, "schema": schema, "description": description}
+
+
 def build_spec() -> Schema:
-    token = {
-        "name": "token",
-        "in": "path",
-        "required": True,
-        "schema": INTEGER | {"minimum": 0, "maximum": INT_MAX},
-        "description": "The lease's fencing token.",
-    }
+    token = _path_param("token", "The lease's fencing token.")
     return {
         "openapi": "3.1.0",
         "info": {"title": "lessor", "version": "1", "description": "Leases over HTTP. Durations are in seconds."},
@@ -184,16 +314,18 @@ def build_spec() -> Schema:
         "paths": {
             "/api/leases": {
                 "get": _operation(
-                    "List held leases and waiting claims, oldest first.",
+                    "List held leases and waiting claims, by default oldest first.",
                     "Leases",
                     query=(
-                        NAMESPACE_PARAM,
-                        ("search", STRING, "Return only leases whose name or holder contains this text."),
+                        *_listing_params("claims", "name or holder"),
+                        ("holder", STRING, "Return only the leases of this holder."),
                         (
-                            "limit",
-                            INTEGER | {"minimum": 1, "maximum": limits.WEB_LEASES_MAX},
-                            "The maximum number of results.",
+                            "mode",
+                            {"enum": ["", *MODE_NAME["enum"]]},
+                            "Return only leases with a resource in this mode.",
                         ),
+                        ("state", {"enum": ["", *CLAIM_STATES]}, "Return only held leases, or only waiting claims."),
+                        ("session", INTEGER | {"minimum": 1}, "Return only the leases of this session."),
                     ),
                 ),
                 "post": _operation(
@@ -236,6 +368,48 @@ def build_spec() -> Schema:
             "/api/overview": {
                 "get": _operation("Get lease counts, the oldest leases and the longest queues.", "Overview")
             },
+            "/api/timeline": {
+                "get": _operation(
+                    "Get the holds and waits in a time range, with one lane per name. Returns 501 on an older cluster.",
+                    "Timeline",
+                    query=(
+                        *SCOPE_PARAMS,
+                        ("lanes", _count(limits.TIMELINE_LANES_MAX, DEFAULT_LANES), "The maximum number of lanes."),
+                    ),
+                )
+            },
+            "/api/activity": {
+                "get": _operation(
+                    "Get the grant rate, wait times and losses in a time range. Returns 501 on an older cluster.",
+                    "Activity",
+                    query=(
+                        *SCOPE_PARAMS,
+                        ("buckets", _count(limits.ACTIVITY_BUCKETS_MAX, DEFAULT_BUCKETS), "The length of each series."),
+                    ),
+                )
+            },
+            "/api/claims/{claim}/blockers": {
+                "parameters": [_path_param("claim", "The `claim` number of a waiting lease.")],
+                "get": _operation(
+                    "Get what keeps a claim waiting, depth first. Returns 501 on an older cluster.", "Blockers"
+                ),
+            },
+            "/api/sessions": {
+                "get": _operation(
+                    "List sessions.", "Sessions", query=_listing_params("sessions", "holder, host or description")
+                )
+            },
+            "/api/sessions/{session}": {
+                "parameters": [_path_param("session", "The session's number.")],
+                "get": _operation("Get a session.", "Session"),
+            },
+            "/api/semaphores": {
+                "get": _operation("List semaphores.", "Semaphores", query=_listing_params("semaphores", "name"))
+            },
+            "/api/namespaces": {
+                "get": _operation("List namespaces.", "Namespaces", query=_listing_params("namespaces", "name"))
+            },
+            "/api/doctor": {"get": _operation("Diagnose the cluster, like `lessor doctor`.", "Diagnosis")},
             "/api/events": {
                 "get": _operation(
                     "Stream server-sent events: `event` for each change, and `missed` for events that are no longer "

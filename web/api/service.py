@@ -1,4 +1,4 @@
-"""Request handlers for the JSON API: leases, names, events and node status."""
+"""Request handlers for the JSON API: leases, names, events and cluster health."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
@@ -10,34 +10,41 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route
 
 from ...client.aio.client import Lease
+from ...client.doctor.findings import run_checks, serialize_findings
+from ...client.doctor.probe import probe_cluster
 from ...client.errors import AcquireTimeout, LessorError, NotHeldError, Refused, ServiceBusy, Unavailable
-from ...client.overview import build_overview
+from ...client.search import ClusterTooOld
 from ...client.status import query_status
 from ...client.views import LeaseView
-from ...core import limits
 from ...core.errors import BadRequest
 from ...core.wire.commands import DEFAULT_NAMESPACE
 from ..clients import ClientPool
 from ..errors import error_response
-from .cache import TtlCache
+from . import inspection
+from .cache import Json, TtlCache
 from .events import EventStreams
 from .idempotency import GrantEnded, IdempotencyStore, KeyReused, parse_idempotency_key
 from .openapi import build_spec
 from .requests import (
     BodyTooLarge,
     get_fencing_token,
-    get_query_param,
     get_seconds,
     get_string,
     parse_acquire_params,
     parse_target,
-    parse_uint,
     read_json_body,
 )
-from .views import serialize_grant, serialize_lease, serialize_name, serialize_node, serialize_overview
+from .views import serialize_grant, serialize_lease, serialize_name, serialize_node
 
 STATUS_TIMEOUT_S: Final = 1.0
 """How long to wait for a node to report its status."""
+
+DOCTOR_TIMEOUT_S: Final = 2.0
+"""The same as the default of `lessor doctor`, so that both report the same findings."""
+
+NODES_TTL_S: Final = 1.0
+DOCTOR_TTL_S: Final = 10.0
+"""How long the status of the nodes and the doctor's findings are cached. A diagnosis takes at least a second."""
 
 REPLAYED_HEADER: Final = "Idempotent-Replayed"
 """Marks a response that replays an earlier grant."""
@@ -52,38 +59,33 @@ class HttpApi:
         self._clients = clients
         self.streams = EventStreams(clients)
         self.idempotency = IdempotencyStore(clients)
-        self._nodes_cache = TtlCache(self._fetch_nodes)
-        self._overview_cache = TtlCache(self._fetch_overview)
+        self._inspection = inspection.InspectionApi(clients)
+        self._health_cache = TtlCache()
 
     @property
     def routes(self) -> list[BaseRoute]:
+        view = self._inspection.handler
         paths: dict[str, dict[str, Handler]] = {
-            "/api/leases": {"GET": self.list_leases, "POST": self.acquire},
+            "/api/leases": {"GET": view(inspection.list_leases), "POST": self.acquire},
             "/api/leases/{token:int}": {"GET": self.get_lease, "DELETE": self.release},
             "/api/leases/{token:int}/renew": {"POST": self.renew},
             "/api/leases/{token:int}/break": {"POST": self.break_lease},
             "/api/name": {"GET": self.describe_name},
             "/api/nodes": {"GET": self.get_nodes},
-            "/api/overview": {"GET": self.get_overview},
+            "/api/overview": {"GET": view(inspection.get_overview)},
+            "/api/timeline": {"GET": view(inspection.get_timeline)},
+            "/api/activity": {"GET": view(inspection.get_activity)},
+            "/api/claims/{claim:int}/blockers": {"GET": view(inspection.get_blockers)},
+            "/api/sessions": {"GET": view(inspection.list_sessions)},
+            "/api/sessions/{session:int}": {"GET": view(inspection.get_session)},
+            "/api/semaphores": {"GET": view(inspection.list_semaphores)},
+            "/api/namespaces": {"GET": view(inspection.list_namespaces)},
+            "/api/doctor": {"GET": self.get_doctor},
             "/api/events": {"GET": self.streams.subscribe},
             "/api/openapi.json": {"GET": self.get_openapi},
         }
         # One route per path, so that a 405 response lists all the methods that the path supports.
         return [Route(path, _make_endpoint(handlers), methods=list(handlers)) for path, handlers in paths.items()]
-
-    async def list_leases(self, request: Request) -> Response:
-        """List held leases and waiting claims, oldest first."""
-        namespace, path = parse_target(request)
-        if path is not None:
-            raise BadRequest("this endpoint lists a whole namespace; use /api/name for a single name")
-        limit = parse_uint(get_query_param(request, "limit", str(limits.WEB_LEASES_MAX)), "limit")
-        if not 1 <= limit <= limits.WEB_LEASES_MAX:
-            raise BadRequest(f"limit must be between 1 and {limits.WEB_LEASES_MAX}, got {limit}")
-        async with self._clients.borrow(namespace) as client:
-            leases = await client.leases(all_namespaces="namespace" not in request.query_params)
-        if term := get_query_param(request, "search", "").lower():
-            leases = [lease for lease in leases if _matches_search(lease, term)]
-        return JSONResponse({"leases": [serialize_lease(lease) for lease in leases[:limit]], "total": len(leases)})
 
     async def acquire(self, request: Request) -> Response:
         """Acquire a lease, or replay the earlier grant for the same idempotency key."""
@@ -127,6 +129,7 @@ class HttpApi:
         reason = get_string(await read_json_body(request, "reason"), "reason")
         async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
             await client.break_lease(get_fencing_token(request), reason)
+        self._inspection.cache.clear()  # the operator expects to see the effect at once
         return JSONResponse({"broken": True})
 
     async def describe_name(self, request: Request) -> Response:
@@ -137,24 +140,24 @@ class HttpApi:
         return JSONResponse(serialize_name(namespace, path or (), description))
 
     async def get_nodes(self, _: Request) -> Response:
-        return JSONResponse(await self._nodes_cache.get())
+        return JSONResponse(await self._health_cache.get("nodes", self._fetch_nodes))
 
-    async def get_overview(self, _: Request) -> Response:
-        """Return lease counts, the oldest leases and the longest queues."""
-        return JSONResponse(await self._overview_cache.get())
+    async def get_doctor(self, _: Request) -> Response:
+        return JSONResponse(await self._health_cache.get("doctor", self._fetch_findings))
 
     async def get_openapi(self, _: Request) -> Response:
         return JSONResponse(build_spec())
 
-    async def _fetch_nodes(self) -> dict[str, Any]:
+    async def _fetch_nodes(self) -> tuple[Json, float]:
         cluster = await asyncio.to_thread(query_status, self._clients.endpoints, STATUS_TIMEOUT_S)
         nodes = [serialize_node(node, cluster.leader) for node in cluster.nodes]
         conditions = [condition.as_json() for condition in cluster.conditions]
-        return {"healthy": cluster.healthy, "leader": cluster.leader or None, "nodes": nodes, "conditions": conditions}
+        body = {"healthy": cluster.healthy, "leader": cluster.leader or None, "nodes": nodes, "conditions": conditions}
+        return body, NODES_TTL_S
 
-    async def _fetch_overview(self) -> dict[str, Any]:
-        async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
-            return serialize_overview(build_overview(await client.leases(all_namespaces=True)))
+    async def _fetch_findings(self) -> tuple[Json, float]:
+        probe = await asyncio.to_thread(probe_cluster, self._clients.endpoints, DOCTOR_TIMEOUT_S)
+        return serialize_findings(run_checks(probe)), DOCTOR_TTL_S
 
 
 def _http_status(error: LessorError) -> int:
@@ -163,7 +166,7 @@ def _http_status(error: LessorError) -> int:
             return 413
         case BadRequest():
             return 400
-        case NotHeldError():
+        case NotHeldError() | inspection.NotFound():
             return 404
         case GrantEnded():
             return 410
@@ -171,6 +174,8 @@ def _http_status(error: LessorError) -> int:
             return 422
         case AcquireTimeout(indefinite=False) | Refused():
             return 409
+        case ClusterTooOld():
+            return 501
         case ServiceBusy():
             return 503
         case Unavailable() | AcquireTimeout():
@@ -192,12 +197,6 @@ def _make_endpoint(handlers: dict[str, Handler]) -> Handler:
             return error_response(str(error), status, indefinite=error.indefinite)
 
     return endpoint
-
-
-def _matches_search(lease: LeaseView, term: str) -> bool:
-    """Return whether the holder or any resource name contains `term`, which must be lowercase."""
-    names = ["/".join(resource.path) for resource in lease.resources]
-    return any(term in text.lower() for text in (lease.holder, *names))
 
 
 def _not_held_error(token: int) -> NotHeldError:

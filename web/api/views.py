@@ -1,31 +1,49 @@
 """JSON serializers for API responses. Objects of the same kind always have the same keys."""
 
-from typing import Any
+import re
+from typing import Any, Final
 
 from ...client.aio.client import Lease
+from ...client.aio.inspector import Inspector
+from ...client.operations import to_namespace, to_session
 from ...client.overview import Overview
 from ...client.sansio.watch import Missed
 from ...client.serialization import data_fields, summarize_event
 from ...client.status import NodeStatus
 from ...client.views import Description, Lapse, LeaseView
 from ...core.wire.events import Event
-from ...core.wire.resources import Mode, Resource
+from ...core.wire.resources import Mode, Resource, format_quoted_path
+from ...core.wire.results import Blocker, Blockers, NamespaceInfo, SemaphoreInfo, SessionInfo
 from .idempotency import is_marker
+
+NAMESPACE_SETTINGS: Final = ("lock_delay", "default_ttl", "ttl_max", "session_grace", "claims_max")
+
+DEFAULT_HOLDER_PATTERN: Final = re.compile(r"(?P<host>[\w.-]+):\d+")
+"""A client's default holder name is its host and process ID. It reveals the host when no session does."""
 
 
 def serialize_lease(lease: LeaseView) -> dict[str, Any]:
     """Serialize a held lease or a waiting claim."""
     return _lease_fields(
-        lease, waiting=lease.waiting, ttl=lease.ttl, expires_in=lease.expires_in, held_for=lease.held_for
+        lease,
+        lease.claim,
+        lease.session,
+        waiting=lease.waiting,
+        ttl=lease.ttl,
+        expires_in=lease.expires_in,
+        held_for=lease.held_for,
     )
 
 
 def serialize_grant(lease: Lease, ttl: float) -> dict[str, Any]:
     """Serialize a newly acquired lease."""
-    return _lease_fields(lease, waiting=False, ttl=ttl, expires_in=lease.remaining(), held_for=0.0)
+    record = lease._record  # noqa: SLF001 - Lease does not expose its claim and session numbers
+    return _lease_fields(
+        lease, record.claim, record.session, waiting=False, ttl=ttl, expires_in=lease.remaining(), held_for=0.0
+    )
 
 
-def _lease_fields(lease: LeaseView | Lease, **state: float) -> dict[str, Any]:
+def _lease_fields(lease: LeaseView | Lease, claim: int, session: int, **state: float) -> dict[str, Any]:
     return {
         "token": lease.token or None,
         "name": lease.name,
@@ -35,7 +53,18 @@ def _lease_fields(lease: LeaseView | Lease, **state: float) -> dict[str, Any]:
         **state,
         "resources": [_serialize_resource(resource) for resource in lease.resources if not is_marker(resource.path)],
         **data_fields(lease.data),
+        "claim": claim,
+        "session": session or None,
+        **mode_fields(lease.resources[0].mode, lease.resources[0].count),
     }
+
+
+def name_fields(namespace: str, path: tuple[str, ...]) -> dict[str, Any]:
+    return {"namespace": namespace, "name": "/".join(path), "path": list(path)}
+
+
+def mode_fields(mode: int, count: int) -> dict[str, Any]:
+    return {"mode": Mode(mode).name.lower(), "units": count if mode == Mode.COUNT else None}
 
 
 def serialize_name(namespace: str, path: tuple[str, ...], description: Description) -> dict[str, Any]:
@@ -59,16 +88,94 @@ def serialize_overview(overview: Overview) -> dict[str, Any]:
         "waiting": overview.waiting,
         "oldest": [serialize_lease(lease) for lease in overview.oldest],
         "queues": [
-            {
-                "namespace": queue.namespace,
-                "name": "/".join(queue.path),
-                "path": list(queue.path),
-                "waiting": queue.waiting,
-                "longest": queue.longest,
-            }
+            {**name_fields(queue.namespace, queue.path), "waiting": queue.waiting, "longest": queue.longest}
             for queue in overview.queues
         ],
     }
+
+
+def serialize_session(info: SessionInfo, clock_ms: int) -> dict[str, Any]:
+    session = to_session(info)
+    return {
+        "session": session.number,
+        "namespace": session.namespace,
+        "holder": session.holder or None,
+        "host": session.host or None,
+        "description": session.description,
+        "timeout": session.timeout,
+        "expires_in": max(0, info.expires_at_ms - clock_ms) / 1000,
+        "held": session.held,
+        "waiting": session.waiting,
+    }
+
+
+def serialize_semaphore(info: SemaphoreInfo) -> dict[str, Any]:
+    return {
+        **name_fields(info.namespace, info.path),
+        "limit": info.limit,
+        "units": info.units,
+        "waiting": info.waiting,
+        "created": info.number > 0,
+        **data_fields(info.data),
+    }
+
+
+def serialize_namespace(info: NamespaceInfo) -> dict[str, Any]:
+    namespace = to_namespace(info)
+    return {
+        "name": namespace.name,
+        "created": namespace.created,
+        "claims": namespace.claims,
+        "sessions": namespace.sessions,
+        "settings": {name: getattr(namespace, name) or None for name in NAMESPACE_SETTINGS},
+    }
+
+
+def serialize_blockers(result: Blockers, inspector: Inspector) -> dict[str, Any]:
+    return {
+        "lease": serialize_lease(inspector.to_view(result.claim)),
+        "complete": result.complete,
+        "blockers": [_serialize_blocker(blocker, result.claim.namespace, inspector) for blocker in result.blockers],
+    }
+
+
+def _serialize_blocker(blocker: Blocker, namespace: str, inspector: Inspector) -> dict[str, Any]:
+    lease = inspector.to_view(blocker.claims[0]) if blocker.claims else None
+    tombstone = blocker.tombstones[0] if blocker.tombstones else None
+    holder = lease.holder if lease else tombstone.holder if tombstone else ""
+    default_holder = DEFAULT_HOLDER_PATTERN.fullmatch(holder)
+    return {
+        "depth": blocker.depth,
+        "blocks": blocker.blocks,
+        "reason": blocker.reason,
+        "text": _describe_blocker(blocker),
+        **name_fields(namespace, blocker.path),
+        **({"name": None, "path": None} if blocker.reason == "hidden" else {}),
+        "lease": lease and serialize_lease(lease),
+        "holder": holder or None,
+        "host": blocker.host or (default_holder and default_holder["host"]),
+        "pins": list(blocker.pins),
+        "semaphore": {"limit": blocker.limit, "units": blocker.units} if blocker.limit else None,
+        "closed_for": tombstone and max(0, tombstone.closed_until_ms - inspector.clock_ms) / 1000,
+    }
+
+
+def _describe_blocker(blocker: Blocker) -> str:
+    name = format_quoted_path(blocker.path) if blocker.path else "the whole namespace"
+    match blocker:
+        case Blocker(reason="queued", claims=(claim,)):
+            return f"{claim.holder!r} is ahead in the queue for {name}"
+        case Blocker(reason="capacity", claims=(claim,)):
+            units = sum(resource.units for resource in claim.resources if resource.path == blocker.path)
+            return f"{claim.holder!r} holds {units} of the {blocker.limit} units of {name}"
+        case Blocker(claims=(claim,)):
+            return f"{claim.holder!r} holds {name}"
+        case Blocker(tombstones=(tombstone,)) if tombstone.token:
+            return f"{name} is in its lock delay, because {tombstone.holder!r} lost its lease"
+        case Blocker(tombstones=(_,)):
+            return f"{name} is blocked, because the cluster was recently restored from a backup"
+        case _:
+            return "it is blocked by a claim that this server's key may not see"
 
 
 def serialize_event(event: Event) -> dict[str, Any]:

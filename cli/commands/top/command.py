@@ -27,8 +27,8 @@ lessor top --once                             print once and exit
 """
 
 BACKOFF_FACTOR: Final = 5
-"""The minimum pause between polls, as a multiple of the time the last poll took. With 100,000 leases, each poll puts
-significant load on the leader."""
+"""The minimum pause between polls, as a multiple of the time the last poll took. This limits the load on a leader
+that has many leases to scan."""
 
 
 def register(commands: "Commands[Parser]") -> None:

@@ -7,9 +7,10 @@ from dataclasses import dataclass
 from typing import Final
 
 from ....client.errors import ServiceBusy, Unavailable
-from ....client.overview import LIST_LENGTH_MAX, Overview, build_overview
+from ....client.overview import LIST_LENGTH_MAX, Overview
 from ....client.status import ClusterStatus, query_status
 from ....client.sync.client import Client
+from ....client.sync.inspector import Inspector
 from ....core.wire.events import Event
 from ..status import explain_unhealthy
 
@@ -55,7 +56,7 @@ class ClusterPoller:
         rate = None
         if not problem:
             try:
-                self._overview = build_overview(self._client.leases(all_namespaces=True))
+                self._overview = Inspector(self._client).overview()
                 rate = self._read_events()
             except (Unavailable, ServiceBusy) as error:
                 problem = str(error)

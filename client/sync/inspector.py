@@ -1,0 +1,132 @@
+# Generated from client/aio/inspector.py by tools/make_blocking.py: edit that file, then run `make format`.
+"""Searches, summaries and timelines for operator tools. The nodes do the filtering, so results stay small."""
+
+from dataclasses import replace
+from typing import Any
+
+from ...core import limits
+from ...core.errors import BadRequest
+from ...core.search import filter_rows, get_key_function, select_rows
+from ...core.wire.commands import Inspection, ListClaims, ListRecords
+from ...core.wire.inspection import (
+    NOT_UPGRADED,
+    Activity,
+    ListBlockers,
+    ReadActivity,
+    ReadTimeline,
+    Search,
+    SortKey,
+    Timeline,
+)
+from ...core.wire.results import Blockers, ClaimInfo, ClaimPage, NotHeld, RecordPage, SearchPage
+from ...core.wire.validation import check_operation
+from ..errors import expect
+from ..overview import LIST_LENGTH_MAX, Overview, Queue, build_overview
+from ..search import ClusterTooOld, Matches, PageMerger
+from ..views import LeaseView, to_lease_view
+from .lease_client import LeaseClient
+
+
+class Inspector:
+    """Sends inspection queries through a client. Every method may raise the same errors as `Client.leases`."""
+
+    def __init__(self, client: LeaseClient) -> None:
+        self.slices_scanned = 0
+        """How many extra slices of records the nodes have scanned because one was not enough, as a measure of cost."""
+        self._connection = client._connection  # noqa: SLF001 - these queries are not part of the public client
+        self._execute = client._execute  # noqa: SLF001
+
+    @property
+    def clock_ms(self) -> int:
+        """The lease clock as of the latest response."""
+        return self._connection.protocol.anchor.clock_ms
+
+    def to_view(self, info: ClaimInfo) -> LeaseView:
+        return to_lease_view(info, self._connection.protocol.anchor)
+
+    def search(self, query: Search, count: int) -> Matches:
+        """Search all records and return the first `count` matches. Semaphores include the ephemeral ones.
+
+        A search takes several requests, so it may reflect only some of the changes made in the meantime.
+        """
+        try:
+            return self._search(query, count)
+        except ClusterTooOld:
+            rows = filter_rows(self._list(query), query)
+        get_key = get_key_function(query)
+        selected = select_rows(rows, query, get_key, count + 1)
+        last = SortKey(*get_key(selected[count - 1])) if len(selected) > count else None
+        return Matches(selected[:count], len(rows), last)
+
+    def overview(self) -> Overview:
+        """Summarize the holders and waiters in all namespaces."""
+        try:
+            oldest = self._search(Search("claims", "age", state="held"), LIST_LENGTH_MAX)
+            longest = self._search(Search("queues", "waiting", descending=True), LIST_LENGTH_MAX)
+        except ClusterTooOld:
+            claims = self._list(Search("claims", "claim"))
+            return build_overview(map(self.to_view, claims))
+        queues = [
+            Queue(queue.namespace, queue.path, queue.waiting, max(0, self.clock_ms - queue.since_ms) / 1000)
+            for queue in longest.rows
+        ]
+        return Overview(oldest.total, longest.waiting, tuple(map(self.to_view, oldest.rows)), tuple(queues))
+
+    def blockers(self, claim: int) -> Blockers | None:
+        """Return what keeps a claim waiting, or None if there is no such claim. May raise `ClusterTooOld`."""
+        result = self._send(ListBlockers(claim))
+        return None if isinstance(result, NotHeld) else expect(result, Blockers)
+
+    def timeline(self, query: ReadTimeline) -> Timeline:
+        """Return the holds and waits in a time range. May raise `ClusterTooOld`."""
+        return expect(self._send(query), Timeline)
+
+    def activity(self, query: ReadActivity) -> Activity:
+        """Count the grants, waits and losses in a time range. May raise `ClusterTooOld`."""
+        return expect(self._send(query), Activity)
+
+    def _search(self, query: Search, count: int) -> Matches:
+        matches = self._search_page(replace(query, limit=min(count, limits.LIST_PAGE_MAX)))
+        while matches.last is not None and len(matches.rows) < count:
+            limit = min(count - len(matches.rows), limits.LIST_PAGE_MAX)
+            more = self._search_page(replace(query, after=(matches.last,), limit=limit))
+            matches = replace(more, rows=matches.rows + more.rows)
+        return matches
+
+    def _search_page(self, query: Search) -> Matches:
+        merger = PageMerger(query)
+        for kind in (query.kind, "ephemeral_semaphores") if query.kind == "semaphores" else (query.kind,):
+            cursor = 0
+            while True:
+                page = expect(self._send(replace(query, kind=kind, before=merger.bound, cursor=cursor)), SearchPage)
+                merger.add(page)
+                cursor = page.cursor
+                if not cursor:
+                    break
+                self.slices_scanned += 1
+        return merger.result()
+
+    def _list(self, query: Search) -> list[Any]:
+        """Fetch all records of a kind, using the queries that every release supports."""
+        rows: list[Any] = []
+        page: ClaimPage | RecordPage
+        cursor = 0
+        while True:
+            if query.kind == "claims":
+                page = expect(self._execute(ListClaims(query.namespace, cursor, limits.LIST_PAGE_MAX)), ClaimPage)
+                rows += page.claims
+            else:
+                listing = ListRecords(query.kind, query.namespace, cursor, limits.LIST_PAGE_MAX)
+                page = expect(self._execute(listing), RecordPage)
+                rows += page.records
+            cursor = page.cursor
+            if not cursor:
+                return rows
+            self.slices_scanned += 1
+
+    def _send(self, query: Inspection) -> object:
+        check_operation(query)
+        try:
+            return self._execute(query)
+        except BadRequest as error:  # the query is valid, so the node does not know it or may not use it yet
+            raise ClusterTooOld(NOT_UPGRADED) from error

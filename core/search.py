@@ -1,0 +1,120 @@
+"""Filters and sorts records for `Search`.
+
+A node runs this on one slice of its records at a time. A client runs it on a full listing if the cluster is too old to
+search. A slice has thousands of records, so each filter is a single comprehension.
+"""
+
+import heapq
+from collections.abc import Callable
+from operator import attrgetter
+from typing import Any, Final
+
+from .wire.codec import INT_MAX
+from .wire.inspection import Search, SortKey
+from .wire.labels import split_label
+from .wire.resources import Mode
+
+Key = tuple[int, tuple[str, ...], int]
+"""The fields of a `SortKey`. Tuples are much faster to compare."""
+
+KeyFunction = Callable[[Any], Key]
+
+_FILL_SCALE: Final = 1_000_000
+"""Sort keys are integers, so a semaphore's fill level is expressed in millionths."""
+
+
+def _by_path(get_number: Callable[[Any], int]) -> KeyFunction:
+    return lambda row: (get_number(row), (row.namespace, *row.path), 0)
+
+
+_PATH_KEYS: Final = {
+    "name": _by_path(lambda _: 0),
+    "fill": _by_path(lambda semaphore: semaphore.units * _FILL_SCALE // semaphore.limit),
+    **{name: _by_path(attrgetter(name)) for name in ("units", "limit", "waiting")},
+}
+
+_KEYS: Final[dict[str, dict[str, KeyFunction]]] = {
+    "claims": {
+        "claim": lambda claim: (claim.claim, (), 0),
+        "age": lambda claim: (claim.since_ms, (), claim.claim),
+        "name": lambda claim: (0, (claim.namespace, *claim.resources[0].path), claim.claim),
+        "holder": lambda claim: (0, (claim.holder,), claim.claim),
+        "token": lambda claim: (claim.token or INT_MAX, (), claim.claim),
+    },
+    "sessions": {
+        "session": lambda session: (session.number, (), 0),
+        "holder": lambda session: (0, (split_label(session.description).holder,), session.number),
+        "host": lambda session: (0, (split_label(session.description).host,), session.number),
+        "held": lambda session: (session.held, (), session.number),
+        "waiting": lambda session: (session.waiting, (), session.number),
+    },
+    "namespaces": {
+        "name": lambda namespace: (0, (namespace.name,), 0),
+        "claims": lambda namespace: (namespace.claims, (namespace.name,), 0),
+        "sessions": lambda namespace: (namespace.sessions, (namespace.name,), 0),
+    },
+    "semaphores": _PATH_KEYS,
+    "ephemeral_semaphores": _PATH_KEYS,
+    "queues": _PATH_KEYS,
+}
+
+
+def get_key_function(query: Search, expires_at: Callable[[Any], int] = attrgetter("expires_at_ms")) -> KeyFunction:
+    """Return the function that computes a row's sort key. Waiting claims sort last by token and by expiry."""
+    if query.sort == "expires":
+        return lambda claim: (expires_at(claim) or INT_MAX, (), claim.claim)
+    return _KEYS[query.kind][query.sort]
+
+
+def filter_rows(rows: list[Any], query: Search) -> list[Any]:
+    """Return the rows that match the query's filters. A claim may be a `ClaimRecord` or a `ClaimInfo`."""
+    text, namespace, session = query.text.lower(), query.namespace, query.session
+    if query.kind == "namespaces":
+        return [row for row in rows if text in row.name.lower() and namespace in ("", row.name)]
+    if namespace:
+        rows = [row for row in rows if row.namespace == namespace]
+    if query.kind == "claims":
+        return _filter_claims(rows, query)
+    if query.kind == "sessions":
+        rows = [row for row in rows if row.number == session] if session else rows
+        return [row for row in rows if text in "\0".join(split_label(row.description)).lower()] if text else rows
+    return [row for row in rows if text in "/".join(row.path).lower()] if text else rows
+
+
+def _filter_claims(claims: list[Any], query: Search) -> list[Any]:
+    if query.state == "held":
+        claims = [claim for claim in claims if claim.token]
+    elif query.state == "waiting":
+        claims = [claim for claim in claims if not claim.token]
+    if session := query.session:
+        claims = [claim for claim in claims if claim.session == session]
+    if holder := query.holder:
+        claims = [claim for claim in claims if claim.holder == holder]
+    if query.mode:
+        mode = Mode[query.mode.upper()].value
+        matches = {claim.claim: claim for claim in claims for resource in claim.resources if resource.mode == mode}
+        claims = list(matches.values())
+    if text := query.text.lower():
+        matches = {
+            claim.claim: claim
+            for claim in claims
+            for resource in claim.resources
+            if text in "/".join(resource.path).lower() or text in claim.holder.lower()
+        }
+        claims = list(matches.values())
+    return claims
+
+
+def select_rows(rows: list[Any], query: Search, get_key: KeyFunction, count: int) -> list[Any]:
+    """Return the first `count` rows between the query's bounds, in its sort order."""
+    lower, upper = (query.before, query.after) if query.descending else (query.after, query.before)
+    for key in map(to_key, lower):
+        rows = [row for row in rows if get_key(row) > key]
+    for key in map(to_key, upper):
+        rows = [row for row in rows if get_key(row) < key]
+    # Rows tend to be in ascending order, and a heap is fastest if the best rows come first.
+    return heapq.nlargest(count, reversed(rows), get_key) if query.descending else heapq.nsmallest(count, rows, get_key)
+
+
+def to_key(key: SortKey) -> Key:
+    return key.number, key.words, key.record

@@ -1,0 +1,125 @@
+"""Explains why a claim is waiting, by following the queues' conflict rules down to the holders."""
+
+from collections.abc import Callable, Iterator
+
+from .. import limits
+from ..wire.labels import split_label
+from ..wire.resources import WRITE, Resource, overlaps
+from ..wire.results import Blocker, Blockers, ClaimInfo
+from .access import Visibility
+from .claims import Claims
+from .paging import claim_bytes
+from .pins import Pins
+from .records import ClaimRecord, TombstoneRecord
+from .sessions import Sessions
+from .tombstones import Tombstones, describe_tombstone
+
+
+class BlockerSearch:
+    """A single depth-first search. It reports each blocker once, under the first claim that it was found to block."""
+
+    def __init__(
+        self,
+        claims: Claims,
+        tombstones: Tombstones,
+        pins: Pins,
+        sessions: Sessions,
+        describe: Callable[[ClaimRecord], ClaimInfo],
+        can_see: Visibility,
+    ) -> None:
+        self._claims = claims
+        self._tombstones = tombstones
+        self._pins = pins
+        self._sessions = sessions
+        self._describe = describe
+        self._can_see = can_see
+        self._seen: dict[int, None] = {}
+        self._budget = limits.LIST_SEARCH_MAX
+        self._complete = True
+
+    def run(self, claim: ClaimRecord) -> Blockers:
+        blockers: list[Blocker] = []
+        size = 0
+        for blocker in () if claim.token else self._visit(claim, 0):
+            if len(blockers) >= limits.BLOCKERS_MAX or size >= limits.PAGE_BYTES:
+                self._complete = False
+                break
+            blockers.append(blocker)
+            size += sum(map(claim_bytes, blocker.claims)) + len("".join((*blocker.path, *blocker.pins)).encode())
+        return Blockers(self._describe(claim), tuple(blockers), self._complete)
+
+    def _visit(self, claim: ClaimRecord, depth: int) -> Iterator[Blocker]:
+        """Yield the holders and then the earliest waiters, which leads to a holder as early as possible."""
+        conflicts = self._find_conflicts(claim)
+        self._seen |= dict.fromkeys(record.claim for record, _ in conflicts)
+        has_hidden = False
+        for record, wanted in sorted(conflicts, key=lambda conflict: (not conflict[0].token, conflict[0].claim)):
+            if not self._is_visible(record):
+                has_hidden = True
+                continue
+            yield self._build_blocker(record, wanted, claim, depth)
+            if isinstance(record, ClaimRecord) and not record.token:
+                yield from self._visit(record, depth + 1)
+        if has_hidden:  # a single entry, so that not even the number of hidden claims is revealed
+            yield Blocker(depth, claim.claim, "hidden")
+
+    def _find_conflicts(self, claim: ClaimRecord) -> list[tuple[ClaimRecord | TombstoneRecord, Resource]]:
+        """Return the unreported records that block a claim, each with the resource on which it does so."""
+        queues = self._claims.queues[claim.namespace]
+        conflicts: dict[int, tuple[ClaimRecord | TombstoneRecord, Resource]] = {}
+        for resource in claim.resources:
+            numbers, examined = queues.list_conflicts(claim.claim, resource, self._budget + 1)
+            self._complete &= examined <= self._budget
+            self._budget = max(0, self._budget - examined)
+            for number in numbers:
+                record = self._claims.by_number.get(number) or self._tombstones.for_claim(number)
+                assert record is not None, "the queues contain only claims and blocking tombstones"
+                if number not in self._seen and (not claim.watermark or _delays_observer(record, claim)):
+                    conflicts.setdefault(number, (record, resource))
+        return list(conflicts.values())
+
+    def _is_visible(self, record: ClaimRecord | TombstoneRecord) -> bool:
+        if isinstance(record, TombstoneRecord) and not record.token:  # the block after a restore involves no lease
+            return True
+        return any(self._can_see(record.namespace, resource.path) for resource in record.resources)
+
+    def _build_blocker(
+        self, record: ClaimRecord | TombstoneRecord, wanted: Resource, waiter: ClaimRecord, depth: int
+    ) -> Blocker:
+        overlapping = [resource for resource in record.resources if overlaps(resource.path, wanted.path)]
+        resource = next((other for other in overlapping if other.mode == WRITE), overlapping[0])
+        if isinstance(record, TombstoneRecord):
+            return Blocker(depth, waiter.claim, "lock_delay", resource.path, tombstones=(describe_tombstone(record),))
+        reason, limit, units = "held" if record.token else "queued", 0, 0
+        shares_path = resource.path == wanted.path and WRITE not in (resource.mode, wanted.mode)
+        if record.token and shares_path and not waiter.watermark:
+            queues = self._claims.queues[record.namespace]
+            reason, limit, units = "capacity", queues.capacity(wanted.path)[0], queues.units_held(wanted.path)
+        claims, pins = (self._describe(record),), self._find_pins(record)
+        return Blocker(
+            depth, waiter.claim, reason, resource.path, claims, (), self._find_host(record), pins, limit, units
+        )
+
+    def _find_pins(self, claim: ClaimRecord) -> tuple[str, ...]:
+        """Return the entities that keep a grant from expiring."""
+        paths = [resource.path for resource in claim.resources if self._can_see(claim.namespace, resource.path)]
+        entities = [
+            entity for path in paths if claim.token for entity in self._pins.get_entities(claim.namespace, path)
+        ]
+        return tuple(dict.fromkeys(entities))[: limits.PINS_PER_NAME_MAX]
+
+    def _find_host(self, claim: ClaimRecord) -> str:
+        """Return the host of a claim's session. A detached lease may be in use anywhere, so it has none."""
+        session = self._sessions.get(claim.session)
+        if session is None or claim.detached or not self._can_see(session.record.namespace, ()):
+            return ""
+        return split_label(session.record.description).host
+
+
+def _delays_observer(record: ClaimRecord | TombstoneRecord, observer: ClaimRecord) -> bool:
+    """Return whether a conflicting record keeps an observer waiting. See `Queues.is_free`."""
+    if isinstance(record, ClaimRecord) and not record.token:
+        return False
+    path = observer.resources[0].path
+    is_below = any(len(other.path) > len(path) and overlaps(other.path, path) for other in record.resources)
+    return is_below or record.token <= observer.watermark

@@ -1,0 +1,173 @@
+"""A ring buffer of the most recent holds and waits, which operators see as a timeline.
+
+It is separate from the event history, so renewals cannot evict anything. Like that history, it is saved with the state
+and sent along with snapshots, but is not itself replicated state, and no decision depends on it.
+
+Times are on the leader's wall clock. Claims record only the lease clock, which stops while there is no leader, so the
+timeline also remembers how the two clocks have been related.
+"""
+
+import bisect
+from collections import deque
+from collections.abc import Iterable
+from dataclasses import fields
+from itertools import islice, pairwise
+from operator import attrgetter
+from typing import Any, Final
+
+from .. import limits
+from ..errors import Malformed
+from ..value import value
+from ..wire.codec import from_list, to_list, wire
+from ..wire.inspection import INTERVAL_CODE, Interval, LeaderChange
+from .records import ClaimRecord, StateHeader
+
+Row = tuple[str, tuple[str, ...], int, int, str, int, int, int, str, int, int, str, str]
+"""The fields of an `Interval`. One is added whenever a lease ends, and a tuple is much cheaper to create and encode."""
+
+NAMESPACE: Final = 0
+PATH: Final = 1
+START: Final = 2
+END: Final = 3
+OUTCOME: Final = 4
+CLAIM: Final = 5
+TOKEN: Final = 6
+
+CLOCK_TOLERANCE_MS: Final = 250
+"""How far the wall clock may move relative to the lease clock before the timeline follows it."""
+
+_to_row: Final = attrgetter(*[field.name for field in fields(Interval)])
+
+
+@wire(247)
+@value
+class ClockSample:
+    """A simultaneous reading of both clocks. It applies to the claims and tokens that were issued after it."""
+
+    clock_ms: int
+    wall_ms: int
+    last_claim: int
+    last_token: int
+    term: int
+    leader: int
+
+
+class IntervalLog:
+    """The holds and waits that have ended, in the order in which they ended."""
+
+    def __init__(self, header: StateHeader) -> None:
+        self.rows: deque[Row] = deque(maxlen=limits.INTERVALS_RETAINED)
+        self.count = 0
+        """The number of rows ever added."""
+        self.samples: deque[ClockSample] = deque(maxlen=limits.CLOCK_SAMPLES_RETAINED)
+        self.expected_offsets = range(0)
+        """If the wall clock minus the lease clock is outside this range, `sample_clocks` must be called."""
+        self._header = header
+        self._offset_ms = 0
+        self._last_claim = 0
+
+    # --- recording ---------------------------------------------------------------------------------------------------
+
+    def on_new_leader(self) -> None:
+        self.expected_offsets = range(0)
+
+    def sample_clocks(self, clock_ms: int, wall_ms: int) -> None:
+        """Record the clocks at the start of a batch, unless the latest sample still applies."""
+        header = self._header
+        term, leader = header.term
+        latest = self.samples[-1] if self.samples else None
+        if latest is None or latest.term != term or abs(wall_ms - clock_ms - self._offset_ms) > CLOCK_TOLERANCE_MS:
+            self._add_sample(ClockSample(clock_ms, wall_ms, header.last_claim, header.last_token, term, leader))
+        self.expected_offsets = range(self._offset_ms - CLOCK_TOLERANCE_MS, self._offset_ms + CLOCK_TOLERANCE_MS + 1)
+
+    def _add_sample(self, sample: ClockSample) -> None:
+        self.samples.append(sample)
+        self._offset_ms, self._last_claim = sample.wall_ms - sample.clock_ms, sample.last_claim
+
+    def add(self, claim: ClaimRecord, outcome: str, cause: str = "", reason: str = "") -> None:
+        """Record the end of a claim's hold or wait, once for each of its paths. Observers are not recorded."""
+        if claim.watermark or not self.samples:
+            return
+        end_ms = self._header.clock_ms + self._offset_ms
+        if claim.claim > self._last_claim:
+            start_ms = claim.since_ms + self._offset_ms
+        else:
+            start_ms = self.start_ms(claim, is_hold=claim.token > 0 and outcome != "granted")
+        for resource in claim.resources:
+            self.count += 1
+            self.rows.append(
+                (
+                    claim.namespace,
+                    resource.path,
+                    start_ms,
+                    end_ms,
+                    outcome,
+                    claim.claim,
+                    claim.token,
+                    claim.session,
+                    claim.holder,
+                    resource.mode,
+                    resource.count,
+                    cause,
+                    reason,
+                )
+            )
+
+    # --- reading -----------------------------------------------------------------------------------------------------
+
+    @property
+    def now_ms(self) -> int:
+        return self._header.clock_ms + self._offset_ms
+
+    @property
+    def history_start_ms(self) -> int:
+        """The time from which every hold and wait is known."""
+        if self.count > len(self.rows):
+            return self.rows[0][END] + 1 if self.rows else self.now_ms
+        return self.samples[0].wall_ms if self.samples else self.now_ms
+
+    def start_ms(self, claim: ClaimRecord, *, is_hold: bool) -> int:
+        """Return when a claim was granted or, unless `is_hold`, when it was made."""
+        if claim.claim > self._last_claim or not self.samples:
+            return claim.since_ms + self._offset_ms
+        # Times cannot identify the sample: the lease clock may have the same value before and after a leader change.
+        number, counter = (claim.token, "last_token") if is_hold else (claim.claim, "last_claim")
+        sample = self.samples[max(0, bisect.bisect_left(self.samples, number, key=attrgetter(counter)) - 1)]
+        return min(max(0, claim.since_ms + sample.wall_ms - sample.clock_ms), self.now_ms)
+
+    def leader_changes(self) -> list[LeaderChange]:
+        return [LeaderChange(new.wall_ms, new.leader) for old, new in pairwise(self.samples) if new.term != old.term]
+
+    # --- persistence -------------------------------------------------------------------------------------------------
+
+    def after(self, count: int) -> list[Row]:
+        """Return the retained rows that were added after the first `count`."""
+        rows = list(islice(reversed(self.rows), self.count - count))
+        rows.reverse()
+        return rows
+
+    def samples_to_primitives(self) -> list[Any]:
+        return list(map(to_list, self.samples))
+
+    def restore(self, count: int, samples: Iterable[ClockSample], rows: Iterable[Row]) -> None:
+        """Fill an empty log. `rows` are the most recent of the `count` rows that were ever added."""
+        for sample in samples:
+            self._add_sample(sample)
+        self.rows.extend(rows)
+        self.count = max(count, len(self.rows))
+
+
+def parse_rows(items: Any) -> list[Row]:
+    """Validate and convert a decoded list of rows, or raise `Malformed`."""
+    if type(items) is not list or any(type(item) is not list for item in items):
+        raise Malformed("expected a list of intervals")
+    return [_to_row(from_list([INTERVAL_CODE, *item])) for item in items]
+
+
+def parse_samples(items: Any) -> list[ClockSample]:
+    """Validate and convert the output of `samples_to_primitives`, or raise `Malformed`."""
+    if type(items) is list:
+        samples = list(map(from_list, items))
+        if all(type(sample) is ClockSample for sample in samples):
+            return samples
+    raise Malformed("expected a list of clock samples")

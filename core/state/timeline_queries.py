@@ -1,0 +1,190 @@
+"""Builds timelines and activity counts from the recorded intervals and the current claims."""
+
+import heapq
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from itertools import chain, islice
+from operator import itemgetter
+from typing import Final
+
+from .. import limits
+from ..wire.inspection import Activity, Bucket, Interval, Lane, ReadActivity, ReadTimeline, Scope, Timeline, TimeRange
+from ..wire.resources import overlaps
+from .access import Visibility, all_visible
+from .claims import Claims
+from .context import Key
+from .records import ClaimRecord
+from .timeline import CLAIM, END, NAMESPACE, OUTCOME, PATH, START, TOKEN, IntervalLog, Row
+
+_LOSSES: Final = ("expired", "broken")
+
+_get_key: Final = itemgetter(NAMESPACE, PATH)
+
+
+class TimelineQueries:
+    def __init__(self, log: IntervalLog, claims: Claims) -> None:
+        self._log = log
+        self._claims = claims
+
+    # --- timelines ---------------------------------------------------------------------------------------------------
+
+    def read_timeline(self, query: ReadTimeline, can_see: Visibility) -> Timeline:
+        scope, time_range = query.scope, self._resolve_range(query.scope, self._log.history_start_ms)
+        ended = _select(self._log.rows, scope, time_range, can_see)
+        candidates, has_more = self._sample_claims(scope)
+        current = _select(self._to_rows(candidates), scope, time_range, can_see)
+        keys, more_lanes = _choose_lanes(ended + current, query)
+        rows_by_key: dict[Key, list[Row]] = {key: [] for key in keys}
+        shown = [row for row in ended if _get_key(row) in rows_by_key]
+        for row in shown:
+            rows_by_key[_get_key(row)].append(row)
+        lanes = [
+            self._build_lane(key, rows, time_range, len(keys)) if can_see(*key) else Lane(*key, (), 0, 0)
+            for key, rows in rows_by_key.items()
+        ]
+        losses = [row for row in reversed(shown) if row[OUTCOME] in _LOSSES and row[END] <= time_range.end_ms]
+        changes = [
+            change
+            for change in self._log.leader_changes()
+            if time_range.start_ms <= change.time_ms <= time_range.end_ms
+        ]
+        return Timeline(
+            range=time_range,
+            lanes=tuple(lanes),
+            more_lanes=more_lanes or has_more,
+            losses=tuple(_take(losses, limits.TIMELINE_MARKERS_MAX, limits.PAGE_BYTES)),
+            leader_changes=tuple(changes[-limits.TIMELINE_MARKERS_MAX :]),
+            scanned=len(ended) + len(current),
+        )
+
+    def _sample_claims(self, scope: Scope) -> tuple[list[ClaimRecord], bool]:
+        """Return the current claims that compete for a lane, and whether there are more than that."""
+        claims, count = self._claims, limits.TIMELINE_CLAIMS_MAX
+        if scope.namespace:
+            queues = claims.queues.get(scope.namespace)
+            all_queues, others = ([], iter(())) if queues is None else ([queues], queues.overlapping(scope.path))
+        else:
+            all_queues, others = list(islice(claims.queues.values(), count)), iter(claims.by_number)
+        waiters = chain.from_iterable(queues.waiters(scope.path) for queues in all_queues)
+        numbers = dict.fromkeys(chain(islice(waiters, count), islice(others, count)))
+        return self._find(numbers), next(others, None) is not None
+
+    def _build_lane(self, key: Key, ended: list[Row], time_range: TimeRange, lane_count: int) -> Lane:
+        """Build a lane within its share of the limits, preferring current claims and then the latest intervals."""
+        namespace, path = key
+        count_max = limits.TIMELINE_INTERVALS_MAX // lane_count
+        queues = self._claims.queues.get(namespace)
+        numbers = [] if queues is None else queues.claims_on(path)
+        rows = [
+            row
+            for row in self._to_rows(self._find(numbers[:count_max]))
+            if row[PATH] == path and row[START] <= time_range.end_ms and row[END] >= time_range.start_ms
+        ]
+        rows += reversed(ended)
+        intervals = _take(rows, count_max, 2 * limits.PAGE_BYTES // lane_count)
+        not_examined = max(0, len(numbers) - count_max)
+        omitted = len(rows) - len(intervals) + not_examined
+        omitted_until_ms = time_range.now_ms if not_examined else rows[len(intervals)][END] if omitted else 0
+        intervals.sort(key=lambda interval: (interval.start_ms, interval.claim, interval.is_hold))
+        return Lane(namespace, path, tuple(intervals), omitted, omitted_until_ms)
+
+    # --- activity ----------------------------------------------------------------------------------------------------
+
+    def read_activity(self, query: ReadActivity, can_see: Visibility) -> Activity:
+        scope, count = query.scope, query.buckets
+        time_range = self._resolve_range(scope, self._log.history_start_ms)
+        grants, known_from_ms = self._recent_grants(max(time_range.start_ms, time_range.history_start_ms))
+        time_range = self._resolve_range(scope, max(time_range.history_start_ms, known_from_ms))
+        rows = _select(chain(self._log.rows, self._to_rows(grants)), scope, time_range, can_see)
+        first_ms, last_ms = max(time_range.start_ms, time_range.history_start_ms), time_range.end_ms
+        start_ms, length_ms = time_range.start_ms, last_ms - time_range.start_ms + 1
+
+        def count_by_bucket(times: dict[int, int]) -> Counter[int]:
+            return Counter([(ms - start_ms) * count // length_ms for ms in times.values() if first_ms <= ms <= last_ms])
+
+        # A claim has a row for each of its paths, so everything is keyed by claim in order to count it once.
+        granted = count_by_bucket({row[CLAIM]: row[START] for row in rows if row[TOKEN] and row[OUTCOME] != "granted"})
+        lost = count_by_bucket({row[CLAIM]: row[END] for row in rows if row[OUTCOME] in _LOSSES})
+        waits: list[list[int]] = [[] for _ in range(count)]
+        for row in {row[CLAIM]: row for row in rows if row[OUTCOME] == "granted"}.values():
+            if first_ms <= row[END] <= last_ms:
+                waits[(row[END] - start_ms) * count // length_ms].append(row[END] - row[START])
+        buckets = [Bucket(granted[i], sum(waits[i]), max(waits[i], default=0), lost[i]) for i in range(count)]
+        return Activity(time_range, tuple(buckets))
+
+    def _recent_grants(self, since_ms: int) -> tuple[list[ClaimRecord], int]:
+        """Return the current grants made since a time. If there are too many, also return when the list starts."""
+        grants: list[ClaimRecord] = []
+        for number in reversed(self._claims.by_token.values()):
+            claim = self._claims.by_number[number]
+            start_ms = self._log.start_ms(claim, is_hold=True)
+            if start_ms < since_ms:
+                break
+            if len(grants) >= limits.LIST_SEARCH_MAX:
+                return grants, start_ms + 1
+            grants.append(claim)
+        return grants, 0
+
+    # --- helpers -----------------------------------------------------------------------------------------------------
+
+    def _resolve_range(self, scope: Scope, history_start_ms: int) -> TimeRange:
+        end_ms = scope.end_ms or self._log.now_ms
+        return TimeRange(max(0, end_ms - scope.duration_ms), end_ms, self._log.now_ms, history_start_ms)
+
+    def _find(self, numbers: Iterable[int]) -> list[ClaimRecord]:
+        """Return the claims with these numbers. The queues also hold the numbers of blocking tombstones."""
+        return [claim for claim in map(self._claims.by_number.get, numbers) if claim and not claim.watermark]
+
+    def _to_rows(self, claims: Iterable[ClaimRecord]) -> Iterator[Row]:
+        """Yield the intervals of current claims."""
+        now_ms = self._log.now_ms
+        for claim in claims:
+            times = (self._log.start_ms(claim, is_hold=claim.token > 0), now_ms, "")
+            identity = (claim.claim, claim.token, claim.session, claim.holder)
+            for resource in claim.resources:
+                yield (claim.namespace, resource.path, *times, *identity, resource.mode, resource.count, "", "")
+
+
+def _select(rows: Iterable[Row], scope: Scope, time_range: TimeRange, can_see: Visibility) -> list[Row]:
+    """Return the rows that are in the scope and visible to the client."""
+    start_ms, end_ms = time_range.start_ms, time_range.end_ms
+    selected = [row for row in rows if row[END] >= start_ms and row[START] <= end_ms]
+    if scope.namespace:
+        selected = [row for row in selected if row[NAMESPACE] == scope.namespace]
+    if scope.path:
+        selected = [row for row in selected if overlaps(row[PATH], scope.path)]
+    if can_see is not all_visible:
+        visible = {key: can_see(*key) for key in dict.fromkeys(map(_get_key, selected))}
+        selected = [row for row in selected if visible[_get_key(row)]]
+    return selected
+
+
+def _choose_lanes(rows: list[Row], query: ReadTimeline) -> tuple[list[Key], bool]:
+    """Choose the paths with the most losses, then the most waiting, then the most use. Also return if there are more.
+
+    The requested path comes first. The others are sorted by name, so that lanes keep their order as the scores change.
+    """
+    uses = Counter(map(_get_key, rows))
+    losses = Counter([_get_key(row) for row in rows if row[OUTCOME] in _LOSSES])
+    waited_ms: dict[Key, int] = {}
+    for row in rows:
+        if not row[TOKEN] or row[OUTCOME] == "granted":
+            waited_ms[_get_key(row)] = waited_ms.get(_get_key(row), 0) + row[END] - row[START] + 1
+    requested = [(query.scope.namespace, query.scope.path)] if query.scope.path else []
+    depth = len(query.exclude)
+    others = [key for key in uses if key not in requested and not (depth and key[1][:depth] == query.exclude)]
+    count = query.lanes - len(requested)
+    chosen = heapq.nlargest(count, others, lambda key: (losses.get(key, 0), waited_ms.get(key, 0), uses[key]))
+    return [*requested, *sorted(chosen)], len(others) > count
+
+
+def _take(rows: list[Row], count_max: int, bytes_max: int) -> list[Interval]:
+    """Convert the first rows to intervals, until either limit is reached."""
+    intervals: list[Interval] = []
+    size = 0
+    for row in rows[:count_max]:
+        if size >= bytes_max:
+            break
+        intervals.append(interval := Interval(*row))
+        size += len("".join((interval.namespace, *interval.path, interval.holder, interval.reason)).encode())
+    return intervals

@@ -1,0 +1,206 @@
+"""Request handlers for the read-only views of a cluster: listings, the overview, timelines and blockers."""
+
+import base64
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from typing import Any, Final
+
+from starlette.requests import Request
+from starlette.responses import JSONResponse, Response
+
+from ...client.aio.inspector import Inspector
+from ...client.errors import LessorError
+from ...core import limits
+from ...core.errors import BadRequest, Malformed
+from ...core.wire.codec import decode, encode
+from ...core.wire.commands import DEFAULT_NAMESPACE
+from ...core.wire.inspection import SORT_ORDERS, Bound, ReadActivity, ReadTimeline, Scope, Search, SortKey
+from ..clients import ClientPool
+from .cache import Json, TtlCache
+from .idempotency import MARKER_PREFIX
+from .requests import get_query_param, parse_target, parse_uint
+from .timeline_views import serialize_activity, serialize_timeline
+from .views import (
+    serialize_blockers,
+    serialize_lease,
+    serialize_namespace,
+    serialize_overview,
+    serialize_semaphore,
+    serialize_session,
+)
+
+DEFAULT_WINDOW_S: Final = 300
+DEFAULT_LANES: Final = 20
+DEFAULT_BUCKETS: Final = 60
+
+CACHE_TTL_MIN_S: Final = 0.5
+
+CACHE_TTL_PER_SLICE_S: Final = 1.0
+"""Scanning a slice takes the leader about ten milliseconds, so a polled listing takes about 1% of its time."""
+
+CACHE_TTL_PER_INTERVAL_S: Final = 0.000_2
+"""The same for timelines and activity, which take about two microseconds per hold or wait."""
+
+View = Callable[[Request, Inspector], Awaitable[tuple[Json, int]]]
+"""Computes a response, and returns it along with the number of holds and waits that the leader had to examine."""
+
+
+class NotFound(LessorError):
+    """The requested session or claim does not exist."""
+
+
+class InspectionApi:
+    """Serves the views. A request with `Cache-Control: max-stale` accepts a cached response."""
+
+    def __init__(self, clients: ClientPool) -> None:
+        self.cache = TtlCache()
+        self._clients = clients
+
+    def handler(self, view: View) -> Callable[[Request], Awaitable[Response]]:
+        async def handle(request: Request) -> Response:
+            async def fetch() -> tuple[Json, float]:
+                async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
+                    inspector = Inspector(client)
+                    body, intervals = await view(request, inspector)
+                ttl_s = inspector.slices_scanned * CACHE_TTL_PER_SLICE_S + intervals * CACHE_TTL_PER_INTERVAL_S
+                return body, max(CACHE_TTL_MIN_S, ttl_s)
+
+            directives = [
+                directive.strip() for directive in request.headers.get("cache-control", "").lower().split(",")
+            ]
+            if "max-stale" in directives:
+                return JSONResponse(await self.cache.get(f"{request.scope['path']}?{request.query_params}", fetch))
+            body, _ = await fetch()
+            return JSONResponse(body)
+
+        return handle
+
+
+# --- listings --------------------------------------------------------------------------------------------------------
+
+
+async def list_leases(request: Request, inspector: Inspector) -> tuple[Json, int]:
+    query = replace(
+        _parse_search(request, "claims"),
+        holder=get_query_param(request, "holder", ""),
+        mode=get_query_param(request, "mode", ""),
+        state=get_query_param(request, "state", ""),
+        session=_get_uint(request, "session", 0, minimum=1),
+    )
+    return await _list(request, inspector, query, "leases", lambda info: serialize_lease(inspector.to_view(info)))
+
+
+async def list_sessions(request: Request, inspector: Inspector) -> tuple[Json, int]:
+    query = _parse_search(request, "sessions")
+    return await _list(request, inspector, query, "sessions", lambda info: serialize_session(info, inspector.clock_ms))
+
+
+async def list_semaphores(request: Request, inspector: Inspector) -> tuple[Json, int]:
+    return await _list(request, inspector, _parse_search(request, "semaphores"), "semaphores", serialize_semaphore)
+
+
+async def list_namespaces(request: Request, inspector: Inspector) -> tuple[Json, int]:
+    return await _list(request, inspector, _parse_search(request, "namespaces"), "namespaces", serialize_namespace)
+
+
+async def _list(
+    request: Request, inspector: Inspector, query: Search, key: str, serialize: Callable[[Any], Json]
+) -> tuple[Json, int]:
+    limit = _get_uint(request, "limit", limits.WEB_LEASES_MAX)
+    if not 1 <= limit <= limits.WEB_LEASES_MAX:
+        raise BadRequest(f"limit must be between 1 and {limits.WEB_LEASES_MAX}, got {limit}")
+    matches = await inspector.search(query, limit)
+    cursor = matches.last and base64.urlsafe_b64encode(encode(matches.last)).decode().rstrip("=")
+    return {key: list(map(serialize, matches.rows)), "total": matches.total, "next": cursor}, 0
+
+
+def _parse_search(request: Request, kind: str) -> Search:
+    namespace, path = _parse_location(request)
+    if path:
+        raise BadRequest("this endpoint lists a whole namespace; use /api/name for a single name")
+    sort = get_query_param(request, "sort", "") or SORT_ORDERS[kind][0]
+    return Search(
+        kind,
+        sort.removeprefix("-"),
+        descending=sort.startswith("-"),
+        namespace=namespace,
+        text=get_query_param(request, "search", ""),
+        after=_parse_cursor(get_query_param(request, "cursor", "")),
+    )
+
+
+def _parse_cursor(text: str) -> Bound:
+    if not text:
+        return ()
+    try:
+        key = decode(base64.urlsafe_b64decode(text + "=="))
+    except (ValueError, Malformed):
+        key = None
+    if not isinstance(key, SortKey):
+        raise BadRequest(f"cursor must be the `next` value of the previous page, got {text!r:.80}")
+    return (key,)
+
+
+# --- other views -----------------------------------------------------------------------------------------------------
+
+
+async def get_overview(_: Request, inspector: Inspector) -> tuple[Json, int]:
+    return serialize_overview(await inspector.overview()), 0
+
+
+async def get_session(request: Request, inspector: Inspector) -> tuple[Json, int]:
+    number = request.path_params["session"]
+    rows = (await inspector.search(Search("sessions", "session", session=number), 1)).rows if number else []
+    if not rows:
+        raise NotFound(f"session {number} has ended or never existed")
+    return serialize_session(rows[0], inspector.clock_ms), 0
+
+
+async def get_blockers(request: Request, inspector: Inspector) -> tuple[Json, int]:
+    number = request.path_params["claim"]
+    blockers = await inspector.blockers(number)
+    if blockers is None:
+        raise NotFound(f"claim {number} has ended or never existed")
+    return serialize_blockers(blockers, inspector), 0
+
+
+async def get_timeline(request: Request, inspector: Inspector) -> tuple[Json, int]:
+    query = ReadTimeline(_parse_scope(request), _get_uint(request, "lanes", DEFAULT_LANES), exclude=(MARKER_PREFIX,))
+    timeline = await inspector.timeline(query)
+    return serialize_timeline(timeline), timeline.scanned
+
+
+async def get_activity(request: Request, inspector: Inspector) -> tuple[Json, int]:
+    query = ReadActivity(_parse_scope(request), _get_uint(request, "buckets", DEFAULT_BUCKETS))
+    activity = await inspector.activity(query)
+    return serialize_activity(activity), sum(bucket.grants for bucket in activity.buckets)
+
+
+def _parse_scope(request: Request) -> Scope:
+    namespace, path = _parse_location(request)
+    given = [name for name in ("window", "start_ms", "end_ms") if name in request.query_params]
+    if given in ([], ["window"]):
+        return Scope(namespace, path, 1000 * _get_uint(request, "window", DEFAULT_WINDOW_S, minimum=1))
+    if given != ["start_ms", "end_ms"]:
+        raise BadRequest("specify either window, or both start_ms and end_ms")
+    start_ms, end_ms = _get_uint(request, "start_ms", 0), _get_uint(request, "end_ms", 0)
+    if start_ms >= end_ms:
+        raise BadRequest(f"start_ms must be less than end_ms, got {start_ms} and {end_ms}")
+    return Scope(namespace, path, end_ms - start_ms, end_ms)
+
+
+def _parse_location(request: Request) -> tuple[str, tuple[str, ...]]:
+    """Return the namespace and the path. If neither is given, the namespace is "", which selects all of them."""
+    namespace, path = parse_target(request)
+    if not namespace:
+        raise BadRequest("a namespace must not be empty")
+    return namespace if path or "namespace" in request.query_params else "", path or ()
+
+
+def _get_uint(request: Request, name: str, default: int, minimum: int = 0) -> int:
+    if name not in request.query_params:
+        return default
+    number = parse_uint(get_query_param(request, name, ""), name)
+    if number < minimum:
+        raise BadRequest(f"{name} must be at least {minimum}, got {number}")
+    return number
