@@ -75,7 +75,7 @@ class IntervalLog:
         """Record the clocks at the start of a batch, unless the latest sample still applies."""
         header = self._header
         term, leader = header.term
-        latest = self.samples[-1] if self.samples else None
+        latest = self.latest_sample
         if latest is None or latest.term != term or abs(wall_ms - clock_ms - self._offset_ms) > CLOCK_TOLERANCE_MS:
             self._add_sample(ClockSample(clock_ms, wall_ms, header.last_claim, header.last_token, term, leader))
         self.expected_offsets = range(self._offset_ms - CLOCK_TOLERANCE_MS, self._offset_ms + CLOCK_TOLERANCE_MS + 1)
@@ -114,6 +114,10 @@ class IntervalLog:
             )
 
     # --- reading -----------------------------------------------------------------------------------------------------
+
+    @property
+    def latest_sample(self) -> ClockSample | None:
+        return self.samples[-1] if self.samples else None
 
     @property
     def now_ms(self) -> int:
