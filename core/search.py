@@ -92,8 +92,7 @@ def _filter_claims(claims: list[Any], query: Search) -> list[Any]:
         claims = [claim for claim in claims if claim.holder == holder]
     if query.mode:
         mode = Mode[query.mode.upper()].value
-        matches = {claim.claim: claim for claim in claims for resource in claim.resources if resource.mode == mode}
-        claims = list(matches.values())
+        claims = [claim for claim in claims if claim.resources[0].mode == mode]
     if text := query.text.lower():
         matches = {
             claim.claim: claim

@@ -24,8 +24,8 @@ SUMMARY = "List the leases in a namespace with their holders, modes, expiry time
 NOTES = """
 There is one line per holder of each path. Multi-segment paths are printed in --path syntax, such as /users/42.
 
-The nodes apply the filters and the limit, which is much faster than listing everything if there are many leases. The
-filters select both holders and waiters, and each selected name is shown with its whole queue.
+The nodes apply the filters and the limit, which is much faster than listing everything if there are many leases. They
+select held leases, and each name is still shown with its whole queue.
 """
 EXAMPLES = """
 lessor ls
@@ -51,9 +51,7 @@ def register(commands: "Commands[Parser]") -> None:
         help="only names and holders that contain this text, ignoring case",
     )
     parser.option("--held-by", metavar="HOLDER", parse=non_empty_str, env_var="", help="only the leases of this holder")
-    parser.option(
-        "--limit", metavar="N", parse=positive_int, env_var="", help="stop after this many holders and waiters"
-    )
+    parser.option("--limit", metavar="N", parse=positive_int, env_var="", help="show only the first N leases, by name")
     setup_client_command(parser, run)
 
 
@@ -76,12 +74,15 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _search(inspector: Inspector, options: argparse.Namespace) -> list[tuple[str, PathClaims]]:
-    """Return the paths of the matching claims, each with its matching holders and all of its waiters."""
+    """Return the paths of the matching leases, each with its matching holders and all of its waiters."""
     namespace = "" if options.all else options.namespace
-    query = Search("claims", "name", namespace=namespace, text=options.search or "", holder=options.held_by or "")
+    order = "name" if options.limit else "claim"  # the order matters only for the limit, and "claim" is the fastest
+    query = Search(
+        "claims", order, namespace=namespace, state="held", text=options.search or "", holder=options.held_by or ""
+    )
     matches = inspector.search(query, options.limit or limits.CLAIMS_MAX)
     if matches.last is not None:
-        print_error("ls", f"showing {len(matches.rows)} of {matches.total} holders and waiters; raise --limit for more")
+        print_error("ls", f"showing {len(matches.rows)} of {matches.total} leases; raise --limit for more")
     waiters = inspector.search(Search("claims", "claim", namespace=namespace, state="waiting"), limits.CLAIMS_MAX)
     paths = {(info.namespace, resource.path) for info in matches.rows for resource in info.resources}
     entries = claims_by_path(map(inspector.to_view, [*matches.rows, *waiters.rows]))

@@ -86,22 +86,27 @@ class Inspector:
         return expect(self._send(query), Activity)
 
     def _search(self, query: Search, count: int) -> Matches:
-        matches = self._search_page(replace(query, limit=min(count, limits.LIST_PAGE_MAX)))
-        while matches.last is not None and len(matches.rows) < count:
-            limit = min(count - len(matches.rows), limits.LIST_PAGE_MAX)
-            more = self._search_page(replace(query, after=(matches.last,), limit=limit))
-            matches = replace(more, rows=matches.rows + more.rows)
-        return matches
+        first = page = self._search_page(replace(query, limit=min(count, limits.LIST_PAGE_MAX)))
+        rows = list(first.rows)
+        while page.last is not None and len(rows) < count:
+            # Slices are in claim order too, so in that order a later page need not scan the others again.
+            cursor = page.last.number if query.sort == "claim" and not query.descending else 0
+            limit = min(count - len(rows), limits.LIST_PAGE_MAX)
+            page = self._search_page(replace(query, after=(page.last,), cursor=cursor, limit=limit))
+            rows += page.rows
+        return replace(first, rows=rows, last=page.last)
 
     def _search_page(self, query: Search) -> Matches:
+        """Scan all slices or, if the query has a cursor, only as many from there as it takes to fill the page."""
         merger = PageMerger(query)
         for kind in (query.kind, "ephemeral_semaphores") if query.kind == "semaphores" else (query.kind,):
-            cursor = 0
+            cursor = query.cursor
             while True:
-                page = expect(self._send(replace(query, kind=kind, before=merger.bound, cursor=cursor)), SearchPage)
+                request = replace(query, kind=kind, before=merger.bound, cursor=cursor)
+                page = expect(self._send(request), SearchPage)
                 merger.add(page)
                 cursor = page.cursor
-                if not cursor:
+                if not cursor or (query.cursor and merger.bound):
                     break
                 self.slices_scanned += 1
         return merger.result()

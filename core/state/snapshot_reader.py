@@ -4,7 +4,7 @@ The CBOR decoder blocks all other threads while it decodes a value. A snapshot c
 decoding it in a single call would stop the node's acceptor from voting.
 """
 
-from typing import IO, Any, cast
+from typing import IO, Any, Final, cast
 
 import cbor2
 
@@ -16,6 +16,8 @@ from .timeline import ClockSample, Row, parse_rows, parse_samples
 
 SavedIntervals = tuple[int, list[ClockSample], list[Row]]
 """The arguments of `IntervalLog.restore`."""
+
+_NO_INTERVALS: Final[SavedIntervals] = (0, [], [])
 
 
 class _BufferReader:
@@ -65,7 +67,7 @@ def read_snapshot(data: bytes | bytearray) -> tuple[Any, list[list[Any]], list[E
     try:
         events = _read_list(decoder)
     except Exception:  # noqa: BLE001 - as above
-        events = []
+        return header, rows, [], _NO_INTERVALS  # the decoder must not be used again after an error
     return header, rows, events if all(isinstance(event, Event) for event in events) else [], _read_intervals(decoder)
 
 
@@ -75,8 +77,8 @@ def _read_intervals(decoder: cbor2.CBORDecoder) -> SavedIntervals:
         count, samples = decoder.decode(), parse_samples(decoder.decode())
         rows = [row for _ in range(_read_list_header(decoder)) for row in parse_rows(decoder.decode())]
     except Exception:  # noqa: BLE001 - as in `read_snapshot`
-        return 0, [], []
-    return (count, samples, rows) if type(count) is int and 0 <= count <= INT_MAX // 2 else (0, [], [])
+        return _NO_INTERVALS
+    return (count, samples, rows) if type(count) is int and 0 <= count <= INT_MAX // 2 else _NO_INTERVALS
 
 
 def _read_list(decoder: cbor2.CBORDecoder) -> list[Any]:

@@ -33,7 +33,7 @@ EVENTS_PER_SLICE = 500
 """Number of events to encode per slice. A slice takes about two milliseconds."""
 
 EVENTS_BYTES_MAX = 4 * 1024 * 1024
-"""Maximum size of the events in a snapshot. A full history takes about a third of this, unless names are long."""
+"""Maximum size of the events in a snapshot, and of its intervals. Typically, each needs less than half."""
 
 BYTES_PER_COST_UNIT = 256
 """Encoded bytes that count as one extra record in a slice. A single session may cache thousands of replies."""

@@ -15,6 +15,8 @@ from .events import Event
 from .reasons import format_reason
 from .requests import Notice, Response, StatusResponse
 from .results import (
+    Blocker,
+    Blockers,
     ClaimPage,
     ClaimStatus,
     Declined,
@@ -138,5 +140,7 @@ _CONVERTERS: Final[dict[type, Callable[[Any], Any]]] = {
     Tombstone: _convert_tombstone,
     PathInfo: _convert_path_info,
     ClaimPage: _convert_claim_page,
+    Blocker: lambda blocker: replace(blocker, tombstones=_convert_all(blocker.tombstones)),
+    Blockers: lambda result: replace(result, blockers=_convert_all(result.blockers)),
 }
 """All other types are unchanged since version 1. A test checks every type against that format."""

@@ -53,7 +53,7 @@ class Search:
     strictly between `after` and `before` are returned, but all are counted.
 
     An empty filter matches everything. `text` is a case-insensitive substring of a name, holder, host or description.
-    `session` applies to claims and sessions, and `holder`, `mode` and `state` only to claims.
+    `session` applies to claims and sessions, and `holder`, `mode` (of the first resource) and `state` only to claims.
     """
 
     kind: Word
@@ -82,7 +82,7 @@ class ListBlockers:
 @wire(233)
 @value
 class Scope:
-    """A time range, and the paths that overlap `path`. The namespace "" selects all namespaces.
+    """A time range and the paths that overlap `path`. The namespace "" selects all namespaces.
 
     The range covers the `duration_ms` up to `end_ms` on the leader's wall clock, or up to now if `end_ms` is 0.
     """

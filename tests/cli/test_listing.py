@@ -122,3 +122,19 @@ def test_ls_reports_an_empty_list(service: str, run: Run) -> None:
     assert result.code == 0
     assert "no leases in" in result.err
     assert run("ls", "--json", "--endpoints", service).json == {"leases": []}
+
+
+def test_ls_filters_and_limits_but_shows_whole_queues(
+    service: str, client: lessor.Client, lease: lessor.Lease, waiter: threading.Thread, run: Run
+) -> None:
+    def list_names(*flags: str) -> list[tuple[str, int]]:
+        entries = run("ls", "--json", "--endpoints", service, *flags).json["leases"]
+        return [(entry["name"], len(entry["waiting"])) for entry in entries]
+
+    with client.lock("weekly", holder="other"), client.lock("daily"):
+        assert list_names("--search", "NIGHT") == [("nightly", 1)]
+        assert list_names("--held-by", "tester") == list_names("--limit", "2") == [("daily", 0), ("nightly", 1)]
+        assert "showing 1 of 3" in run("ls", "--limit", "1", "--endpoints", service).err
+        assert "no matching leases" in run("ls", "--search", "monthly", "--endpoints", service).err
+    lease.release()
+    waiter.join()

@@ -1,6 +1,7 @@
 """The commands for semaphores, pins, registers, namespaces and sessions."""
 
 import io
+import socket
 import sys
 from types import SimpleNamespace
 
@@ -188,11 +189,15 @@ def test_forced_drop_of_a_namespace_needs_a_confirmation(service: str, cli: Run)
 
 
 def test_sessions_are_listed_with_their_number_of_leases(service: str, cli: Run) -> None:
-    with lessor.connect(service, "apart", description="worker 7", session_timeout=20) as worker, worker.lock("x"):
+    with (
+        lessor.connect(service, "apart", holder="w7", description="worker 7", session_timeout=20) as worker,
+        worker.lock("x"),
+    ):
         (entry,) = cli("sessions", "--namespace", "apart", "--json").json["sessions"]
         assert (entry["description"], entry["timeout"], entry["held"], entry["waiting"]) == ("worker 7", 20, 1, 0)
+        assert (entry["holder"], entry["host"]) == ("w7", socket.gethostname())
         assert cli("sessions", "--namespace", "apart").out.splitlines()[1].split()[1:] == [
-            *("apart", "20.0s", "0", "1", "0"),
+            *("apart", "w7", socket.gethostname(), "20.0s", "0", "1", "0"),
             *("worker", "7"),
         ]
         assert entry in cli("sessions", "--all", "--json").json["sessions"]

@@ -60,7 +60,16 @@ from .test_commands import ALL_OPERATIONS
 
 KEY, OTHER_KEY = b"k" * 32, b"l" * 32
 OWN_SESSION = {"CloseSession", "Ping", "Cancel", "KeepAlive"}
-LISTINGS = {"ListClaims", "ListRecords", "ReadEvents", "Validate"}
+LISTINGS = {
+    "ListClaims",
+    "ListRecords",
+    "ReadEvents",
+    "Validate",
+    "Search",
+    "ListBlockers",
+    "ReadTimeline",
+    "ReadActivity",
+}
 
 
 class Service(StateDriver):

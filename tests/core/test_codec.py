@@ -204,6 +204,24 @@ hold_until_ms chain watermark owner
 200 PurgeRegisters namespace path below version after
 201 Purged count cursor
 220 Condition name level node cause remedy
+230 SortKey number words record
+231 Search kind sort descending namespace text holder mode state session after before cursor limit
+232 ListBlockers claim
+233 Scope namespace path duration_ms end_ms
+234 ReadTimeline scope lanes exclude
+235 ReadActivity scope buckets
+236 QueueInfo namespace path waiting since_ms
+237 Interval namespace path start_ms end_ms outcome claim token session holder mode count cause reason
+238 Lane namespace path intervals omitted omitted_until_ms
+239 LeaderChange time_ms node
+240 TimeRange start_ms end_ms now_ms history_start_ms
+241 Bucket grants waited_ms longest_wait_ms losses
+242 Timeline range lanes more_lanes losses leader_changes scanned
+243 Activity range buckets
+244 SearchPage rows keys total truncated cursor waiting
+245 Blocker depth blocks reason path claims tombstones host pins limit units
+246 Blockers claim blockers complete
+247 ClockSample clock_ms wall_ms last_claim last_token term leader
 """
 """Codes used on disk and on the wire. Lines may be added, but a released code never changes its meaning."""
 

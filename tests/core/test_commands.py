@@ -58,6 +58,7 @@ from lessor.core.wire.commands import (
     UpdateSemaphore,
     Validate,
 )
+from lessor.core.wire.inspection import ListBlockers, ReadActivity, ReadTimeline, Scope, Search
 from lessor.core.wire.requests import Request
 from lessor.core.wire.resources import ALL_FREE, Mode, Resource
 from lessor.core.wire.validation import check_holder, check_operation, format_seconds
@@ -81,6 +82,7 @@ ALL_OPERATIONS = [
     *(EraseRegister(*PLACE, 1, ANY_VERSION), CreateNamespace("n", CONFIG), AlterNamespace("n", CONFIG)),
     *(DropNamespace("n", force=False), DescribeNamespace("n"), ListRecords("sessions", "", 0, 10)),
     ReadEvents(*PLACE, below=True, after=7, limit=100),
+    *(Search("claims", "name"), ListBlockers(1), ReadTimeline(Scope(*PLACE, 9), 5), ReadActivity(Scope(*PLACE, 9), 5)),
     *(Allow("ann", b"k" * 32, (Grant(Right.HOLD, *PLACE),)), Revoke("ann", b"", ()), ListKeys(0, 10)),
     Transact((HeldBy(*PLACE, "host"), TokenHeld(1), PathIsFree(*PLACE), RegisterHasVersion(*PLACE, 0)), (Release(1),)),
     Claim("default", (Resource(("a",), Mode.READ), Resource(("b",), Mode.COUNT, 2, 5)), "h", b"", 0, 0, False, 500, 1),

@@ -12,6 +12,7 @@ from lessor.core.gateway import ClientMessage
 from lessor.core.wire import commands as c
 from lessor.core.wire import requests, versions
 from lessor.core.wire.access import Allow, Grant, ListKeys, Revoke, Right
+from lessor.core.wire.inspection import ListBlockers, ReadActivity, ReadTimeline, Scope, Search
 from lessor.core.wire.messages import Leadership
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus, DeadlockDetected, Denied
@@ -26,6 +27,8 @@ SESSION_KEY = b"s" * 16
 OPERATIONS: list[tuple[Any, Right | None]] = [
     *((item, None) for item in (c.KeepAlive(()), c.Validate(1), c.ListClaims("", 0, 9))),
     *((item, None) for item in (c.ListRecords("pins", "", 0, 9), c.ReadEvents("", (), True, 0, 9))),
+    *((item, None) for item in (Search("claims", "name"), ListBlockers(1))),
+    *((kind(Scope(*AT, 9), 5), None) for kind in (ReadTimeline, ReadActivity)),
     *((item, SEE) for item in (c.OpenSession(b"o" * 16, 9_000, "", "n"), c.Ping((1,)), c.DescribeNamespace("n"))),
     *((item, SEE) for item in (c.Describe(*AT), c.GetRegister(*AT), claim("x", mode=Mode.OBSERVE))),
     *((c.Transact((item,), ()), SEE) for item in (c.HeldBy(*AT, "h"), c.TokenHeld(1), c.PathIsFree(*AT))),

@@ -134,6 +134,7 @@ def with_events() -> StateMachine:
     for entry in HistoryGenerator(3, versions.LATEST).generate(60):
         state.apply(state.applied_upto + 1, entry)
     assert len(state.history) == state.revision > 20
+    state.intervals.samples.clear()  # leaves out the intervals, so that the snapshot ends with the events
     return state
 
 

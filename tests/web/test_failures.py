@@ -12,6 +12,7 @@ from websockets.exceptions import InvalidStatus
 
 import lessor
 from lessor.client.aio.client import Client, connect
+from lessor.client.aio.inspector import Inspector
 from lessor.client.shared.sockets import Pump
 from lessor.web import clients
 
@@ -44,7 +45,7 @@ def test_the_exception_behind_a_500_is_logged(
     async def fail(*_: Any, **__: Any) -> None:
         raise error
 
-    monkeypatch.setattr(Client, "leases", fail)
+    monkeypatch.setattr(Inspector, "search", fail)
     status, _, content = web.request("GET", "/api/leases")
     assert (status, json.loads(content)["indefinite"]) == (500, isinstance(error, KeyError))
     assert b"secret" not in content

@@ -76,6 +76,9 @@ def test_leases_are_filtered_sorted_and_paged(
     )
     assert (names("holder=x"), names("search=e"), names("search=Y"), names("search=none")) == ("Eb", "E", "a", "")
     assert (names("state=held&sort=-token"), names("state=waiting")) == ("dbEac", "")
+    with monkeypatch.context() as patch:
+        patch.setattr(limits, "LIST_PAGE_MAX", 1)  # each response now takes several passes
+        assert (names(""), names("sort=-claim"), names("sort=name")) == ("caEbd", "dbEac", "Eabcd")
     (lease,) = get(web, client, "leases", "mode=count")["leases"]
     assert (lease["mode"], lease["units"], lease["token"]) == ("count", 2, leases[-1].token)
     assert names(f"session={lease['session']}") == "caEbd"

@@ -35,14 +35,14 @@ DEFAULT_BUCKETS: Final = 60
 
 CACHE_TTL_MIN_S: Final = 0.5
 
-CACHE_TTL_PER_SLICE_S: Final = 1.0
-"""Scanning a slice takes the leader about ten milliseconds, so a polled listing takes about 1% of its time."""
+CACHE_TTL_PER_SLICE_S: Final = 2.0
+"""Scanning a slice takes the leader 10 to 20 ms, so a polled listing takes at most 1% of its time."""
 
-CACHE_TTL_PER_INTERVAL_S: Final = 0.000_2
-"""The same for timelines and activity, which take about two microseconds per hold or wait."""
+CACHE_TTL_PER_INTERVAL_S: Final = 0.000_3
+"""The same for timelines and activity, which take one or two microseconds per hold or wait."""
 
 View = Callable[[Request, Inspector], Awaitable[tuple[Json, int]]]
-"""Computes a response, and returns it along with the number of holds and waits that the leader had to examine."""
+"""Computes a response, and returns it with the number of holds and waits that the leader examined for it."""
 
 
 class NotFound(LessorError):

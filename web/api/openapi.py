@@ -322,7 +322,7 @@ def build_spec() -> Schema:
                         (
                             "mode",
                             {"enum": ["", *MODE_NAME["enum"]]},
-                            "Return only leases with a resource in this mode.",
+                            "Return only leases whose first resource has this mode.",
                         ),
                         ("state", {"enum": ["", *CLAIM_STATES]}, "Return only held leases, or only waiting claims."),
                         ("session", INTEGER | {"minimum": 1}, "Return only the leases of this session."),

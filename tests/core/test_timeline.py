@@ -1,0 +1,223 @@
+"""Timelines and activity, checked against known histories."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from lessor.core import limits
+from lessor.core.state import snapshots
+from lessor.core.state.machine import StateMachine
+from lessor.core.wire import versions
+from lessor.core.wire.access import Right
+from lessor.core.wire.codec import decode, encode
+from lessor.core.wire.commands import FOREVER, Break, Claim, ReadEvents
+from lessor.core.wire.entries import Batch, Entry
+from lessor.core.wire.inspection import Bucket, LeaderChange, ReadActivity, ReadTimeline, Scope
+from lessor.core.wire.resources import Mode, Resource
+
+from . import test_access
+from .test_snapshots import build_snapshot
+
+EPOCH_MS = 1_800_000_000_000
+HOUR_MS = 3_600_000
+
+
+class Service(test_access.Service):
+    """A state whose batches carry a wall-clock time. `ann` may see the paths under (a, b) in namespace n."""
+
+    wall_ms = EPOCH_MS
+
+    def apply(self, entry: Entry) -> Any:
+        return super().apply(replace(entry, wall_ms=self.wall_ms) if isinstance(entry, Batch) else entry)
+
+    def advance(self, ms: int) -> None:
+        self.wall_ms += ms
+        super().advance(ms)
+
+    def acquire(self, holder: str, *resources: Resource | str, ttl_ms: int = 0, wait_ms: int = FOREVER) -> Any:
+        wanted = tuple(Resource(tuple(item.split("/"))) if isinstance(item, str) else item for item in resources)
+        return self.execute(self.admin, Claim("n", wanted, holder, b"", ttl_ms, wait_ms, detached=False))
+
+    def query(self, operation: Any, key_name: str = "") -> Any:
+        """Run a query, and check that a client can decode the result."""
+        result = self.execute_as(key_name, operation) if key_name else self.execute(0, operation)
+        assert decode(encode(result)) == result
+        return result
+
+    def timeline(self, *path: str, lanes: int = 20, key_name: str = "") -> Any:
+        return self.query(ReadTimeline(Scope("n" if path else "", path, 24 * HOUR_MS), lanes), key_name)
+
+
+def bars(timeline: Any) -> list[tuple[str, str, int, int, str]]:
+    return [
+        ("/".join(lane.path), bar.holder, bar.start_ms - EPOCH_MS, bar.end_ms - EPOCH_MS, bar.outcome)
+        for lane in timeline.lanes
+        for bar in lane.intervals
+    ]
+
+
+def eventful() -> Service:
+    service = Service()
+    service.acquire("anna", "x", ttl_ms=3_000)
+    service.advance(1_000)
+    service.acquire("ben", "x", Resource(("pool",), Mode.COUNT, 2, 5))
+    service.acquire("carl", "x", wait_ms=1_000)
+    service.acquire("observer", Resource(("x",), Mode.OBSERVE))
+    for _ in range(3):
+        service.advance(1_000)
+    service.execute(service.admin, Break(2, "stuck"))
+    service.acquire("dora", "x")
+    service.advance(1_000)
+    return service
+
+
+def test_holds_and_waits_appear_on_each_of_their_paths() -> None:
+    timeline = eventful().timeline()
+    assert bars(timeline) == [
+        ("pool", "ben", 1_000, 3_000, "granted"),
+        ("pool", "ben", 3_000, 4_000, "broken"),
+        ("x", "anna", 0, 3_000, "expired"),
+        ("x", "ben", 1_000, 3_000, "granted"),
+        ("x", "carl", 1_000, 2_000, "timed_out"),
+        ("x", "ben", 3_000, 4_000, "broken"),
+        ("x", "dora", 4_000, 5_000, ""),
+    ]
+    assert [(bar.is_hold, bar.mode, bar.count) for bar in timeline.lanes[0].intervals] == [
+        (False, Mode.COUNT, 2),
+        (True, Mode.COUNT, 2),
+    ]
+    assert [(loss.token, loss.reason) for loss in timeline.losses] == [(2, "stuck"), (2, "stuck"), (1, "")]
+    assert timeline.range.history_start_ms == EPOCH_MS
+
+
+def test_a_fixed_range_has_only_the_intervals_that_touch_it() -> None:
+    timeline = eventful().query(ReadTimeline(Scope("n", ("x",), 400, EPOCH_MS + 2_900), 5))
+    assert [(holder, outcome) for _, holder, _, _, outcome in bars(timeline)] == [
+        ("anna", "expired"),
+        ("ben", "granted"),
+    ]
+    assert not timeline.losses
+
+
+def test_activity_counts_a_claim_on_several_paths_once() -> None:
+    activity = eventful().query(ReadActivity(Scope("", (), 5_000), 2))
+    assert activity.buckets == (Bucket(1, 0, 0, 0), Bucket(2, 2_000, 2_000, 2))
+
+
+def test_activity_does_not_claim_to_cover_more_grants_than_it_examined(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "LIST_SEARCH_MAX", 2)
+    service = Service()
+    for name in "abcd":
+        service.advance(1_000)
+        service.acquire("anna", name)
+    activity = service.query(ReadActivity(Scope("", (), HOUR_MS), 1))
+    assert (activity.range.history_start_ms, activity.buckets[0].grants) == (EPOCH_MS + 2_001, 2)
+
+
+def test_renewals_do_not_evict_anything(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "EVENTS_RETAINED", 10)
+    monkeypatch.setattr(limits, "INTERVALS_RETAINED", 10)
+    service = eventful()
+    token, before = service.acquire("emil", "y", ttl_ms=5_000).token, service.timeline("x").losses
+    for _ in range(30):
+        service.advance(1_000)
+        service.renew(service.admin, token)
+    assert service.execute(0, ReadEvents("", (), below=True, after=0, limit=99)).missed_upto > 0
+    assert len(before) == 2
+    assert service.timeline("x").losses == before
+
+
+def test_a_hold_that_is_older_than_the_history_keeps_its_start(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "INTERVALS_RETAINED", 3)
+    service = Service()
+    token = service.acquire("anna", "x").token
+    for _ in range(10):
+        service.advance(1_000)
+        service.release(service.admin, service.acquire("ben", "y").token)
+    assert service.timeline().range.history_start_ms == EPOCH_MS + 8_001
+    assert bars(service.timeline("x")) == [("x", "anna", 0, 10_000, "")]
+    service.release(service.admin, token)
+    assert bars(service.timeline("x")) == [("x", "anna", 0, 10_000, "released")]
+
+
+def test_time_without_a_leader_does_not_shift_earlier_intervals() -> None:
+    """The lease clock stops during the outage, so it has the same value for the claims on either side of it."""
+    service = Service()
+    service.advance(1_000)
+    token = service.acquire("anna", "x").token
+    service.acquire("ben", "x")
+    service.lead()
+    service.wall_ms += HOUR_MS
+    service.release(service.admin, token)
+    timeline, resumed = service.timeline(), HOUR_MS + 1_000
+    assert bars(timeline) == [
+        ("x", "anna", 1_000, resumed, "released"),
+        ("x", "ben", 1_000, resumed, "granted"),
+        ("x", "ben", resumed, resumed, ""),
+    ]
+    assert timeline.leader_changes == (LeaderChange(EPOCH_MS + resumed, service.term.node),)
+
+
+def test_a_wall_clock_that_is_set_back_yields_no_negative_interval() -> None:
+    service = Service()
+    token = service.acquire("anna", "x").token
+    service.wall_ms = 5
+    service.release(service.admin, token)
+    timeline = service.timeline()
+    assert bars(timeline) == [("x", "anna", 5 - EPOCH_MS, 5 - EPOCH_MS, "released")]
+    assert not timeline.leader_changes
+
+
+def test_a_full_timeline_keeps_the_troubled_names_and_says_what_it_omits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "TIMELINE_INTERVALS_MAX", 4)
+    service = eventful()
+    for _ in range(20):
+        service.release(service.admin, service.acquire("emil", "busy").token)
+    timeline = service.timeline(lanes=2)
+    assert timeline.more_lanes
+    assert [(lane.path, lane.omitted) for lane in timeline.lanes] == [(("pool",), 0), (("x",), 3)]
+    assert [bar.holder for bar in timeline.lanes[1].intervals] == ["ben", "dora"]
+    assert timeline.lanes[1].omitted_until_ms == EPOCH_MS + 3_000
+    assert len(timeline.losses) == 3
+
+
+def test_a_timeline_with_the_longest_names_fits_in_a_packet() -> None:  # P10
+    service = Service()
+    for index in range(400):
+        path = "/".join([f"{index % 100:x>1024}"] * 4)
+        service.execute(service.admin, Break(service.acquire("h" * 255, path).token, "r" * 1024), acked_below=index)
+    assert len(encode(service.timeline(lanes=100))) < limits.PACKET_BYTES_MAX * 0.8
+
+
+def test_a_key_sees_only_its_own_paths() -> None:
+    service = eventful()
+    service.acquire("anna", "a/b/c", "secret")
+    service.acquire("ben", "a")
+    assert bars(service.timeline(key_name="ann")) == [("a/b/c", "anna", 5_000, 5_000, "")]
+    assert bars(service.timeline("secret", key_name="ann")) == bars(service.timeline(key_name="eve")) == []
+    assert service.timeline(key_name="ann").losses == ()
+    assert service.query(ReadActivity(Scope("", (), HOUR_MS), 1), "ann").buckets == (Bucket(1, 0, 0, 0),)
+    service.allow("eve", Right.SEE, "")
+    assert service.timeline(key_name="eve") == service.timeline()
+
+
+def test_a_snapshot_includes_the_timeline_only_from_state_version_4() -> None:
+    service = eventful()
+    service.lead()
+    expected, original = service.timeline(), service.state
+    service.state = StateMachine.restore(build_snapshot(original))
+    assert service.timeline() == expected
+    damaged = StateMachine.restore(build_snapshot(original)[:-1])
+    assert (damaged.snapshot(), list(damaged.intervals.rows)) == (original.snapshot(), [])
+    original.header.version = versions.INSPECTION - 1
+    assert not StateMachine.restore(build_snapshot(original)).intervals.rows
+
+
+def test_a_snapshot_has_only_the_latest_intervals_if_they_are_too_large(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
+    monkeypatch.setattr(snapshots, "EVENTS_PER_SLICE", 1)
+    monkeypatch.setattr(snapshots, "EVENTS_BYTES_MAX", 150)
+    state = eventful().state
+    restored = StateMachine.restore(build_snapshot(state)).intervals
+    assert list(restored.rows) == list(state.intervals.rows)[-2:]
+    assert restored.history_start_ms == EPOCH_MS + 4_001
