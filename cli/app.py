@@ -45,7 +45,7 @@ COMMAND_MODULES: Final = {
     "leader": "leader",
     "member": "member",
     "top": "top.command",
-    "doctor": "doctor.command",
+    "doctor": "doctor",
     "ping": "ping",
     "web": "web",
     "sessions": "sessions",

@@ -10,6 +10,8 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any, Final, TextIO
 
+from ..client.formatting import format_duration as format_duration  # noqa: PLC0414 - re-exported
+from ..client.formatting import pluralize as pluralize  # noqa: PLC0414
 from ..client.serialization import decode_text
 from ..core.errors import BadRequest
 from . import exit_codes
@@ -53,15 +55,6 @@ def format_data(data: bytes) -> str:
     return f"{base64.b64encode(data).decode()} (base64)" if text is None else printable(text)
 
 
-def pluralize(count: int, noun: str) -> str:
-    """Format a count followed by the singular or plural form of a noun.
-
-    >>> pluralize(1, "claim"), pluralize(0, "claim")
-    ('1 claim', '0 claims')
-    """
-    return f"{count} {noun if count == 1 else noun + 's'}"
-
-
 def is_interactive() -> bool:
     return sys.stdin.isatty() and sys.stderr.isatty()
 
@@ -103,24 +96,6 @@ def print_list(
     else:
         print_error(get_command_name(options), empty_message)
     return exit_codes.OK
-
-
-def format_duration(seconds: float) -> str:
-    """Format a duration compactly.
-
-    >>> [format_duration(seconds) for seconds in (0.012, 4.2, 75, 3700, 200000)]
-    ['12ms', '4.2s', '1m15s', '1h01m', '2d07h']
-    """
-    if seconds < 1:
-        return f"{seconds * 1000:.0f}ms"
-    if seconds < 60:
-        return f"{seconds:.1f}s"
-    minutes, rest = divmod(int(seconds), 60)
-    hours, minutes = divmod(minutes, 60)
-    days, hours = divmod(hours, 24)
-    if days:
-        return f"{days}d{hours:02}h"
-    return f"{hours}h{minutes:02}m" if hours else f"{minutes}m{rest:02}s"
 
 
 def supports_colour(stream: TextIO) -> bool:

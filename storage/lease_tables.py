@@ -24,7 +24,7 @@ from ..core.wire.codec import dumps, from_list, loads, to_list
 from ..core.wire.commands import NamespaceConfig
 from ..core.wire.entries import INITIAL_MEMBERS, Members, Voter
 from ..core.wire.resources import Resource
-from . import event_table
+from . import event_table, interval_table
 from .database import (
     PAGE_BYTES,
     Database,
@@ -38,6 +38,7 @@ from .database import (
     strip_defaults,
 )
 from .event_table import EventTable
+from .interval_table import IntervalTable
 
 SCHEMA: Final = define_schema(
     "leases", irreplaceable=False, deferred="m002_state_version_2", second_deferred="m006_byte_quotas"
@@ -170,6 +171,12 @@ def m006_byte_quotas(db: sqlite_utils.Database) -> None:
         db.table(table).add_column("owner", str, not_null_default="")
 
 
+@SCHEMA.migrations()
+def m007_intervals(db: sqlite_utils.Database) -> None:
+    """Add the table of recent holds and waits. It is deferred along with the previous migration."""
+    interval_table.create(db)
+
+
 class _HeaderCodec:
     """Row encoding for the header table."""
 
@@ -277,6 +284,7 @@ class LeaseTables(DatabaseClient):
         self._uncommitted: list[dict[str, list[int]]] = []  # IDs written by each partial save, by table
         self._uncommitted_bytes = 0
         self._events = EventTable()
+        self._intervals = IntervalTable()
         self._database = store.open(SCHEMA, owner)
         self._format = _FORMATS[self._database.pending_migration]
         try:
@@ -317,6 +325,8 @@ class LeaseTables(DatabaseClient):
         if database.upgraded:
             with database.reading():
                 self._events.load(database, self._state.history, header.revision)
+                if database.pending_migration is None:
+                    self._intervals.load(database, self._state.intervals)
         return self._state
 
     def save(self, state: StateMachine) -> None:
@@ -334,9 +344,12 @@ class LeaseTables(DatabaseClient):
             self._write_changes(state, state.count_changes())
             if self._database.upgraded:
                 self._uncommitted_bytes += self._events.write(self._database, state.history)
+            if self._database.pending_migration is None:
+                self._uncommitted_bytes += self._intervals.write(self._database, state.intervals)
             self._format.header.write(self._database, state, self.snapshot_upto, self._rows_sum)
         bytes_committed = self._uncommitted_bytes + 4 * PAGE_BYTES
         self._events.on_commit()
+        self._intervals.on_commit()
         self._clear_uncommitted()
         self._database.maybe_checkpoint(bytes_committed)
 
@@ -352,6 +365,8 @@ class LeaseTables(DatabaseClient):
             self._uncommitted.append(self._write_changes(state, count))
             if self._database.upgraded:
                 self._uncommitted_bytes += self._events.write(self._database, state.history, count)
+            if self._database.pending_migration is None:
+                self._uncommitted_bytes += self._intervals.write(self._database, state.intervals, count)
 
     def replace(self, state: StateMachine) -> None:
         """Replace the contents with a state restored from a snapshot. As in `save`, storage errors are fatal."""
@@ -365,8 +380,11 @@ class LeaseTables(DatabaseClient):
                 self._database.put_many(codec.table, self._encode_rows(codec, state_tables[codec.name].records()))
             if self._database.upgraded:
                 self._events.replace(self._database, state.history)
+            if self._database.pending_migration is None:
+                self._intervals.replace(self._database, state.intervals)
             self._format.header.write(self._database, state, state.applied_upto, self._rows_sum)
         self._events.on_commit()
+        self._intervals.on_commit()
         self.snapshot_upto = state.applied_upto
         self._state = state
         state.clear_changes()
@@ -411,6 +429,7 @@ class LeaseTables(DatabaseClient):
                 for record_id in record_ids:
                     self._checksums[name].setdefault(record_id, 0)  # the rollback restores deleted rows
         self._events.on_rollback()
+        self._intervals.on_rollback()
         self._clear_uncommitted()
 
     def _clear_uncommitted(self) -> None:

@@ -10,6 +10,7 @@ from typing import Final, TypedDict, TypeVar
 from ...core import limits
 from ...core.endpoints import parse_list
 from ...core.wire.commands import Claim, OpenSession
+from ...core.wire.labels import add_label
 from ...core.wire.resources import Resource
 from ...core.wire.validation import check_flag, check_operation
 from ..durations import Duration, to_milliseconds
@@ -97,7 +98,7 @@ class ClientConfig:
             session_timeout_ms=self._session_timeout_ms,
             generate_key=_generate_key,
             random=random,
-            description=self._description,
+            description=add_label(self._description, self.holder, socket.gethostname()),
             namespace=self.namespace,
             ticket=ticket,
             auto_ping=self._auto_ping,
