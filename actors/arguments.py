@@ -13,6 +13,7 @@ from ..core.endpoints import parse_cluster
 from ..core.errors import BadRequest, LessorError
 from ..storage.failures import DirectoryInUse
 from ..storage.postgresql_url import PostgresqlUrl
+from ..storage.store_spec import CustomStore, resolve_store
 from ..transport.ports import PORT_MAX, parse_host
 
 _ARGUMENT_OF_FLAG: Final = {
@@ -87,19 +88,21 @@ def validate_http_port(value: Any) -> int:
     return int(value)
 
 
-def validate_store(value: Any) -> Any:
-    """Parse a PostgreSQL URL. Any other kind of store is for the storage layer to load and validate."""
-    if not isinstance(value, str) or not value.startswith(("postgresql:", "postgres:")):
-        return value
+def validate_store(value: Any) -> PostgresqlUrl | CustomStore | None:
+    """Parse a store and import its factory.
+
+    This must run on the caller's thread. If the caller is still importing the factory's module, any other thread would
+    wait for that import, which in turn waits for the node.
+    """
     try:
-        url = PostgresqlUrl.parse(value)
+        store = resolve_store(value)
     except BadRequest as error:
-        raise BadRequest(f"store {error}") from None
-    if find_spec("psycopg") is None:
+        raise reword(error) from None
+    if isinstance(store, PostgresqlUrl) and find_spec("psycopg") is None:
         raise ImportError(
             'a PostgreSQL store requires psycopg; in a clone of the lessor repository, run: pip install ".[postgresql]"'
         )
-    return url
+    return store
 
 
 def validate_callback(value: Any) -> None:

@@ -94,8 +94,9 @@ class Embedded:
         """The client key file for `lessor.connect(node.endpoints, key=node.key)`. Empty unless `secure` is set."""
         if self._temp_dir is not None:
             config = replace(config, data=Path(self._temp_dir))
+        self._thread = threading.Thread(target=self._run, args=(config, port, secure), name="lessor-node", daemon=True)
         try:
-            threading.Thread(target=self._run, args=(config, port, secure), name="lessor-node", daemon=True).start()
+            self._thread.start()
             self._startup_ended.wait()
             if not self._is_started:
                 assert self._failure is not None
@@ -161,10 +162,13 @@ class Embedded:
         """Hand over leadership and stop the node. Idempotent and thread-safe. Does nothing in a forked child."""
         if self._is_inherited:
             return
+        if sys.is_finalizing():  # the node's threads will never run again
+            self._remove_temporary_data()
+            return
         self._stop_requested.set()
-        if not is_internal_thread():  # the garbage collector may run this on a thread that the shutdown waits for
+        # The garbage collector may run this on a thread that the shutdown waits for.
+        if not is_internal_thread() and threading.current_thread() is not self._thread:
             self._stopped.wait(EXIT_TIMEOUT_S)
-        self._remove_temporary_data()
 
     def __enter__(self) -> Self:
         return self
@@ -234,8 +238,7 @@ class Embedded:
                     self._stop_requested.wait()
         except BaseException as error:  # noqa: BLE001 - raised by the constructor, or passed to `on_failure`
             self._record_failure("node", error)
-        if not self._is_started:  # an interrupted constructor may have tried this before the files were created
-            self._remove_temporary_data()
+        self._remove_temporary_data()
         self._stopped.set()
         self._startup_ended.set()
         if self._is_started and self._failure is not None and self._on_failure is not None:

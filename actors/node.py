@@ -35,6 +35,7 @@ from ..transport.feed import FeedPublisher
 from ..transport.ingress.admission import AdmissionControl
 from ..transport.ingress.authentication import KeyAuthenticator
 from ..transport.ingress.inspection import close_ports, iter_connections
+from ..transport.internal_threads import mark_internal_thread
 from ..transport.packets import Sender
 from ..transport.ports import AddressInUse
 from ..transport.security.keys import KeyDirectory
@@ -365,9 +366,13 @@ class Node:
 
 
 def _start_stop_thread(target: Callable[[], None]) -> None:
+    def run() -> None:
+        mark_internal_thread()
+        target()
+
     while True:
         try:
-            threading.Thread(target=target, name="lessor-stop", daemon=True).start()
+            threading.Thread(target=run, name="lessor-stop", daemon=True).start()
         except RuntimeError:  # out of threads
             time.sleep(THREAD_RETRY_S)
         else:

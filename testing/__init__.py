@@ -11,6 +11,8 @@ True
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
+from ..core.extras import is_server_extra_missing
+
 if TYPE_CHECKING:
     from .cluster import Cluster
     from .launcher import ClusterFailed
@@ -35,7 +37,7 @@ def __getattr__(name: str) -> Any:
     try:
         module = import_module(_MODULES[name], __name__)
     except ModuleNotFoundError as error:
-        if error.name not in ("pykka", "sqlite_utils"):
+        if not is_server_extra_missing(error):
             raise
         raise ImportError(
             "lessor.testing requires the server extra; "

@@ -14,6 +14,7 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import Final, NamedTuple, Self
 
+from ...transport.internal_threads import mark_internal_thread
 from ...transport.ports import format_listener_url
 
 CONNECTIONS_MAX: Final = 32
@@ -67,6 +68,7 @@ class MonitoringServer:
     # --- on the server's thread --------------------------------------------------------------------------------------
 
     def _run(self) -> None:
+        mark_internal_thread()
         with asyncio.Runner(loop_factory=lambda: self._loop) as runner:
             runner.run(self._serve())
 

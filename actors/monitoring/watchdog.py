@@ -8,6 +8,7 @@ from typing import Final, Self
 from ...core.diagnostics.diagnosis import EXIT_TIMEOUT_S, diagnose_starting
 from ...core.diagnostics.health import LIVENESS_TIMEOUT_S, STARTUP_TIMEOUT_S
 from ...core.wire.requests import Condition
+from ...transport.internal_threads import mark_internal_thread
 from ..errors import NodeHung
 from .monitor import Monitor
 from .systemd import Notifier
@@ -101,6 +102,7 @@ class Watchdog:
         self._notifier.close()
 
     def _run(self) -> None:
+        mark_internal_thread()
         try:
             self.check()
             while not self._closed.wait(CHECK_INTERVAL_S):

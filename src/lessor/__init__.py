@@ -250,9 +250,13 @@ def embedded(
         ForeignDatabase, Corrupt: the directory is not usable.
         StorageFailed: the directory or the store cannot be read or written.
     """
+    from .core.extras import is_server_extra_missing  # noqa: PLC0415 - keeps `import lessor` fast
+
     try:
         from .actors.embedded import Embedded  # noqa: PLC0415 - the base install has no pykka
-    except ImportError as error:
+    except ModuleNotFoundError as error:
+        if not is_server_extra_missing(error):
+            raise
         raise ImportError(
             "an embedded node requires the server extra; "
             f'in a clone of the lessor repository, run: pip install ".[server]" ({error})'

@@ -16,6 +16,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from datetime import timedelta
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -23,16 +24,18 @@ import pytest
 import lessor
 from lessor.actors import node as node_module
 from lessor.actors.acceptor import AcceptorShell
-from lessor.actors.arguments import reword
+from lessor.actors.arguments import reword, validate_members
 from lessor.actors.learner import LearnerShell
 from lessor.actors.monitoring import watchdog
 from lessor.core.effects import Role
 from lessor.core.endpoints import parse
 from lessor.core.paxos.proposer import Proposer
 from lessor.core.wire.messages import HandOver
+from lessor.store import StoreConfig
 from lessor.transport.security.keys import make_keys
 
 from ..cli.commands import UNKNOWN_HOST, finish, lessor_process, run_main
+from ..storage.stores import MemoryStore
 from ..support import postgres
 from ..support.elections import leading_ballot
 from ..support.http_client import get
@@ -118,6 +121,8 @@ async def coroutine_callback(role: str, error: BaseException) -> None: ...
         ({"cluster_name": ""}, "cluster name must be 1 to 64 bytes"),
         ({"http_port": 65_536}, "http_port must be an int between 0 and 65535"),
         ({"store": "postgresql://user:se@cret@host/database"}, "store must look like postgresql://"),
+        ({"store": "no_such_module:Store"}, "cannot load the store no_such_module:Store"),
+        ({"store": MemoryStore()}, "store must be a string, or a class or function"),
         ({"on_failure": "exit"}, r"takes \(role, error\)"),
         ({"on_failure": lambda error: None}, r"takes \(role, error\)"),
         ({"on_failure": coroutine_callback}, "cannot be a coroutine function"),
@@ -172,6 +177,33 @@ def test_members_with_keys_accept_only_known_clients(members: Members, tmp_path:
         assert client.acquire("x").held
     with lessor.connect(endpoints, key="", request_timeout=SOON_S) as stranger, pytest.raises(lessor.KeyRefused):
         stranger.try_acquire("x")
+
+
+@pytest.mark.parametrize("by_name", [False, True], ids=["factory", "name"])
+def test_store_accepts_a_key_value_store(members: Members, monkeypatch: pytest.MonkeyPatch, *, by_name: bool) -> None:
+    memory = MemoryStore()
+    monkeypatch.setitem(sys.modules, "shop_stores", SimpleNamespace(open_store=memory.open))
+    store = "shop_stores:open_store?size=4" if by_name else memory.open
+    with members.start_alone(store=store) as node:
+        token = lock_once(node.endpoints)
+    assert memory.config == StoreConfig(members.root / "1" / "store", {"size": "4"} if by_name else {})
+    assert memory.open_count == 0
+    assert not (members.root / "1" / "journal.db").exists()
+    with pytest.raises(lessor.ForeignDatabase, match="pass that store in store="):
+        members.start_alone()
+    assert lock_once(members.start_alone(store=store).endpoints) > token
+
+
+def test_every_spelling_of_an_endpoint_names_the_same_member(members: Members) -> None:
+    address, tokens = members.cluster[1].removeprefix("tcp://"), []
+    for cluster in (f"1=tcp://{address}", f" 1=TCP://{address}/ ", {1: address}):
+        with members.start(1, cluster=cluster) as node:
+            assert node.endpoints == members.cluster[1]
+            node.wait_ready(SOON_S)
+            tokens.append(lock_once(node.endpoints))
+            assert "address_mismatch" not in [condition.name for condition in node.conditions]
+    assert tokens == [1, 2, 3]
+    assert validate_members({1: "h1", 2: "[::1]"}, 1) == {1: "tcp://h1:7411", 2: "tcp://[::1]:7411"}
 
 
 @pytest.mark.deep

@@ -4,14 +4,19 @@ import fcntl
 import subprocess
 import sys
 import textwrap
+import threading
 from pathlib import Path
 
 import pykka
+import pytest
 
 import lessor
+from lessor.actors.monitoring.http_server import MonitoringServer
+from lessor.actors.monitoring.watchdog import Watchdog
 from lessor.core.effects import Role
 from lessor.transport.ingress.inspection import close_ports, iter_connections
 
+from ..support.project import ROOT
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
 
@@ -117,6 +122,82 @@ def test_a_forked_child_does_not_wait_for_its_parents_node_or_keep_its_http_port
         os.waitpid(child, 0)
         """
     assert run(program) == "False False a forked child can only connect to it"
+
+
+def test_a_module_may_name_its_own_store_while_it_is_being_imported(tmp_path: Path) -> None:
+    module = f"""
+        import lessor
+        from tests.storage.stores import MemoryStore
+        open_store = MemoryStore().open
+        node = lessor.embedded({str(tmp_path / "data")!r}, store="shop:open_store")
+        """
+    (tmp_path / "shop.py").write_text(textwrap.dedent(module))
+    program = """
+        import sys
+        sys.path[:0] = sys.argv[1:]
+        import shop
+        with shop.node:
+            print(shop.node.running)
+        """
+    assert run(program, str(tmp_path), str(ROOT)) == "True"
+
+
+def test_a_with_block_that_ends_during_interpreter_shutdown_does_not_delay_the_exit(tmp_path: Path) -> None:
+    program = """
+        import sys, tempfile, lessor
+        tempfile.tempdir = sys.argv[1]
+        def provide():
+            with lessor.embedded() as node:
+                yield node
+        provider = provide()
+        print(next(provider).running)
+        """
+    assert run(program, str(tmp_path)) == "True"
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(
+    ("owner", "method"),
+    [(Watchdog, "check"), (MonitoringServer, "_serve"), (Watchdog, "notify_stopping")],
+    ids=["watchdog", "http", "node"],
+)
+def test_stopping_from_one_of_the_nodes_own_threads_does_not_deadlock(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: type, method: str
+) -> None:
+    """The garbage collector can end a `with` block on any thread."""
+    original, started, returned = getattr(owner, method), threading.Event(), threading.Event()
+
+    def stop_first(self: object) -> object:
+        started.wait()
+        node.stop()
+        returned.set()
+        return original(self)
+
+    monkeypatch.setattr(owner, method, stop_first)
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path))
+    node = lessor.embedded(http_port=0)
+    started.set()
+    if method == "notify_stopping":
+        threading.Thread(target=node.stop, daemon=True).start()
+    assert returned.wait(60)
+    until(lambda: not list(tmp_path.iterdir()), "the temporary data to be deleted")
+    node.stop()
+    assert node.failure is None
+
+
+@pytest.mark.parametrize(("module", "is_extra"), [("pykka", True), ("sqlite_utils", True), ("sqlite3", False)])
+def test_only_a_missing_server_package_is_reported_as_a_missing_extra(module: str, *, is_extra: bool) -> None:
+    program = """
+        import sys, lessor
+        sys.modules[sys.argv[1]] = None
+        try:
+            lessor.embedded()
+        except ImportError as error:
+            print(error)
+        """
+    message = run(program, module)
+    assert module in message
+    assert ("requires the server extra" in message) == is_extra
 
 
 def test_a_monkey_patched_process_is_refused() -> None:
