@@ -141,6 +141,7 @@ def test_a_job_does_not_start_if_its_lease_is_lost_first(
     result = run(*job(service, "backup"))
     assert (result.code, result.out) == (exit_codes.LEASE_LOST, "")
     assert "before the command could start" in result.err
+    assert client.describe("backup.started") == [], "another host can still run the job"
 
 
 @pytest.mark.deep

@@ -65,10 +65,11 @@ class Acquisition:
             lease = client.acquire(options.resources, options.ttl, timeout=options.timeout, max_hold=options.max_hold)
         if lease is None:
             return None
-        if not mark_start(client, options):
+        self.warnings = _find_path_hints(client, options, lease)
+        # Do this last, and only if the command can still start. Otherwise every other host would skip the job too.
+        if lease.held and not mark_start(client, options):
             lease.release()
             return None
-        self.warnings = _find_path_hints(client, options, lease)
         return lease
 
 
