@@ -17,17 +17,15 @@ from ..client.errors import (
 from ..client.status import ClusterStatus, query_status
 from ..core.diagnostics.conditions import ConditionKind, find_outage
 from ..core.diagnostics.diagnosis import RECOVERY_HINT
+from ..core.endpoints import DEFAULT_ENDPOINTS
+from ..core.extras import is_server_extra_missing
 from ..transport.fd_limits import NoDescriptors
 from ..transport.resolver import describe_unresolved_hosts
-from .options import DEFAULT_ENDPOINTS
 from .output import printable
 
 STATUS_TIMEOUT_S: Final = 1.0
 
 DEV_HINT: Final = "run `lessor serve --dev` to start a node for development"
-
-SERVER_PACKAGES: Final = frozenset({"pykka", "prometheus_client", "sqlite_utils"})
-"""The packages that the `lessor[server]` extra adds to the base install."""
 
 HINTS: Final[dict[type[Exception], str]] = {
     NoSuchNamespace: "`lessor namespaces` lists them; `lessor namespace create` creates one",
@@ -115,7 +113,7 @@ def guard_server_import(feature: str) -> Iterator[None]:
     try:
         yield
     except ModuleNotFoundError as error:
-        if error.name is None or error.name.partition(".")[0] not in SERVER_PACKAGES:
+        if not is_server_extra_missing(error):
             raise
         raise MissingExtra(f"{feature} requires the server extra ({error.name} is not installed)", "server") from None
 

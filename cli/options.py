@@ -2,19 +2,16 @@
 
 import argparse
 from collections.abc import Callable
-from typing import Any, Final
+from typing import Any
 
 from ..client.durations import parse_seconds
 from ..client.sync.client import Client, connect
-from ..core.endpoints import DEFAULT_PORT, parse_list
+from ..core.endpoints import DEFAULT_ENDPOINTS, DEFAULT_PORT, parse_list
 from ..core.errors import BadRequest
 from ..core.wire.commands import DEFAULT_NAMESPACE
 from ..transport.ports import parse_host
 from .parser import Commands, Parser
 from .process import decode_argument
-
-DEFAULT_ENDPOINTS: Final = f"tcp://127.0.0.1:{DEFAULT_PORT}"
-
 
 # --- argument types --------------------------------------------------------------------------------------------------
 

@@ -17,6 +17,9 @@ from .wire.codec import INT_MAX
 
 DEFAULT_PORT: Final = 7411
 
+DEFAULT_ENDPOINTS: Final = f"tcp://127.0.0.1:{DEFAULT_PORT}"
+"""Where the CLI and singleton jobs connect unless they are given endpoints, and where `lessor serve --dev` listens."""
+
 _IP_ADDRESS: Final = re.compile(r"[0-9A-Fa-f:.]+(%[0-9A-Za-z]+)?")
 _HOST: Final = re.compile(rf"[0-9A-Za-z][0-9A-Za-z._-]*|\[?{_IP_ADDRESS.pattern}\]?")
 """A host name, or an IPv4 or IPv6 address. ZeroMQ rejects most other strings only when it tries to connect."""
@@ -31,7 +34,7 @@ def normalize(text: str) -> str:
     if is_valid(text):
         return text
     scheme, separator, address = text.partition("://") if "://" in text else ("tcp", "", text)
-    address = address.removesuffix("/")
+    address = address.removesuffix("/").rstrip()
     # A lone number is meant as a port, but the resolver would read it as an IPv4 address.
     if scheme.lower() != "tcp" or not address or address.removeprefix(":").isdigit():
         raise BadRequest(f"an endpoint must look like tcp://HOST:PORT, HOST:PORT or HOST, got {_quote(text)}")

@@ -7,6 +7,7 @@ from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
 from typing import Any, Final
 
+from ...core.endpoints import DEFAULT_ENDPOINTS
 from ...core.errors import BadRequest
 from ...core.wire.commands import DEFAULT_NAMESPACE
 from ...testing.chaos.checkers.verdict import Verdict
@@ -19,7 +20,6 @@ from ...testing.local_cluster import LocalCluster
 from .. import exit_codes
 from ..errors import require_server
 from ..options import (
-    DEFAULT_ENDPOINTS,
     add_endpoints,
     add_json,
     non_empty_str,

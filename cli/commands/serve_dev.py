@@ -9,7 +9,7 @@ from typing import Final
 from ...core import endpoints
 from ...core.errors import BadRequest
 from ...transport.ports import AddressInUse
-from ..options import DEFAULT_ENDPOINTS, port
+from ..options import port
 from ..parser import Parser
 from ..tempdir import temporary_directory
 
@@ -75,7 +75,7 @@ def print_instructions(options: argparse.Namespace) -> None:
     """Print where the node is listening, where its data is, and how to connect to it."""
     endpoint = options.cluster[NODE_ID]
     lifetime = " (deleted on exit; pass --data DIR to keep it)" if options.is_temporary else ""
-    flag = "" if endpoint == DEFAULT_ENDPOINTS else f" --endpoints {endpoint}"
+    flag = "" if endpoint == endpoints.DEFAULT_ENDPOINTS else f" --endpoints {endpoint}"
     sys.stdout.write(  # in a single write, so that log lines cannot end up in the middle
         f"lessor is running in development mode at {endpoint}. Press Ctrl-C to stop it.\n"
         "Do not use this mode in production: it has no replicas and no authentication.\n\n"

@@ -7,13 +7,14 @@ from typing import Any
 from ...client.status import ClusterStatus, NodeStatus, query_status
 from ...core.diagnostics.conditions import ConditionKind, find_condition, find_outage
 from ...core.diagnostics.diagnosis import RECOVERY_HINT
+from ...core.endpoints import DEFAULT_ENDPOINTS
 from ...core.wire import versions
 from ...core.wire.requests import StatusResponse
 from ...transport.ingress.guard import DESCRIPTOR_SHORTAGE_COUNTER
 from ...transport.resolver import find_unresolved_hosts, parse_host
 from .. import exit_codes
 from ..errors import DEV_HINT, find_key_refusal
-from ..options import DEFAULT_ENDPOINTS, add_endpoints, add_json, add_request_timeout
+from ..options import add_endpoints, add_json, add_request_timeout
 from ..output import format_duration, pluralize, print_error, print_json, printable
 from ..parser import Commands, Parser
 from ..tables import format_table

@@ -37,9 +37,6 @@ TASK_RETRY_INTERVAL_S: Final = 10.0
 GROUP_SIZE_MAX: Final = limits.SEMAPHORE_LIMIT_MAX
 """A group is a semaphore, so that it can exist while empty. Each member holds one unit, and the limit is never hit."""
 
-DEFAULT_ENDPOINTS: Final = "tcp://127.0.0.1:7411"
-"""The endpoints for a singleton job that has no client, unless LESSOR_ENDPOINTS is set."""
-
 
 class Skipped(enum.Enum):
     """The falsy value that a singleton job returns when it is skipped, because it is running elsewhere or just ran.

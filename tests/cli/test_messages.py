@@ -9,7 +9,7 @@ import lessor
 from lessor.cli import exit_codes
 from lessor.cli.app import READ_ONLY_COMMANDS
 from lessor.cli.errors import explain_error
-from lessor.cli.options import DEFAULT_ENDPOINTS
+from lessor.core.endpoints import DEFAULT_ENDPOINTS
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.fd_limits import NoDescriptors
 

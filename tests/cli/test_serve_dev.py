@@ -12,8 +12,7 @@ import lessor
 from lessor.cli import exit_codes
 from lessor.cli.app import build_parser
 from lessor.cli.commands import serve_dev
-from lessor.cli.options import DEFAULT_ENDPOINTS
-from lessor.core.endpoints import parse
+from lessor.core.endpoints import DEFAULT_ENDPOINTS, parse
 
 from .commands import Run, finish, lessor_process, run_process
 

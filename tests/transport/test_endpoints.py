@@ -81,6 +81,7 @@ def test_an_invalid_endpoint_is_refused_with_the_reason(endpoint: str, reason: s
         ("tcp://h1", "tcp://h1:7411"),
         ("TCP://h1:7421", "tcp://h1:7421"),
         ("tcp://h1:7421/", "tcp://h1:7421"),
+        ("h1:7421 /", "tcp://h1:7421"),
         ("[::1]:7421", "tcp://[::1]:7421"),
         ("[fe80::1%eth0]/", "tcp://[fe80::1%eth0]:7411"),
     ],

@@ -8,12 +8,13 @@ from contextlib import AsyncExitStack
 from contextvars import ContextVar
 from typing import Final, ParamSpec, TypeVar
 
+from ....core.endpoints import DEFAULT_ENDPOINTS
 from ...durations import Duration, to_milliseconds
 from ...errors import AcquireTimeout, LockMisused
 from ...resources import Name
 from ...shared.client import ENDPOINTS_VARIABLE
 from ...shared.functions import check_decorated, ensure_finished
-from ...shared.recipes import DEFAULT_ENDPOINTS, SKIPPED, Deadline, Skipped, check_job, cooldown_path, subpath
+from ...shared.recipes import SKIPPED, Deadline, Skipped, check_job, cooldown_path, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 
