@@ -9,6 +9,7 @@ from typing import Final
 
 from zmq.auth.thread import ThreadAuthenticator
 
+from ..internal_threads import mark_internal_thread
 from ..security.keys import KeyDirectory
 from ..sockets import ZAP_CLIENTS, ZAP_NODES, SecureContext
 from .guard import CounterSink
@@ -33,6 +34,7 @@ class KeyAuthenticator(ThreadAuthenticator):
 
     async def handle_zap_message(self, msg: list[bytes]) -> None:
         """Remember the peer's address for `callback`. This is safe because requests are handled one at a time."""
+        mark_internal_thread()  # pyzmq starts this thread
         self._address = msg[3].decode("ascii", "replace").removeprefix("::ffff:") if len(msg) > 3 else "unknown"
         await super().handle_zap_message(msg)
 

@@ -12,6 +12,7 @@ from typing import Final
 import zmq
 
 from ...core import limits
+from ..internal_threads import mark_internal_thread
 from ..sockets import Port
 from ..waker import make_waker
 from .guard import CounterSink, Guard
@@ -41,6 +42,7 @@ class FeedGuard:
         self._guard.close()
 
     def _run(self) -> None:
+        mark_internal_thread()
         try:
             poller = zmq.Poller()
             for pollable in (self._waker, *self._guard.pollables):
