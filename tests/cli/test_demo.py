@@ -1,12 +1,17 @@
 """`lessor demo`: its check for overlaps, which must be able to fail, and the demo itself."""
 
 import io
+import json
 import os
+import re
 import signal
+import socket
+import sys
 import threading
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
+from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
@@ -16,7 +21,7 @@ from lessor.cli.commands.demo.ledger import Audit, Ledger, LedgerReader, Record,
 from lessor.cli.commands.demo.narrator import Narrator
 
 from ..support.waiting import until
-from .commands import find_processes, finish, lessor_process
+from .commands import Run, find_processes, finish, lessor_process
 
 MS = 1_000_000
 
@@ -235,3 +240,57 @@ def test_an_early_ctrl_c_leaves_no_directory(tmp_path: Path) -> None:
     assert done.code == exit_codes.INTERRUPTED
     assert done.err == "lessor demo: interrupted; all processes were stopped\n"
     assert list(tmp_path.iterdir()) == []
+
+
+# The demo with the dashboard.
+
+
+@pytest.mark.deep
+@pytest.mark.system
+def test_the_web_demo_serves_a_workload_until_ctrl_c(tmp_path: Path) -> None:
+    process = lessor_process("demo", "--web", "--port", "0", env=os.environ | {"TMPDIR": str(tmp_path)})
+    assert process.stdout is not None
+    url = next(match[0] for line in process.stdout if (match := re.search(r"http://[\d.:]+", line)))
+
+    def has_every_kind_of_claim() -> bool:
+        with build_opener(ProxyHandler({})).open(f"{url}/api/leases", timeout=60) as response:
+            leases = json.load(response)["leases"]
+        modes = {resource["mode"] for lease in leases for resource in lease["resources"]}
+        return modes == {"write", "read", "count"} and any(lease["waiting"] for lease in leases)
+
+    until(has_every_kind_of_claim, "the workload is running")
+    process.send_signal(signal.SIGINT)
+    done = finish(process)
+    assert (done.code, done.err) == (exit_codes.OK, "")
+    assert list(tmp_path.iterdir()) == []
+    assert find_processes(str(tmp_path)) == []
+
+
+def test_the_web_demo_explains_that_its_port_is_taken(run: Run) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        port = listener.getsockname()[1]
+        done = run("demo", "--web", "--port", str(port))
+    assert (done.code, done.out) == (exit_codes.FAILED, "")
+    assert f"port {port}: Address already in use; choose another --port" in done.err
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (("--web", "--json"), "--json cannot be used with --web"),
+        (("--web", "--seconds", "10"), "--seconds cannot be used with --web"),
+        (("--port", "9010"), "--port requires --web"),
+    ],
+)
+def test_options_of_the_other_demo_are_rejected(arguments: tuple[str, ...], message: str, run: Run) -> None:
+    done = run("demo", *arguments)
+    assert done.code == exit_codes.USAGE
+    assert message in done.err
+
+
+def test_the_web_demo_explains_how_to_install_the_web_extra(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delitem(sys.modules, "lessor.cli.commands.demo.web", raising=False)
+    monkeypatch.setitem(sys.modules, "uvicorn", None)
+    done = run("demo", "--web")
+    assert done.code == exit_codes.USAGE
+    assert 'pip install "lessor[web]"' in done.err

@@ -1,1 +1,1 @@
-"""`lessor demo`: four clients compete for a lock while a three-node cluster's leader is killed and restarted."""
+"""`lessor demo`: a three-node cluster on this machine, with a leader crash or, with --web, with the dashboard."""

@@ -15,8 +15,8 @@ from ....core.errors import LessorError
 from ....testing.launcher import ClusterFailed, spawn
 from ....testing.local_cluster import LocalCluster
 from ... import exit_codes
-from ...errors import require_server
-from ...options import add_json, duration
+from ...errors import guard_import, require_server
+from ...options import add_json, duration, port
 from ...output import print_error, print_json
 from ...parser import Commands, Parser
 from ...tempdir import TempDir, temporary_directory
@@ -30,6 +30,9 @@ The demo starts three servers on free local ports, and four clients that compete
 writes to a shared file. The demo kills the leader while the lock is held, and later restarts it. Finally it checks the
 file for overlapping holders and cleans up after itself.
 
+With --web, the demo instead runs an example workload and serves the dashboard until you press Ctrl-C. Clients queue,
+share locks and crash, an operator breaks a lease, and the leader is killed every few minutes.
+
 --json prints one object:
   acquisitions        how many times the lock was acquired
   overlaps            how many times two clients held it at once
@@ -39,6 +42,7 @@ file for overlapping holders and cleans up after itself.
 """
 EXAMPLES = """
 lessor demo
+lessor demo --web
 lessor demo --seconds 30
 lessor demo --json | jq .outage_ms
 """
@@ -52,6 +56,7 @@ machine. Two thirds of the run remain after the kill, so the lease survives only
 SECONDS_MIN: Final = 4.0
 SECONDS_MAX: Final = 40.0
 DEFAULT_SECONDS: Final = 12.0
+DEFAULT_PORT: Final = 9009
 OVERALL_TIMEOUT_S: Final = int(SECONDS_MAX) + 18
 """The longest run plus time for startup and shutdown, so that the demo always exits within a minute."""
 FIRST_GRANT_TIMEOUT_S: Final = 20
@@ -99,12 +104,25 @@ def register(commands: "Commands[Parser]") -> None:
         default_text="12s",
         help=f"how long the clients compete, {SECONDS_MIN:g}s to {SECONDS_MAX:g}s",
     )
+    parser.switch("--web", help="run an example workload with the dashboard until Ctrl-C")
+    parser.option(
+        "--port",
+        metavar="PORT",
+        parse=port,
+        default=DEFAULT_PORT,
+        env_var="",
+        help="the dashboard's port, with --web; 0 picks a free port",
+    )
     parser.switch("--secure", help="encrypt all connections, with keys for the nodes and the clients")
     add_json(parser)
     parser.set_defaults(run=run, parser=parser)
 
 
 def run(options: argparse.Namespace) -> int:
+    if options.web:
+        return _run_with_dashboard(options)
+    if "port" in options.on_command_line:
+        options.parser.error("--port requires --web")
     if not SECONDS_MIN <= options.seconds <= SECONDS_MAX:
         options.parser.error(f"--seconds must be between {SECONDS_MIN:g} and {SECONDS_MAX:g}, got {options.seconds:g}")
     require_server("lessor demo")
@@ -125,6 +143,21 @@ def run(options: argparse.Namespace) -> int:
     if options.json:
         print_json(asdict(summary))
     return exit_codes.OK if summary.passed else exit_codes.FAILED
+
+
+def _run_with_dashboard(options: argparse.Namespace) -> int:
+    for name in ("seconds", "json"):
+        if name in options.on_command_line and getattr(options, name):
+            options.parser.error(f"--{name} cannot be used with --web, which runs until you press Ctrl-C")
+    require_server("lessor demo")
+    with guard_import("web", "starlette", "uvicorn", "websockets"):
+        from .web import run_web_demo
+    narrator = Narrator()
+    try:
+        run_web_demo(narrator, options.port, secure=options.secure)
+    except KeyboardInterrupt:  # the normal way to end it, as for `lessor web`
+        narrator.print_step("stop", "all processes were stopped, and their data was removed")
+        return exit_codes.OK
 
 
 def _run_demo(directory: TempDir, narrator: Narrator, seconds: float, *, secure: bool) -> Summary:
