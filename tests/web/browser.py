@@ -27,13 +27,17 @@ HEADLESS_FLAGS = (
 PAGE_UNLOADED = -32_000
 """The error code when the page unloads before a script's result is sent."""
 
+SHIFT, CONTROL = 8, 2
+"""Bits of the protocol's `modifiers` field."""
+
 
 class Page:
-    """A browser tab."""
+    """A browser tab. `errors` collects uncaught exceptions and violations of the Content-Security-Policy."""
 
     def __init__(self, connection: ClientConnection) -> None:
         self._connection = connection
         self._request_id = 0
+        self.errors: list[str] = []
 
     def call(self, method: str, **parameters: Any) -> dict[str, Any]:
         response = self._request(method, parameters)
@@ -48,6 +52,10 @@ class Page:
             message: dict[str, Any] = json.loads(self._connection.recv(timeout=60))
             if message.get("id") == self._request_id:
                 return message
+            if message.get("method") == "Runtime.exceptionThrown":
+                self.errors.append(json.dumps(message["params"]["exceptionDetails"]))
+            elif message.get("method") == "Log.entryAdded" and message["params"]["entry"]["source"] == "security":
+                self.errors.append(message["params"]["entry"]["text"])
 
     def open(self, url: str, width: int = 1_400, height: int = 900) -> None:
         self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=False)
@@ -66,6 +74,55 @@ class Page:
 
     def text(self, selector: str) -> str:
         return str(self.evaluate(f"document.querySelector({selector!r}).innerText") or "")
+
+    def texts(self, selector: str) -> list[str]:
+        return list(
+            self.evaluate(f"[...document.querySelectorAll({selector!r})].map((node) => node.textContent.trim())")
+        )
+
+    def wait_until(self, script: str) -> Any:
+        """Wait until a JavaScript expression is truthy, and return its value."""
+        return until(lambda: self.evaluate(script) or None, script)
+
+    def box(self, selector: str) -> dict[str, float]:
+        """Wait for an element, and return its bounding rectangle."""
+        return dict(self.wait_until(f"document.querySelector({selector!r}).getBoundingClientRect().toJSON()"))
+
+    def click(self, selector: str) -> None:
+        self.wait_until(f"document.querySelector({selector!r}).click() ?? true")
+
+    def focus(self, selector: str) -> None:
+        self.wait_until(f"document.querySelector({selector!r}).focus() ?? true")
+
+    def type(self, selector: str, text: str) -> None:
+        self.focus(selector)
+        self.call("Input.insertText", text=text)
+
+    def select(self, selector: str, value: str) -> None:
+        self.focus(selector)
+        self.evaluate(f"document.activeElement.value = {value!r}")
+        self.evaluate("document.activeElement.dispatchEvent(new Event('change'))")
+
+    def press(self, key: str, modifiers: int = 0) -> None:
+        self.call("Input.dispatchKeyEvent", type="keyDown", key=key, modifiers=modifiers)
+        self.call("Input.dispatchKeyEvent", type="keyUp", key=key, modifiers=modifiers)
+
+    def mouse(self, action: str, x: float, y: float, **parameters: Any) -> None:
+        """Send a mouse event. `action` is Moved, Pressed, Released or Wheel."""
+        self.call("Input.dispatchMouseEvent", type=f"mouse{action}", x=x, y=y, **parameters)
+
+    def hover(self, selector: str) -> None:
+        box = self.box(selector)
+        self.mouse("Moved", box["x"] + box["width"] / 2, box["y"] + box["height"] / 2)
+
+    @contextmanager
+    def preload(self, script: str) -> Iterator[None]:
+        """Run a script before the page's own, in every page that is opened inside the block."""
+        handle = self.call("Page.addScriptToEvaluateOnNewDocument", source=script)
+        try:
+            yield
+        finally:
+            self.call("Page.removeScriptToEvaluateOnNewDocument", **handle)
 
     def wait_for(self, selector: str, *words: str) -> str:
         """Wait until an element contains these words in this order, and return its text."""
@@ -94,8 +151,13 @@ def launch_browser(directory: Path) -> Iterator[Page]:
         with connect(f"ws://127.0.0.1:{port}{path}", proxy=None, max_size=None) as root:
             targets = Page(root).call("Target.getTargets")["targetInfos"]
             (tab,) = [target["targetId"] for target in targets if target["type"] == "page"]
-            with connect(f"ws://127.0.0.1:{port}/devtools/page/{tab}", proxy=None, max_size=None) as connection:
-                yield Page(connection)
+            with connect(
+                f"ws://127.0.0.1:{port}/devtools/page/{tab}", proxy=None, max_size=None, max_queue=None
+            ) as connection:
+                page = Page(connection)
+                for domain in ("Page", "Runtime", "Log"):
+                    page.call(f"{domain}.enable")
+                yield page
     finally:
         process.terminate()
         process.wait()

@@ -1,138 +1,539 @@
-"""Dashboard tests. Most need a headless Chromium and are skipped without one."""
+"""Dashboard tests. Most need a headless Chromium and are skipped without one. They share one browser and one node."""
 
+import json
 import re
-from collections.abc import Iterator
-from pathlib import Path
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import AbstractContextManager, ExitStack
+from typing import Any
+from urllib.parse import parse_qs, urlencode
 
 import pytest
 
 import lessor
-from lessor.web.dashboard.pages import ASSETS, PAGES
+from lessor.web.dashboard.pages import PAGES
 
 from ..packaging.test_packages import SETUPTOOLS
 from ..support.project import ROOT
-from .browser import CHROMIUM, Page, launch_browser
-from .conftest import WebClient
+from ..support.waiting import until
+from .browser import CHROMIUM, CONTROL, SHIFT, Page, launch_browser
+from .conftest import WebClient, run_app
 
 DASHBOARD = ROOT / "web" / "dashboard"
-SOURCES = sorted(path for path in DASHBOARD.iterdir() if path.suffix in {".html", ".css", ".js"})
+FILES = sorted(path for path in [DASHBOARD / "index.html", *(DASHBOARD / "static").rglob("*")] if path.is_file())
+OWN_FILES = [path for path in FILES if "vendor" not in path.relative_to(DASHBOARD).parts]
 
-
-def test_each_file_is_served_and_installed() -> None:
-    assert {path.name for path in SOURCES} == {*ASSETS, *PAGES.values()}
-    globs = SETUPTOOLS["package-data"]["lessor.web.dashboard"]
-    assert {path for pattern in globs for path in DASHBOARD.glob(pattern)} == set(SOURCES)
-
-
-@pytest.mark.parametrize("path", SOURCES, ids=lambda path: path.name)
-def test_no_file_loads_external_resources_or_injects_html(path: Path) -> None:
-    text = path.read_text(encoding="utf-8")
-    assert not re.search(r"https?://|innerHTML|outerHTML|insertAdjacentHTML|document\.write|eval\(", text)
-
-
-@pytest.mark.parametrize("path", ["/", "/lock?path=x", "/static/common.js"])
-def test_pages_allow_only_their_own_scripts_and_no_frames(web: WebClient, path: str) -> None:
-    status, headers, _ = web.request("GET", path)
-    assert status == 200
-    assert "default-src 'none'; script-src 'self'" in headers["Content-Security-Policy"]
-    assert "frame-ancestors 'none'" in headers["Content-Security-Policy"]
-
-
-needs_browser = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
+MARKUP = "<script>document.title='taken'</script><img src=x onerror=\"document.title='taken'\">&path=#"
 
 
 @pytest.fixture(scope="module")
-def page(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
+def web(service: str) -> Iterator[WebClient]:
+    """The dashboard does not depend on the server's event loop, so one is enough."""
+    with run_app(service) as web_client:
+        yield web_client
+
+
+# Static files.
+
+
+def test_each_file_is_installed() -> None:
+    globs = SETUPTOOLS["package-data"]["lessor.web.dashboard"]
+    assert {path for pattern in globs for path in DASHBOARD.glob(pattern) if path.is_file()} == set(FILES)
+
+
+def test_each_vendored_library_has_its_licence() -> None:
+    assert all((library / "LICENSE").is_file() for library in (DASHBOARD / "static" / "vendor").iterdir())
+
+
+def test_no_file_loads_external_resources_or_injects_html() -> None:
+    forbidden = r'(?<!xmlns=")https?://|innerHTML|outerHTML|insertAdjacentHTML|unsafeHTML|document\.write|eval\('
+    assert [path.name for path in OWN_FILES if re.search(forbidden, path.read_text(encoding="utf-8"))] == []
+
+
+def test_pages_allow_only_their_own_scripts_and_no_frames(web: WebClient) -> None:
+    for path in (*PAGES, "/static/main.js"):
+        status, headers, _ = web.request("GET", path)
+        assert status == 200
+        assert "default-src 'none'; script-src 'self'; style-src 'self';" in headers["Content-Security-Policy"]
+        assert "frame-ancestors 'none'" in headers["Content-Security-Policy"]
+
+
+def test_a_file_is_sent_again_only_if_it_has_changed(web: WebClient) -> None:
+    etag = web.request("GET", "/static/main.js")[1]["ETag"]
+    assert web.request("GET", "/static/main.js", headers={"If-None-Match": etag})[0] == 304
+    assert web.request("GET", "/static/lib/api.js", headers={"If-None-Match": etag})[0] == 200
+
+
+# Fixtures for the browser tests.
+
+
+@pytest.fixture(scope="module")
+def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Page]:
+    if CHROMIUM is None:
+        pytest.skip("Chromium is not installed")
     with launch_browser(tmp_path_factory.mktemp("chromium")) as tab:
         yield tab
 
 
 @pytest.fixture
-def client(service: str) -> Iterator[lessor.Client]:
-    with lessor.connect(service, holder="first") as connected:
-        yield connected
+def page(browser: Page) -> Iterator[Page]:
+    browser.errors.clear()
+    yield browser
+    browser.mouse("Moved", 0, 0)
+    browser.open("about:blank")
+    assert browser.errors == []
+
+
+Visit = Callable[..., None]
+
+
+@pytest.fixture
+def visit(page: Page, web: WebClient) -> Visit:
+    return lambda path="", width=1_400: page.open(f"http://{web.address}/{path}", width)
+
+
+Connect = Callable[..., lessor.Client]
+
+
+@pytest.fixture
+def connect(service: str) -> Iterator[Connect]:
+    with ExitStack() as clients:
+        yield lambda holder, *args: clients.enter_context(lessor.connect(service, *args, holder=holder))
+
+
+Enqueue = Callable[..., Any]
+
+
+@pytest.fixture
+def enqueue(service: str) -> Iterator[Enqueue]:
+    """Start an acquire in the background, and return its future once the claim is queued.
+
+    Request this fixture before `connect`, so that the clients are closed first, which ends their waits.
+    """
+    with ThreadPoolExecutor() as executor, lessor.connect(service) as observer:
+
+        def count_waiters() -> int:
+            return sum(lease.waiting for lease in observer.leases(all_namespaces=True))
+
+        def start(client: lessor.Client, resources: Any) -> Any:
+            before = count_waiters()
+            future = executor.submit(client.acquire, resources)
+            until(lambda: count_waiters() > before, "the claim is queued")
+            return future
+
+        yield start
+
+
+def stub_api(page: Page, route: str, body: Any, status: int = 200) -> "AbstractContextManager[None]":
+    """Answer the page's requests for one route with a fixed response."""
+    return page.preload(f"""{{
+        const original = fetch;
+        window.fetch = async (url, options) => url.startsWith("api/{route}")
+            ? Response.json({json.dumps(body)}, {{ status: {status} }}) : original(url, options);
+    }}""")
+
+
+def wait_for_query(page: Page, **expected: object) -> None:
+    wanted = {name: [str(value)] for name, value in expected.items()}
+    until(lambda: parse_qs((page.evaluate("location.search") or "?")[1:]) == wanted, f"the query is {expected}")
+
+
+def wait_for_column(page: Page, expected: list[str]) -> None:
+    until(lambda: page.texts("#list td:first-child") == expected, f"the list shows {expected}")
+
+
+# The overview and the page of a name.
+
+
+def test_a_condition_is_shown_with_its_remedy(page: Page, visit: Visit, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("lessor.core.diagnostics.capacity.DISK_FULL_BYTES", 1 << 62)
+    visit()
+    page.wait_for("#conditions", "fault", "the disk of node 1 has", "free some space")
+    page.wait_for("#status", "1 fault", "leader: node 1")
 
 
 @pytest.mark.deep
-@needs_browser
-def test_evaluate_returns_none_if_the_page_unloads(web: WebClient, page: Page) -> None:
-    page.open(f"http://{web.address}/")
+def test_evaluate_returns_none_if_the_page_unloads(page: Page, visit: Visit) -> None:
+    visit()
     page.wait_for("#status", "leader: node 1")
     assert page.evaluate("location.reload(); new Promise(() => {})") is None
     page.wait_for("#status", "leader: node 1")
 
 
 @pytest.mark.deep
-@needs_browser
-def test_a_lock_is_shown_with_its_holder_and_can_be_broken_with_a_reason(
-    web: WebClient, page: Page, client: lessor.Client, service: str
-) -> None:
-    page.open(f"http://{web.address}/")
-    page.wait_for("#status", "leader: node 1")
-    lease = client.acquire("x", ttl=60)
-    page.wait_for("#oldest", "x", "first")
-    page.open(f"http://{web.address}/lock?path=x")
-    page.wait_for("#availability", "Held by first (write)")
-    with lessor.connect(service, holder="second") as successor:
-        lease.release()
-        held = successor.acquire("x", ttl=60)
-        page.wait_for("#holders", "second")
-        page.wait_for("#history", "granted", "second", "released", "first", "granted", "first")
-        page.evaluate("document.querySelector('#holders button').click()")
-        page.wait_for("dialog", "Break the lease on x?", "second holds it")
-        page.evaluate("document.querySelector('dialog textarea').value = 'h7 is gone'")
-        page.evaluate("document.querySelector('dialog button.danger').click()")
-        assert held.lost.wait(60)
-        assert held.lost_reason == "h7 is gone"
+def test_a_lease_can_be_broken_only_on_the_page_of_its_name(page: Page, visit: Visit, connect: Connect) -> None:
+    connect("first").acquire("x").release()
+    lease = connect("second").acquire("x", ttl=60, data=b"step 3")
+    visit()
+    page.wait_for("#oldest", "x", "second")
+    assert "Break" not in page.text("main")
+    visit("lock?path=x")
+    page.wait_for("#availability", "Held by second (write)")
+    page.wait_for("#holders", "second", "write", str(lease.token), "step 3")
+    page.wait_for("#history", "granted", "second", "released", "first", "granted", "first")
+    page.click("#holders button")
+    page.wait_for("dialog", "Break the lease on x?", "second holds it")
+    page.type("dialog textarea", "h7 is gone")
+    page.click("dialog button.danger")
+    assert lease.lost.wait(60)
+    assert lease.lost_reason == "h7 is gone"
     page.wait_for("#holders", "No holders.")
-    page.open(f"http://{web.address}/")
+    visit("leases?search=x&holder=second")
+    page.wait_for("#history-link", "For past leases", "x")
+    page.click(".brand")
     page.wait_for("#losses", "x", "second", "broken: h7 is gone")
+    page.wait_for("#lost", "1 expired or broken")
 
 
 @pytest.mark.deep
-@needs_browser
-def test_names_that_look_like_html_are_shown_as_text_and_can_be_searched(
-    web: WebClient, page: Page, client: lessor.Client
+def test_readers_do_not_look_like_a_double_grant(page: Page, visit: Visit, connect: Connect) -> None:
+    for holder in ("reader-1", "reader-2"):
+        connect(holder).acquire(lessor.read("catalog"))
+    visit("lock?path=catalog")
+    page.wait_for("#availability", "Shared by 2 readers.")
+    page.wait_for("#holders", "reader-1", "read · shared", "reader-2", "read · shared")
+    page.wait_for(".lane-label", "catalog", "shared by readers")
+    assert page.texts(".track .bar.hold.read") == ["read reader-1", "read reader-2"]
+
+
+@pytest.mark.deep
+def test_a_wait_is_explained_down_to_the_holder_and_its_host(
+    page: Page, visit: Visit, enqueue: Enqueue, connect: Connect
 ) -> None:
-    name = "<script>document.title='taken'</script><img src=x onerror=\"document.title='taken'\">"
-    with client.lock(name, holder="<b>bold</b>"), client.lock("other"):
-        page.open(f"http://{web.address}/")
-        page.wait_for("#oldest", name, "<b>bold</b>", "other")
-        page.evaluate(
-            "const field = document.querySelector('input'); field.value = 'ONERROR'; "
-            "field.dispatchEvent(new Event('input'))"
-        )
-        assert "other" not in page.wait_for("#results", name, "<b>bold</b>")
-        page.evaluate("document.querySelector('#results a').click()")
-        page.wait_for("#availability", "Held by <b>bold</b>")
-        assert page.text("#name") == name
-        assert page.evaluate("document.title") == f"{name} – lessor"
+    connect("backup@db-2").acquire("orders")
+    enqueue(connect("etl@batch-1"), [lessor.write("orders"), lessor.write("warehouse")])
+    enqueue(connect("report@cron-1"), "warehouse")
+    visit("leases?state=waiting&holder=report@cron-1")
+    page.click("#list a[href*='why=']")
+    page.wait_for("#why", "report@cron-1 has waited", "warehouse", "etl@batch-1", "backup@db-2")
+    page.wait_for("#why .root-cause", "backup@db-2", "orders", "host ")
+    page.click(".brand")
+    page.wait_for("#why", "etl@batch-1 has waited", "backup@db-2", "report@cron-1 has waited")
+
+
+# The timeline.
 
 
 @pytest.mark.deep
-@needs_browser
-@pytest.mark.parametrize("width", [400, 1_400])
-def test_pages_fit_in_narrow_and_wide_windows(web: WebClient, page: Page, client: lessor.Client, width: int) -> None:
-    with client.lock("a-name-without-any-space-" * 8, holder="holder" * 20):
-        for path in ("", "lock?path=" + "a-name-without-any-space-" * 8):
-            page.open(f"http://{web.address}/{path}", width)
-            page.wait_for("main", "holderholder")
-            root = "document.documentElement"
-            assert page.evaluate(f"{root}.scrollWidth <= {root}.clientWidth"), "the page scrolls horizontally"
+def test_the_timeline_shows_what_happened(page: Page, visit: Visit, enqueue: Enqueue, connect: Connect) -> None:
+    first = connect("a").acquire("story")
+    waiter = enqueue(connect("b"), "story")
+    visit("lock?path=story&window=20")
+    page.box(".track .bar.wait.open")
+    first.release()
+    connect("operator").break_lease(waiter.result(60).token, "stuck")
+    connect("c").acquire("story", ttl=1, auto_renew=False)
+    page.box(".track .marker.expired")
+    labels = page.evaluate("[...document.querySelectorAll('.track [role=img]')].map((item) => item.ariaLabel)")
+    assert sorted(re.sub(r"[\d.]+ m?s", "T", label) for label in labels) == [
+        "The lease of b on story was broken",
+        "The lease of c on story expired",
+        "a held story for T",
+        "b held story for T",
+        "b waited T for story",
+        "c held story for T",
+    ]
+    assert page.texts(".track .bar.hold") == ["a", "b", "c"]
+    assert len(set(page.evaluate("[...document.querySelectorAll('.track .hold')].map((bar) => bar.offsetTop)"))) == 1
+
+
+START_MS = 1_700_000_000_000
+FIXED_RANGE = {"from": START_MS, "to": START_MS + 100_000}
+
+
+def make_interval(kind: str, holder: str, mode: str, start_s: int, end_s: int, outcome: str) -> dict[str, Any]:
+    times = {"start_ms": START_MS + 1_000 * start_s, "end_ms": START_MS + 1_000 * end_s}
+    claim = {"claim": ord(holder), "token": ord(holder), "session": 1, "holder": holder, "mode": mode, "units": None}
+    return {"kind": kind, "outcome": outcome, "why": "", **claim, **times}
+
+
+def make_lane(name: str, *intervals: dict[str, Any]) -> dict[str, Any]:
+    return {"namespace": "default", "path": [name], "omitted": 0, "omitted_until_ms": None, "intervals": intervals}
+
+
+KNOWN_HISTORY = {
+    "now_ms": START_MS + 1_000_000,
+    "history_start_ms": START_MS + 5_000,
+    "more_lanes": False,
+    "lanes": [
+        make_lane(
+            "job",
+            make_interval("hold", "a", "write", 10, 40, "expired"),
+            make_interval("wait", "b", "write", 20, 40, "granted"),
+            make_interval("hold", "b", "write", 40, 120, "released"),
+        ),
+        make_lane(
+            "prices",
+            make_interval("hold", "c", "read", 30, 60, "released"),
+            make_interval("hold", "d", "read", 50, 70, "released"),
+        ),
+    ],
+    "markers": [
+        {"kind": "expired", "time_ms": START_MS + 40_000, "namespace": "default", "path": ["job"], "holder": "a"}
+        | {"token": ord("a"), "why": "its TTL ran out"},
+        {"kind": "leader_changed", "time_ms": START_MS + 80_000, "path": None, "token": None, "why": "", "node": 2},
+    ],
+}
+
+
+@pytest.fixture
+def known_history(page: Page, visit: Visit) -> Iterator[None]:
+    """Show 100 seconds of a fixed history, so that a second is one percent of the width."""
+    with stub_api(page, "timeline", KNOWN_HISTORY):
+        visit(f"?{urlencode(FIXED_RANGE)}")
+        page.box(".track .bar")
+        page.wait_until("!/Loading…|connecting…/.test(document.body.innerText)")  # so that the layout is final
+        yield
 
 
 @pytest.mark.deep
-@needs_browser
-def test_navigation_leaves_no_open_connections(web: WebClient, page: Page, client: lessor.Client) -> None:
-    """A browser allows six connections per host, and each page opens an event stream."""
-    with client.lock("x"):
-        for path in ("", "lock?path=x") * 4:
-            page.open(f"http://{web.address}/{path}")
-            page.wait_for("main", "first")
+@pytest.mark.usefixtures("known_history")
+def test_bars_and_markers_are_drawn_at_their_times(page: Page) -> None:
+    track = page.box(".track")
+
+    def seconds(selector: str) -> tuple[int, ...]:
+        box = page.box(selector)
+        edges = [box["x"] + box["width"] / 2] if "marker" in selector else [box["left"], box["right"]]
+        return tuple(round(100 * (x - track["x"]) / track["width"]) for x in edges)
+
+    a, b, c, d = (f"[aria-label^='{holder} held']" for holder in "abcd")
+    assert [seconds(bar) for bar in (a, b, c, d)] == [(10, 40), (40, 100), (30, 60), (50, 70)]
+    assert seconds(".track .wait") == (20, 40)
+    assert seconds(".track .marker.expired") == (40,)
+    assert seconds(".track .marker.leader_changed") == (80,)
+    assert seconds(".forgotten") == (0, 5)
+    assert page.box(a)["y"] == page.box(b)["y"] < page.box(".track .wait")["y"]
+    assert page.box(c)["bottom"] <= page.box(d)["top"], "concurrent readers are stacked"
+    page.wait_for("#timeline", "The retained history begins at")
+    page.hover(".track .wait")
+    page.wait_for(".tooltip", "b waited 20 s for job", "granted", "Behind", "a on job, 20 s")
 
 
-@needs_browser
-def test_a_condition_is_shown_with_its_remedy(web: WebClient, page: Page, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("lessor.core.diagnostics.capacity.DISK_FULL_BYTES", 1 << 62)
-    page.open(f"http://{web.address}/")
-    page.wait_for("#conditions", "fault", "the disk of node 1 has", "free some space")
+@pytest.mark.deep
+def test_a_past_wait_is_traced_through_the_waiter_ahead_of_it(page: Page, visit: Visit) -> None:
+    etl, report = (
+        make_interval("wait", "e", "write", 10, 50, "granted"),
+        make_interval("wait", "r", "read", 20, 60, "granted"),
+    )
+    lanes = [
+        make_lane("a-warehouse", etl, report, make_interval("hold", "e", "write", 50, 60, "released")),
+        make_lane("orders", make_interval("hold", "b", "write", 5, 50, "broken"), etl),
+        make_lane("unrelated", make_interval("hold", "u", "write", 5, 90, "released")),
+    ]
+    with stub_api(page, "timeline", KNOWN_HISTORY | {"lanes": lanes, "markers": []}):
+        visit(f"?{urlencode(FIXED_RANGE)}")
+        page.box(".track .bar")
+        page.focus(".timeline")
+        page.press("ArrowRight")
+        page.press("ArrowLeft")
+        page.wait_for(".tooltip", "r waited 40 s")
+        assert page.texts(".tooltip dd div") == ["b on orders, 30 s", "e on a-warehouse, 10 s"]
+        page.press("Enter")
+        wait_for_query(page, **{"from": START_MS + 16_000, "to": START_MS + 64_000})
+
+
+@pytest.mark.deep
+@pytest.mark.usefixtures("known_history")
+def test_the_timeline_works_with_the_keyboard(page: Page) -> None:
+    page.focus(".timeline")
+    for key, expected in [
+        ("ArrowRight", "b held job for 1 min 20 s"),
+        ("ArrowLeft", "b waited 20 s for job"),
+        ("ArrowDown", "c held prices for 30 s"),
+        ("ArrowDown", "Node 2 became the leader"),
+    ]:
+        page.press(key)
+        page.wait_for(".tooltip", expected)
+    page.press("Escape")
+    page.press("ArrowLeft", SHIFT)
+    page.press("+")
+    wait_for_query(page, **{"from": START_MS, "to": START_MS + 50_000})
+    page.press("End")
+    wait_for_query(page, window=50)
+
+
+@pytest.mark.deep
+@pytest.mark.usefixtures("known_history")
+def test_the_timeline_pans_and_zooms_with_the_mouse(page: Page) -> None:
+    track = page.box(".track")
+    middle, y = track["x"] + track["width"] / 2, track["y"] + 2
+
+    def shown_seconds() -> list[int]:
+        query = parse_qs(page.evaluate("location.search")[1:])
+        return [round((int(query[name][0]) - START_MS) / 1_000) for name in ("from", "to")]
+
+    page.mouse("Pressed", middle, y, button="left")
+    page.mouse("Moved", middle - track["width"] / 10, y, button="left", buttons=1)
+    page.mouse("Released", middle - track["width"] / 10, y, button="left")
+    until(lambda: shown_seconds() == [10, 110], "the range has moved")
+    page.mouse("Wheel", middle, y, deltaX=0, deltaY=-200, modifiers=CONTROL)
+    until(lambda: shown_seconds() == [35, 85], "the range has halved around the pointer")
+
+
+# Lists.
+
+
+@pytest.mark.deep
+def test_leases_are_paged_sorted_and_filtered_by_the_url(page: Page, visit: Visit, connect: Connect) -> None:
+    client = connect("bulk", "paged")
+    names = [f"paged: item-{index:02}" for index in range(52)]
+    for index in range(52):
+        client.acquire((lessor.write if index else lessor.read)(f"item-{index:02}"))
+    visit("leases?namespace=paged")
+    wait_for_column(page, names[:50])
+    page.click(".pager a:last-child")
+    wait_for_column(page, names[50:])
+    page.evaluate("location.reload(); new Promise(() => {})")
+    wait_for_column(page, names[50:])
+    visit("leases?namespace=paged&sort=name")
+    page.click("th[aria-sort=ascending] a")
+    wait_for_column(page, names[:1:-1])
+    page.select("[name=mode]", "read")
+    wait_for_column(page, names[:1])
+    wait_for_query(page, namespace="paged", sort="-name", mode="read")
+    page.type("#list [name=holder]", "nobody")
+    page.wait_for("#list", "No leases match these filters.")
+    page.evaluate("history.back()")
+    wait_for_column(page, names[:1:-1])
+
+
+@pytest.mark.deep
+def test_sessions_semaphores_namespaces_and_the_cluster_have_pages(page: Page, visit: Visit, connect: Connect) -> None:
+    client = connect("encoder", "media")
+    client.create_namespace("media", ttl_max=90)
+    client.create_semaphore("gpus", 8)
+    client.acquire(lessor.units("gpus", 6))
+    visit("sessions?search=encoder")
+    page.click("#list td a")
+    page.wait_for("#session", "encoder", "Host", "media")
+    page.wait_for("#list", "gpus", "6 units", "held")
+    page.click("nav a[href=semaphores]")
+    page.wait_for("#list", "gpus", "6 of 8")
+    assert page.box(".gauge span")["width"] == pytest.approx(page.box(".gauge")["width"] * 6 / 8)
+    page.click("nav a[href=namespaces]")
+    page.wait_for("#list", "media", "maximum TTL 1 min 30 s")
+    page.click("nav a[href=cluster]")
+    page.wait_for("#nodes", "Node 1", "leader")
+    page.wait_for("#doctor tbody", "good")
+    visit("session?id=999999")
+    page.wait_for("#session", "This session has ended")
+
+
+# All pages.
+
+
+@pytest.mark.deep
+def test_untrusted_text_stays_text_and_fits_in_a_narrow_window(page: Page, visit: Visit, connect: Connect) -> None:
+    holder = "<b>bold</b>" + "w" * 100
+    connect(holder).acquire(lessor.units(MARKUP, limit=2), data=MARKUP.encode())
+
+    def check(selector: str, *words: str) -> None:
+        page.wait_for(selector, *words)
+        assert page.evaluate("document.querySelectorAll('main :is(script, img)').length") == 0
+        assert page.evaluate("document.documentElement.scrollWidth <= document.documentElement.clientWidth")
+
+    visit("?lanes=100", width=400)
+    check("#oldest", MARKUP, holder)
+    check(".timeline", MARKUP)
+    page.type("#search input", "ONERROR")
+    page.evaluate("document.querySelector('#search').requestSubmit()")
+    check("#list", MARKUP, holder, "1 lease")
+    page.click("#list a[href^=session]")
+    check("#session", holder)
+    for section, text in (("sessions", holder), ("semaphores", MARKUP)):
+        page.click(f"nav a[href={section}]")
+        check("#list", text)
+    page.click("#list a[href*=script]")
+    check("#holders", holder)
+    assert (page.text("#name"), page.evaluate("document.title")) == (MARKUP, f"{MARKUP} – lessor")
+    page.focus(".timeline")
+    page.press("ArrowRight")
+    check(".tooltip", holder, MARKUP)
+
+
+@pytest.mark.deep
+def test_updates_preserve_focus_typed_text_and_selection(page: Page, visit: Visit, connect: Connect) -> None:
+    client = connect("typist")
+    client.acquire("live-2")
+    visit("leases?sort=name")
+    page.type("#list [name=search]", "live-")
+    wait_for_column(page, ["live-2"])
+    page.focus("#list td a")
+    page.evaluate("getSelection().selectAllChildren(document.activeElement)")
+    client.acquire("live-1")
+    wait_for_column(page, ["live-1", "live-2"])
+    assert page.evaluate("[document.activeElement.innerText, String(getSelection())]") == ["live-2", "live-2"]
+    assert page.evaluate("document.querySelector('#list [name=search]').value") == "live-"
+
+
+@pytest.mark.deep
+def test_a_hidden_tab_sends_no_requests(page: Page, visit: Visit) -> None:
+    hide = """
+        window.hidden = true;
+        window.requests = 0;
+        Object.defineProperty(document, "hidden", { get: () => window.hidden });
+        const original = fetch;
+        window.fetch = (...args) => (requests++, original(...args));
+    """
+    with page.preload(hide):
+        visit()
+        page.wait_for("#timeline", "Loading…")
+        assert page.evaluate("requests") == 0
+        page.evaluate("hidden = false; document.dispatchEvent(new Event('visibilitychange'))")
+        page.wait_for("#status", "leader: node 1")
+
+
+@pytest.mark.deep
+def test_leaving_a_name_closes_its_event_stream(page: Page, visit: Visit, connect: Connect) -> None:
+    """A browser allows six connections per host, so leaked streams would block the seventh page."""
+    client = connect("visitor")
+    for index in range(7):
+        client.acquire(f"stream-{index}")
+    visit("leases?search=stream-")
+    for index in range(7):
+        page.click(f"#list a[href$=stream-{index}]")
+        page.wait_for("#history", "granted", "visitor")
+        page.evaluate("history.back()")
+
+
+@pytest.mark.deep
+def test_an_outage_is_announced_and_old_data_is_marked(page: Page, service: str, connect: Connect) -> None:
+    connect("survivor").acquire("kept")
+    with run_app(service, path_prefix="/locks") as web:
+        page.open(f"http://{web.address}/locks/")
+        page.click("nav a[href=leases]")
+        page.wait_for("#list", "kept")
+        assert page.evaluate("location.pathname") == "/locks/leases"
+    page.wait_for("#outage", "cannot reach lessor web", "last updated at")
+    page.wait_for("#list", "Not updated since", "kept")
+
+
+@pytest.mark.deep
+def test_a_cluster_with_a_node_down_is_not_called_healthy(page: Page, visit: Visit) -> None:
+    nodes = {"healthy": True, "leader": 1, "nodes": [{"error": None}, {"error": "cannot be reached"}], "conditions": []}
+    with stub_api(page, "nodes", nodes):
+        visit("namespaces")
+        page.wait_for("#status", "1 node down")
+
+
+@pytest.mark.deep
+def test_a_cluster_without_a_leader_is_announced(page: Page, visit: Visit) -> None:
+    nodes = {"healthy": False, "leader": None, "nodes": [], "conditions": []}
+    with stub_api(page, "nodes", nodes), stub_api(page, "timeline", {"error": "no response"}, 504):
+        visit()
+        page.wait_for("#outage", "The cluster is unavailable: no leader is known.")
+        page.wait_for("#timeline", "Not available: no response")
+
+
+@pytest.mark.deep
+def test_the_chosen_theme_is_remembered(page: Page, visit: Visit) -> None:
+    background = "getComputedStyle(document.body).backgroundColor"
+    visit("namespaces")
+    page.wait_for("#status", "leader")
+    original = page.evaluate(background)
+    page.click("#theme")
+    chosen = page.evaluate(background)
+    assert chosen != original
+    visit("semaphores")
+    page.wait_for("main h1", "Semaphores")
+    assert page.evaluate(background) == chosen

@@ -1,16 +1,20 @@
-"""Routes for the dashboard: two static pages and their assets. The pages fetch all their data from the API."""
+"""Routes for the dashboard: one static page and its assets. The scripts fetch all their data from the API."""
 
+import hashlib
+from collections.abc import Iterator
 from importlib.resources import files
+from importlib.resources.abc import Traversable
+from pathlib import PurePosixPath
 from typing import Final
 
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import BaseRoute, Route
 
-PAGES: Final = {"/": "index.html", "/lock": "lock.html"}
-ASSETS: Final = ("style.css", "common.js", "index.js", "lock.js")
+PAGES: Final = ("/", "/leases", "/lock", "/sessions", "/session", "/semaphores", "/namespaces", "/cluster")
+"""Each path has a single segment, so that the same relative links work on every page and under any prefix."""
 
-MEDIA_TYPES: Final = {"html": "text/html", "css": "text/css", "js": "text/javascript"}
+MEDIA_TYPES: Final = {".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
 
 HEADERS: Final = {
     # Load and run only our own files, and forbid other websites from framing the pages.
@@ -26,15 +30,27 @@ LOGOUT_PLACEHOLDER: Final = b"<!-- log out -->"
 
 
 def routes(*, show_logout: bool = False) -> list[BaseRoute]:
-    logout_form = LOGOUT_FORM if show_logout else b""
-    filenames = PAGES | {f"/static/{name}": name for name in ASSETS}
-    return [_file_route(path, filename, logout_form) for path, filename in filenames.items()]
+    root = files(__package__)
+    page = (root / "index.html").read_bytes().replace(LOGOUT_PLACEHOLDER, LOGOUT_FORM if show_logout else b"")
+    return [*(_static_route(path, page, "text/html") for path in PAGES), *_asset_routes(root / "static", "/static")]
 
 
-def _file_route(path: str, filename: str, logout_form: bytes) -> Route:
-    content = files(__package__).joinpath(filename).read_bytes().replace(LOGOUT_PLACEHOLDER, logout_form)
+def _asset_routes(directory: Traversable, prefix: str) -> Iterator[Route]:
+    for entry in directory.iterdir():
+        path = f"{prefix}/{entry.name}"
+        if entry.is_dir():
+            yield from _asset_routes(entry, path)
+        elif media_type := MEDIA_TYPES.get(PurePosixPath(path).suffix):
+            yield _static_route(path, entry.read_bytes(), media_type)
 
-    async def endpoint(_: Request) -> Response:
-        return Response(content, media_type=MEDIA_TYPES[filename.rpartition(".")[2]], headers=HEADERS)
+
+def _static_route(path: str, content: bytes, media_type: str) -> Route:
+    etag = f'"{hashlib.sha256(content).hexdigest()[:16]}"'
+    headers = HEADERS | {"ETag": etag}
+
+    async def endpoint(request: Request) -> Response:
+        if etag in request.headers.get("if-none-match", ""):
+            return Response(status_code=304, headers=headers)
+        return Response(content, media_type=media_type, headers=headers)
 
     return Route(path, endpoint)

@@ -1,0 +1,59 @@
+// Small bar charts of grants, wait times and losses. They cover the same time range as the timeline.
+import { formatDuration, formatNumber, formatTime } from "../lib/format.js";
+import { poll } from "../lib/poll.js";
+import { buildQuery } from "../lib/urls.js";
+import { html, nothing, svg } from "../lib/view.js";
+import { describeRange, rangeQuery } from "../timeline/range.js";
+import { card, whenLoaded } from "./panel.js";
+
+const BUCKETS = 40;
+const HEIGHT = 100;
+/** Keeps a small value visible next to a large one. */
+const MIN_BAR_HEIGHT = 4;
+
+const sum = (values) => values.reduce((total, value) => total + value, 0);
+const max = (values) => Math.max(0, ...values);
+const mean = (values) => (values.length ? sum(values) / values.length : 0);
+
+/** `series` are drawn in order, so each must be no larger than the previous one. The first provides the headline. */
+const CHARTS = [
+  { id: "grants", title: "Grants per second", series: { grants_per_second: "" }, total: mean, caption: "on average", format: formatNumber },
+  { id: "waits", title: "Wait time", series: { wait_max: "longest", wait_mean: "mean" }, total: max, caption: "at most", format: formatDuration },
+  { id: "lost", title: "Losses", series: { losses: "" }, total: sum, caption: "expired or broken", format: formatNumber },
+];
+
+/** Render one card per chart. `scope` selects a namespace or a name. */
+export function activityCharts(scope) {
+  const query = buildQuery({ ...scope, ...rangeQuery(), buckets: BUCKETS });
+  const activity = poll(`activity?${query}`, { key: `activity ${buildQuery(scope)}` });
+  const period = html`<span class="muted">${describeRange()}</span>`;
+  return CHARTS.map((chart) => card(chart.id, chart.title, whenLoaded(activity, (data) => renderChart(chart, data)), period));
+}
+
+function renderChart({ title, series, total, caption, format }, data) {
+  const keys = Object.keys(series);
+  const values = data[keys[0]].filter((value) => value !== null);
+  const peak = max(values);
+  const renderBar = (value, index, key) => {
+    const height = Math.max(MIN_BAR_HEIGHT, (HEIGHT * value) / peak);
+    return value ? svg`<rect class=${key} x=${index + 0.12} width="0.76" y=${HEIGHT - height} height=${height}/>` : nothing;
+  };
+  const renderBucket = (timeMs, index) => {
+    const known = keys.filter((key) => data[key][index] !== null);
+    const text = known.map((key) => `${series[key]} ${format(data[key][index])}`.trim()).join(", ") || "no data";
+    return svg`
+      <g>
+        <title>${formatTime(timeMs)}: ${text}</title>
+        <rect class="bucket" x=${index} width="1" height=${HEIGHT}/>
+        ${known.map((key) => renderBar(data[key][index], index, key))}
+      </g>
+    `;
+  };
+  return html`
+    <p class="figure"><b>${format(total(values))}</b> ${caption}</p>
+    <svg class="chart" viewBox="0 0 ${data.time_ms.length} ${HEIGHT}" preserveAspectRatio="none" role="img"
+      aria-label="${title} over time, peaking at ${format(peak)}">
+      ${data.time_ms.map(renderBucket)}
+    </svg>
+  `;
+}

@@ -1,0 +1,48 @@
+// The health of the cluster and of the connection to it, as shown on every page.
+import { formatCount, formatTime } from "../lib/format.js";
+import { poll } from "../lib/poll.js";
+import { html, nothing } from "../lib/view.js";
+import { table } from "./table.js";
+import { levelBadge } from "./values.js";
+
+export function pollCluster() {
+  return poll("nodes");
+}
+
+export function statusBadge({ data, error }) {
+  if (error) return levelBadge("fault", error.status === 401 ? "not logged in" : "disconnected");
+  if (!data) return html`<span class="muted">connecting…</span>`;
+  if (!data.healthy) return levelBadge("fault", data.leader ? "no majority" : "no leader");
+  const leader = `leader: node ${data.leader}`;
+  const countConditions = (level) => data.conditions.filter((condition) => condition.level === level).length;
+  const [faults, warnings] = ["fault", "warning"].map(countConditions);
+  const nodesDown = data.nodes.filter((node) => node.error).length;
+  if (faults) return levelBadge("fault", `${formatCount(faults, "fault")} · ${leader}`);
+  if (nodesDown) return levelBadge("warning", `${formatCount(nodesDown, "node")} down · ${leader}`);
+  if (warnings) return levelBadge("warning", `${formatCount(warnings, "warning")} · ${leader}`);
+  return levelBadge("good", `healthy · ${leader}`);
+}
+
+/** Explain an outage, during which the rest of the page is out of date. */
+export function connectionAlert({ data, error, updatedAt }) {
+  const alert = (title, text) => html`<p id="outage" role="alert"><b>${title}</b> ${text}</p>`;
+  if (error?.status === 401) return alert("You are not logged in.", "Reload the page to log in.");
+  if (error) {
+    const age = updatedAt ? `This page was last updated at ${formatTime(updatedAt)}. ` : "";
+    return alert(`Disconnected: ${error.message}.`, `${age}Retrying…`);
+  }
+  if (!data || data.healthy) return nothing;
+  const cause = data.leader ? "a majority of the nodes is unreachable" : "no leader is known";
+  const text = html`No leases can be granted or renewed, and this page may be out of date. <a href="cluster">See the nodes</a>.`;
+  return alert(`The cluster is unavailable: ${cause}.`, text);
+}
+
+/** Render conditions or the findings of `doctor`, given as { level, text, remedy }. */
+export function findingsTable(findings) {
+  const renderFinding = ({ text, remedy }) => html`${text}${remedy ? html`<small><b>Remedy:</b> ${remedy}</small>` : nothing}`;
+  const columns = [
+    { title: "Level", type: "shrink", cell: ({ level }) => levelBadge(level) },
+    { title: "Finding", cell: renderFinding },
+  ];
+  return table({ columns, rows: findings, key: (_, index) => index, empty: "No findings." });
+}

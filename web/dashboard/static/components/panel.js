@@ -1,0 +1,39 @@
+// Cards, and the loading, empty and error states of their content.
+import { formatTime } from "../lib/format.js";
+import { html, nothing } from "../lib/view.js";
+
+export function card(id, title, content, aside = nothing) {
+  return html`
+    <section id=${id} class="card" aria-labelledby="${id}-title">
+      <header><h2 id="${id}-title">${title}</h2>${aside}</header>
+      ${content}
+    </section>
+  `;
+}
+
+export function emptyState(text) {
+  return html`<p class="empty">${text}</p>`;
+}
+
+/** Render a poller's data with `view`. Data that could not be refreshed stays visible, but is marked as stale. */
+export function whenLoaded({ data, error, updatedAt }, view) {
+  if (!data) return error ? html`<p class="empty error">Not available: ${error.message}</p>` : emptyState("Loading…");
+  return html`
+    ${error ? html`<p class="stale-note" title=${error.message}>Not updated since ${formatTime(updatedAt)}</p>` : nothing}
+    <div class=${error ? "stale" : nothing}>${view(data)}</div>
+  `;
+}
+
+/** Render [term, value] pairs, skipping those without a value. */
+export function facts(pairs) {
+  const present = pairs.filter(([, value]) => (value ?? "") !== "");
+  return html`<dl class="facts">${present.map(([term, value]) => html`<div><dt>${term}</dt><dd>${value}</dd></div>`)}</dl>`;
+}
+
+export function listPage(title, description, list) {
+  const content = html`
+    <header class="page-header"><h1>${title}</h1><p>${description}</p></header>
+    <section id="list" class="card" aria-label=${title}>${list}</section>
+  `;
+  return { title, content };
+}

@@ -1,0 +1,44 @@
+// Small renderings of values that appear on several pages.
+import { formatMode, formatNumber, formatPath } from "../lib/format.js";
+import { lockUrl, pageUrl } from "../lib/urls.js";
+import { html, nothing } from "../lib/view.js";
+
+const MAX_DATA_PREVIEW = 28;
+
+/** Link to a name's page. `params` are added to the URL. */
+export function lockLink(lock, params = {}) {
+  const prefix = lock.namespace === "default" ? nothing : html`<span class="muted">${lock.namespace}: </span>`;
+  return html`<a href=${lockUrl(lock, params)}>${prefix}${formatPath(lock.path)}</a>`;
+}
+
+/** Render a holder, linked to its session if it has one. */
+export function holderLink({ holder, session }) {
+  return session ? html`<a class="quiet" href=${pageUrl("session", { id: session })}>${holder}</a>` : html`<bdi>${holder}</bdi>`;
+}
+
+export function modeBadge(claim) {
+  const meaning = { write: "exclusive", read: "shared" }[claim.mode];
+  return html`<span class="badge mode ${claim.mode}">${formatMode(claim)}${meaning ? ` · ${meaning}` : ""}</span>`;
+}
+
+/** Render a level of `doctor`: good, warning or fault. Each has its own symbol as well as its own colour. */
+export function levelBadge(level, text = level) {
+  return html`<span class="badge level ${level}">${text}</span>`;
+}
+
+/** Render a payload as text, or as base64 if it is binary. A long payload expands on request. */
+export function payload({ data, data_base64 }) {
+  const text = data ?? (data_base64 && `base64: ${data_base64}`);
+  if (!text) return nothing;
+  if (text.length <= MAX_DATA_PREVIEW) return html`<code>${text}</code>`;
+  return html`<details class="payload"><summary><code>${text.slice(0, MAX_DATA_PREVIEW)}…</code></summary><code>${text}</code></details>`;
+}
+
+export function fillLevel({ units, limit }) {
+  return html`
+    <span class="fill">
+      <span class="gauge" aria-hidden="true"><span .style=${`width: ${Math.min(100, (100 * units) / limit)}%`}></span></span>
+      <span>${formatNumber(units)} of ${formatNumber(limit)}${units >= limit ? html` <b>full</b>` : nothing}</span>
+    </span>
+  `;
+}

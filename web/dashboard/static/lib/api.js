@@ -1,0 +1,33 @@
+// Requests to the HTTP API.
+
+const TIMEOUT_MS = 30_000;
+
+let handleUnauthorized = () => {};
+
+export class ApiError extends Error {
+  /** `status` is the HTTP status, or 0 if there was no response. */
+  constructor(message, status) {
+    super(message);
+    this.status = status;
+  }
+}
+
+export function onUnauthorized(callback) {
+  handleUnauthorized = callback;
+}
+
+/** Return the parsed response, or throw an ApiError. Uses POST if there is a body. */
+export async function request(url, { body, signal } = {}) {
+  const options = body ? { method: "POST", body: JSON.stringify(body) } : {};
+  const signals = [AbortSignal.timeout(TIMEOUT_MS), signal].filter(Boolean);
+  let response;
+  try {
+    response = await fetch(url, { ...options, signal: AbortSignal.any(signals) });
+  } catch {
+    throw new ApiError("cannot reach lessor web", 0);
+  }
+  if (response.status === 401) handleUnauthorized();
+  const result = await response.json().catch(() => null); // a proxy's error page is not JSON
+  if (response.ok && result) return result;
+  throw new ApiError(result?.error ?? `unexpected response with status ${response.status}`, response.status);
+}

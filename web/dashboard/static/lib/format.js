@@ -1,0 +1,59 @@
+// Turns values into text.
+
+const NUMBER = new Intl.NumberFormat("en", { maximumFractionDigits: 2 });
+const DAY = new Intl.DateTimeFormat("en", { month: "short", day: "numeric" });
+
+export function formatNumber(number) {
+  return NUMBER.format(number);
+}
+
+/** Format a count with its noun: 1 unit, 2 units. */
+export function formatCount(count, noun) {
+  return `${formatNumber(count)} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+/** Format a number of seconds: 80 ms, 2.5 s, 45 s, 12 min, 2 h 5 min, 4 d 1 h. */
+export function formatDuration(duration) {
+  if (duration <= 0) return "0 s";
+  if (duration < 0.9995) return `${Math.round(duration * 1000)} ms`;
+  if (duration < 10) return `${Number(duration.toFixed(1))} s`;
+  const seconds = Math.round(duration);
+  const minutes = Math.floor(seconds / 60);
+  const hours = Math.floor(minutes / 60);
+  const join = (major, minor, unit) => (minor ? `${major} ${minor} ${unit}` : major);
+  if (seconds < 60) return `${seconds} s`;
+  if (minutes < 10) return join(`${minutes} min`, seconds % 60, "s");
+  if (minutes < 60) return `${minutes} min`;
+  if (hours < 24) return join(`${hours} h`, minutes % 60, "min");
+  return join(`${Math.floor(hours / 24)} d`, hours % 24, "h");
+}
+
+/** Format the local time of day as 14:05:09. */
+export function formatClock(timeMs) {
+  return new Date(timeMs).toTimeString().slice(0, 8);
+}
+
+export function formatDay(timeMs) {
+  return DAY.format(timeMs);
+}
+
+/** Format a timestamp in local time, omitting the date if it is today. */
+export function formatTime(timeMs) {
+  const isToday = new Date(timeMs).toDateString() === new Date().toDateString();
+  return isToday ? formatClock(timeMs) : `${formatDay(timeMs)}, ${formatClock(timeMs)}`;
+}
+
+/** Format a single-segment path as a plain name, and any other path as /users/42. */
+export function formatPath(path) {
+  return path.length === 1 ? path[0] : `/${path.join("/")}`;
+}
+
+/** Format the mode of a lease or an interval: write, read, observe or 2 units. */
+export function formatMode({ mode, units }) {
+  return mode === "count" ? formatCount(units, "unit") : mode;
+}
+
+/** Format an outcome or an event kind, followed by its reason if it has one. */
+export function formatOutcome(kind, reason) {
+  return kind.replaceAll("_", " ") + (reason ? `: ${reason}` : "");
+}

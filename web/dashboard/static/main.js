@@ -1,0 +1,50 @@
+// The entry point: picks the page for the current URL, and redraws it whenever the URL or its data changes.
+import { connectionAlert, pollCluster, statusBadge } from "./components/health.js";
+import { showLoginDialog } from "./components/login-dialog.js";
+import { onUnauthorized } from "./lib/api.js";
+import { currentPage, navigate, startRouter } from "./lib/router.js";
+import { restoreTheme, toggleTheme } from "./lib/theme.js";
+import { pageUrl } from "./lib/urls.js";
+import { html, render, startRendering } from "./lib/view.js";
+import { clusterPage } from "./pages/cluster.js";
+import { leasesPage } from "./pages/leases.js";
+import { lockPage } from "./pages/lock.js";
+import { namespacesPage } from "./pages/namespaces.js";
+import { overviewPage } from "./pages/overview.js";
+import { semaphoresPage } from "./pages/semaphores.js";
+import { sessionPage } from "./pages/session.js";
+import { sessionsPage } from "./pages/sessions.js";
+
+/** Each page returns its `title` and `content`. A detail page also names the `section` that it belongs to. */
+const PAGES = {
+  "": overviewPage,
+  leases: leasesPage,
+  lock: lockPage,
+  sessions: sessionsPage,
+  session: sessionPage,
+  semaphores: semaphoresPage,
+  namespaces: namespacesPage,
+  cluster: clusterPage,
+};
+
+function draw() {
+  const cluster = pollCluster();
+  const { title, content, section = currentPage() } = PAGES[currentPage()]();
+  document.title = `${title} – lessor`;
+  for (const link of document.querySelectorAll("#masthead nav a")) {
+    link.ariaCurrent = link.getAttribute("href") === pageUrl(section) ? "page" : null;
+  }
+  render(statusBadge(cluster), document.getElementById("status"));
+  render(html`${connectionAlert(cluster)}${content}`, document.querySelector("main"));
+}
+
+document.getElementById("theme").addEventListener("click", toggleTheme);
+document.getElementById("search").addEventListener("submit", (event) => {
+  event.preventDefault();
+  navigate(pageUrl("leases", { search: event.target.elements.search.value.trim() }));
+  event.target.reset();
+});
+restoreTheme();
+onUnauthorized(showLoginDialog);
+startRouter();
+startRendering(draw);

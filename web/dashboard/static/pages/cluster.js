@@ -1,0 +1,40 @@
+// The nodes of the cluster, and the findings of `lessor doctor`.
+import { findingsTable, pollCluster } from "../components/health.js";
+import { card, whenLoaded } from "../components/panel.js";
+import { table } from "../components/table.js";
+import { levelBadge } from "../components/values.js";
+import { formatCount, formatNumber } from "../lib/format.js";
+import { poll } from "../lib/poll.js";
+import { html, nothing } from "../lib/view.js";
+
+const DOCTOR_INTERVAL_MS = 10_000;
+
+const countColumn = (title, key) => ({ title, type: "number", cell: (node) => (node[key] === null ? nothing : formatNumber(node[key])) });
+
+const COLUMNS = [
+  { title: "Node", cell: (node) => (node.node === null ? "Unknown" : `Node ${node.node}`) },
+  { title: "State", cell: renderState },
+  { title: "Endpoint", cell: (node) => html`<code>${node.endpoint}</code>` },
+  { title: "Version", cell: (node) => node.version ?? nothing },
+  countColumn("Sessions", "sessions"),
+  countColumn("Held", "held"),
+  countColumn("Waiting", "waiting"),
+  countColumn("Revision", "revision"),
+];
+
+export function clusterPage() {
+  const doctor = poll("doctor", { intervalMs: DOCTOR_INTERVAL_MS });
+  const tally = doctor.data ? `${formatCount(doctor.data.faults, "fault")}, ${formatCount(doctor.data.warnings, "warning")}` : "";
+  const nodesTable = ({ nodes }) => table({ columns: COLUMNS, rows: nodes, key: (node) => node.endpoint, empty: "No nodes." });
+  const content = html`
+    <header class="page-header"><h1>Cluster</h1><p>The nodes, and the same checks as <code>lessor doctor</code>.</p></header>
+    ${card("nodes", "Nodes", whenLoaded(pollCluster(), nodesTable))}
+    ${card("doctor", "Doctor", whenLoaded(doctor, ({ findings }) => findingsTable(findings)), html`<span class="muted">${tally}</span>`)}
+  `;
+  return { title: "Cluster", content };
+}
+
+function renderState({ error, leads }) {
+  if (error) return html`${levelBadge("fault", "down")} ${error}`;
+  return leads ? levelBadge("good", "leader") : "follower";
+}

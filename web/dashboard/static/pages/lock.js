@@ -1,0 +1,130 @@
+// The page of one name: its availability, holders, waiters and history. Leases can be broken only here.
+import { blockerChain } from "../components/blockers.js";
+import { showBreakDialog } from "../components/break-dialog.js";
+import { activityCharts } from "../components/charts.js";
+import { claimKey, DATA, EXPIRY, HELD_FOR, HOLDER, TOKEN } from "../components/lease-columns.js";
+import { card, whenLoaded } from "../components/panel.js";
+import { table } from "../components/table.js";
+import { fillLevel, lockLink, modeBadge } from "../components/values.js";
+import { followEvents } from "../lib/events.js";
+import { formatCount, formatDuration, formatMode, formatNumber, formatOutcome, formatPath, formatTime } from "../lib/format.js";
+import { pathsEqual, pathsOverlap } from "../lib/paths.js";
+import { poll } from "../lib/poll.js";
+import { getAllParams, getParam, urlWith } from "../lib/router.js";
+import { lockKey, pageUrl } from "../lib/urls.js";
+import { html, nothing } from "../lib/view.js";
+import { timelineCard } from "../timeline/timeline.js";
+
+const MAX_ROWS = 100;
+
+export function lockPage() {
+  const lock = { namespace: getParam("namespace") || "default", path: getAllParams("path") };
+  const details = poll(`name?${lockKey(lock)}`);
+  const holders = details.data?.leases.filter((lease) => !lease.waiting) ?? [];
+  const waiters = details.data?.leases.filter((lease) => lease.waiting) ?? [];
+  const explained = Math.round(Number(getParam("why"))) || waiters[0]?.claim;
+  const content = html`
+    <header class="page-header">
+      <h1 id="name">${formatPath(lock.path)}</h1>
+      <p>in namespace <a href=${pageUrl("leases", { namespace: lock.namespace })}>${lock.namespace}</a></p>
+    </header>
+    <div class="columns">
+      ${card("availability", "Availability", whenLoaded(details, (data) => availability(data, holders, waiters, lock)))}
+      ${explained ? card("why", "Why is it waiting?", blockerChain(explained)) : nothing}
+    </div>
+    ${timelineCard(lock)}
+    ${card("holders", "Holders", whenLoaded(details, () => holdersTable(holders, lock)))}
+    ${card("waiters", "Waiters, in queue order", whenLoaded(details, () => waitersTable(waiters, lock, explained)))}
+    <div class="summary">${activityCharts(lock)}</div>
+    ${card("history", "Events", eventsTable(followEvents(lockKey(lock))))}
+  `;
+  return { title: formatPath(lock.path), section: "leases", content };
+}
+
+/** Return the part of a lease that concerns this name. It may be on a path above or below it. */
+function findResource(lease, lock) {
+  const find = (matches) => lease.resources.find(({ path }) => matches(path, lock.path));
+  const { path, mode, count } = find(pathsEqual) ?? find(pathsOverlap) ?? lease.resources[0];
+  return { namespace: lease.namespace, path, mode, units: count, isElsewhere: !pathsEqual(path, lock.path) };
+}
+
+function availability({ closed_for, lapsed, pins, semaphore }, holders, waiters, lock) {
+  const notes = [
+    waiters.length > 0 && `${formatCount(waiters.length, "waiter")} in the queue.`,
+    pins.length > 0 && `Pinned by ${pins.join(", ")}, so its leases do not expire.`,
+    closed_for > 0 && `Unavailable for another ${formatDuration(closed_for)} because the last lease was lost (lock delay).`,
+    lapsed && `${lapsed.holder} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`,
+  ];
+  const unheld = closed_for || waiters.length ? "The lock is not held." : "The lock is free.";
+  return html`
+    <p class="verdict">${holders.length ? describeHolders(holders, lock) : unheld}</p>
+    ${semaphore ? html`<p>Units in use: ${fillLevel(semaphore)}</p>` : nothing}
+    ${notes.filter(Boolean).map((note) => html`<p>${note}</p>`)}
+  `;
+}
+
+/** Several holders are never a double grant, so say what allows them to coexist. */
+function describeHolders(holders, lock) {
+  const resources = holders.map((lease) => findResource(lease, lock));
+  if (holders.length === 1) {
+    const [{ holder, held_for }, resource] = [holders[0], resources[0]];
+    const place = resource.isElsewhere ? ` on ${formatPath(resource.path)}` : "";
+    return `Held by ${holder} (${formatMode(resource)}${place}) for ${formatDuration(held_for)}.`;
+  }
+  const count = formatNumber(holders.length);
+  if (resources.every(({ mode }) => mode === "read")) return `Shared by ${count} readers.`;
+  if (resources.every(({ mode }) => mode === "count")) return `${count} holders share the units of this semaphore.`;
+  return `${count} leases are held on different paths or in compatible modes.`;
+}
+
+function modeColumn(lock) {
+  const cell = (lease) => {
+    const resource = findResource(lease, lock);
+    return html`${modeBadge(resource)}${resource.isElsewhere ? html` on ${lockLink(resource)}` : nothing}`;
+  };
+  return { title: "Mode", cell };
+}
+
+function othersColumn(lock) {
+  const cell = (lease) => {
+    const own = findResource(lease, lock).path;
+    const others = lease.resources.filter(({ path }) => path !== own);
+    return others.length ? others.map(({ path }) => html`<div>${lockLink({ namespace: lease.namespace, path })}</div>`) : nothing;
+  };
+  return { title: "Together with", cell };
+}
+
+function claimsTable(columns, leases, lock, empty) {
+  const hasOthers = leases.some((lease) => lease.resources.length > 1);
+  const allColumns = [HOLDER, modeColumn(lock), ...(hasOthers ? [othersColumn(lock)] : []), ...columns];
+  return html`
+    ${table({ columns: allColumns, rows: leases.slice(0, MAX_ROWS), key: claimKey, empty })}
+    ${leases.length > MAX_ROWS ? html`<p class="total">The first ${MAX_ROWS} of ${formatNumber(leases.length)}. ${searchLink(lock)}</p>` : nothing}
+  `;
+}
+
+function searchLink({ namespace, path }) {
+  return html`<a href=${pageUrl("leases", { namespace, search: path.join("/") })}>Search all of them</a>`;
+}
+
+function holdersTable(holders, lock) {
+  const breakButton = (lease) => html`<button class="break" @click=${() => showBreakDialog(lease)}>Break…</button>`;
+  return claimsTable([HELD_FOR, EXPIRY, TOKEN, DATA, { title: "", type: "number", cell: breakButton }], holders, lock, "No holders.");
+}
+
+function waitersTable(waiters, lock, explained) {
+  const whyLink = ({ claim }) =>
+    html`<a href=${urlWith({ why: claim })} aria-current=${claim === explained ? "true" : nothing}>Why is it waiting?</a>`;
+  return claimsTable([{ ...HELD_FOR, title: "Waiting for" }, DATA, { title: "", type: "number", cell: whyLink }], waiters, lock, "No waiters.");
+}
+
+function eventsTable({ events, hasGaps }) {
+  const columns = [
+    { title: "Time", type: "shrink", cell: (event) => (event.time ? formatTime(Date.parse(event.time)) : nothing) },
+    { title: "Event", cell: (event) => formatOutcome(event.kind, event.why) },
+    { title: "Holder", cell: (event) => event.holder },
+    TOKEN,
+  ];
+  const empty = hasGaps ? "No events in the retained history." : "No events yet.";
+  return html`<div class="scrolls" tabindex="0">${table({ columns, rows: events, key: (event) => event.revision, empty })}</div>`;
+}

@@ -1,0 +1,102 @@
+// The overview: is the cluster healthy, who is waiting and why, and what has happened?
+import { blockerChain } from "../components/blockers.js";
+import { activityCharts } from "../components/charts.js";
+import { findingsTable, pollCluster } from "../components/health.js";
+import { claimKey, HELD_FOR, HOLDER, MODE, NAME } from "../components/lease-columns.js";
+import { card, emptyState, whenLoaded } from "../components/panel.js";
+import { table } from "../components/table.js";
+import { lockLink } from "../components/values.js";
+import { formatDuration, formatNumber, formatOutcome, formatTime } from "../lib/format.js";
+import { poll } from "../lib/poll.js";
+import { lockKey } from "../lib/urls.js";
+import { html, nothing, repeat } from "../lib/view.js";
+import { describeRange, rangeParams } from "../timeline/range.js";
+import { pollTimeline, timelineCard } from "../timeline/timeline.js";
+
+const MAX_ROWS = 10;
+const MAX_LOSSES = 4;
+const MAX_CHAINS = 3;
+const MAX_BLOCKERS_PER_CHAIN = 3;
+/** How many of the longest waiters to search for ones that wait for different names. */
+const WAITERS_FETCHED = 50;
+
+export function overviewPage() {
+  const cluster = pollCluster();
+  const overview = poll("overview");
+  const content = html`
+    <h1 class="visually-hidden">Overview</h1>
+    ${conditionsCard(cluster.data?.conditions ?? [])}
+    <div class="summary">${card("totals", "Right now", whenLoaded(overview, (data) => totals(data, cluster.data)))}${activityCharts({})}</div>
+    <div class="with-sidebar">
+      ${timelineCard({})}
+      <div class="rows">
+        ${card("why", "Why is it waiting?", whenLoaded(overview, longestWaits), html`<a href="leases?state=waiting&sort=age">All waiters</a>`)}
+        ${card("losses", "Recent losses", whenLoaded(pollTimeline({}), losses), html`<span class="muted">${describeRange()}</span>`)}
+      </div>
+    </div>
+    <div class="columns">
+      ${card("oldest", "Oldest leases", whenLoaded(overview, oldestLeases), html`<a href="leases?state=held&sort=age">All leases</a>`)}
+      ${card("queues", "Longest queues", whenLoaded(overview, longestQueues))}
+    </div>
+  `;
+  return { title: "Overview", content };
+}
+
+function conditionsCard(conditions) {
+  if (!conditions.length) return nothing;
+  const findings = conditions.map(({ level, cause, remedy }) => ({ level, text: cause, remedy }));
+  return card("conditions", "Needs attention", findingsTable(findings), html`<a href="cluster">Cluster</a>`);
+}
+
+function totals({ held, waiting }, cluster) {
+  const nodesUp = cluster ? `${cluster.nodes.filter((node) => !node.error).length}/${cluster.nodes.length}` : "–";
+  return html`
+    <div class="totals">
+      <a href="leases?state=held"><b>${formatNumber(held)}</b> held</a>
+      <a href="leases?state=waiting"><b>${formatNumber(waiting)}</b> waiting</a>
+      <a href="cluster"><b>${nodesUp}</b> nodes up</a>
+    </div>
+  `;
+}
+
+function longestWaits({ waiting }) {
+  const nobody = emptyState("Nobody is waiting.");
+  if (!waiting) return nobody;
+  return whenLoaded(poll(`leases?state=waiting&limit=${WAITERS_FETCHED}`), ({ leases }) => {
+    const firstInLine = [...Map.groupBy(leases, lockKey).values()].map(([first]) => first).slice(0, MAX_CHAINS);
+    const renderChain = ({ claim }) => html`<li>${blockerChain(claim, MAX_BLOCKERS_PER_CHAIN)}</li>`;
+    return leases.length ? html`<ul class="entries">${repeat(firstInLine, claimKey, renderChain)}</ul>` : nobody;
+  });
+}
+
+function oldestLeases({ oldest }) {
+  const columns = [NAME, HOLDER, MODE, HELD_FOR];
+  return table({ columns, rows: oldest.slice(0, MAX_ROWS), key: claimKey, empty: "No leases are held." });
+}
+
+function longestQueues({ queues }) {
+  const columns = [
+    { title: "Name", cell: (queue) => lockLink(queue) },
+    { title: "Waiting", type: "number", cell: (queue) => formatNumber(queue.waiting) },
+    { title: "Longest wait", type: "number", cell: (queue) => formatDuration(queue.longest) },
+  ];
+  return table({ columns, rows: queues.slice(0, MAX_ROWS), key: lockKey, empty: "No queues." });
+}
+
+function losses({ markers }) {
+  // A lease on several names has a marker in each of their lanes.
+  const byToken = new Map(markers.filter((marker) => marker.token).map((loss) => [loss.token, loss]));
+  if (!byToken.size) return emptyState("No lease expired or was broken in this time range.");
+  const renderLoss = (loss) => html`
+    <li>
+      <time>${formatTime(loss.time_ms)}</time>
+      ${lockLink(loss, rangeParams())}
+      <small><bdi>${loss.holder}</bdi> · ${formatOutcome(loss.kind, loss.why)}</small>
+    </li>
+  `;
+  const latest = [...byToken.values()].reverse().slice(0, MAX_LOSSES);
+  return html`
+    <ul class="entries">${repeat(latest, (loss) => loss.token, renderLoss)}</ul>
+    ${byToken.size > MAX_LOSSES ? html`<p class="total">Earlier losses are marked in the timeline.</p>` : nothing}
+  `;
+}

@@ -1,0 +1,102 @@
+// The timeline: who held and who waited for each name, and when.
+import { card, emptyState, whenLoaded } from "../components/panel.js";
+import { formatTime } from "../lib/format.js";
+import { poll } from "../lib/poll.js";
+import { getParam, urlWith } from "../lib/router.js";
+import { buildQuery, lockKey } from "../lib/urls.js";
+import { html, nothing, redraw, repeat, retain } from "../lib/view.js";
+import { TimelineController } from "./controller.js";
+import { itemId, MARKER_SYMBOLS, renderLane } from "./lane.js";
+import { layOut } from "./layout.js";
+import { getRange, rangeQuery, toPercent } from "./range.js";
+import { getTicks } from "./ticks.js";
+import { toolbar } from "./toolbar.js";
+
+const POLL_INTERVAL_MS = 1000;
+const DEFAULT_LANES = 12;
+const MAX_LANES = 100;
+const MAX_ROWS = { overview: 5, name: 25 };
+const MAX_TICKS = { narrow: 4, wide: 8 };
+
+const narrowWindow = matchMedia("(max-width: 760px)");
+narrowWindow.addEventListener("change", redraw);
+
+/** `scope` selects a namespace, a name, or everything. */
+export function pollTimeline(scope) {
+  const query = buildQuery({ ...scope, ...rangeQuery(), lanes: getLaneLimit() });
+  return poll(`timeline?${query}`, { key: `timeline ${buildQuery(scope)}`, intervalMs: POLL_INTERVAL_MS });
+}
+
+export function timelineCard(scope) {
+  const history = pollTimeline(scope);
+  const timeline = retain(`timeline ${buildQuery(scope)}`, () => new TimelineController());
+  timeline.now = history.data?.now_ms ?? 0;
+  const content = whenLoaded(history, (data) => renderTimeline(data, timeline, scope));
+  return card("timeline", "Timeline", content, html`<div class="toolbar">${toolbar(timeline)}</div>`);
+}
+
+function getLaneLimit() {
+  return Math.min(MAX_LANES, Math.max(1, Math.round(Number(getParam("lanes"))) || DEFAULT_LANES));
+}
+
+function renderTimeline(data, timeline, scope) {
+  const range = getRange(data.now_ms);
+  // The server ranks names by how eventful they are. That order keeps changing, so sort them to keep them in place.
+  const pinned = scope.path ? 1 : 0;
+  const sorted = [...data.lanes.slice(0, pinned), ...data.lanes.slice(pinned).sort(compareLanes)];
+  timeline.lanes = layOut({ ...data, lanes: sorted }, range, MAX_ROWS[scope.path ? "name" : "overview"], timeline.lanes);
+  const active = timeline.activeItem;
+  const ticks = getTicks(range, MAX_TICKS[narrowWindow.matches ? "narrow" : "wide"]);
+  const at = (time) => `left: ${toPercent(time, range)}%`;
+  const leaderChanges = timeline.lanes.find((lane) => !lane.lock)?.items ?? [];
+  return html`
+    <div class="timeline" tabindex="0" role="application" aria-label="Timeline" aria-describedby="timeline-help"
+      aria-activedescendant=${active ? itemId(active) : nothing}
+      @keydown=${timeline.onKeyDown} @focusout=${timeline.onFocusOut} @wheel=${timeline.onWheel}
+      @pointerdown=${timeline.onPointerDown} @pointermove=${timeline.onPointerMove} @pointerup=${timeline.onPointerUp}>
+      <div class="backdrop" aria-hidden="true">
+        ${forgottenArea(data, range)}
+        ${ticks.map(({ time, label }) => html`<div class="tick" .style=${at(time)}><span>${label}</span></div>`)}
+        ${leaderChanges.map(({ start }) => html`<div class="leader-line" .style=${at(start)}></div>`)}
+      </div>
+      ${repeat(timeline.lanes, (lane) => lane.key, (lane) => renderLane(lane, range, timeline, active))}
+      ${data.lanes.length ? nothing : emptyState("Nothing was held or waited for in this time range.")}
+    </div>
+    ${footer(data, range)}
+  `;
+}
+
+function compareLanes(a, b) {
+  const isOutsideDefault = (lane) => lane.namespace !== "default";
+  return isOutsideDefault(a) - isOutsideDefault(b) || lockKey(a).localeCompare(lockKey(b), "en", { numeric: true });
+}
+
+function forgottenArea({ history_start_ms }, range) {
+  if (history_start_ms === null || history_start_ms <= range.start) return nothing;
+  return html`<div class="forgotten" .style=${`width: ${toPercent(history_start_ms, range)}%`}><span>no history</span></div>`;
+}
+
+function footer({ history_start_ms, more_lanes }, range) {
+  const limit = getLaneLimit();
+  const moreLink = html`<a href=${urlWith({ lanes: Math.min(MAX_LANES, 3 * limit) })} data-in-place>Show more</a>`;
+  return html`
+    <ul class="legend" aria-label="Legend">
+      <li><i class="bar hold write"></i>exclusive</li>
+      <li><i class="bar hold read"></i>shared read</li>
+      <li><i class="bar hold count"></i>semaphore units</li>
+      <li><i class="bar wait"></i>waiting</li>
+      <li><i class="marker expired">${MARKER_SYMBOLS.expired}</i>expired</li>
+      <li><i class="marker broken">${MARKER_SYMBOLS.broken}</i>broken</li>
+      <li><i class="marker leader_changed"></i>leader change</li>
+    </ul>
+    <p class="timeline-note">
+      ${formatTime(range.start)} to ${range.isLive ? "now" : formatTime(range.end)}, local time.
+      ${history_start_ms === null ? "The history is complete." : `The retained history begins at ${formatTime(history_start_ms)}.`}
+      ${more_lanes ? html`Only the ${limit} most eventful names are shown. ${limit < MAX_LANES ? moreLink : nothing}` : nothing}
+    </p>
+    <p id="timeline-help" class="timeline-note">
+      Drag to pan, <kbd>Ctrl</kbd> + scroll to zoom. Keys: arrows select, <kbd>Shift</kbd> + arrows pan, <kbd>+</kbd> <kbd>−</kbd> zoom,
+      <kbd>Enter</kbd> opens, <kbd>End</kbd> goes live.
+    </p>
+  `;
+}
