@@ -248,7 +248,7 @@ def test_an_early_ctrl_c_leaves_no_directory(tmp_path: Path) -> None:
 @pytest.mark.deep
 @pytest.mark.system
 def test_the_web_demo_serves_a_workload_until_ctrl_c(tmp_path: Path) -> None:
-    process = lessor_process("demo", "--web", "--port", "0", env=os.environ | {"TMPDIR": str(tmp_path)})
+    process = lessor_process("demo", "--web", "--web-port", "0", env=os.environ | {"TMPDIR": str(tmp_path)})
     assert process.stdout is not None
     url = next(match[0] for line in process.stdout if (match := re.search(r"http://[\d.:]+", line)))
 
@@ -269,9 +269,9 @@ def test_the_web_demo_serves_a_workload_until_ctrl_c(tmp_path: Path) -> None:
 def test_the_web_demo_explains_that_its_port_is_taken(run: Run) -> None:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         port = listener.getsockname()[1]
-        done = run("demo", "--web", "--port", str(port))
+        done = run("demo", "--web", "--web-port", str(port))
     assert (done.code, done.out) == (exit_codes.FAILED, "")
-    assert f"port {port}: Address already in use; choose another --port" in done.err
+    assert f"port {port}: Address already in use; choose another --web-port" in done.err
 
 
 @pytest.mark.parametrize(
@@ -279,7 +279,7 @@ def test_the_web_demo_explains_that_its_port_is_taken(run: Run) -> None:
     [
         (("--web", "--json"), "--json cannot be used with --web"),
         (("--web", "--seconds", "10"), "--seconds cannot be used with --web"),
-        (("--port", "9010"), "--port requires --web"),
+        (("--web-port", "9010"), "--web-port requires --web"),
     ],
 )
 def test_options_of_the_other_demo_are_rejected(arguments: tuple[str, ...], message: str, run: Run) -> None:
@@ -289,7 +289,6 @@ def test_options_of_the_other_demo_are_rejected(arguments: tuple[str, ...], mess
 
 
 def test_the_web_demo_explains_how_to_install_the_web_extra(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.delitem(sys.modules, "lessor.cli.commands.demo.web", raising=False)
     monkeypatch.setitem(sys.modules, "uvicorn", None)
     done = run("demo", "--web")
     assert done.code == exit_codes.USAGE

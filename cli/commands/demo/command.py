@@ -15,7 +15,7 @@ from ....core.errors import LessorError
 from ....testing.launcher import ClusterFailed, spawn
 from ....testing.local_cluster import LocalCluster
 from ... import exit_codes
-from ...errors import guard_import, require_server
+from ...errors import require_server
 from ...options import add_json, duration, port
 from ...output import print_error, print_json
 from ...parser import Commands, Parser
@@ -106,11 +106,10 @@ def register(commands: "Commands[Parser]") -> None:
     )
     parser.switch("--web", help="run an example workload with the dashboard until Ctrl-C")
     parser.option(
-        "--port",
+        "--web-port",
         metavar="PORT",
         parse=port,
         default=DEFAULT_PORT,
-        env_var="",
         help="the dashboard's port, with --web; 0 picks a free port",
     )
     parser.switch("--secure", help="encrypt all connections, with keys for the nodes and the clients")
@@ -121,8 +120,8 @@ def register(commands: "Commands[Parser]") -> None:
 def run(options: argparse.Namespace) -> int:
     if options.web:
         return _run_with_dashboard(options)
-    if "port" in options.on_command_line:
-        options.parser.error("--port requires --web")
+    if "web-port" in options.on_command_line:
+        options.parser.error("--web-port requires --web")
     if not SECONDS_MIN <= options.seconds <= SECONDS_MAX:
         options.parser.error(f"--seconds must be between {SECONDS_MIN:g} and {SECONDS_MAX:g}, got {options.seconds:g}")
     require_server("lessor demo")
@@ -150,11 +149,11 @@ def _run_with_dashboard(options: argparse.Namespace) -> int:
         if name in options.on_command_line and getattr(options, name):
             options.parser.error(f"--{name} cannot be used with --web, which runs until you press Ctrl-C")
     require_server("lessor demo")
-    with guard_import("web", "starlette", "uvicorn", "websockets"):
-        from .web import run_web_demo
+    from .web import run_web_demo  # imported here because asyncio is slow to load
+
     narrator = Narrator()
     try:
-        run_web_demo(narrator, options.port, secure=options.secure)
+        run_web_demo(narrator, options.web_port, secure=options.secure)
     except KeyboardInterrupt:  # the normal way to end it, as for `lessor web`
         narrator.print_step("stop", "all processes were stopped, and their data was removed")
         return exit_codes.OK

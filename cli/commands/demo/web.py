@@ -5,20 +5,22 @@ import logging
 import socket
 import time
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from typing import Final, NoReturn
-
-import uvicorn
-import websockets  # noqa: F401 - uvicorn would run without WebSocket support
+from typing import TYPE_CHECKING, Final, NoReturn
 
 from ....testing.launcher import HOST, ClusterFailed
 from ....testing.local_cluster import LocalCluster
 from ....transport.ports import format_listener_url, listen
-from ....web import make_app
+from ...errors import guard_import
 from ...tempdir import temporary_directory
 from ..web import SHUTDOWN_TIMEOUT_S
 from .narrator import Narrator
 from .workload import Workload
 
+if TYPE_CHECKING:
+    from uvicorn import Server
+
+TIMELINE_WINDOW_S: Final = 120
+"""Shorter than the dashboard's default, so that the timeline fills up quickly."""
 FIRST_KILL_S: Final = 40.0
 KILL_INTERVAL_S: Final = 150.0
 DOWNTIME_S: Final = 8.0
@@ -29,11 +31,16 @@ def run_web_demo(narrator: Narrator, port: int, *, secure: bool) -> NoReturn:
     """Run the demo until a signal raises KeyboardInterrupt.
 
     Raises:
+        MissingExtra: the web extra is not installed.
         AddressInUse: the port is taken. Nothing was started.
         ClusterFailed: a node or the web server failed.
     """
+    with guard_import("web", "starlette", "uvicorn"):
+        import uvicorn
+
+        from ....web import make_app
     with (
-        listen(HOST, port, "choose another --port, or --port 0 for a free one") as listener,
+        listen(HOST, port, "choose another --web-port, or 0 for a free one") as listener,
         temporary_directory("lessor-demo-") as directory,
         LocalCluster(3, directory.path, name="demo", secure=secure) as cluster,
         # Signals raise exceptions in the main thread, so the event loop gets a thread of its own.
@@ -45,27 +52,20 @@ def run_web_demo(narrator: Narrator, port: int, *, secure: bool) -> NoReturn:
         cluster.start()
         cluster.wait_for_leader()
         narrator.print_step("start", f"three nodes at {cluster.endpoints}")
-        server = uvicorn.Server(
-            uvicorn.Config(
-                make_app(cluster.endpoints),
-                log_config=None,
-                access_log=False,
-                timeout_graceful_shutdown=SHUTDOWN_TIMEOUT_S,
-            )
-        )
+        app = make_app(cluster.endpoints)
+        config = uvicorn.Config(app, log_config=None, access_log=False, timeout_graceful_shutdown=SHUTDOWN_TIMEOUT_S)
+        server = uvicorn.Server(config)
+        workload = Workload(cluster.endpoints, narrator.print_step)
+        url = f"{format_listener_url(listener)}/?window={TIMELINE_WINDOW_S}"
         try:
-            serving = executor.submit(
-                asyncio.run, _serve(server, listener, Workload(cluster.endpoints, narrator.print_step))
-            )
-            narrator.print_step(
-                "dashboard", f"open {format_listener_url(listener)}/?window=120 (Ctrl-C to stop)", "green"
-            )
+            serving = executor.submit(asyncio.run, _serve(server, listener, workload))
+            narrator.print_step("dashboard", f"open {url} (Ctrl-C to stop)", "green")
             _kill_leaders(cluster, narrator, serving)
         finally:
             server.should_exit = True
 
 
-async def _serve(server: uvicorn.Server, listener: socket.socket, workload: Workload) -> None:
+async def _serve(server: "Server", listener: socket.socket, workload: Workload) -> None:
     async with asyncio.TaskGroup() as tasks:
         working = tasks.create_task(workload.run())
         await server.serve([listener])

@@ -1,6 +1,7 @@
 """The example workload of `lessor demo --web`: the services of an imaginary online shop, each with its own client."""
 
 import asyncio
+import itertools
 import random
 from collections.abc import Awaitable, Callable
 from contextlib import AsyncExitStack
@@ -11,6 +12,8 @@ from ....client.aio.client import Client, connect
 from ....client.errors import LessorError
 from ....client.resources import ResourceSpec, read, units, write
 
+CRASH_INTERVAL: Final = 10
+"""A mailer crashes once in this many batches."""
 CRASH_TTL_S: Final = 6.0
 """The TTL of a lease whose holder is going to crash. It is short so that the expiry follows soon."""
 RETRY_DELAY_S: Final = 1.0
@@ -27,6 +30,7 @@ class Workload:
         self._endpoints = endpoints
         self._report = report
         self._clients = AsyncExitStack()
+        self._mail_batches = itertools.count(1)
 
     async def run(self) -> None:
         """Run until cancelled."""
@@ -82,9 +86,10 @@ class Workload:
         await _pause(10, 25)
 
     async def _send_mail(self, client: Client) -> None:
-        if _rng.random() < 0.1:
-            # To the service, a holder that stops renewing is indistinguishable from one that has crashed.
-            lease = await client.acquire("mail-queue", CRASH_TTL_S, auto_renew=False)
+        if next(self._mail_batches) % CRASH_INTERVAL == 0:
+            # To the service, a holder that stops renewing is indistinguishable from one that has crashed. The
+            # lease is detached because the client would otherwise release it at the last moment.
+            lease = await client.acquire("mail-queue", CRASH_TTL_S, auto_renew=False, detached=True)
             await lease.ended.wait()
             self._report("expire", f"{lease.holder} crashed, and its lease on 'mail-queue' expired")
             await _pause(10, 15)
