@@ -11,6 +11,7 @@ from urllib.parse import parse_qs, urlencode
 import pytest
 
 import lessor
+from lessor.web.api.cache import TtlCache
 from lessor.web.dashboard.pages import PAGES
 
 from ..packaging.test_packages import SETUPTOOLS
@@ -186,10 +187,12 @@ def test_a_lease_can_be_broken_only_on_the_page_of_its_name(page: Page, visit: V
 
 
 @pytest.mark.deep
-def test_readers_do_not_look_like_a_double_grant(page: Page, visit: Visit, connect: Connect) -> None:
+def test_readers_do_not_look_like_a_double_grant(page: Page, visit: Visit, enqueue: Enqueue, connect: Connect) -> None:
     for holder in ("reader-1", "reader-2"):
         connect(holder).acquire(lessor.read("catalog"))
+    enqueue(connect("writer"), "catalog")
     visit("lock?path=catalog")
+    page.wait_for("#why", "reader-1", "shared read", "reader-2", "shared read")
     page.wait_for("#availability", "Shared by 2 readers.")
     page.wait_for("#holders", "reader-1", "read · shared", "reader-2", "read · shared")
     page.wait_for(".lane-label", "catalog", "shared by readers")
@@ -218,11 +221,11 @@ def test_a_wait_is_explained_down_to_the_holder_and_its_host(
 def test_the_timeline_shows_what_happened(page: Page, visit: Visit, enqueue: Enqueue, connect: Connect) -> None:
     first = connect("a").acquire("story")
     waiter = enqueue(connect("b"), "story")
-    visit("lock?path=story&window=20")
+    visit("lock?path=story")
     page.box(".track .bar.wait.open")
     first.release()
     connect("operator").break_lease(waiter.result(60).token, "stuck")
-    connect("c").acquire("story", ttl=1, auto_renew=False)
+    connect("c").claim("story", "c", 1)  # nothing renews or releases it
     page.box(".track .marker.expired")
     labels = page.evaluate("[...document.querySelectorAll('.track [role=img]')].map((item) => item.ariaLabel)")
     assert sorted(re.sub(r"[\d.]+ m?s", "T", label) for label in labels) == [
@@ -484,6 +487,17 @@ def test_a_hidden_tab_sends_no_requests(page: Page, visit: Visit) -> None:
 
 
 @pytest.mark.deep
+def test_polling_uses_the_servers_cache(page: Page, visit: Visit, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Without the cache, every open dashboard would make the nodes scan their leases again."""
+    keys: list[str] = []
+    get = TtlCache.get
+    monkeypatch.setattr(TtlCache, "get", lambda cache, key, fetch: keys.append(key) or get(cache, key, fetch))
+    visit("leases?search=absent")
+    page.wait_for("#list", "No leases")
+    assert any(key.startswith("/api/leases") for key in keys)
+
+
+@pytest.mark.deep
 def test_leaving_a_name_closes_its_event_stream(page: Page, visit: Visit, connect: Connect) -> None:
     """A browser allows six connections per host, so leaked streams would block the seventh page."""
     client = connect("visitor")
@@ -518,11 +532,11 @@ def test_a_cluster_with_a_node_down_is_not_called_healthy(page: Page, visit: Vis
 
 @pytest.mark.deep
 def test_a_cluster_without_a_leader_is_announced(page: Page, visit: Visit) -> None:
-    nodes = {"healthy": False, "leader": None, "nodes": [], "conditions": []}
+    nodes = {"healthy": False, "leader": None, "nodes": [{"error": None}], "conditions": []}
     with stub_api(page, "nodes", nodes), stub_api(page, "timeline", {"error": "no response"}, 504):
         visit()
         page.wait_for("#outage", "The cluster is unavailable: no leader is known.")
-        page.wait_for("#timeline", "Not available: no response")
+        page.wait_for("#timeline", "Offline", "Not available: no response")
 
 
 @pytest.mark.deep

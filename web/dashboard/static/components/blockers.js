@@ -1,5 +1,6 @@
 // "Why is it waiting?": the chain of claims that block a waiter, down to the holders and their hosts.
 import { formatDuration } from "../lib/format.js";
+import { pathsEqual } from "../lib/paths.js";
 import { poll } from "../lib/poll.js";
 import { lockUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
@@ -15,33 +16,40 @@ export function blockerChain(claim, limit = Infinity) {
   if (chain.error?.status === 404) return emptyState("This claim is no longer waiting.");
   return whenLoaded(chain, ({ lease, blockers, complete }) => {
     if (!lease.waiting) return emptyState(html`The wait is over: ${holderLink(lease)} now holds ${lockLink(lease)}.`);
-    const blocked = new Set(blockers.map((blocker) => blocker.blocks));
+    const names = lease.resources.map(({ path }) => lockLink({ ...lease, path }, { why: claim }));
     return html`
       <div class="chain">
-        <p>
-          <b>${holderLink(lease)}</b> has waited <b>${formatDuration(lease.held_for)}</b> for
-          ${lease.resources.map(({ path }, i) => html`${i ? ", " : ""}${lockLink({ ...lease, path }, { why: claim })}`)}
-        </p>
-        <ol>${blockers.slice(0, limit).map((blocker) => renderBlocker(blocker, !blocked.has(blocker.lease?.claim)))}</ol>
-        ${blockers.length > limit ? html`<a href=${lockUrl(lease, { why: claim })}>${blockers.length - limit} more…</a>` : nothing}
-        ${complete || blockers.length > limit ? nothing : html`<p class="muted">Further blockers are not shown.</p>`}
+        <p><b>${holderLink(lease)}</b> has waited <b>${formatDuration(lease.held_for)}</b> for ${join(names, ", ")}</p>
+        <ol>${blockers.slice(0, limit).map(renderBlocker)}</ol>
+        ${remainder(lease, blockers.length - limit, complete)}
       </div>
     `;
   });
 }
 
-function renderBlocker(blocker, isRootCause) {
-  const { depth, text, lease, host, pins, closed_for, path } = blocker;
+function remainder(lease, count, isComplete) {
+  if (count > 0) return html`<a href=${lockUrl(lease, { why: lease.claim })}>${count} more…</a>`;
+  return isComplete ? nothing : html`<p class="muted">Further blockers are not shown.</p>`;
+}
+
+function join(parts, separator) {
+  return parts.map((part, index) => html`${index ? separator : ""}${part}`);
+}
+
+function renderBlocker(blocker) {
+  const { depth, reason, text, lease, host, pins, closed_for, path } = blocker;
+  const isReader = lease?.resources.some((resource) => resource.mode === "read" && pathsEqual(resource.path, path));
   const details = [
     host && html`host <b>${host}</b>`,
-    lease && `${lease.waiting ? "waiting" : "held"} for ${formatDuration(lease.held_for)}`,
+    lease && `${lease.waiting ? "waiting" : isReader ? "shared read" : "held"} for ${formatDuration(lease.held_for)}`,
     pins.length > 0 && `pinned by ${pins.join(", ")}`,
     closed_for && `${formatDuration(closed_for)} left`,
   ].filter(Boolean);
   return html`
-    <li class=${isRootCause ? "root-cause" : nothing} aria-level=${depth + 1} .style=${`--depth: ${Math.min(depth, MAX_INDENT)}`}>
+    <li class=${reason === "queued" ? nothing : "root-cause"} aria-level=${depth + 1}
+      .style=${`--depth: ${Math.min(depth, MAX_INDENT)}`}>
       <a class="quiet" href=${path ? lockUrl(blocker) : nothing}>${text}</a>
-      <small>${details.map((detail, i) => html`${i ? " · " : ""}${detail}`)}</small>
+      <small>${join(details, " · ")}</small>
     </li>
   `;
 }

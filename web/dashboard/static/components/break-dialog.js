@@ -10,7 +10,10 @@ export function showBreakDialog(lease) {
     id: "break",
     title: `Break the lease on ${lease.resources.map(({ path }) => formatPath(path)).join(", ")}?`,
     content: html`
-      <p><b><bdi>${lease.holder}</bdi></b> holds it with token ${lease.token} and may still be working. The lock will pass to the next waiter.</p>
+      <p>
+        <b><bdi>${lease.holder}</bdi></b> holds it with token ${lease.token} and may still be working.
+        The lock will pass to the next waiter.
+      </p>
       <label>Reason (sent to the holder) <textarea name="reason" rows="2" maxlength="500" required></textarea></label>
     `,
     buttons: html`${cancelButton}<button class="danger">Break lease</button>`,

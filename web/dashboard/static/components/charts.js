@@ -15,19 +15,46 @@ const sum = (values) => values.reduce((total, value) => total + value, 0);
 const max = (values) => Math.max(0, ...values);
 const mean = (values) => (values.length ? sum(values) / values.length : 0);
 
-/** `series` are drawn in order, so each must be no larger than the previous one. The first provides the headline. */
+/** `series` maps API fields to labels. The first is the largest; the others are drawn over it. */
 const CHARTS = [
-  { id: "grants", title: "Grants per second", series: { grants_per_second: "" }, total: mean, caption: "on average", format: formatNumber },
-  { id: "waits", title: "Wait time", series: { wait_max: "longest", wait_mean: "mean" }, total: max, caption: "at most", format: formatDuration },
-  { id: "lost", title: "Losses", series: { losses: "" }, total: sum, caption: "expired or broken", format: formatNumber },
+  {
+    id: "grants",
+    title: "Grants per second",
+    series: { grants_per_second: "" },
+    total: mean,
+    caption: "on average",
+    format: formatNumber,
+  },
+  {
+    id: "waits",
+    title: "Wait time",
+    series: { wait_max: "longest", wait_mean: "mean" },
+    total: max,
+    caption: "at most",
+    format: formatDuration,
+  },
+  {
+    id: "lost",
+    title: "Losses",
+    series: { losses: "" },
+    total: sum,
+    caption: "expired or broken",
+    format: formatNumber,
+  },
 ];
 
 /** Render one card per chart. `scope` selects a namespace or a name. */
 export function activityCharts(scope) {
   const query = buildQuery({ ...scope, ...rangeQuery(), buckets: BUCKETS });
   const activity = poll(`activity?${query}`, { key: `activity ${buildQuery(scope)}` });
-  const period = html`<span class="muted">${describeRange()}</span>`;
-  return CHARTS.map((chart) => card(chart.id, chart.title, whenLoaded(activity, (data) => renderChart(chart, data)), period));
+  return CHARTS.map((chart) =>
+    card(
+      chart.id,
+      chart.title,
+      whenLoaded(activity, (data) => renderChart(chart, data)),
+      describeRange(),
+    ),
+  );
 }
 
 function renderChart({ title, series, total, caption, format }, data) {
@@ -36,7 +63,9 @@ function renderChart({ title, series, total, caption, format }, data) {
   const peak = max(values);
   const renderBar = (value, index, key) => {
     const height = Math.max(MIN_BAR_HEIGHT, (HEIGHT * value) / peak);
-    return value ? svg`<rect class=${key} x=${index + 0.12} width="0.76" y=${HEIGHT - height} height=${height}/>` : nothing;
+    return value
+      ? svg`<rect class=${key} x=${index + 0.12} width="0.76" y=${HEIGHT - height} height=${height}/>`
+      : nothing;
   };
   const renderBucket = (timeMs, index) => {
     const known = keys.filter((key) => data[key][index] !== null);
@@ -50,7 +79,7 @@ function renderChart({ title, series, total, caption, format }, data) {
     `;
   };
   return html`
-    <p class="figure"><b>${format(total(values))}</b> ${caption}</p>
+    <p class="figure"><b>${values.length ? format(total(values)) : "–"}</b> ${caption}</p>
     <svg class="chart" viewBox="0 0 ${data.time_ms.length} ${HEIGHT}" preserveAspectRatio="none" role="img"
       aria-label="${title} over time, peaking at ${format(peak)}">
       ${data.time_ms.map(renderBucket)}

@@ -9,7 +9,8 @@ const NAMESPACES_INTERVAL_MS = 15_000;
 export function textFilter(name, label) {
   const onInput = (event) => replaceParams({ [name]: event.target.value, cursor: null });
   const control = html`
-    <input type="search" name=${name} placeholder=${label} aria-label=${label} .value=${getParam(name)} @input=${onInput}>
+    <input type="search" name=${name} placeholder=${label} aria-label=${label}
+      .value=${getParam(name)} @input=${onInput}>
   `;
   return { name, control };
 }
@@ -22,7 +23,9 @@ export function selectFilter(name, label, allText, options) {
   const onChange = (event) => navigate(urlWith({ [name]: event.target.value, cursor: null }), { inPlace: true });
   const renderOption = ([value, text]) => html`<option value=${value} .selected=${value === current}>${text}</option>`;
   const control = html`
-    <select name=${name} aria-label=${label} @change=${onChange}>${repeat(choices, ([value]) => value, renderOption)}</select>
+    <select name=${name} aria-label=${label} @change=${onChange}>
+      ${repeat(choices, ([value]) => value, renderOption)}
+    </select>
   `;
   return { name, control };
 }

@@ -32,14 +32,19 @@ export function connectionAlert({ data, error, updatedAt }) {
     return alert(`Disconnected: ${error.message}.`, `${age}Retrying…`);
   }
   if (!data || data.healthy) return nothing;
+  const nodesLink = html`<a href="cluster">See the nodes</a>`;
+  if (data.nodes.every((node) => node.error)) {
+    return alert("No node is responding to lessor web.", html`This page may be out of date. ${nodesLink}`);
+  }
   const cause = data.leader ? "a majority of the nodes is unreachable" : "no leader is known";
-  const text = html`No leases can be granted or renewed, and this page may be out of date. <a href="cluster">See the nodes</a>.`;
+  const text = html`No leases can be granted or renewed, and this page may be out of date. ${nodesLink}`;
   return alert(`The cluster is unavailable: ${cause}.`, text);
 }
 
 /** Render conditions or the findings of `doctor`, given as { level, text, remedy }. */
 export function findingsTable(findings) {
-  const renderFinding = ({ text, remedy }) => html`${text}${remedy ? html`<small><b>Remedy:</b> ${remedy}</small>` : nothing}`;
+  const renderFinding = ({ text, remedy }) =>
+    html`${text}${remedy ? html`<small><b>Remedy:</b> ${remedy}</small>` : nothing}`;
   const columns = [
     { title: "Level", type: "shrink", cell: ({ level }) => levelBadge(level) },
     { title: "Finding", cell: renderFinding },

@@ -11,7 +11,11 @@ export const HOLDER = { title: "Holder", cell: holderLink };
 export const MODE = { title: "Mode", cell: (lease) => modeBadge(lease) };
 export const TOKEN = { title: "Token", type: "number", cell: (lease) => lease.token ?? nothing };
 export const HELD_FOR = { title: "Held for", type: "number", cell: (lease) => formatDuration(lease.held_for) };
-export const EXPIRY = { title: "Expires in", type: "number", cell: (lease) => (lease.waiting ? nothing : formatDuration(lease.expires_in)) };
+export const EXPIRY = {
+  title: "Expires in",
+  type: "number",
+  cell: (lease) => (lease.waiting ? nothing : formatDuration(lease.expires_in)),
+};
 export const DATA = { title: "Data", type: "wide", cell: payload };
 
 /** All columns, for a list that the server sorts. */

@@ -19,7 +19,13 @@ const previousCursors = new Map();
 export function pagedList({ noun, filters = [], scope = {}, empty, ...tableOptions }) {
   const kind = `${noun}s`;
   const values = Object.fromEntries(filters.map(({ name }) => [name, getParam(name)]));
-  const query = buildQuery({ ...values, ...scope, sort: getParam("sort"), cursor: getParam("cursor"), limit: PAGE_SIZE });
+  const query = buildQuery({
+    ...values,
+    ...scope,
+    sort: getParam("sort"),
+    cursor: getParam("cursor"),
+    limit: PAGE_SIZE,
+  });
   const list = poll(`${kind}?${query}`, { key: `list ${kind} ${buildQuery(scope)}` });
   const isFiltered = Object.values(values).some(Boolean);
   const clearUrl = urlWith({ ...Object.fromEntries(filters.map(({ name }) => [name, null])), cursor: null });

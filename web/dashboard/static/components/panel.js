@@ -5,7 +5,7 @@ import { html, nothing } from "../lib/view.js";
 export function card(id, title, content, aside = nothing) {
   return html`
     <section id=${id} class="card" aria-labelledby="${id}-title">
-      <header><h2 id="${id}-title">${title}</h2>${aside}</header>
+      <header><h2 id="${id}-title">${title}</h2><div>${aside}</div></header>
       ${content}
     </section>
   `;
@@ -18,8 +18,10 @@ export function emptyState(text) {
 /** Render a poller's data with `view`. Data that could not be refreshed stays visible, but is marked as stale. */
 export function whenLoaded({ data, error, updatedAt }, view) {
   if (!data) return error ? html`<p class="empty error">Not available: ${error.message}</p>` : emptyState("Loading…");
+  const note =
+    error && html`<p class="stale-note" title=${error.message}>Not updated since ${formatTime(updatedAt)}</p>`;
   return html`
-    ${error ? html`<p class="stale-note" title=${error.message}>Not updated since ${formatTime(updatedAt)}</p>` : nothing}
+    ${note}
     <div class=${error ? "stale" : nothing}>${view(data)}</div>
   `;
 }
@@ -27,7 +29,8 @@ export function whenLoaded({ data, error, updatedAt }, view) {
 /** Render [term, value] pairs, skipping those without a value. */
 export function facts(pairs) {
   const present = pairs.filter(([, value]) => (value ?? "") !== "");
-  return html`<dl class="facts">${present.map(([term, value]) => html`<div><dt>${term}</dt><dd>${value}</dd></div>`)}</dl>`;
+  const renderFact = ([term, value]) => html`<div><dt>${term}</dt><dd>${value}</dd></div>`;
+  return html`<dl class="facts">${present.map(renderFact)}</dl>`;
 }
 
 export function listPage(title, description, list) {

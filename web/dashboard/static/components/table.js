@@ -8,11 +8,13 @@ const MAX_COLUMNS_WHEN_NARROW = 3;
 /**
  * Render `rows`, or the text `empty` if there are none. `key` identifies a row across updates.
  * A column has a `title` and a `cell` function, and optionally a CSS class `type` and the API's `sort` key.
+ * `largestFirst` marks a key that the API sorts in descending order by default.
  */
 export function table({ columns, rows, key, empty, defaultSort = "" }) {
   if (!rows.length) return emptyState(empty);
   const sort = getParam("sort") || defaultSort;
-  const renderCell = (row, { title, cell, type }) => html`<td class=${type ?? nothing} data-title=${title}>${cell(row)}</td>`;
+  const renderCell = (row, { title, cell, type }) =>
+    html`<td class=${type ?? nothing} data-title=${title}>${cell(row)}</td>`;
   return html`
     <table class=${columns.length > MAX_COLUMNS_WHEN_NARROW ? "stacks" : nothing}>
       <thead><tr>${columns.map((column) => heading(column, sort))}</tr></thead>
@@ -26,10 +28,10 @@ function heading(column, sort) {
   // A column whose key starts with a minus sign sorts in reverse on the first click.
   const reversed = column.sort.startsWith("-") ? column.sort.slice(1) : `-${column.sort}`;
   const isActive = sort === column.sort || sort === reversed;
-  const isDescending = sort.startsWith("-") !== Boolean(column.largestFirst);
+  const direction = sort.startsWith("-") === Boolean(column.largestFirst) ? "ascending" : "descending";
   const href = urlWith({ sort: sort === column.sort ? reversed : column.sort, cursor: null });
   return html`
-    <th scope="col" class="sortable ${column.type ?? ""}" aria-sort=${isActive ? (isDescending ? "descending" : "ascending") : nothing}>
+    <th scope="col" class="sortable ${column.type ?? ""}" aria-sort=${isActive ? direction : nothing}>
       <a href=${href} data-in-place>${column.title}</a>
     </th>
   `;

@@ -13,7 +13,9 @@ export function lockLink(lock, params = {}) {
 
 /** Render a holder, linked to its session if it has one. */
 export function holderLink({ holder, session }) {
-  return session ? html`<a class="quiet" href=${pageUrl("session", { id: session })}>${holder}</a>` : html`<bdi>${holder}</bdi>`;
+  return session
+    ? html`<a class="quiet" href=${pageUrl("session", { id: session })}>${holder}</a>`
+    : html`<bdi>${holder}</bdi>`;
 }
 
 export function modeBadge(claim) {
@@ -31,13 +33,15 @@ export function payload({ data, data_base64 }) {
   const text = data ?? (data_base64 && `base64: ${data_base64}`);
   if (!text) return nothing;
   if (text.length <= MAX_DATA_PREVIEW) return html`<code>${text}</code>`;
-  return html`<details class="payload"><summary><code>${text.slice(0, MAX_DATA_PREVIEW)}…</code></summary><code>${text}</code></details>`;
+  const preview = text.slice(0, MAX_DATA_PREVIEW);
+  return html`<details class="payload"><summary><code>${preview}…</code></summary><code>${text}</code></details>`;
 }
 
 export function fillLevel({ units, limit }) {
+  const percent = Math.min(100, (100 * units) / limit);
   return html`
     <span class="fill">
-      <span class="gauge" aria-hidden="true"><span .style=${`width: ${Math.min(100, (100 * units) / limit)}%`}></span></span>
+      <span class="gauge" aria-hidden="true"><span .style=${`width: ${percent}%`}></span></span>
       <span>${formatNumber(units)} of ${formatNumber(limit)}${units >= limit ? html` <b>full</b>` : nothing}</span>
     </span>
   `;

@@ -2,6 +2,9 @@
 
 const TIMEOUT_MS = 30_000;
 
+/** Accept the server's cached responses, which spares the nodes, but never let the browser reuse its own. */
+const GET_OPTIONS = { headers: { "Cache-Control": "max-stale" }, cache: "no-store" };
+
 let handleUnauthorized = () => {};
 
 export class ApiError extends Error {
@@ -18,7 +21,7 @@ export function onUnauthorized(callback) {
 
 /** Return the parsed response, or throw an ApiError. Uses POST if there is a body. */
 export async function request(url, { body, signal } = {}) {
-  const options = body ? { method: "POST", body: JSON.stringify(body) } : {};
+  const options = body ? { method: "POST", body: JSON.stringify(body) } : GET_OPTIONS;
   const signals = [AbortSignal.timeout(TIMEOUT_MS), signal].filter(Boolean);
   let response;
   try {

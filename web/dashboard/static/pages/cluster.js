@@ -9,7 +9,11 @@ import { html, nothing } from "../lib/view.js";
 
 const DOCTOR_INTERVAL_MS = 10_000;
 
-const countColumn = (title, key) => ({ title, type: "number", cell: (node) => (node[key] === null ? nothing : formatNumber(node[key])) });
+const countColumn = (title, key) => ({
+  title,
+  type: "number",
+  cell: (node) => (node[key] === null ? nothing : formatNumber(node[key])),
+});
 
 const COLUMNS = [
   { title: "Node", cell: (node) => (node.node === null ? "Unknown" : `Node ${node.node}`) },
@@ -24,12 +28,23 @@ const COLUMNS = [
 
 export function clusterPage() {
   const doctor = poll("doctor", { intervalMs: DOCTOR_INTERVAL_MS });
-  const tally = doctor.data ? `${formatCount(doctor.data.faults, "fault")}, ${formatCount(doctor.data.warnings, "warning")}` : "";
-  const nodesTable = ({ nodes }) => table({ columns: COLUMNS, rows: nodes, key: (node) => node.endpoint, empty: "No nodes." });
+  const tally = doctor.data
+    ? `${formatCount(doctor.data.faults, "fault")}, ${formatCount(doctor.data.warnings, "warning")}`
+    : "";
+  const nodesTable = ({ nodes }) =>
+    table({ columns: COLUMNS, rows: nodes, key: (node) => node.endpoint, empty: "No nodes." });
   const content = html`
-    <header class="page-header"><h1>Cluster</h1><p>The nodes, and the same checks as <code>lessor doctor</code>.</p></header>
+    <header class="page-header">
+      <h1>Cluster</h1>
+      <p>The nodes, and the same checks as <code>lessor doctor</code>.</p>
+    </header>
     ${card("nodes", "Nodes", whenLoaded(pollCluster(), nodesTable))}
-    ${card("doctor", "Doctor", whenLoaded(doctor, ({ findings }) => findingsTable(findings)), html`<span class="muted">${tally}</span>`)}
+    ${card(
+      "doctor",
+      "Doctor",
+      whenLoaded(doctor, ({ findings }) => findingsTable(findings)),
+      tally,
+    )}
   `;
   return { title: "Cluster", content };
 }

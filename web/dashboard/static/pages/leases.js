@@ -8,8 +8,16 @@ import { parsePath } from "../lib/paths.js";
 import { getParam } from "../lib/router.js";
 import { html, nothing } from "../lib/view.js";
 
-const MODES = [["write", "Write (exclusive)"], ["read", "Read (shared)"], ["count", "Semaphore units"], ["observe", "Observe"]];
-const STATES = [["held", "Held"], ["waiting", "Waiting"]];
+const MODES = [
+  ["write", "Write (exclusive)"],
+  ["read", "Read (shared)"],
+  ["count", "Semaphore units"],
+  ["observe", "Observe"],
+];
+const STATES = [
+  ["held", "Held"],
+  ["waiting", "Waiting"],
+];
 
 export function leasesPage() {
   const list = pagedList({

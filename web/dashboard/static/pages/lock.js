@@ -3,11 +3,19 @@ import { blockerChain } from "../components/blockers.js";
 import { showBreakDialog } from "../components/break-dialog.js";
 import { activityCharts } from "../components/charts.js";
 import { claimKey, DATA, EXPIRY, HELD_FOR, HOLDER, TOKEN } from "../components/lease-columns.js";
-import { card, whenLoaded } from "../components/panel.js";
+import { card, emptyState, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
 import { fillLevel, lockLink, modeBadge } from "../components/values.js";
 import { followEvents } from "../lib/events.js";
-import { formatCount, formatDuration, formatMode, formatNumber, formatOutcome, formatPath, formatTime } from "../lib/format.js";
+import {
+  formatCount,
+  formatDuration,
+  formatMode,
+  formatNumber,
+  formatOutcome,
+  formatPath,
+  formatTime,
+} from "../lib/format.js";
 import { pathsEqual, pathsOverlap } from "../lib/paths.js";
 import { poll } from "../lib/poll.js";
 import { getAllParams, getParam, urlWith } from "../lib/router.js";
@@ -23,18 +31,33 @@ export function lockPage() {
   const holders = details.data?.leases.filter((lease) => !lease.waiting) ?? [];
   const waiters = details.data?.leases.filter((lease) => lease.waiting) ?? [];
   const explained = Math.round(Number(getParam("why"))) || waiters[0]?.claim;
+  const explanation = explained
+    ? html`<div class="scrolls">${blockerChain(explained)}</div>`
+    : whenLoaded(details, () => emptyState("Nobody is waiting."));
   const content = html`
     <header class="page-header">
       <h1 id="name">${formatPath(lock.path)}</h1>
       <p>in namespace <a href=${pageUrl("leases", { namespace: lock.namespace })}>${lock.namespace}</a></p>
     </header>
     <div class="columns">
-      ${card("availability", "Availability", whenLoaded(details, (data) => availability(data, holders, waiters, lock)))}
-      ${explained ? card("why", "Why is it waiting?", blockerChain(explained)) : nothing}
+      ${card(
+        "availability",
+        "Availability",
+        whenLoaded(details, (data) => availability(data, holders, waiters, lock)),
+      )}
+      ${card("why", "Why is it waiting?", explanation)}
     </div>
     ${timelineCard(lock)}
-    ${card("holders", "Holders", whenLoaded(details, () => holdersTable(holders, lock)))}
-    ${card("waiters", "Waiters, in queue order", whenLoaded(details, () => waitersTable(waiters, lock, explained)))}
+    ${card(
+      "holders",
+      "Holders",
+      whenLoaded(details, () => holdersTable(holders, lock)),
+    )}
+    ${card(
+      "waiters",
+      "Waiters, in queue order",
+      whenLoaded(details, () => waitersTable(waiters, lock, explained)),
+    )}
     <div class="summary">${activityCharts(lock)}</div>
     ${card("history", "Events", eventsTable(followEvents(lockKey(lock))))}
   `;
@@ -52,7 +75,8 @@ function availability({ closed_for, lapsed, pins, semaphore }, holders, waiters,
   const notes = [
     waiters.length > 0 && `${formatCount(waiters.length, "waiter")} in the queue.`,
     pins.length > 0 && `Pinned by ${pins.join(", ")}, so its leases do not expire.`,
-    closed_for > 0 && `Unavailable for another ${formatDuration(closed_for)} because the last lease was lost (lock delay).`,
+    closed_for > 0 &&
+      `Unavailable for another ${formatDuration(closed_for)} because the last lease was lost (lock delay).`,
     lapsed && `${lapsed.holder} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`,
   ];
   const unheld = closed_for || waiters.length ? "The lock is not held." : "The lock is free.";
@@ -89,7 +113,9 @@ function othersColumn(lock) {
   const cell = (lease) => {
     const own = findResource(lease, lock).path;
     const others = lease.resources.filter(({ path }) => path !== own);
-    return others.length ? others.map(({ path }) => html`<div>${lockLink({ namespace: lease.namespace, path })}</div>`) : nothing;
+    return others.length
+      ? others.map(({ path }) => html`<div>${lockLink({ namespace: lease.namespace, path })}</div>`)
+      : nothing;
   };
   return { title: "Together with", cell };
 }
@@ -99,23 +125,35 @@ function claimsTable(columns, leases, lock, empty) {
   const allColumns = [HOLDER, modeColumn(lock), ...(hasOthers ? [othersColumn(lock)] : []), ...columns];
   return html`
     ${table({ columns: allColumns, rows: leases.slice(0, MAX_ROWS), key: claimKey, empty })}
-    ${leases.length > MAX_ROWS ? html`<p class="total">The first ${MAX_ROWS} of ${formatNumber(leases.length)}. ${searchLink(lock)}</p>` : nothing}
+    ${leases.length > MAX_ROWS ? truncationNote(leases.length, lock) : nothing}
   `;
 }
 
-function searchLink({ namespace, path }) {
-  return html`<a href=${pageUrl("leases", { namespace, search: path.join("/") })}>Search all of them</a>`;
+function truncationNote(total, { namespace, path }) {
+  const href = pageUrl("leases", { namespace, search: path.join("/") });
+  return html`<p class="total">The first ${MAX_ROWS} of ${formatNumber(total)}. <a href=${href}>See all</a></p>`;
 }
 
 function holdersTable(holders, lock) {
   const breakButton = (lease) => html`<button class="break" @click=${() => showBreakDialog(lease)}>Break…</button>`;
-  return claimsTable([HELD_FOR, EXPIRY, TOKEN, DATA, { title: "", type: "number", cell: breakButton }], holders, lock, "No holders.");
+  return claimsTable(
+    [HELD_FOR, EXPIRY, TOKEN, DATA, { title: "", type: "number", cell: breakButton }],
+    holders,
+    lock,
+    "No holders.",
+  );
 }
 
 function waitersTable(waiters, lock, explained) {
-  const whyLink = ({ claim }) =>
-    html`<a href=${urlWith({ why: claim })} aria-current=${claim === explained ? "true" : nothing}>Why is it waiting?</a>`;
-  return claimsTable([{ ...HELD_FOR, title: "Waiting for" }, DATA, { title: "", type: "number", cell: whyLink }], waiters, lock, "No waiters.");
+  const whyLink = ({ claim }) => html`
+    <a href=${urlWith({ why: claim })} aria-current=${claim === explained ? "true" : nothing}>Why is it waiting?</a>
+  `;
+  return claimsTable(
+    [{ ...HELD_FOR, title: "Waiting for" }, DATA, { title: "", type: "number", cell: whyLink }],
+    waiters,
+    lock,
+    "No waiters.",
+  );
 }
 
 function eventsTable({ events, hasGaps }) {
@@ -126,5 +164,6 @@ function eventsTable({ events, hasGaps }) {
     TOKEN,
   ];
   const empty = hasGaps ? "No events in the retained history." : "No events yet.";
-  return html`<div class="scrolls" tabindex="0">${table({ columns, rows: events, key: (event) => event.revision, empty })}</div>`;
+  const content = table({ columns, rows: events, key: (event) => event.revision, empty });
+  return html`<div class="scrolls" tabindex="0">${content}</div>`;
 }

@@ -18,8 +18,18 @@ const link = (page, { name }, text) => html`<a href=${pageUrl(page, { namespace:
 
 const COLUMNS = [
   { title: "Name", sort: "name", cell: (row) => link("leases", row, row.name) },
-  { title: "Held and waiting", type: "number", sort: "-claims", cell: (row) => link("leases", row, formatNumber(row.claims)) },
-  { title: "Sessions", type: "number", sort: "-sessions", cell: (row) => link("sessions", row, formatNumber(row.sessions)) },
+  {
+    title: "Held and waiting",
+    type: "number",
+    sort: "-claims",
+    cell: (row) => link("leases", row, formatNumber(row.claims)),
+  },
+  {
+    title: "Sessions",
+    type: "number",
+    sort: "-sessions",
+    cell: (row) => link("sessions", row, formatNumber(row.sessions)),
+  },
   { title: "Lifetime", cell: (row) => (row.created ? "until dropped" : "while in use") },
   { title: "Settings", type: "wide", cell: describeSettings },
 ];
@@ -37,6 +47,8 @@ export function namespacesPage() {
 }
 
 function describeSettings({ settings }) {
-  const parts = SETTINGS.filter(([key]) => settings[key]).map(([key, label, format]) => `${label} ${format(settings[key])}`);
+  const parts = SETTINGS.filter(([key]) => settings[key]).map(
+    ([key, label, format]) => `${label} ${format(settings[key])}`,
+  );
   return parts.join(", ") || html`<span class="muted">defaults</span>`;
 }

@@ -21,21 +21,25 @@ const MAX_BLOCKERS_PER_CHAIN = 3;
 const WAITERS_FETCHED = 50;
 
 export function overviewPage() {
-  const cluster = pollCluster();
   const overview = poll("overview");
+  const allWaiters = html`<a href="leases?state=waiting&sort=age">All waiters</a>`;
+  const allLeases = html`<a href="leases?state=held&sort=age">All leases</a>`;
   const content = html`
     <h1 class="visually-hidden">Overview</h1>
-    ${conditionsCard(cluster.data?.conditions ?? [])}
-    <div class="summary">${card("totals", "Right now", whenLoaded(overview, (data) => totals(data, cluster.data)))}${activityCharts({})}</div>
+    ${conditionsCard(pollCluster().data?.conditions ?? [])}
+    <div class="summary">
+      ${card("totals", "Right now", whenLoaded(overview, totals))}
+      ${activityCharts({})}
+    </div>
     <div class="with-sidebar">
       ${timelineCard({})}
       <div class="rows">
-        ${card("why", "Why is it waiting?", whenLoaded(overview, longestWaits), html`<a href="leases?state=waiting&sort=age">All waiters</a>`)}
-        ${card("losses", "Recent losses", whenLoaded(pollTimeline({}), losses), html`<span class="muted">${describeRange()}</span>`)}
+        ${card("why", "Why is it waiting?", whenLoaded(overview, longestWaits), allWaiters)}
+        ${card("losses", "Recent losses", whenLoaded(pollTimeline({}), losses), describeRange())}
       </div>
     </div>
     <div class="columns">
-      ${card("oldest", "Oldest leases", whenLoaded(overview, oldestLeases), html`<a href="leases?state=held&sort=age">All leases</a>`)}
+      ${card("oldest", "Oldest leases", whenLoaded(overview, oldestLeases), allLeases)}
       ${card("queues", "Longest queues", whenLoaded(overview, longestQueues))}
     </div>
   `;
@@ -48,7 +52,8 @@ function conditionsCard(conditions) {
   return card("conditions", "Needs attention", findingsTable(findings), html`<a href="cluster">Cluster</a>`);
 }
 
-function totals({ held, waiting }, cluster) {
+function totals({ held, waiting }) {
+  const cluster = pollCluster().data;
   const nodesUp = cluster ? `${cluster.nodes.filter((node) => !node.error).length}/${cluster.nodes.length}` : "–";
   return html`
     <div class="totals">
@@ -86,7 +91,7 @@ function longestQueues({ queues }) {
 function losses({ markers }) {
   // A lease on several names has a marker in each of their lanes.
   const byToken = new Map(markers.filter((marker) => marker.token).map((loss) => [loss.token, loss]));
-  if (!byToken.size) return emptyState("No lease expired or was broken in this time range.");
+  if (!byToken.size) return emptyState("No losses are recorded for this time range.");
   const renderLoss = (loss) => html`
     <li>
       <time>${formatTime(loss.time_ms)}</time>

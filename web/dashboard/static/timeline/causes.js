@@ -8,9 +8,14 @@ const overlapMs = (a, b) => Math.min(a.end, b.end) - Math.max(a.start, b.start);
  * Each is returned as { hold, durationMs }, longest first.
  */
 export function findBlockingHolds(wait, lanes) {
-  const bars = lanes.flatMap((lane) => lane.items).filter((item) => !item.isMarker && item.namespace === wait.namespace);
+  const bars = lanes
+    .flatMap((lane) => lane.items)
+    .filter((item) => !item.isMarker && item.namespace === wait.namespace);
   const concurrent = bars.filter((bar) => overlapMs(bar, wait) > 0);
-  const waits = Map.groupBy(concurrent.filter((bar) => bar.kind === "wait"), (bar) => bar.claim);
+  const waits = Map.groupBy(
+    concurrent.filter((bar) => bar.kind === "wait"),
+    (bar) => bar.claim,
+  );
   const waitingClaims = new Set([wait.claim]);
   const holds = new Map();
   // Iterating over a set also visits the entries that are added along the way.

@@ -112,7 +112,8 @@ export class TimelineController {
     const { lane, item } = this.#find(this.selectedKey) ?? {};
     const target = lanes[lane ? lanes.indexOf(lane) + direction : 0];
     const distance = ({ start }) => Math.abs(start - (item?.start ?? this.now));
-    if (target) this.select(target.items.reduce((best, other) => (distance(other) < distance(best) ? other : best)).key);
+    if (target)
+      this.select(target.items.reduce((best, other) => (distance(other) < distance(best) ? other : best)).key);
   }
 
   #zoomAtSelection(factor) {

@@ -13,7 +13,8 @@ const MAX_HOLDERS_LISTED = 4;
 export function describeItem(item) {
   if (item.kind === "leader_changed") return `Node ${item.node} became the leader`;
   const name = formatPath(item.path);
-  if (item.isMarker) return `The lease of ${item.holder} on ${name} ${item.kind === "broken" ? "was broken" : "expired"}`;
+  if (item.isMarker)
+    return `The lease of ${item.holder} on ${name} ${item.kind === "broken" ? "was broken" : "expired"}`;
   const duration = formatDuration((item.end - item.start) / 1000);
   const isOpen = item.end_ms === null;
   if (item.kind === "hold") return `${item.holder} ${isOpen ? "has held" : "held"} ${name} for ${duration}`;
@@ -32,7 +33,11 @@ export function itemUrl(item) {
 
 export function renderDetails(item, lanes) {
   const rows = item.isMarker
-    ? [["Time", formatTime(item.start)], ["Token", item.token], ["Reason", item.why]]
+    ? [
+        ["Time", formatTime(item.start)],
+        ["Token", item.token],
+        ["Reason", item.why],
+      ]
     : [
         ["Mode", modeBadge(item)],
         ["Token", item.token],
@@ -51,8 +56,9 @@ export function renderDetails(item, lanes) {
 function listBlockingHolds(wait, lanes) {
   const holds = findBlockingHolds(wait, lanes);
   if (!holds.length) return null;
-  const renderHold = ({ hold, durationMs }) =>
-    html`<div><bdi>${hold.holder}</bdi> on <bdi>${formatPath(hold.path)}</bdi>, ${formatDuration(durationMs / 1000)}</div>`;
+  const renderHold = ({ hold, durationMs }) => html`
+    <div><bdi>${hold.holder}</bdi> on <bdi>${formatPath(hold.path)}</bdi>, ${formatDuration(durationMs / 1000)}</div>
+  `;
   const rest = holds.length - MAX_HOLDERS_LISTED;
   return [...holds.slice(0, MAX_HOLDERS_LISTED).map(renderHold), rest > 0 ? `and ${rest} more` : nothing];
 }

@@ -24,7 +24,11 @@ export function renderLane(lane, range, timeline, active) {
       </div>
       <div class="track" .style=${`min-height: ${height}px`}>
         ${omittedArea(lane.lock, range)}
-        ${repeat(lane.items, (item) => item.key, (item) => renderItem(item, lane, range, timeline, active))}
+        ${repeat(
+          lane.items,
+          (item) => item.key,
+          (item) => renderItem(item, lane, range, timeline, active),
+        )}
         ${lane.items.includes(active) ? tooltip(active, lane, range, timeline) : nothing}
       </div>
     </div>
@@ -45,7 +49,8 @@ function describeLane({ items, holdRows, overflow }) {
 function omittedArea(lock, range) {
   if (!lock?.omitted) return nothing;
   const text = `${formatNumber(lock.omitted)} more; zoom in to see them`;
-  return html`<div class="omitted" title=${text} .style=${`width: ${toPercent(lock.omitted_until_ms, range)}%`}>${text}</div>`;
+  const width = toPercent(lock.omitted_until_ms, range);
+  return html`<div class="omitted" title=${text} .style=${`width: ${width}%`}>${text}</div>`;
 }
 
 function getTop(item, lane) {
@@ -69,20 +74,26 @@ function renderItem(item, lane, range, timeline, active) {
       role="img" aria-label=${describeItem(item)} .style=${`left: ${left}%; top: ${getTop(item, lane)}px; ${width}`}
       @pointerenter=${() => timeline.hover(item.key)} @pointerleave=${() => timeline.hover(null)}
     >${item.isMarker ? MARKER_SYMBOLS[item.kind] : barLabel(item)}</div>
-    ${item.kind === "leader_changed" ? html`<span class="marker-label" .style=${`left: ${left}%`}>node ${item.node}</span>` : nothing}
+    ${item.kind === "leader_changed" ? leaderLabel(item, left) : nothing}
   `;
+}
+
+function leaderLabel({ node }, left) {
+  return html`<span class="marker-label" .style=${`left: ${left}%`}>node ${node}</span>`;
 }
 
 function barLabel(bar) {
   if (bar.kind === "wait") return nothing;
-  return html`<div>${bar.mode === "write" ? nothing : html`<b>${formatMode(bar)}</b> `}<span>${bar.holder}</span></div>`;
+  const mode = bar.mode === "write" ? nothing : html`<b>${formatMode(bar)}</b> `;
+  return html`<div>${mode}<span>${bar.holder}</span></div>`;
 }
 
 function tooltip(item, lane, range, timeline) {
   const centre = (toPercent(item.start, range) + toPercent(item.end, range)) / 2;
   const top = getTop(item, lane) + (item.kind === "wait" ? WAIT_ROW_PX : HOLD_ROW_PX);
   return html`
-    <div class="tooltip ${item.key === timeline.selectedKey ? "pinned" : ""}" role="tooltip" .style=${`--centre: ${centre}%; top: ${top}px`}>
+    <div class="tooltip ${item.key === timeline.selectedKey ? "pinned" : ""}" role="tooltip"
+      .style=${`--centre: ${centre}%; top: ${top}px`}>
       ${renderDetails(item, timeline.lanes)}
     </div>
   `;

@@ -12,11 +12,18 @@ export function layOut(data, range, maxRows, previousLanes) {
   const previousRows = new Map(previousLanes.flatMap((lane) => lane.items.map((item) => [item.key, item.row])));
   const isVisible = (item) => item.end >= range.start && item.start <= range.end;
   const markers = Map.groupBy(data.markers, (marker) => (marker.path ? lockKey(marker) : LEADER_LANE));
-  const getMarkers = (laneKey) => (markers.get(laneKey) ?? []).map((marker) => toMarker(marker, laneKey)).filter(isVisible);
+  const getMarkers = (laneKey) =>
+    (markers.get(laneKey) ?? []).map((marker) => toMarker(marker, laneKey)).filter(isVisible);
   const lanes = data.lanes.map((lock) => {
     const key = lockKey(lock);
     const bars = lock.intervals.map((interval) => toBar(interval, lock, data.now_ms)).filter(isVisible);
-    const [holds, waits] = ["hold", "wait"].map((kind) => stack(bars.filter((bar) => bar.kind === kind), maxRows, previousRows));
+    const [holds, waits] = ["hold", "wait"].map((kind) =>
+      stack(
+        bars.filter((bar) => bar.kind === kind),
+        maxRows,
+        previousRows,
+      ),
+    );
     const items = [...holds.bars, ...waits.bars, ...getMarkers(key)].sort((a, b) => a.start - b.start);
     const overflow = bars.length - holds.bars.length - waits.bars.length;
     return { key, lock, items, overflow, holdRows: Math.max(1, holds.rows), waitRows: waits.rows };
@@ -28,7 +35,14 @@ export function layOut(data, range, maxRows, previousLanes) {
 
 function toBar(interval, lock, now) {
   const key = `${interval.kind} ${interval.claim} ${interval.holder} ${lockKey(lock)}`;
-  return { ...interval, key, namespace: lock.namespace, path: lock.path, start: interval.start_ms, end: interval.end_ms ?? now };
+  return {
+    ...interval,
+    key,
+    namespace: lock.namespace,
+    path: lock.path,
+    start: interval.start_ms,
+    end: interval.end_ms ?? now,
+  };
 }
 
 function toMarker(marker, laneKey) {

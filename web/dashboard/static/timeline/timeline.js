@@ -32,7 +32,12 @@ export function timelineCard(scope) {
   const timeline = retain(`timeline ${buildQuery(scope)}`, () => new TimelineController());
   timeline.now = history.data?.now_ms ?? 0;
   const content = whenLoaded(history, (data) => renderTimeline(data, timeline, scope));
-  return card("timeline", "Timeline", content, html`<div class="toolbar">${toolbar(timeline)}</div>`);
+  return card(
+    "timeline",
+    "Timeline",
+    content,
+    html`<div class="toolbar">${toolbar(timeline, Boolean(history.error))}</div>`,
+  );
 }
 
 function getLaneLimit() {
@@ -44,7 +49,12 @@ function renderTimeline(data, timeline, scope) {
   // The server ranks names by how eventful they are. That order keeps changing, so sort them to keep them in place.
   const pinned = scope.path ? 1 : 0;
   const sorted = [...data.lanes.slice(0, pinned), ...data.lanes.slice(pinned).sort(compareLanes)];
-  timeline.lanes = layOut({ ...data, lanes: sorted }, range, MAX_ROWS[scope.path ? "name" : "overview"], timeline.lanes);
+  timeline.lanes = layOut(
+    { ...data, lanes: sorted },
+    range,
+    MAX_ROWS[scope.path ? "name" : "overview"],
+    timeline.lanes,
+  );
   const active = timeline.activeItem;
   const ticks = getTicks(range, MAX_TICKS[narrowWindow.matches ? "narrow" : "wide"]);
   const at = (time) => `left: ${toPercent(time, range)}%`;
@@ -59,8 +69,12 @@ function renderTimeline(data, timeline, scope) {
         ${ticks.map(({ time, label }) => html`<div class="tick" .style=${at(time)}><span>${label}</span></div>`)}
         ${leaderChanges.map(({ start }) => html`<div class="leader-line" .style=${at(start)}></div>`)}
       </div>
-      ${repeat(timeline.lanes, (lane) => lane.key, (lane) => renderLane(lane, range, timeline, active))}
-      ${data.lanes.length ? nothing : emptyState("Nothing was held or waited for in this time range.")}
+      ${repeat(
+        timeline.lanes,
+        (lane) => lane.key,
+        (lane) => renderLane(lane, range, timeline, active),
+      )}
+      ${data.lanes.length ? nothing : emptyState("No holds or waits are recorded for this time range.")}
     </div>
     ${footer(data, range)}
   `;
@@ -72,8 +86,9 @@ function compareLanes(a, b) {
 }
 
 function forgottenArea({ history_start_ms }, range) {
-  if (history_start_ms === null || history_start_ms <= range.start) return nothing;
-  return html`<div class="forgotten" .style=${`width: ${toPercent(history_start_ms, range)}%`}><span>no history</span></div>`;
+  if (history_start_ms <= range.start) return nothing;
+  const width = toPercent(history_start_ms, range);
+  return html`<div class="forgotten" .style=${`width: ${width}%`}><span>no history</span></div>`;
 }
 
 function footer({ history_start_ms, more_lanes }, range) {
@@ -91,12 +106,13 @@ function footer({ history_start_ms, more_lanes }, range) {
     </ul>
     <p class="timeline-note">
       ${formatTime(range.start)} to ${range.isLive ? "now" : formatTime(range.end)}, local time.
-      ${history_start_ms === null ? "The history is complete." : `The retained history begins at ${formatTime(history_start_ms)}.`}
-      ${more_lanes ? html`Only the ${limit} most eventful names are shown. ${limit < MAX_LANES ? moreLink : nothing}` : nothing}
+      The retained history begins at ${formatTime(history_start_ms)}.
+      ${more_lanes ? `Only the ${limit} most eventful names are shown.` : nothing}
+      ${more_lanes && limit < MAX_LANES ? moreLink : nothing}
     </p>
     <p id="timeline-help" class="timeline-note">
-      Drag to pan, <kbd>Ctrl</kbd> + scroll to zoom. Keys: arrows select, <kbd>Shift</kbd> + arrows pan, <kbd>+</kbd> <kbd>−</kbd> zoom,
-      <kbd>Enter</kbd> opens, <kbd>End</kbd> goes live.
+      Drag to pan, <kbd>Ctrl</kbd> + scroll to zoom. Keys: arrows select, <kbd>Shift</kbd> + arrows pan,
+      <kbd>+</kbd> <kbd>−</kbd> zoom, <kbd>Enter</kbd> opens, <kbd>End</kbd> goes live.
     </p>
   `;
 }

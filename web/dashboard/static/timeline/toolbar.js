@@ -8,14 +8,19 @@ import { freeze, getRange, goLive, liveParams, moveTo, pan, zoom } from "./range
 
 const PRESETS_S = [120, 300, 3600, 43_200];
 
-export function toolbar(timeline) {
+export function toolbar(timeline, isOffline) {
   const { span, isLive } = getRange();
   const button = (label, symbol, onClick) =>
-    html`<button class="icon" aria-label=${label} title=${label} ?disabled=${!timeline.now} @click=${onClick}>${symbol}</button>`;
+    html`
+    <button class="icon" aria-label=${label} title=${label} ?disabled=${!timeline.now} @click=${onClick}>
+      ${symbol}
+    </button>
+  `;
   const preset = (seconds) => html`
     <a class="button" href=${urlWith(liveParams(seconds * 1000))} data-in-place
       aria-current=${isLive && span === seconds * 1000 ? "true" : nothing}>${formatDuration(seconds)}</a>
   `;
+  const state = isLive ? (isOffline ? "Offline" : "Live") : "Paused";
   const toggleLive = () => (isLive ? freeze(timeline.now - span, span) : goLive());
   return html`
     <div class="button-group" role="group" aria-label="Time range">
@@ -28,15 +33,16 @@ export function toolbar(timeline) {
       ${button("Zoom in", "+", () => zoom(1 / ZOOM_STEP, timeline.now))}
       ${button("Later", "›", () => pan(PAN_STEP, timeline.now))}
     </div>
-    <button id="live" ?disabled=${isLive && !timeline.now} class=${isLive ? "is-live" : nothing} @click=${toggleLive}
-      title=${isLive ? "Stop following the present" : "Follow the present"}>${isLive ? "Live" : "Paused"}</button>
+    <button id="live" ?disabled=${isLive && !timeline.now} class=${state.toLowerCase()} @click=${toggleLive}
+      title=${isLive ? "Stop following the present" : "Follow the present"}>${state}</button>
   `;
 }
 
 function showRangeDialog(now) {
   const { start, end } = getRange(now);
-  const field = (name, label, time) =>
-    html`<label>${label} <input name=${name} type="datetime-local" step="1" value=${toInputValue(time)} required></label>`;
+  const field = (name, label, time) => html`
+    <label>${label} <input name=${name} type="datetime-local" step="1" value=${toInputValue(time)} required></label>
+  `;
   showDialog({
     id: "range",
     title: "Go to a time range",
