@@ -15,6 +15,7 @@ from lessor.core import limits
 from lessor.core.errors import BadRequest
 from lessor.web import make_app
 from lessor.web.auth import TOKEN_ENV_VAR, Authenticator, read_token, validate_token
+from lessor.web.dashboard.pages import PAGES
 
 from .browser import CHROMIUM, launch_browser
 from .conftest import WebClient, run_app
@@ -40,7 +41,7 @@ def test_every_endpoint_requires_the_token(protected: WebClient, service: str) -
     endpoints = [
         (method, route.path.replace("{token:int}", "1"))
         for route in routes
-        if isinstance(route, Route) and not route.path.startswith("/static/") and route.path not in ("/", "/lock")
+        if isinstance(route, Route) and not route.path.startswith("/static/") and route.path not in PAGES
         for method in route.methods or ()
     ]
     assert len(endpoints) > 10
@@ -57,7 +58,7 @@ def test_every_endpoint_requires_the_token(protected: WebClient, service: str) -
 
 def test_the_token_authenticates_http_and_websocket_requests(protected: WebClient) -> None:
     status, _, body = protected.request("GET", "/api/leases", headers=BEARER)
-    assert (status, body) == (200, b'{"leases":[],"total":0}')
+    assert (status, body) == (200, b'{"leases":[],"total":0,"next":null}')
     with protected.websocket(additional_headers=BEARER) as client:
         client.send('{"action": "lock", "resources": [{"type": "write", "path": ["x"]}]}')
         assert '"acquired"' in str(client.recv(timeout=60))
@@ -76,7 +77,7 @@ def test_an_incorrect_token_is_rejected(protected: WebClient, authorization: str
 
 def test_login_sets_an_httponly_cookie(protected: WebClient) -> None:
     assert (
-        protected.request("GET", "/")[0] == protected.request("GET", "/static/common.js")[0] == 200
+        protected.request("GET", "/")[0] == protected.request("GET", "/static/main.js")[0] == 200
     )  # static files are public
     for invalid, expected in (
         ({"token": "t0ken-of-others-too"}, 401),

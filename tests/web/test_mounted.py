@@ -25,7 +25,7 @@ def test_the_application_can_be_mounted_in_another_one(service: str) -> None:
     thread.start()
     try:
         until(lambda: server.started or not thread.is_alive(), "the web server has started")
-        for path in ("/locks/", "/locks/static/common.js", "/locks/api/nodes"):
+        for path in ("/locks/", "/locks/static/main.js", "/locks/api/nodes"):
             assert WebClient(port).request("GET", path)[0] == 200
         with WebClient(port).websocket(path="/locks/v1") as client:
             client.send('{"action": "lock", "resources": [{"type": "write", "path": ["mounted"]}]}')
