@@ -23,6 +23,8 @@ def add_label(description: str, holder: str, host: str) -> str:
     >>> add_label("nightly report", "cron", "web-1")
     'nightly report [holder=cron host=web-1]'
     """
+    if split_label(description).host:  # the program has supplied its own label
+        return description
     host = re.sub(r"[^\w.-]", "_", host, flags=re.ASCII)
     labelled = f"{description}{' ' if description else ''}[holder={holder} host={host}]"
     return labelled if len(labelled.encode()) <= limits.DESCRIPTION_BYTES_MAX else description
