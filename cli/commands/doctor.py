@@ -19,7 +19,8 @@ SUMMARY = "Diagnose a cluster from this machine and suggest fixes."
 NOTES = """
 Shows the conditions that the nodes report (docs/conditions.md), and checks that the endpoints resolve, respond, belong
 to the same cluster and agree on a leader, and that the nodes can reach each other on all ports. Also checks releases,
-clocks, disks and file descriptors. Members missing from --endpoints are contacted at their --cluster addresses.
+clocks, disks, file descriptors, and that --strict-namespaces matches. Members missing from --endpoints are contacted
+at their --cluster addresses.
 
 Each line gives a finding, its cause and the fix:
 

@@ -1,4 +1,4 @@
-"""Checks leadership, peer connections, releases and replication lag."""
+"""Checks leadership, peer connections, releases, settings and replication lag."""
 
 from typing import Final
 
@@ -78,6 +78,19 @@ def check_releases(cluster: ProbedCluster) -> list[Finding]:
     (release,) = nodes_by_release
     versions = " and ".join(map(str, sorted({status.state_version for status in statuses.values()})))
     return [Finding(GOOD, "releases", f"all nodes are running release {release} with state version {versions}")]
+
+
+def check_settings(cluster: ProbedCluster) -> list[Finding]:
+    """Report members that disagree on `--strict-namespaces`. Nodes that do not report the setting are ignored."""
+    settings = {node_id: status.counter("strict_namespaces", -1) for node_id, status in cluster.statuses.items()}
+    strict, lenient = ([node_id for node_id in settings if settings[node_id] == value] for value in (1, 0))
+    if not strict or not lenient:
+        return []
+    text = (
+        f"--strict-namespaces is set on {format_nodes(strict)} but not on {format_nodes(lenient)}, so whether clients "
+        "can use a namespace that was never created depends on which node is the leader"
+    )
+    return [Finding(FAULT, "settings", text, "set it on all nodes or on none, and restart them one at a time")]
 
 
 def check_progress(cluster: ProbedCluster) -> list[Finding]:

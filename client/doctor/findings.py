@@ -68,6 +68,7 @@ CHECKS: Final[tuple[Callable[[ProbedCluster], list[Finding]], ...]] = (
     consensus.check_peers,
     connectivity.check_feeds,
     consensus.check_releases,
+    consensus.check_settings,
     consensus.check_progress,
     hosts.check_clocks,
     hosts.check_disks,

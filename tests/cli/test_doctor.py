@@ -14,7 +14,7 @@ from lessor.cli import exit_codes
 from lessor.client.doctor import consensus
 from lessor.client.doctor.findings import run_checks
 from lessor.client.doctor.model import GOOD, Finding, ProbeResult
-from lessor.client.status import UNREACHABLE_ERROR, NodeStatus
+from lessor.client.status import UNREACHABLE_ERROR, NodeStatus, query_status
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.diagnostics.conditions import FAULT, WARNING
@@ -386,3 +386,19 @@ def test_doctor_changes_nothing(service: str, client: lessor.Client, doctor: Cal
     before = client.revision()
     doctor(service)
     assert client.revision() == before
+
+
+def test_a_mismatch_in_strict_namespaces_is_a_fault() -> None:
+    def reporting(node: int, strict: int) -> StatusResponse:
+        return status(node, counters=(*status(node).counters, Counter("strict_namespaces", strict)))
+
+    mixed = probe(reporting(1, 0), reporting(2, 1), reporting(3, 0))
+    expect_problem(mixed, FAULT, "settings", "set on node 2 but not on nodes 1 and 3")
+    assert problems(probe(reporting(1, 1), reporting(2, 1), status(3))) == [], "an older node does not report it"
+
+
+@pytest.mark.parametrize("strict", [False, True])
+def test_a_node_reports_whether_its_namespaces_are_strict(*, strict: bool) -> None:
+    with lessor.embedded(strict_namespaces=strict) as node:
+        (response,) = query_status([node.endpoints], 60).responses
+    assert response.counter("strict_namespaces", -1) == strict
