@@ -81,14 +81,29 @@ def confirm(client: LeaseValidator, name: Name, token: int, newest: int) -> None
         return
     else:
         held = ", ".join(map(_describe, lease.resources))
-        reason = f"was granted for {held}, which is not an exclusive lock on {lock!r}"
+        reason = f"was granted for {held}, which is not an exclusive lock on {lock!r}{_suggest_path(lease, lock)}"
     raise TokenNotHeld(to_row_name(name), token, newest, reason)
 
 
-def to_row_name(name: Name) -> str:
-    """Join a path with slashes, like `Lease.name`. Any other value is left for validation to accept or reject."""
-    is_path = isinstance(name, tuple) and all(isinstance(segment, str) for segment in name)
-    return "/".join(name) if is_path else name  # type: ignore[return-value]
+def to_row_name(name: object) -> str:
+    """Join a path with slashes, like `Lease.name`. Raise `BadRequest` if `name` is neither a string nor a path."""
+    if isinstance(name, str):
+        return name
+    if not isinstance(name, tuple):
+        raise BadRequest(f"name must be a string, or a tuple of strings for a path, got {type(name).__name__}")
+    for segment in name:
+        if not isinstance(segment, str):
+            raise BadRequest(f"each segment of a path must be a string, got {segment!r:.80}; convert it with str()")
+    return "/".join(name)
+
+
+def _suggest_path(lease: HeldLease, lock: Name) -> str:
+    """Return a hint if `lock` is a string that spells a path that the lease covers."""
+    if isinstance(lock, str):
+        path = tuple(lock.removeprefix("/").split("/"))
+        if any(_is_exclusive_lock_on(resource, path) for resource in lease.resources):
+            return f"; a string is not split at slashes, so pass {path!r} if you mean that path"
+    return ""
 
 
 def _is_exclusive_lock_on(resource: Resource, lock: Name) -> bool:

@@ -136,8 +136,9 @@ class SqlGuard:
                 `TokenNotHeld` or `PoisonedFence`.
             GuardBusy: the service did not confirm the token within the client's `request_timeout`.
             NoTransaction: the connection is in autocommit mode.
-            BadRequest: the name or the token is invalid.
+            BadRequest: the name or the token is invalid, or the connection is to another kind of database.
         """
+        _check_driver(connection, self._dialect)
         if self._client is not None:
             self._admit_confirmed(self._client, connection, name, token, allow_older=False)
             return
@@ -149,17 +150,18 @@ class SqlGuard:
     def transaction(self, connection: DbApiConnection, name: Name, token: int) -> Iterator[Any]:
         """Check the token, yield a cursor for the protected writes, and commit. Roll back on error.
 
-        With `confirm_with`, the token is checked again just before the commit.
+        The token is checked again just before the commit. Do not commit inside the block: that cannot be undone, and
+        it unlocks the fence row until that second check.
 
         Raises:
             StaleToken, GuardBusy, NoTransaction, BadRequest: see `admit`. The transaction is rolled back.
         """
-        with _commit_or_roll_back(connection):
+        with _implicit_transactions(connection, self._dialect), _commit_or_roll_back(connection):
             self.admit(connection, name, token)
             with closing(connection.cursor()) as cursor:
                 yield cursor
-            if self._client is not None:
-                self.admit(connection, name, token)
+            # The lease may have ended. Or the block has committed, and its later writes are in a new transaction.
+            self.admit(connection, name, token)
 
     def repair(self, connection: DbApiConnection, name: Name, token: int) -> None:
         """Replace the recorded token with the current holder's, even if that is lower, and commit.
@@ -174,6 +176,7 @@ class SqlGuard:
             raise BadRequest(
                 "repair must confirm the token with the service; create the guard with confirm_with=client"
             )
+        _check_driver(connection, self._dialect)
         with _commit_or_roll_back(connection):
             self._admit_confirmed(self._client, connection, name, token, allow_older=True)
 
@@ -238,6 +241,35 @@ def _commit_or_roll_back(connection: DbApiConnection) -> Iterator[None]:
     except BaseException:
         connection.rollback()
         raise
+
+
+@contextmanager
+def _implicit_transactions(connection: Any, dialect: Dialect) -> Iterator[None]:
+    """Make sqlite3 begin a transaction before a write, which it does not do with `isolation_level=None`."""
+    uses_isolation_level = dialect == "sqlite" and not isinstance(getattr(connection, "autocommit", None), bool)
+    if not uses_isolation_level or getattr(connection, "isolation_level", "") is not None:
+        yield
+        return
+    connection.isolation_level = "IMMEDIATE"
+    try:
+        yield
+    finally:
+        if not connection.in_transaction:  # if the rollback has failed, this assignment would commit
+            connection.isolation_level = None
+
+
+def _check_driver(connection: object, dialect: Dialect) -> None:
+    """Reject a connection that is clearly not to the guard's kind of database."""
+    driver = type(connection)
+    if dialect == "sqlite" and not hasattr(connection, "in_transaction"):
+        expected, alternative = "SQLite", "for PostgreSQL, use SqlGuard.postgresql()"
+    elif dialect == "postgresql" and any(base.__module__ == "sqlite3" for base in driver.__mro__):
+        expected, alternative = "PostgreSQL", "for SQLite, use SqlGuard.sqlite()"
+    else:
+        return
+    raise BadRequest(
+        f"this guard needs a connection to {expected}, got {driver.__module__}.{driver.__name__}; {alternative}"
+    )
 
 
 def _abort(connection: Any, dialect: Dialect) -> None:

@@ -254,6 +254,28 @@ def test_the_fence_row_is_locked_during_each_confirmation(db: Database, client: 
     assert locked == [True] * 4
 
 
+@pytest.mark.parametrize("confirms", [False, True])
+@pytest.mark.parametrize(
+    ("db", "mode"),
+    [("sqlite", {}), ("sqlite", {"isolation_level": None}), pytest.param("postgresql", {}, marks=pytest.mark.deep)],
+    indirect=["db"],
+)
+def test_writes_after_a_commit_inside_the_block_are_checked(
+    db: Database, client: lessor.Client, mode: dict[str, Any], *, confirms: bool
+) -> None:
+    guard, connection = db.make_guard(confirm_with=client if confirms else None), db.connect(**mode)
+    isolation_level, first = connection.isolation_level, client.acquire("job")
+    with pytest.raises(StaleToken), guard.transaction(connection, "job", first.token) as cursor:  # noqa: PT012
+        append(cursor, first.token)
+        connection.commit()
+        first.release()
+        second = client.acquire("job")
+        db.write(guard, second.token)
+        append(cursor, first.token)
+    assert db.log() == [first.token, second.token]
+    assert connection.isolation_level == isolation_level
+
+
 def test_a_commit_after_the_lease_ended_comes_before_the_successor(
     db: Database, guard: SqlGuard, client: lessor.Client
 ) -> None:
@@ -435,6 +457,29 @@ def test_each_paramstyle_works(db: Database, client: lessor.Client, style: Any) 
     guard.admit(connection, "job", token)
     connection.commit()
     assert db.fences() == {"job": token}
+
+
+@on_sqlite
+@pytest.mark.parametrize(
+    ("name", "error", "message"),
+    [
+        (("users", 42), lessor.BadRequest, "each segment of a path must be a string, got 42"),
+        (["users", "42"], lessor.BadRequest, "a tuple of strings for a path, got list"),
+        ("/users/42", TokenNotHeld, r"pass \('users', '42'\) if you mean that path"),
+    ],
+)
+def test_a_miswritten_path_is_explained(
+    db: Database, guard: SqlGuard, client: lessor.Client, name: Any, error: type[Exception], message: str
+) -> None:
+    with pytest.raises(error, match=message):
+        db.write(guard, client.acquire(("users", "42")).token, name)
+
+
+def test_a_guard_for_the_other_database_is_explained(db: Database, client: lessor.Client) -> None:
+    make_guard = SqlGuard.postgresql if db.dialect == "sqlite" else SqlGuard.sqlite
+    for guard in (make_guard(), make_guard(confirm_with=client)):
+        with pytest.raises(lessor.BadRequest, match=rf"use SqlGuard\.{db.dialect}\(\)"):
+            db.write(guard, 1)
 
 
 def test_only_a_blocking_client_is_accepted(service: Embedded) -> None:
