@@ -92,6 +92,12 @@ class CustomStore:
             )
         if not matches:
             names = ", ".join(sorted(installed.names)) or "none"
+            module, _, factory = self.name.rpartition(".")
+            if factory != "py" and _STORE_NAME.fullmatch(f"{module}:{factory}"):
+                raise BadRequest(
+                    f"did you mean {module}:{factory}, with a colon? No store named {self.name!r} is installed "
+                    f"(installed: {names})"
+                )
             raise BadRequest(
                 f"no store named {self.name!r} is installed (installed: {names}); install its package, name it as "
                 "module:factory, give a postgresql:// URL, or omit --store to use SQLite"
@@ -99,8 +105,8 @@ class CustomStore:
         return matches.popitem()[1]
 
     def describe_error(self, error: BaseException) -> str:
-        """Format an exception from the user's code on one line, with option values replaced by their names."""
-        secrets = {value: f"<{key}>" for key, value in self.options.items() if value}
+        """Format an exception from the user's code on one line, with the values of options hidden."""
+        secrets = {value: f"<hidden value of {key}>" for key, value in self.options.items() if value}
         for value in self.options.values():
             if match := _URL_PASSWORD.search(value):
                 secrets |= dict.fromkeys((match[1], unquote(match[1])), "***")

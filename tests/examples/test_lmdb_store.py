@@ -135,7 +135,11 @@ def test_operator_commands_work(cluster: LocalCluster, run: Run, tmp_path: Path)
     ("spec", "code", "message"),
     [
         ("lmdb_stor:LmdbStore?path=geheim", exit_codes.USAGE, "No module named 'lmdb_stor'"),
-        ("lmdb_store:LmdbStore?size_gib=geheim", exit_codes.NODE_FAILED, "with base 10: '<size_gib>' (lmdb_store.py:"),
+        (
+            "lmdb_store:LmdbStore?size_gib=geheim",
+            exit_codes.NODE_FAILED,
+            "10: '<hidden value of size_gib>' (lmdb_store.py:",
+        ),
     ],
 )
 def test_serve_explains_a_bad_store_in_one_line(run: Run, tmp_path: Path, spec: str, code: int, message: str) -> None:

@@ -396,7 +396,7 @@ def test_a_traceback_does_not_reveal_an_option(path: Path) -> None:
     spec = CustomStore("mine", options, store.open)
     with DataDirectory(path, ALICE, store=spec) as directory, directory.open_journal() as journal:
         before_next_commit(store, deny)
-        with pytest.raises(StorageFailed, match="wrong password <password>") as error:
+        with pytest.raises(StorageFailed, match="wrong password <hidden value of password>") as error:
             journal.commit([vote(1)])
     assert "geheim" not in "".join(traceback.format_exception(error.value))
 

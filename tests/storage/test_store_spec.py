@@ -88,6 +88,8 @@ def test_the_name_of_a_callable_omits_its_arguments() -> None:
         ("my-store?password=a&geheim", "escaped as %26"),
         ("my-store?a=geheim&a=2", "must not repeat the option 'a'"),
         ("my-stor?password=geheim", r"no store named 'my-stor' is installed \(installed: my-store\)"),
+        ("my_store.Store?password=geheim", "^did you mean my_store:Store, with a colon"),
+        ("my_store.py", "name it as module:factory"),
         ("sqlite", "omit --store to use SQLite"),
         ("my_stor:Store?password=geheim", "No module named 'my_stor'; .* PYTHONPATH"),
         ("my_store:Stor", "has no attribute 'Stor'"),
@@ -130,10 +132,10 @@ def test_a_faulty_factory_leaves_the_directory_usable(
 @pytest.mark.parametrize(
     ("text", "masked"),
     [
-        ("cannot reach db://me:ge%40heim@h/d", "cannot reach <url>"),
+        ("cannot reach db://me:ge%40heim@h/d", "cannot reach <hidden value of url>"),
         ("login 'me' with 'ge@heim'\nfailed", "login 'me' with '***' failed"),
-        (repr("a\\b"), "'<token>'"),
-        ("1 of 10 attempts", "<tries> of 10 attempts"),
+        (repr("a\\b"), "'<hidden value of token>'"),
+        ("1 of 10 attempts", "<hidden value of tries> of 10 attempts"),
     ],
 )
 def test_options_are_masked_in_errors(text: str, masked: str) -> None:
