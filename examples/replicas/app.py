@@ -6,6 +6,8 @@ Each replica runs one member of a lessor cluster. compose.yaml starts three of t
     curl localhost:8001
     docker compose -f examples/replicas/compose.yaml kill replica1
 
+A replica that has lost its volume must be readmitted; compose.yaml has the steps.
+
 Run one worker per replica, because a data directory belongs to one process. See docs/embedding.md.
 """
 
@@ -13,6 +15,7 @@ import asyncio
 import logging
 import os
 import signal
+import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -23,7 +26,10 @@ import lessor
 NODE_ID = int(os.environ["NODE_ID"])
 NAME = f"replica{NODE_ID}"
 TTL_S = float(os.environ.get("TTL", "5"))
+JOIN = os.environ.get("JOIN", "").lower() in ("1", "true", "yes", "on")
 RETRY_DELAY_S = 1.0
+# Without a quorum, resigning takes this long. A shutdown must fit into Docker's grace period of 10 seconds.
+REQUEST_TIMEOUT_S = 2.0
 
 logging.basicConfig(level=logging.INFO, format="%(levelname)s: %(message)s")
 log = logging.getLogger(NAME)
@@ -59,14 +65,21 @@ def shut_down(_role: str, _error: BaseException) -> None:
     os.kill(os.getpid(), signal.SIGTERM)
 
 
+# Start the node here rather than in `lifespan`, where the server would bury any error in a traceback.
+try:
+    node = lessor.embedded(
+        os.environ["DATA_DIR"], node_id=NODE_ID, cluster=os.environ["CLUSTER"], join=JOIN, on_failure=shut_down
+    )
+except lessor.LessorError as error:
+    sys.exit(f"{NAME} cannot start: {error}\nIf its volume was lost, empty it and set JOIN=1; see compose.yaml.")
+
+
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[None]:
     # These exit in reverse order, so a primary resigns while its own node can still vote.
     async with (
-        lessor.embedded(
-            os.environ["DATA_DIR"], node_id=NODE_ID, cluster=os.environ["CLUSTER"], on_failure=shut_down
-        ) as node,
-        lessor.aio.connect(node.endpoints, holder=NAME) as client,
+        node,
+        lessor.aio.connect(node.endpoints, holder=NAME, request_timeout=REQUEST_TIMEOUT_S) as client,
         asyncio.TaskGroup() as tasks,
     ):
         app.state.candidate = Candidate(client)

@@ -14,6 +14,7 @@ import yaml
 
 from lessor.core.endpoints import parse_cluster
 
+from ..cli.commands import run_process
 from ..support.children import default_signal_handling
 from ..support.http_client import get
 from ..support.project import ROOT
@@ -30,13 +31,13 @@ class Replicas:
         self.listeners = {node: stack.enter_context(socket.create_server((HOST, 0))) for node in (1, 2, 3)}
         self.running: dict[int, subprocess.Popen[bytes]] = {}
 
-    def start(self, node: int) -> None:
+    def start(self, node: int, **extra: str) -> None:
         variables = {"NODE_ID": str(node), "CLUSTER": self.cluster, "DATA_DIR": str(self.folder / str(node))}
         fd = self.listeners[node].fileno()
         with default_signal_handling():
             process = subprocess.Popen(
                 [sys.executable, "-m", "uvicorn", "app:app", f"--app-dir={EXAMPLE}", f"--fd={fd}", "--no-access-log"],
-                env=os.environ | variables | {"TTL": "2"},
+                env=os.environ | variables | {"TTL": "2"} | extra,
                 pass_fds=[fd],
             )
         self.running[node] = self.stack.enter_context(process)
@@ -81,6 +82,29 @@ def test_another_replica_takes_over_when_the_primary_is_killed_or_its_node_fails
     (replicas.folder / str(second)).rename(replicas.folder / "moved")
     until(lambda: failing.poll() is not None, "the replica to shut down because its node has failed")
     assert replicas.wait_for_primary()[1] > second_token
+
+
+@pytest.mark.deep
+def test_a_replica_that_lost_its_volume_can_rejoin(replicas: Replicas, capfd: pytest.CaptureFixture[str]) -> None:
+    for node in replicas.listeners:
+        replicas.start(node)
+    replicas.wait_for_primary()
+    endpoints = parse_cluster(replicas.cluster)
+    replicas.running[2].kill()
+    replicas.running[2].wait()
+    (replicas.folder / "2").rename(replicas.folder / "lost")
+
+    replicas.start(2, DATA_DIR=str(replicas.folder / "1"))
+    assert replicas.running[2].wait(60) != 0
+    errors = capfd.readouterr().err
+    assert "replica2 cannot start: " in errors
+    assert "Traceback" not in errors
+
+    replicas.start(2, JOIN="1")
+    assert replicas.get(2, "/primary") == {}  # this waits until the replica has started
+    result = run_process("member", "replace", "2", "--endpoints", f"{endpoints[1]},{endpoints[3]}")
+    assert result.code == 0, result.err
+    replicas.wait_for_primary()
 
 
 def test_the_compose_file_has_only_the_members_and_a_volume_for_each() -> None:
