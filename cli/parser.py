@@ -2,6 +2,7 @@
 
 import argparse
 import os
+import re
 import shutil
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, NoReturn
@@ -102,6 +103,8 @@ class Parser(argparse.ArgumentParser):
         )
         self.examples = examples.strip()
         self._options: list[_Option] = []
+        self._origins: dict[str, str] = {}  # by flag, for options set in the environment or the configuration file
+        self._checks: list[Callable[[argparse.Namespace], None]] = []
         self._positional_args: list[tuple[str, str]] = []  # (dest, metavar) pairs, starting with NAME
         self._dashed_name_usage = ""  # how to write a NAME that starts with a dash
         self._name_required = False
@@ -188,6 +191,10 @@ class Parser(argparse.ArgumentParser):
             self._positional_args.append((dest, label))
             self.add_argument(dest, metavar=label, nargs="*" if self._multiple_names else "?", help=text)
 
+    def add_check(self, check: Callable[[argparse.Namespace], None]) -> None:
+        """Call `check` with the resolved options. An error that it reports takes precedence over missing options."""
+        self._checks.append(check)
+
     # --- parsing the command line ------------------------------------------------------------------------------------
 
     def assign_extra_args(self, args: argparse.Namespace, unknown: list[str]) -> None:
@@ -263,6 +270,7 @@ class Parser(argparse.ArgumentParser):
         """Resolve options not given on the command line, trying the environment, then the file, then the default."""
         unset = []
         args.on_command_line = set()
+        self._origins.clear()
         for option in self._options:
             if getattr(args, option.action.dest) is not _UNSET:
                 args.on_command_line.add(option.name)
@@ -270,9 +278,12 @@ class Parser(argparse.ArgumentParser):
             setting = self._find_setting(option, config)
             if setting is not None:
                 setattr(args, option.action.dest, self._parse_setting(option.action, setting))
+                self._origins[f"--{option.name}"] = setting.origin.removesuffix(f": {option.name}")
             else:
                 setattr(args, option.action.dest, option.default)
                 unset.append(option)
+        for check in self._checks:
+            check(args)
         self._check_required(args, [option for option in unset if option.required])
 
     def _check_required(self, args: argparse.Namespace, unset: Sequence[_Option]) -> None:
@@ -332,7 +343,10 @@ class Parser(argparse.ArgumentParser):
         return Setting(setting.text, f"{setting.origin}: {option.name}") if setting else None
 
     def error(self, message: str) -> NoReturn:
-        """Print a usage error with a pointer to --help, and exit."""
+        """Print a usage error with a pointer to --help, and exit. Say where any flag that was not typed is set."""
+        for flag in dict.fromkeys(re.findall(r"--[a-z-]+", message)):
+            if flag in self._origins:
+                message += f" ({flag} is set by {self._origins[flag]})"
         self.exit(exit_codes.USAGE, f"{self.prog}: {message}\ntry: {self.prog} --help\n")
 
     def _register(

@@ -8,15 +8,23 @@ from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
 GAP: Final = "  "
+ELLIPSIS: Final = "…"
+NAME_HEADING: Final = "NAME"
+"""Users copy this column into other commands, so it is the last to be truncated."""
+SHORTENED_NOTE: Final = "Long names are shortened. Use --json or a pipe to get them in full."
 TRUNCATED_WIDTH_MIN: Final = 10
 """Text that is any shorter than this is no longer recognizable."""
 
 
 class _Column(NamedTuple):
-    cells: Sequence[str]
+    cells: tuple[str, ...]
     """The heading, followed by one cell per row."""
     width: int
     right_aligned: bool
+
+    @property
+    def is_name(self) -> bool:
+        return self.cells[0] == NAME_HEADING
 
     @property
     def min_width(self) -> int:
@@ -32,7 +40,7 @@ def format_table(
     """Format rows as aligned columns under a header. Columns named in `align_right` are right-aligned.
 
     If stdout is a terminal that is too narrow, long text is truncated. If that is not enough, the remaining columns
-    continue in another table below, which repeats the first column.
+    continue in another table below, which repeats the first column. A note at the end says if names were truncated.
     """
     numeric = set(align_right)
     lines = [header, *([str(cell) for cell in row] for row in rows)]
@@ -42,7 +50,11 @@ def format_table(
     if not sys.stdout.isatty():
         return _render(columns, indent)
     width = shutil.get_terminal_size().columns - len(indent)
-    return "\n\n".join(_render(_shrink(part, width), indent) for part in _split(columns, width))
+    parts = [_shrink(part, width) for part in _split(columns, width)]
+    blocks = [_render(part, indent) for part in parts]
+    if any(column.is_name and column not in columns for part in parts for column in part):
+        blocks.append(indent + SHORTENED_NOTE)
+    return "\n\n".join(blocks)
 
 
 def display_width(text: str) -> int:
@@ -82,13 +94,18 @@ def _split(columns: list[_Column], width: int) -> Iterator[list[_Column]]:
 def _shrink(columns: list[_Column], width: int) -> list[_Column]:
     """Narrow the widest columns until the table fits, or until none can shrink any further."""
     widths, min_widths = [column.width for column in columns], [column.min_width for column in columns]
+    spare = width - _total_width(min_widths)
+    for index, column in enumerate(columns):
+        if column.is_name:  # keep every name whole that fits once the other columns are as narrow as possible
+            fitting = [size for size in map(display_width, column.cells) if size <= column.min_width + spare]
+            min_widths[index] = max([column.min_width, *fitting])
     for _ in range(_total_width(widths) - width):
         shrinkable = [index for index, minimum in enumerate(min_widths) if widths[index] > minimum]
         if not shrinkable:
             break
         widths[max(shrinkable, key=widths.__getitem__)] -= 1
     return [
-        column._replace(cells=[_truncate(cell, new_width) for cell in column.cells], width=new_width)
+        column._replace(cells=tuple(_truncate(cell, new_width) for cell in column.cells), width=new_width)
         for column, new_width in zip(columns, widths, strict=True)
     ]
 
@@ -97,7 +114,7 @@ def _truncate(text: str, width: int) -> str:
     """Replace the middle of long text with an ellipsis. Both ends are kept, since similar names often differ last."""
     if display_width(text) <= width:
         return text
-    ellipsis = "…" if "…".encode(sys.stdout.encoding or "ascii", "ignore") else "..."
+    ellipsis = ELLIPSIS if ELLIPSIS.encode(sys.stdout.encoding or "ascii", "ignore") else "..."
     available = width - len(ellipsis)
     head = text[: _count_fitting(text, (available + 1) // 2)]
     tail_length = _count_fitting(reversed(text), available - display_width(head))

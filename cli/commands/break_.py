@@ -9,11 +9,12 @@ from ...client.sync.client import Client
 from ...client.views import LeaseView
 from .. import exit_codes
 from ..claims import claims_at, format_mode, resource_at
+from ..markers import explain_skipped_runs
+from ..name_hints import connect_for_name
 from ..names import PATH_HELP, add_name_argument, get_path, quote_path
 from ..options import get_command_name, non_empty_str, positive_int, setup_client_command
 from ..output import confirm, format_duration, pluralize, print_error, print_json, printable
 from ..parser import Commands, Parser
-from ..path_hints import connect_for_name
 
 SUMMARY = "Revoke a lease that its holder has not released. The next waiter gets it once any lock delay has passed."
 NOTES = """
@@ -101,6 +102,8 @@ def _find_lease(client: Client, options: argparse.Namespace) -> LeaseView | None
     target = f"{quote_path(path)} in namespace {options.namespace!r}"
     if not claims.held:
         print_error("break", f"nobody holds {target}")
+        if hint := explain_skipped_runs(client, path):
+            print_error("break", hint)
         return None
     if claims.holders:
         print_error("break", f"{target} has {len(claims.holders)} holders; select one with --token:")
@@ -124,6 +127,8 @@ def _print_successor(client: Client, lease: LeaseView) -> None:
         print(f"now held by {printable(view.holder)}, token {view.token}")
     if claims.waiting:
         print(f"{pluralize(len(claims.waiting), 'client')} waiting")
+    if hint := explain_skipped_runs(client, lease.path):
+        print(hint)
 
 
 def _format_prompt(lease: LeaseView) -> str:

@@ -5,11 +5,11 @@ from typing import Any
 
 from ...client.operations import Pinned
 from .. import exit_codes
+from ..name_hints import connect_for_name
 from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, quote_path
 from ..options import add_all_namespaces, connect_client, describe_scope, setup_client_command
 from ..output import print_json, print_list, printable
 from ..parser import Commands, Parser
-from ..path_hints import connect_for_name
 
 PIN_SUMMARY = "Pin a name so that the leases on it do not expire."
 PIN_NOTES = """

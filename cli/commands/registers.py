@@ -6,6 +6,7 @@ import sys
 from ...client.errors import NotHeldError, VersionConflict
 from ...client.serialization import data_fields
 from .. import exit_codes
+from ..name_hints import connect_for_name
 from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, quote_path
 from ..options import (
     add_all_namespaces,
@@ -19,7 +20,6 @@ from ..options import (
 )
 from ..output import confirm, pluralize, print_error, print_json, print_list
 from ..parser import Commands, Parser
-from ..path_hints import connect_for_name
 
 SUMMARY = "Read and write registers: small values stored under a name and protected by fencing tokens."
 EXAMPLES = """

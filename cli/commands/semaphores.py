@@ -8,6 +8,7 @@ from ...client.operations import Semaphore
 from ...client.serialization import data_fields
 from .. import exit_codes
 from ..claims import claims_at
+from ..name_hints import connect_for_name
 from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, quote_path
 from ..options import (
     add_all_namespaces,
@@ -20,7 +21,6 @@ from ..options import (
 )
 from ..output import confirm, format_data, pluralize, print_error, print_json, print_list
 from ..parser import Commands, Parser
-from ..path_hints import connect_for_name
 from .show import details_to_json, print_details
 
 SUMMARY = "List persistent semaphores with their limits, units held and number of waiters."

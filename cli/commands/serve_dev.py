@@ -27,14 +27,18 @@ def add_options(parser: Parser) -> None:
         env_var="",  # `lessor web` has a --port with another meaning
         help="with --dev, the port for clients",
     )
+    parser.add_check(_reject_port_without_dev)
+
+
+def _reject_port_without_dev(options: argparse.Namespace) -> None:
+    if options.port is not None and not options.dev:
+        options.parser.error("--port requires --dev; other nodes take their port from --cluster")
 
 
 @contextmanager
 def configure(options: argparse.Namespace) -> Iterator[None]:
     """Fill in the options that `--dev` implies. Unless `--data` is set, the data is deleted when the block exits."""
     if not options.dev:
-        if options.port is not None:
-            options.parser.error("--port requires --dev; other nodes take their port from --cluster")
         yield
         return
     _reject_conflicts(options)
@@ -66,9 +70,7 @@ def _reject_conflicts(options: argparse.Namespace) -> None:
     )
     for name, is_conflict, reason in conflicts:
         if is_conflict:
-            variable = options.parser.env_vars()[f"--{name}"]
-            origin = "" if name in options.on_command_line else f" (set by {variable} or the configuration file)"
-            options.parser.error(f"--{name}{origin} cannot be used with --dev, which {reason}")
+            options.parser.error(f"--{name} cannot be used with --dev, which {reason}")
 
 
 def print_instructions(options: argparse.Namespace) -> None:

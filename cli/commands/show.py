@@ -25,11 +25,12 @@ from ..claims import (
     overlaps,
     resource_at,
 )
+from ..markers import explain_skipped_runs
+from ..name_hints import connect_for_name
 from ..names import PATH_HELP, Path, add_name_argument, format_path, get_path, quote_path
 from ..options import setup_client_command
 from ..output import format_data, format_duration, pluralize, print_error, print_json, printable
 from ..parser import Commands, Parser
-from ..path_hints import connect_for_name
 from ..tables import format_table
 
 SUMMARY = "Show who holds a name and for how long, who is waiting for it, and what is blocking it."
@@ -39,8 +40,9 @@ Only the fields that apply are printed:
   holder, token   the current holder. The mode is write (exclusive), read (shared) or a number of semaphore units
   above, below    a lease on a path above or below this one that blocks it
   waiting         the queue, in first-come, first-served order
-  blocked         the first waiter requested several names together, and one of the others is not free; or the last
-                  lease expired or was broken, and the lock delay has not passed yet
+  blocked         the first waiter requested several names together, and one of the others is not free
+  closed          nobody can acquire the name yet: its last lease expired or was broken and the lock delay has not
+                  passed, or the cluster was restored from a backup
   pinned by       who has pinned the name; a pinned lease does not expire
   last lapse      the most recent lease that expired or was broken, and the reason
 
@@ -82,6 +84,7 @@ def run(options: argparse.Namespace) -> int:
         claims = claims_at(path, info.leases)
         closed_ancestors = {} if claims.held else find_ancestors_in_lock_delay(client, path)
         blockers = _find_blockers(client, claims)
+        job_hint = "" if claims.held or options.json else explain_skipped_runs(client, path)
     if options.json:
         print_json(details_to_json(options.namespace, claims, info, closed_ancestors, blockers))
     else:
@@ -92,6 +95,8 @@ def run(options: argparse.Namespace) -> int:
         closed_for = _remaining_lock_delay(info, closed_ancestors)
         delay = f", but it stays blocked for {format_duration(closed_for)}" if closed_for else ""
         print_error("show", f"nobody holds {quote_path(path)} in namespace {options.namespace!r}{delay}")
+    if job_hint:
+        print_error("show", job_hint)
     return exit_codes.FAILED
 
 
@@ -191,14 +196,14 @@ def print_details(
     for path, lapse in closed_ancestors.items():
         delay = " (lock delay)" if lapse.token else ""
         _print_field(
-            "blocked",
+            "closed",
             f"for another {format_duration(lapse.closed_for)} on {quote_path(path)}{delay}: {_format_lapse(lapse)}",
         )
     if info.lapse is not None:
         _print_field("last lapse", _format_lapse(info.lapse))
         if info.closed_for:
             delay = " (lock delay)" if info.lapse.token else ""
-            _print_field("blocked", f"for another {format_duration(info.closed_for)}{delay}")
+            _print_field("closed", f"for another {format_duration(info.closed_for)}{delay}")
     if info.version:
         _print_field("register", f"version {info.version}")
 

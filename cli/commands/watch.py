@@ -21,11 +21,11 @@ from ...core.wire.reasons import format_reason
 from ...transport.resolver import describe_unresolved_hosts
 from .. import exit_codes
 from ..errors import find_key_refusal
+from ..name_hints import print_name_hints
 from ..names import PATH_HELP, Path, add_name_argument, format_path, get_path
 from ..options import add_endpoints, add_json, add_request_timeout, connect_client, non_empty_str, non_negative_int
 from ..output import colourize, format_duration, print_error, print_json_line, printable, supports_colour
 from ..parser import Commands, Parser
-from ..path_hints import print_path_hints
 from ..suggestions import did_you_mean
 
 SUMMARY = "Print events as they happen: a lease is queued, granted, renewed, released, expired or broken."
@@ -129,7 +129,7 @@ def run(options: argparse.Namespace) -> int:
             while since is None:
                 since = monitor.poll_revision()
             with suppress(Unavailable):  # the watch itself outlasts an outage
-                print_path_hints(client, options)
+                print_name_hints(client, options)
             with client.watch(None if options.all else path, below=options.below or not path, since=since) as watch:
                 _follow(watch, monitor, path, options)
     except KeyboardInterrupt:

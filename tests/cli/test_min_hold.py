@@ -137,7 +137,7 @@ def test_a_job_does_not_start_if_its_lease_is_lost_first(
         until(lambda: not lease.held, "the holder notices")
         return []
 
-    monkeypatch.setattr(acquire, "_find_path_hints", break_the_lease)
+    monkeypatch.setattr(acquire, "_find_name_hints", break_the_lease)
     result = run(*job(service, "backup"))
     assert (result.code, result.out) == (exit_codes.LEASE_LOST, "")
     assert "before the command could start" in result.err
@@ -166,3 +166,45 @@ def test_unusable_options_are_rejected(options: tuple[str, ...], message: str, r
     result = run(*job(DEAD_ENDPOINT, *options))
     assert (result.code, result.out) == (exit_codes.USAGE, "")
     assert message in result.err
+
+
+@pytest.mark.parametrize("min_hold", ["1h", "0"])
+def test_a_skip_due_to_the_marker_of_another_job_is_never_silent(
+    min_hold: str, service: str, client: lessor.Client, run: Run
+) -> None:
+    client.singleton(("jobs", "backup"), min_hold="1h")(lambda: None)()
+    result = run(*job(service, "--path", "/jobs", "-E", "0", "--timeout", "0", "--min-hold", min_hold))
+    assert (result.code, result.out) == (0, "")
+    assert "'jobs' is not free: '/jobs/backup.started' records the start of another job" in result.err
+
+
+def test_only_a_lease_on_the_job_itself_causes_a_silent_skip(service: str, client: lessor.Client, run: Run) -> None:
+    with client.lock("jobs", ttl=600):
+        assert run(*job(service, "jobs")) == SKIPPED
+        assert "'jobs' is held by" in run(*job(service, "--path", "/jobs/backup")).err
+
+
+def test_commands_point_to_the_marker_and_to_a_way_to_rerun(service: str, client: lessor.Client, run: Run) -> None:
+    client.singleton("backup", min_hold="1h")(lambda: None)()
+    (marker,) = client.describe("backup.started")
+    remedy = f"break --token {marker.token} --reason rerun"
+    for arguments in (
+        ("show", "backup", "--endpoints", service),
+        ("break", "backup", "--reason", "test", "--yes", "--endpoints", service),
+        job(service, "backup", "--no-quiet"),
+    ):
+        message = run(*arguments).err
+        assert "'backup.started'" in message
+        assert message.endswith(f"lessor {remedy}\n")
+    assert run(*remedy.split(), "--yes", "--endpoints", service).code == 0
+    assert run_process(*job(service, "backup")) == RAN
+
+
+def test_an_error_names_the_origin_of_an_option_that_was_not_typed(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("LESSOR_TIMEOUT", "2h")
+    assert "(--timeout is set by environment variable LESSOR_TIMEOUT)" in run(*job(DEAD_ENDPOINT, "x")).err
+    assert "is set by" not in run(*job(DEAD_ENDPOINT, "x", "--timeout", "2h")).err
+
+
+def test_the_help_states_the_longest_hold(run: Run) -> None:
+    assert "at most 7 days" in " ".join(run("lock", "--help").out.split())

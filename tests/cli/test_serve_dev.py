@@ -79,6 +79,7 @@ def test_a_port_that_is_taken_is_reported_with_the_fix(endpoint: str) -> None:
         ("--dev --store postgresql://127.0.0.1/lessor", "unless --data is set"),
         ("--dev --port 0", "--port: the port of an endpoint must be between 1 and"),
         ("--node-id 1 --cluster 1=127.0.0.1 --data data --port 7421", "--port requires --dev"),
+        ("--port 7421", "lessor serve: --port requires --dev"),
         ("", "--data (or LESSOR_DATA); or pass --dev\n"),
         ("--node-id 1", "--data (or LESSOR_DATA)\n"),
     ],
@@ -98,4 +99,4 @@ def test_a_development_node_listens_where_clients_connect_by_default() -> None:
 
 def test_the_settings_of_a_production_node_are_not_ignored(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_CLUSTER", "1=127.0.0.1")
-    assert "--cluster (set by LESSOR_CLUSTER or the configuration file) cannot be used" in run("serve", "--dev").err
+    assert "(--cluster is set by environment variable LESSOR_CLUSTER)" in run("serve", "--dev").err

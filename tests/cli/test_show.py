@@ -150,6 +150,8 @@ def test_show_reports_how_long_and_why_a_name_is_blocked(service: str, client: l
         assert result.code == exit_codes.FAILED
         assert f"last lapse:  lease held by late (token {lease.token}) was broken" in result.out
         assert "its disk is full" in result.out
+        assert "closed:      for another" in result.out
+        assert "blocked:" not in result.out
         assert "stays blocked for" in result.err
         details = run("show", "x", "--json", *target_args).json
         assert 0 < details["closed_for"] <= 60

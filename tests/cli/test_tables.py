@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from lessor.cli.commands import status
-from lessor.cli.tables import display_width, format_table
+from lessor.cli.tables import SHORTENED_NOTE, display_width, format_table
 
 HEADER = ["NAME", "HOLDER", "TOKEN"]
 LONG_ROWS = [["report-" * 20 + "may", "worker:1", 10**16], ["日本語" * 30, "worker:2", 7]]
@@ -41,7 +41,8 @@ def test_piped_output_is_complete(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize(("encoding", "ellipsis"), [("utf-8", "…"), ("ascii", "...")])
 def test_long_text_is_visibly_truncated(encoding: str, ellipsis: str, monkeypatch: pytest.MonkeyPatch) -> None:
     use_terminal(monkeypatch, encoding)
-    lines = format_table(HEADER, LONG_ROWS, ["TOKEN"], indent="  ").splitlines()
+    *lines, _, note = format_table(HEADER, LONG_ROWS, ["TOKEN"], indent="  ").splitlines()
+    assert note == f"  {SHORTENED_NOTE}"
     assert [display_width(line) for line in lines] == [80] * 3
     assert all(ellipsis in line for line in lines[1:])
     assert lines[1].startswith("  report-")
@@ -56,3 +57,13 @@ def test_columns_that_do_not_fit_continue_below(monkeypatch: pytest.MonkeyPatch)
     first, second = (dict(zip(*map(str.split, part.splitlines()), strict=True)) for part in table.split("\n\n"))
     assert first.keys() & second.keys() == {"NODE"}
     assert first | second == dict(zip(status.HEADER, row, strict=True))
+
+
+def test_other_columns_are_truncated_before_names(monkeypatch: pytest.MonkeyPatch) -> None:
+    use_terminal(monkeypatch)
+    name, holder = "/jobs" * 10, "host." * 20
+    rows = [[name, holder, 1], ["日本語" * 30, holder, 2]]
+    table = format_table(HEADER, rows, ["TOKEN"])
+    assert name in table
+    assert max(map(display_width, table.splitlines())) == 80
+    assert SHORTENED_NOTE not in format_table(HEADER, rows[:1], ["TOKEN"])

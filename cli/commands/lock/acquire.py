@@ -14,12 +14,13 @@ from ....core.wire.resources import Mode, Resource
 from ... import exit_codes
 from ...claims import claims_at, conflicts_with, find_ancestors_in_lock_delay, format_mode, resource_at
 from ...errors import diagnose_outage
+from ...markers import is_marker
+from ...name_hints import find_name_hints
 from ...names import quote_path
 from ...options import get_command_name
 from ...output import format_duration, pluralize, print_error, printable
-from ...path_hints import find_path_hints
 from .messages import report
-from .min_hold import describe_start, find_recent_start, mark_start
+from .min_hold import describe_recent_start, is_routine_skip, mark_start
 from .signals import TERMINATING, SignalReceiver
 
 # Progress is reported after 1, 5, 25 and 125 seconds of waiting, and every 300 seconds from then on.
@@ -59,13 +60,13 @@ class Acquisition:
         client, options = self._client, self._options
         if options.timeout == 0:
             lease = client.try_acquire(options.resources, options.ttl, max_hold=options.max_hold)
-        elif find_recent_start(client, options):  # check now, since the marker could expire during the wait
+        elif describe_recent_start(client, options):  # check now, since the marker could expire during the wait
             lease = None
         else:
             lease = client.acquire(options.resources, options.ttl, timeout=options.timeout, max_hold=options.max_hold)
         if lease is None:
             return None
-        self.warnings = _find_path_hints(client, options, lease)
+        self.warnings = _find_name_hints(client, options, lease)
         # Do this last, and only if the command can still start. Otherwise every other host would skip the job too.
         if lease.held and not mark_start(client, options):
             lease.release()
@@ -73,9 +74,9 @@ class Acquisition:
         return lease
 
 
-def _find_path_hints(client: Client, options: argparse.Namespace, lease: Lease) -> list[str]:
+def _find_name_hints(client: Client, options: argparse.Namespace, lease: Lease) -> list[str]:
     try:
-        return find_path_hints(client, options, own_token=lease.token)
+        return find_name_hints(client, options, own_token=lease.token)
     except LessorError:
         return []  # the lease is granted, and a failed lookup is no reason to give it up
 
@@ -102,11 +103,11 @@ def wait_for_lease(acquisition: Acquisition, signals: SignalReceiver, options: a
 
 def report_not_granted(client: Client, options: argparse.Namespace) -> None:
     """Report that the lease was not granted, and what is blocking it."""
-    if options.quiet and (options.markers or not options.conflict_exit_code):
-        return  # a skipped run is not an error, and cron would mail the message
     try:
-        if marker := find_recent_start(client, options):
-            print_error(get_command_name(options), f"skipped {format_names(options)}: {describe_start(marker)}")
+        if options.quiet and (options.markers or not options.conflict_exit_code) and is_routine_skip(client, options):
+            return  # it is not an error, and cron would mail the message
+        if start := describe_recent_start(client, options):
+            print_error(get_command_name(options), f"skipped {format_names(options)}: {start}")
             return
         reason = _describe_blockers(client, [*options.resources, *options.markers])
     except LessorError:
@@ -174,6 +175,11 @@ def _describe_blockers(client: Client, resources: Sequence[Resource]) -> str:
 
 def _describe_holder(view: LeaseView, requested: Resource, *, include_name: bool) -> str:
     resource = resource_at(view, requested.path)
+    if is_marker(view) and len(resource.path) > len(requested.path):
+        return (
+            f"{quote_path(resource.path)} records the start of another job (--min-hold) and blocks the paths above it "
+            f"for {format_duration(view.expires_in)}; use a name that is not above another job's"
+        )
     prefix = f"{quote_path(resource.path)} is " if include_name or resource.path != requested.path else ""
     details = f"token {view.token}" if resource.mode == Mode.WRITE else f"{format_mode(resource)}, token {view.token}"
     return f"{prefix}held by {printable(view.holder)} for {format_duration(view.held_for)} ({details})"

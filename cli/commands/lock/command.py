@@ -7,6 +7,7 @@ import shutil
 from pathlib import Path
 from typing import Final
 
+from ....core import limits
 from ... import exit_codes
 from ...names import PATH_HELP, add_name_argument
 from ...options import duration
@@ -36,7 +37,9 @@ progress or started less than TIME ago, even if that one failed or was killed. C
 clock skew between the hosts and shorter than the interval between runs. A skipped run exits with the code set by -E,
 and prints nothing with -q. --timeout defaults to 0; if set, it only waits for a run that started more than TIME ago.
 Each start is recorded as the lease NAME.started, which Python's `singleton` also uses. That lease is exclusive even
-with --read or --count. To run the job again early, revoke it with `lessor break`.
+with --read or --count. To run the job again early, revoke it with `lessor break`. The lease also blocks the paths above
+it, so name jobs /jobs/all and /jobs/backup rather than /jobs and /jobs/backup. A run that is skipped for any reason
+other than a run of the same job is reported even with -q.
 
 Multiple NAMEs are acquired atomically, which prevents deadlocks. Nested `lessor lock` commands can deadlock.
 
@@ -66,6 +69,7 @@ lessor lock primary --ttl 10s --holder "$HOSTNAME" -- sh -c 'exec ./serve --fenc
 """
 
 GRACE_S_MAX: Final = 5.0
+MS_PER_DAY: Final = 86_400_000
 
 
 def register(commands: "Commands[Parser]") -> None:
@@ -89,7 +93,8 @@ def register(commands: "Commands[Parser]") -> None:
         metavar="TIME",
         parse=duration,
         default_text="none",
-        help="the minimum time between two starts of the command on any host; a run that comes sooner is skipped",
+        help="the minimum time between two starts of the command on any host, at most "
+        f"{limits.TTL_MS_MAX // MS_PER_DAY} days; a run that comes sooner is skipped",
     )
     parser.option(
         "--grace",

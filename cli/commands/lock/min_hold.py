@@ -9,13 +9,13 @@ from itertools import product
 
 from ....client.shared.recipes import cooldown_path
 from ....client.sync.client import Client
-from ....client.views import LeaseView
 from ....core import limits
 from ....core.wire.resources import Mode, Resource
 from ....core.wire.validation import check_path
-from ...claims import overlaps
+from ...claims import claims_at, overlaps
+from ...markers import describe_marker, find_marker, is_marker
 from ...names import quote_path
-from ...output import format_duration, printable
+from ...output import format_duration
 
 
 def resolve_markers(options: argparse.Namespace) -> None:
@@ -53,15 +53,25 @@ def mark_start(client: Client, options: argparse.Namespace) -> bool:
     return client.try_acquire(options.markers, options.min_hold, detached=True, auto_renew=False) is not None
 
 
-def find_recent_start(client: Client, options: argparse.Namespace) -> LeaseView | None:
-    """Return the marker of a run that has started too recently for the job to run again."""
-    for marker in options.markers:
-        for view in client.describe(marker.path):
-            if not view.waiting and marker in view.resources:
-                return view
-    return None
+def describe_recent_start(client: Client, options: argparse.Namespace) -> str:
+    """Describe the run that has started too recently for the job to run again. Return "" if there is none."""
+    for resource in options.resources if options.markers else ():
+        if marker := find_marker(client, resource.path):
+            return describe_marker(marker, resource.path)
+    return ""
 
 
-def describe_start(marker: LeaseView) -> str:
-    started = f"{printable(marker.holder)} started it {format_duration(marker.held_for)} ago"
-    return f"{started}, and it cannot run again for {format_duration(marker.expires_in)} (--min-hold)"
+def is_routine_skip(client: Client, options: argparse.Namespace) -> bool:
+    """Return whether `--quiet` may hide this skipped run.
+
+    With `--min-hold`, the cause must be another run of the same job, since otherwise no host has run it. Without it,
+    the cause can be anything but a marker, which blocks the paths above it even though nothing is running.
+    """
+    if not options.markers:
+        return not any(is_marker(view) for resource in options.resources for view in client.describe(resource.path))
+    # Check in the order of acquisition. A run that releases its lease in the meantime has left its marker by then.
+    for resource in (*options.resources, *options.markers):
+        info = client.about(resource.path)
+        if claims_at(resource.path, info.leases).holders or info.closed_for:
+            return True
+    return False

@@ -1,4 +1,4 @@
-"""A path that is copied from `lessor ls` without `--path` is a plain name, and commands say so."""
+"""Commands warn about a name copied from `lessor ls` that is shortened, or that needs `--path`."""
 
 import pytest
 
@@ -40,3 +40,12 @@ def test_lock_warns_even_with_quiet_and_still_runs_the_command(service: str, cli
 def test_lock_does_not_warn_about_its_own_lease(service: str) -> None:
     result = run_process("lock", "users", "users/42", "--endpoints", service, "--", "true")
     assert (result.code, without_progress(result.err)) == (0, "")
+
+
+def test_a_shortened_name_is_pointed_out_unless_it_is_in_use(service: str, client: lessor.Client, run: Run) -> None:
+    hint, arguments = "a name that a table has shortened", ("/jobs/ba…rted", "--path", "--endpoints", service)
+    assert hint in run("show", *arguments).err
+    assert hint in run("break", *arguments, "--reason", "test", "--yes").err
+    assert hint in run_process("lock", *arguments, "--", "true").err
+    with client.lock(("jobs", "ba…rted"), ttl=600):
+        assert run("show", *arguments).err == ""

@@ -1,0 +1,64 @@
+"""Points out a NAME that was copied from a listing but does not mean what the listing showed.
+
+Listings print a path as /users/42. Without `--path`, that text is a plain name, which does not conflict with the path.
+On a terminal, they also shorten long names.
+"""
+
+import argparse
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+from ..client.errors import Unavailable
+from ..client.sync.client import Client
+from ..core.errors import BadRequest, LessorError
+from .names import Path, parse_name, parse_path, quote_path
+from .options import connect_client, get_command_name
+from .output import print_error
+from .tables import ELLIPSIS
+
+
+def find_name_hints(client: Client, options: argparse.Namespace, *, own_token: int | None = None) -> list[str]:
+    """Return a warning for each NAME that looks shortened or seems to lack `--path`.
+
+    The lease with `own_token` does not count as a use of a name.
+
+    Raises:
+        Unavailable: the service did not respond.
+    """
+    if options.name is None:
+        return []
+    hints = []
+    for name in options.name if isinstance(options.name, list) else [options.name]:
+        with suppress(BadRequest):  # not a valid path
+            if ELLIPSIS in name and not _is_in_use(client, parse_name(name, options), own_token):
+                hints.append(
+                    f"{name!r} looks like a name that a table has shortened; list it with --json to get it in full"
+                )
+            if "/" in name and not options.path and _is_in_use(client, path := parse_path(name), own_token):
+                target = f"the path {quote_path(path)}" if path else quote_path(path)
+                hints.append(f"{name!r} is treated as a plain name; pass --path if you mean {target}, which is in use")
+    return hints
+
+
+def _is_in_use(client: Client, path: Path, own_token: int | None) -> bool:
+    try:
+        info = client.about(path)
+    except Unavailable as error:
+        error.indefinite = False  # it was only a read
+        raise
+    except LessorError:
+        return False  # not a path that the service accepts, or that this client may see
+    return bool(info.created or info.pins or info.version or any(view.token != own_token for view in info.leases))
+
+
+def print_name_hints(client: Client, options: argparse.Namespace) -> None:
+    for hint in find_name_hints(client, options):
+        print_error(get_command_name(options), hint)
+
+
+@contextmanager
+def connect_for_name(options: argparse.Namespace) -> Iterator[Client]:
+    """Connect a command that takes a NAME, and warn if the NAME seems to be a mistake."""
+    with connect_client(options) as client:
+        print_name_hints(client, options)
+        yield client
