@@ -3,6 +3,7 @@
 import argparse
 from typing import Any, Final
 
+from ..client.errors import NotAllowed
 from ..core.errors import BadRequest
 from .output import printable
 from .parser import Parser
@@ -35,6 +36,15 @@ def get_path(options: argparse.Namespace) -> Path:
 def parse_name(name: str, options: argparse.Namespace) -> Path:
     """Parse `name` as a path if `--path` is set, and as a single segment otherwise."""
     return parse_path(name) if options.path else (name,)
+
+
+def suggest_path(error: Exception, options: argparse.Namespace) -> str:
+    """Return a hint to append to the error if a plain name that looks like a path was not allowed, or else ""."""
+    if not isinstance(error, NotAllowed) or getattr(options, "path", True):
+        return ""
+    names = options.name if isinstance(options.name, list) else [options.name or ""]
+    name = next((name for name in names if "/" in name), None)
+    return f"; {name!r} is treated as a plain name, so pass --path if you mean a path" if name else ""
 
 
 def parse_path(text: str) -> Path:

@@ -1,14 +1,17 @@
 """`lessor keys`: generate keys for nodes and clients, and manage client rights."""
 
 import argparse
+import difflib
 import os
 import string
+from contextlib import suppress
 from dataclasses import asdict
 from pathlib import Path
 from typing import Final
 
 from ...client.access import KeyRight, KeyRule
-from ...core.errors import BadRequest
+from ...client.sync.client import Client
+from ...core.errors import BadRequest, LessorError
 from ...core.wire.access import Right
 from ...transport.security.keys import is_key, make_key, read_public, read_service_keys
 from .. import exit_codes
@@ -66,6 +69,8 @@ Each right includes the ones above it:
 
 Changes take effect on all nodes at once. A right applies to --namespace; --under restricts it to a path and everything
 below it, and --all extends it to all namespaces. Keys in the nodes' key directories always have full access.
+
+--under nightly covers `lessor lock --path nightly/a`. Without --path, nightly/a is a plain name, and is not covered.
 """
 ALLOW_SUMMARY: Final = "Authorize a public key for client NAME, grant it a right, or change its quotas."
 ALLOW_EXAMPLES: Final = """
@@ -80,10 +85,10 @@ lessor keys revoke bob                                 bob can no longer connect
 lessor keys revoke bob --right hold --namespace reports
 lessor keys revoke bob --public old.pub                revoke only this key
 """
-REVOKE_HINT: Final = (
-    "specify the right exactly as `lessor keys list` shows it, with --under if it has a path. To revoke a key in the "
-    "nodes' key directories, delete its file"
-)
+REVOKE_NOTES: Final = """
+Specify a right exactly as it was granted. If nothing matches, the command prints a warning but exits with 0, so that it
+is safe to repeat. To detect that in a script, check `changed` in the --json output.
+"""
 QUOTAS: Final = {
     "sessions": "the maximum number of sessions",
     "claims": "the maximum number of leases held or waited for",
@@ -123,11 +128,19 @@ def register(commands: "Commands[Parser]") -> None:
     )
     setup_cluster_command(parser, run_list)
 
-    for name, help_, summary, examples, run in (
-        ("allow", "authorize a key or grant a right", ALLOW_SUMMARY, ALLOW_EXAMPLES, run_allow),
-        ("revoke", "revoke a key or a right", REVOKE_SUMMARY, REVOKE_EXAMPLES, run_revoke),
+    for name, help_, summary, notes, examples, run in (
+        ("allow", "authorize a key or grant a right", ALLOW_SUMMARY, RIGHTS_NOTES, ALLOW_EXAMPLES, run_allow),
+        ("revoke", "revoke a key or a right", REVOKE_SUMMARY, REVOKE_NOTES + RIGHTS_NOTES, REVOKE_EXAMPLES, run_revoke),
     ):
-        parser = group.add_parser(name, help=help_, summary=summary, notes=RIGHTS_NOTES, examples=examples, codes=CODES)
+        parser = group.add_parser(
+            name,
+            help=help_,
+            summary=summary,
+            notes=notes,
+            examples=examples,
+            codes=CODES,
+            failure="the request was rejected, for example because your key lacks the operate right",
+        )
         parser.positional("the name of the client's key")
         parser.option(
             "--public",
@@ -213,7 +226,7 @@ def run_allow(options: argparse.Namespace) -> int:
 
 
 def run_revoke(options: argparse.Namespace) -> int:
-    return _update_rule(options, "revoked", "no such key or right")
+    return _update_rule(options, "revoked", "nothing revoked")
 
 
 def _update_rule(options: argparse.Namespace, changed_label: str, unchanged_label: str, **quota: int | None) -> int:
@@ -230,13 +243,58 @@ def _update_rule(options: argparse.Namespace, changed_label: str, unchanged_labe
         changed = False
         for key in _load_public_keys(options.public):
             changed |= update(options.name, key, right=options.right, namespace=namespace, under=options.under, **quota)
+        if is_allow:
+            warning = _describe_missing_key(client, options.name)
+        else:
+            warning = "" if changed else f"nothing was revoked{_explain_no_match(client, options)}"
     if options.json:
         print_json({"name": options.name, "changed": changed})
     else:
         print(f"{changed_label if changed else unchanged_label}: {printable(options.name)}")
-        if not changed and not is_allow:
-            print_error("keys revoke", REVOKE_HINT)
+    if warning:
+        print_error(f"keys {options.subcommand}", f"warning: {warning}")
     return exit_codes.OK
+
+
+def _fetch_rules(client: Client) -> dict[str, KeyRule] | None:
+    """Return the rules by name, or None on failure: the update has succeeded, and the lookup only serves a warning."""
+    with suppress(LessorError):
+        return {rule.name: rule for rule in client.keys()}  # noqa: SIM118 - not a dict
+    return None
+
+
+def _suggest_name(name: str, rules: dict[str, KeyRule]) -> str:
+    matches = difflib.get_close_matches(name, [other for other, rule in rules.items() if rule.keys], n=1)
+    return f" (did you mean {matches[0]!r}?)" if matches else ""
+
+
+def _describe_missing_key(client: Client, name: str) -> str:
+    """Return a warning if `name` has no public key, so that no client can use its rights. Otherwise return ""."""
+    rules = _fetch_rules(client) or {}
+    if name not in rules or rules[name].keys:
+        return ""
+    return (
+        f"{name!r} has no public key in the cluster{_suggest_name(name, rules)}, so its rights and quotas apply to "
+        "nobody; add one with --public, or remove the name with `lessor keys revoke`"
+    )
+
+
+def _explain_no_match(client: Client, options: argparse.Namespace) -> str:
+    """Return the rest of the warning that nothing was revoked."""
+    name, rules = options.name, _fetch_rules(client)
+    if rules is None:
+        return "; see `lessor keys list`"
+    if name not in rules:
+        return (
+            f": the cluster has no client named {name!r}{_suggest_name(name, rules)}. To revoke a key in the nodes' "
+            "key directories, delete its file"
+        )
+    if options.right is None:
+        return f": {name!r} does not have this public key; `lessor keys list --json` shows its keys"
+    return (
+        f": {name!r} still has these rights: {format_rights(rules[name])}. Specify one exactly, with its --namespace "
+        "or --all, and with --under if it has a path"
+    )
 
 
 def run_new(options: argparse.Namespace) -> int:

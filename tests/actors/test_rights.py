@@ -191,6 +191,35 @@ def test_allow_and_revoke_commands_never_exceed_the_requested_scope(
     operator.revoke_key("lea")
 
 
+def test_commands_warn_when_a_change_affects_no_client(single: Keyed, operator, capfd, monkeypatch) -> None:
+    register_key(single, operator, "noah", "hold", under="nightly")
+    monkeypatch.setenv("LESSOR_KEY", str(single.key("alice")))
+    monkeypatch.setenv("LESSOR_ENDPOINTS", single.connect_to)
+    typo = run_main(capfd, "keys", "revoke", "naoh")
+    assert (typo.code, typo.out) == (0, "nothing revoked: naoh\n")
+    assert "warning: nothing was revoked: the cluster has no client named 'naoh' (did you mean 'noah'?)" in typo.err
+    inexact = run_main(capfd, "keys", "revoke", "noah", "--right", "hold", "--json")
+    assert (inexact.code, inexact.json["changed"]) == (0, False)
+    assert "nothing was revoked: 'noah' still has these rights: hold /nightly in default" in inexact.err
+    assert "does not have this public key" in run_main(capfd, "keys", "revoke", "noah", "--public", "ab" * 32).err
+    keyless = run_main(capfd, "keys", "allow", "naoh", "--right", "see")
+    assert "warning: 'naoh' has no public key in the cluster (did you mean 'noah'?)" in keyless.err
+    for name in ("naoh", "noah"):
+        assert run_main(capfd, "keys", "revoke", name) == CliResult(0, f"revoked: {name}\n", "")
+
+
+def test_a_refusal_suggests_path_for_a_plain_name_with_a_slash(single: Keyed, operator, capfd, monkeypatch) -> None:
+    monkeypatch.setenv("LESSOR_KEY", str(register_key(single, operator, "mia", "hold", under="nightly")))
+    monkeypatch.setenv("LESSOR_ENDPOINTS", single.connect_to)
+    hint = "'nightly/a' is treated as a plain name, so pass --path"
+    assert hint in run_main(capfd, "lock", "nightly/a", "--", "true").err
+    assert hint in run_main(capfd, "show", "nightly/a").err
+    for name in (["weekly"], ["--path", "weekly/a"]):
+        refusal = run_main(capfd, "show", *name).err
+        assert ("may not see" in refusal, "--path" in refusal) == (True, False)
+    operator.revoke_key("mia")
+
+
 def test_the_command_sets_and_shows_quotas(
     single: Keyed, operator: lessor.Client, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:

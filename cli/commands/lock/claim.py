@@ -13,7 +13,7 @@ from ....core.errors import LessorError
 from ....core.wire.resources import Mode, Resource
 from ... import exit_codes
 from ...errors import explain_error
-from ...names import parse_name, quote_path
+from ...names import parse_name, quote_path, suggest_path
 from ...options import (
     add_client_options,
     connect_client,
@@ -110,7 +110,7 @@ def acquire_and_run(options: argparse.Namespace, callback: LeaseCallback) -> int
         return _acquire_and_run(options, signals, callback)
     except Refused as error:
         # Avoid exit code 1, which could be mistaken for the exit code of the command that `lessor lock` runs.
-        print_error(get_command_name(options), explain_error(error))
+        print_error(get_command_name(options), explain_error(error) + suggest_path(error, options))
         return exit_codes.USAGE
     finally:
         PROGRESS_LOG.disabled = False
