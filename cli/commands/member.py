@@ -17,10 +17,10 @@ from .status import describe_non_members, explain_unhealthy, find_cluster_confli
 
 SUMMARY: Final = "List the cluster's members, or change them one at a time, for example after losing a disk."
 NOTES: Final = """
-The change is not applied until the node has caught up and all members, including that node, can reach each other at the
-resulting addresses. Grants then pause briefly, as they do after an election, and no leases are lost. The command
-returns once every responding member has applied the change. It is safe to retry, and succeeds if the change has
-already been made.
+The command waits for a new node to start. The change is not applied until the node has caught up and all members,
+including that node, can reach each other at the resulting addresses. Grants then pause briefly, as they do after an
+election, and no leases are lost. The command returns once every responding member has applied the change. It is safe to
+retry, and succeeds if the change has already been made.
 """
 EXAMPLES: Final = """
 lessor member list
@@ -127,7 +127,7 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
     command = f"member {options.kind}"
     deadline, progress = time.monotonic() + options.request_timeout, Progress(command)
     leader, leader_endpoint = _wait_for_leader(options.endpoints, deadline, ignore_node=options.node)
-    request, initial_epoch = _build_request(options, leader), leader.epoch
+    request, initial_epoch = _build_request(options, leader, deadline, progress), leader.epoch
     endpoints = [*dict.fromkeys([*options.endpoints, leader_endpoint, *filter(None, [request.endpoint])])]
     while True:  # the request is idempotent, so it is safe to resend
         result = change_member(leader_endpoint, request, POLL_TIMEOUT_S)
@@ -161,7 +161,9 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
     return leader
 
 
-def _build_request(options: argparse.Namespace, leader: StatusResponse) -> ChangeMember:
+def _build_request(
+    options: argparse.Namespace, leader: StatusResponse, deadline: float, progress: Progress
+) -> ChangeMember:
     kind, node_id = ChangeKind[options.kind.upper()], options.node
     member = _find_member(leader, node_id)
     endpoint, incarnation = "", 0
@@ -171,7 +173,9 @@ def _build_request(options: argparse.Namespace, leader: StatusResponse) -> Chang
         incarnation = member.joined_as  # a node that has already been added does not have to be running
     # Skip the incarnation lookup when replacing a non-member. The leader will refuse with a clearer error.
     if not incarnation and (kind is ChangeKind.ADD or (kind is ChangeKind.REPLACE and member)):
-        incarnation = _query_joining_node(node_id, endpoint, leader).joined_as
+        status = _wait_for_node(options, endpoint, deadline, progress)
+        _validate_joining_node(status, node_id, endpoint, leader)
+        incarnation = status.joined_as
     return ChangeMember(1, kind, node_id, endpoint, incarnation, leader.epoch)
 
 
@@ -179,16 +183,29 @@ def _find_member(status: StatusResponse, node_id: int) -> MemberStatus | None:
     return next((member for member in status.members if member.node == node_id), None)
 
 
-def _query_joining_node(node_id: int, endpoint: str, leader: StatusResponse) -> StatusResponse:
-    """Return the status of the node at `endpoint` after checking that it is waiting to join this cluster."""
-    status = query_status([endpoint], POLL_TIMEOUT_S).nodes[0].response if endpoint else None
-    if status is None:
-        raise _MemberError(f"node {node_id} is not responding at {endpoint}; start it with --join")
+def _wait_for_node(options: argparse.Namespace, endpoint: str, deadline: float, progress: Progress) -> StatusResponse:
+    """Return the status of the node at `endpoint`, which may still be starting."""
+    if not endpoint:
+        raise _MemberError(f"the address of node {options.node} is unknown; specify its ENDPOINT")
+    message = f"node {options.node} is not responding at {endpoint}; start it with --join"
+    while True:
+        node = query_status([endpoint], POLL_TIMEOUT_S).nodes[0]
+        if node.response is not None:
+            return node.response
+        if node.key_refused:
+            raise _MemberError(f"{endpoint}: {node.error}")
+        if time.monotonic() >= deadline:
+            raise _MemberError(f"timed out after {options.request_timeout:g} s: {message}")
+        progress.show(message)
+        time.sleep(POLL_INTERVAL_S)
+
+
+def _validate_joining_node(status: StatusResponse, node_id: int, endpoint: str, leader: StatusResponse) -> None:
+    """Check that the node at `endpoint` is waiting to join this cluster."""
     if status.node != node_id:
         raise _MemberError(f"{endpoint} is node {status.node}, not node {node_id}; correct the ID or the endpoint")
     if not status.joined_as or status.identity not in (0, leader.identity):
         raise _MemberError(f"node {node_id} at {endpoint} was not started with --join on an empty directory")
-    return status
 
 
 def _is_applied(request: ChangeMember, leader: StatusResponse) -> bool:

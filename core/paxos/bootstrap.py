@@ -112,8 +112,9 @@ class Bootstrapper:
         for peer in self._peers:
             if peer not in hellos:
                 return (
-                    f"node {settings.node} has not heard from node {peer}; is it running, and can it reach "
-                    f"{settings.endpoints[settings.node]} and the three ports above it?"
+                    f"node {settings.node} has not heard from node {peer}; check that node {peer} is running at "
+                    f"{settings.endpoints[peer]} and can reach node {settings.node} on the three ports above "
+                    f"{settings.endpoints[settings.node]}"
                 )
         return ""
 

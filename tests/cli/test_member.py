@@ -9,6 +9,7 @@ import pytest
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
+from lessor.cli.polling import Progress
 from lessor.client.status import query_status, transfer_leadership
 from lessor.core.ballot import Ballot
 from lessor.core.endpoints import parse
@@ -43,8 +44,9 @@ class Members:
         members = self.endpoints | ({node: endpoint} if endpoint else {})
         return Node(NodeConfig(node, members, self.root / f"{data}{node}", joins=joins)).start()
 
-    def run(self, *args: str) -> CliResult:
-        return self._run("member", *args, "--endpoints", ",".join(self.endpoints.values()), "--request-timeout", "60")
+    def run(self, *args: str, timeout: float = 60) -> CliResult:
+        endpoints = ",".join(self.endpoints.values())
+        return self._run("member", *args, "--endpoints", endpoints, "--request-timeout", str(timeout))
 
     def change_as_follower(self, kind: str, node: int, endpoint: str, *options: str) -> CliResult:
         """Remove or replace a running member, first transferring leadership away if it is the leader."""
@@ -121,6 +123,24 @@ def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(members: Member
     assert (again.code, again.json["epoch"]) == (exit_codes.OK, 1)
 
 
+@pytest.mark.parametrize("kind", ["add", "replace"])
+def test_the_command_waits_for_a_new_node_to_start(
+    members: Members, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    if kind == "add":
+        node, (endpoint,) = 4, free_endpoints(1).values()
+    else:
+        endpoint = members.endpoints[node := members.follower()]
+        members.nodes.pop(node).stop()
+
+    def start_on_report(_progress: Progress, text: str) -> None:
+        if f"node {node} is not responding at {endpoint}" in text and node not in members.nodes:
+            members.nodes[node] = members.start_node(node, "new", endpoint, joins=True)
+
+    monkeypatch.setattr(Progress, "show", start_on_report)
+    assert members.run(kind, str(node), endpoint, "--json").json["epoch"] == 1
+
+
 @pytest.mark.deep
 def test_a_leader_that_never_met_a_lost_node_replaces_it(make_cluster: Callable[..., Members]) -> None:
     """It must not mistake the new node for the lost one: only a node with an empty log can be admitted."""
@@ -165,7 +185,8 @@ def test_the_old_disk_of_a_replaced_node_is_no_longer_a_member(members: Members)
 @pytest.mark.parametrize("elected", [False, True])
 def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixture, *, elected: bool) -> None:
     (endpoint,) = free_endpoints(1).values()
-    assert f"node 4 is not responding at {endpoint}" in members.run("add", "4", endpoint).err
+    missing = f"timed out after 0.2 s: node 4 is not responding at {endpoint}"
+    until(lambda: missing in members.run("add", "4", endpoint, timeout=0.2).err, "the command to give up on node 4")
     members.nodes[4] = members.start_node(4, endpoint=endpoint, joins=True)
     added = members.run("add", "4", endpoint)
     assert (added.code, without_progress(added.err)) == (exit_codes.OK, "lessor member add: added node 4\n")

@@ -43,7 +43,9 @@ def test_the_initial_state_lists_every_data_directory_and_is_written_once():
 
 @pytest.mark.parametrize("link", [(a, b) for a in ENDPOINTS for b in ENDPOINTS if a != b])
 def test_no_cluster_is_founded_while_any_node_cannot_reach_another(link):
-    assert f"node {link[1]} has not heard from node {link[0]}" in nodes(cut=[link])[1].bootstrap(0, 0, LONG)
+    blocker = nodes(cut=[link])[1].bootstrap(0, 0, LONG)
+    assert f"node {link[1]} has not heard from node {link[0]}" in blocker
+    assert f"node {link[0]} is running at {ENDPOINTS[link[0]]} and can reach node {link[1]}" in blocker
 
 
 def test_no_cluster_is_founded_on_stale_greetings_or_right_after_startup():
