@@ -32,6 +32,7 @@ from .postgresql_url import PostgresqlUrl
 from .sqlite import SqliteDatabase, SqliteStore
 from .store_files import MARKS_FILE, describe_store_mismatch
 from .store_spec import CustomStore, StoreSpec, resolve_store
+from .write_ahead_log import wal_path
 
 JOINED, CHANGED = "[]", "{}"
 """Sentinels that replace the member list if the node joined a running cluster or the membership has changed.
@@ -41,6 +42,12 @@ SCHEMA: Final = define_schema("node", irreplaceable=True)
 
 CLUSTER: Final = Table("cluster", ("id", "members", "roster_sum"))
 _ROSTER: Final = Table("roster", ("node", "incarnation"))
+
+DATABASE_FILES: Final = ("node.db", "journal.db", "leases.db")
+
+_FORMAT_VERSIONS: Final = slice(18, 20)
+"""The bytes of an SQLite header that hold the journal mode: https://www.sqlite.org/fileformat2.html"""
+_ROLLBACK_MODE: Final = b"\x01\x01"
 
 
 @SCHEMA.migrations()
@@ -99,6 +106,7 @@ class DataDirectory:
         _open_directories.add(self)
         with ExitStack() as cleanup:
             cleanup.callback(self._release_lock)
+            self._check_for_stale_logs()
             self._store = cleanup.enter_context(closing(self._open_store(resolved_store)))
             self._database = cleanup.enter_context(closing(self._open_node_db()))
             self._owner = self._load_or_create_owner()
@@ -122,6 +130,27 @@ class DataDirectory:
                     f"directory, or move its files up into {self.path}. If they are not needed, move them elsewhere"
                 )
 
+    def _check_for_stale_logs(self) -> None:
+        """Raise `ForeignDatabase` if restored databases were copied over those of a node that left its logs behind.
+
+        SQLite would apply the old write-ahead log to the new database. A restored database is in rollback mode until
+        it is first opened, so it cannot have a log of its own. Call this before opening any database, because closing
+        a file releases the process's POSIX locks on it.
+        """
+        for path in (self.path / name for name in DATABASE_FILES):
+            try:
+                with path.open("rb") as file:
+                    header = file.read(_FORMAT_VERSIONS.stop)
+                log_bytes = wal_path(path).stat().st_size
+            except OSError:
+                continue  # there is no log, or opening the database will report the problem
+            if log_bytes and header[_FORMAT_VERSIONS] == _ROLLBACK_MODE:
+                raise ForeignDatabase(
+                    f"{path} was restored from a backup, but {wal_path(path).name} "
+                    f"was left behind by an earlier node; move {self.path} aside, "
+                    "and copy the restored files into an empty directory"
+                )
+
     def _open_store(self, store: PostgresqlUrl | CustomStore | None) -> Store:
         """Return the storage backend. A directory can never switch backends."""
         if mismatch := describe_store_mismatch(self.path, store):
@@ -132,7 +161,7 @@ class DataDirectory:
         if sqlite_store.is_initialized():
             raise ForeignDatabase(
                 f"{self.path} already contains a journal, which cannot be moved to --store; start the node without "
-                '--store, or replace it with a node that has an empty directory (docs/operations.md, "A lost node")'
+                "--store, or replace it with a node that has an empty directory (docs/operations/members.md)"
             )
         if isinstance(store, CustomStore):
             return KeyValueBackend(store, self.path, self.identity.node)

@@ -1,15 +1,17 @@
 """Creates the data directories for a new cluster whose nodes all start from the same state."""
 
 import shutil
+import sqlite3
 from collections.abc import Mapping
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 from ..core.errors import BadRequest
 from ..core.paxos.bootstrap import initial_members
 from ..core.state.machine import StateMachine
 from ..core.wire.messages import Truncate
-from .directory import DataDirectory, Identity
+from .directory import DATABASE_FILES, DataDirectory, Identity
+from .failures import translate_sqlite_error
 
 
 def create_directories(
@@ -42,6 +44,9 @@ def create_directories(
                 tables.replace(state)
             with directory.open_journal() as journal:
                 journal.commit([Truncate(state.applied_upto)])
+    for node, directory in directories.items():
+        for name in DATABASE_FILES:
+            _disable_wal(directory.path / name, node)
     try:
         for path in paths.values():
             (staging / path.name).rename(path)
@@ -51,3 +56,13 @@ def create_directories(
                 shutil.rmtree(path, ignore_errors=True)
         raise
     return paths
+
+
+def _disable_wal(path: Path, node: int) -> None:
+    """Switch a database to rollback mode, so that its node can tell that any write-ahead log next to it is stale."""
+    try:
+        with closing(sqlite3.connect(path)) as connection:
+            connection.execute("PRAGMA fullfsync = ON")
+            connection.execute("PRAGMA journal_mode = DELETE").fetchone()
+    except sqlite3.Error as error:
+        raise translate_sqlite_error(error, path, node, "write to", reading=False) from error

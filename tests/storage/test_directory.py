@@ -8,6 +8,7 @@ import shutil
 import sqlite3
 import stat
 import threading
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from unittest import mock
@@ -15,6 +16,7 @@ from unittest import mock
 import pytest
 
 from lessor.core.errors import Corrupt, ForeignDatabase
+from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import INT_MAX
 from lessor.storage.database import Schema
 from lessor.storage.directory import SCHEMA as NODE
@@ -24,6 +26,7 @@ from lessor.storage.journal import SCHEMA as JOURNAL
 from lessor.storage.journal import Journal
 from lessor.storage.lease_tables import SCHEMA as LEASES
 from lessor.storage.migrations import expected_layout
+from lessor.storage.new_cluster import create_directories
 
 from .histories import ALICE, LeaseHistory, vote
 from .processes import DIE_DURING_INIT, HOLD, finish, run
@@ -412,3 +415,26 @@ def test_a_directory_with_node_files_in_a_subdirectory_is_refused(
     ):
         DataDirectory(tmp_path, ALICE, joins=joins)
     assert sorted(tmp_path.iterdir()) == before
+
+
+@pytest.mark.parametrize("name", DATABASES)
+def test_restored_files_next_to_a_stale_log_are_refused(tmp_path: Path, name: str) -> None:
+    """As after copying them over the directory of a killed node. SQLite would apply its log to the restored file."""
+    members = {node: f"tcp://h{node}:7411" for node in ALICE.members}
+    (tmp_path / "new").mkdir()
+    restored = create_directories(tmp_path / "new", tmp_path, ALICE.cluster, members, StateMachine())[ALICE.node]
+    with closing(sqlite3.connect(create_directory(tmp_path / "old") / name)) as old:
+        old.execute("PRAGMA user_version = 1")
+        stale_log = Path(shutil.copy(tmp_path / "old" / f"{name}-wal", restored))
+    before = (restored / name).read_bytes()
+    with pytest.raises(ForeignDatabase, match=f"{name}-wal was left behind by an earlier node; move .* aside"):
+        DataDirectory(restored, ALICE)
+    assert (restored / name).read_bytes() == before
+
+    stale_log.unlink()
+    with DataDirectory(restored, ALICE) as directory, directory.open_journal() as journal:
+        journal.commit([vote(1)])
+        directory.record(99, 1)
+        shutil.copytree(restored, tmp_path / "killed")
+    with DataDirectory(tmp_path / "killed", ALICE) as directory:
+        assert directory.roster[99] == 1, "the node's own log is accepted"
