@@ -22,7 +22,7 @@ to the same cluster and agree on a leader, and that the nodes can reach each oth
 clocks, disks, file descriptors, and that --strict-namespaces matches. Members missing from --endpoints are contacted
 at their --cluster addresses.
 
-Each line gives a finding, its cause and the fix:
+Each line gives a finding, its cause and the fix, followed by the condition's name if it has one:
 
   fault     something is broken
   warning   everything works, but something may fail later or could not be checked
@@ -77,7 +77,8 @@ def _format_finding(finding: Finding) -> str:
     if supports_colour(sys.stdout):
         level = colourize(level, COLOURS[finding.level])
     # Escape control characters: the cluster name, release and role come from the node and cannot be trusted.
-    return f"{level} {printable('; '.join(part for part in (finding.text, finding.remedy) if part))}"
+    text = "; ".join(part for part in (finding.text, finding.remedy) if part)
+    return f"{level} {printable(f'{text} [{finding.condition}]' if finding.condition else text)}"
 
 
 def _format_summary(results: Sequence[Finding], faults: int, warnings: int) -> str:

@@ -48,7 +48,7 @@ def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
         cause = f"{node.error}, although {format_nodes(peers)} recently heard from it"
         remedy = f"allow connections from this machine to port {parse(endpoint)[1]}"
         if node.error == UNREACHABLE_ERROR:
-            remedy += ", or restart the node if it has just exited"
+            remedy = f"restart the node if it has just exited; otherwise, {remedy}"
     elif node.error == UNREACHABLE_ERROR:
         cause = "connection refused or host unreachable"
         remedy = f"start the node, open port {parse(endpoint)[1]} to this machine, or correct the endpoint"

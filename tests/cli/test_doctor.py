@@ -115,7 +115,7 @@ def test_node_that_has_just_exited_may_still_count_as_seen() -> None:
     finding = expect_problem(
         probe(status(1), status(2), UNREACHABLE_ERROR), FAULT, "endpoints", "nodes 1 and 2 recently heard from it"
     )
-    assert finding.remedy.endswith(" to port 7411, or restart the node if it has just exited")
+    assert finding.remedy.startswith("restart the node if it has just exited; otherwise, allow connections")
 
 
 def test_non_member_endpoint_is_a_fault_if_all_members_respond() -> None:
@@ -366,6 +366,7 @@ def test_real_clusters_with_all_nodes_one_down_and_no_majority(doctor: Callable[
         expect_output(f"{cluster.endpoint_of[1]},{wrong}", exit_codes.FAILED, f"{wrong} is not responding", "no member")
         cluster.kill(3)
         expect_output(cluster.endpoints, exit_codes.FAILED, "node 3 is not responding", "only 2 of 3 nodes are running")
+        expect_output(cluster.endpoints, exit_codes.FAILED, " [no_fault_tolerance]\n")
         with paused(cluster.pid(2)):
             expect_output(
                 cluster.endpoints, exit_codes.FAILED, "no leader is known: 1 of 3 nodes responded", "3 faults"
