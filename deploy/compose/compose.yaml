@@ -1,5 +1,5 @@
 # One node on each of three hosts. Copy this file and .env to every host, set NODE there, and run `docker compose up -d`.
-# Then found the cluster, once and on any host: `docker compose exec lessor lessor init`.
+# Then bootstrap the cluster, once and on any host: `docker compose exec lessor lessor init`.
 services:
   lessor:
     image: ${IMAGE:-registry.example.com/lessor:0.3.0}
@@ -13,6 +13,7 @@ services:
       LESSOR_JOIN: "yes" # on an empty volume, wait for `lessor init` or `lessor member replace`
       LESSOR_ENDPOINTS: tcp://${HOST_1:?}:7411,tcp://${HOST_2:?}:7411,tcp://${HOST_3:?}:7411 # for commands in the container
       LESSOR_HTTP_PORT: 7416
+      LESSOR_HTTP_HOST: 0.0.0.0 # lets Prometheus scrape the node
     ulimits:
       nofile: 65536
     volumes: ["data:/data"]

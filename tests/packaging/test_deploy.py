@@ -51,6 +51,7 @@ def test_the_systemd_unit_starts_a_node(monkeypatch: pytest.MonkeyPatch) -> None
     assert found.node_id in found.cluster
     assert str(found.data) == f"/var/lib/{settings['StateDirectory']}"
     assert found.join
+    assert (found.http_host, found.http_port) == ("0.0.0.0", 7416), "docs/monitoring.md scrapes this port"
     assert tomllib.loads(Path(config).read_text())["endpoints"] == list(found.cluster.values())
 
 

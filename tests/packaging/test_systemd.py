@@ -36,7 +36,7 @@ UNIT = read_settings((FILES / "lessor.service").read_text())
 
 
 def test_the_unit_keeps_the_data_private_and_kills_a_hung_node() -> None:
-    assert UNIT["StateDirectoryMode"] == "0700"
+    assert (UNIT["StateDirectoryMode"], UNIT["Type"]) == ("0700", "notify")
     assert (UNIT["WatchdogSec"], UNIT["NotifyAccess"], UNIT["Restart"]) == ("60", "main", "always")
     assert "AF_UNIX" in UNIT["RestrictAddressFamilies"], "the node reaches systemd through such a socket"
     assert UNIT["RestartPreventExitStatus"] == f"{exit_codes.USAGE} {exit_codes.NODE_UNUSABLE}"
@@ -60,6 +60,7 @@ class Host:
         self.data = root / "var/lib" / UNIT["StateDirectory"]
         text = self._local((FILES / "lessor.toml").read_text()).replace("node-id = 1", f"node-id = {node}")
         text = re.sub(r"tcp://h(\d):7411", lambda found: endpoints[int(found[1])], text)
+        text = text.replace("0.0.0.0", "127.0.0.1")
         self.config.parent.mkdir(parents=True)
         self.config.write_text(text.replace("http-port = 7416", f"http-port = {http_port}"))
         self._process: subprocess.Popen[bytes] | None = None
