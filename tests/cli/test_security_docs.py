@@ -77,11 +77,14 @@ class Deployment:
         self.nodes[node] = lessor_process(*args[1:])
         assert str(self.root) not in read_until(self.nodes[node], "listens at"), "it warns of a file"
 
-    def destroy(self, node: int) -> None:
-        """Kill a node and delete its data."""
+    def kill(self, node: int) -> None:
         process = self.nodes.pop(node)
         process.kill()
         finish(process)
+
+    def destroy(self, node: int) -> None:
+        """Kill a node and delete its data."""
+        self.kill(node)
         shutil.rmtree(self.root / f"h{node}/var/lib/lessor")
 
     def connect(self) -> lessor.Client:
@@ -112,7 +115,7 @@ def test_keys_are_set_up_changed_and_rotated_as_documented(deployment: Deploymen
     deployment.restart(serve)
     deployment.run_block(use)
 
-    for block in (*blocks("Permissions"), *blocks("Quotas")):
+    for block in (*blocks("Permissions"), *blocks("Quotas"), *blocks("Revoking access")):
         deployment.run_block(block)
 
     add, remove = blocks("Managing keys")
@@ -151,10 +154,11 @@ def test_a_node_is_replaced_and_a_backup_is_restored_as_documented(deployment: D
         assert client.validate(lease.token)
 
     deployment.run_block(*blocks("Back up", "docs/operations/backup.md"))
-    deployment.destroy(1)
+    deployment.kill(1)  # leaves its write-ahead logs behind
     deployment.destroy(2)
     for block in blocks("Restore", "docs/operations/backup.md"):
         deployment.run_block(block)
+    assert [path.stat().st_mode & 0o777 for path in deployment.root.glob("h?/var/lib/lessor")] == [0o700] * 3
     deployment.restart(serve)
     with deployment.connect() as client:
         assert client.read_register("report").data == b"saved"
