@@ -23,6 +23,7 @@ from lessor.core.wire.commands import (
     Upgrade,
 )
 from lessor.core.wire.entries import Batch, Entry
+from lessor.core.wire.inspection import INSPECTIONS, Search
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import (
     ClaimPage,
@@ -30,6 +31,7 @@ from lessor.core.wire.results import (
     Declined,
     EventPage,
     Failed,
+    NotHeld,
     Renewed,
     SessionOpened,
     Transacted,
@@ -269,12 +271,14 @@ def find_false_gaps(state: StateMachine, outcome: Outcome) -> list[EventPage]:
 
 
 def normalize_outcome(entry: Entry, outcome: Outcome) -> Outcome:
-    """Strip what is not replicated from an outcome: old events, and tree traversal order."""
+    """Strip what is not replicated from an outcome: old events and intervals, and tree traversal order."""
     responses = list(outcome.responses)
     for index, (operation, (tag, result)) in enumerate(zip(decode_operations(entry), responses, strict=False)):
         if isinstance(operation, ReadEvents):
             assert isinstance(result, EventPage)
             responses[index] = (tag, EventPage((), 0, 0))
+        elif isinstance(operation, INSPECTIONS) and not isinstance(operation, Search):
+            responses[index] = (tag, NotHeld())
         elif isinstance(operation, Describe):
             assert isinstance(result, ClaimPage)
             claims = tuple(sorted(result.claims, key=lambda info: info.claim))

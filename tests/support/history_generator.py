@@ -61,6 +61,8 @@ from lessor.core.wire.resources import ALL_FREE, Mode, Resource
 from lessor.core.wire.results import RECORD_KINDS
 from lessor.core.wire.validation import check_operation
 
+from .inspections import random_inspection
+
 KEYS = [bytes([letter]) * 16 for letter in b"abcd"]
 PATHS = ((), ("x",), ("x",), ("y",), ("y",), ("x", "1"), ("x", "1"), ("x", "2"), ("y", "1"), ("x", "1", "a"))
 TTLS_MS = (0, 0, 0, 100, 250, 1000, 4000, 20_000)
@@ -345,5 +347,6 @@ class HistoryGenerator:
                 DescribeNamespace(location[0]),
                 ListRecords(pick(RECORD_KINDS), pick(("", "n", "o")), pick((0, 3)), pick((2, 100))),
                 ReadEvents("n", location[1], self.rng.random() < 0.5, 0, 100),
+                *[random_inspection(self.rng, *location, list(self.state.claims.by_number)) for _ in range(4)],
             )
         )

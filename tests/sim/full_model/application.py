@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 from functools import partial
+from random import Random
 from typing import TYPE_CHECKING, Any
 
 from lessor.client.errors import SessionStolen, Unavailable
@@ -44,6 +45,7 @@ from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import RECORD_KINDS, ClaimStatus, DeadlockDetected, Denied, Transacted
 from lessor.core.wire.validation import get_step_target
 
+from ...support.inspections import random_inspection
 from ..application import Application
 from ..clock import MS
 from ..history import Op, Verdict
@@ -581,7 +583,9 @@ class FullModelApplication(Application):
             ListRecords(rng.choice(RECORD_KINDS), rng.choice(("", namespace)), 0, rng.choice((1, 50))),
             ReadEvents(namespace, path, rng.random() < 0.5, 0, 20),
         )
-        self._request("look", rng.choice(queries))
+        own_rng = Random(self.world.now_us)  # drawing from the world's generator would change what each seed produces
+        inspection = random_inspection(own_rng, namespace, path, list(self.world.referee.state.claims.by_number))
+        self._request("look", own_rng.choice((rng.choice(queries), inspection)))
 
     def _do_close(self) -> None:
         self.close()

@@ -8,6 +8,7 @@ from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.commands import ReadEvents
 from lessor.core.wire.entries import Entry
+from lessor.core.wire.inspection import INSPECTIONS
 from lessor.core.wire.results import ClaimPage, Result
 
 from ....support.history_checks import find_false_gaps
@@ -18,6 +19,9 @@ if TYPE_CHECKING:
     from ...world import World
 
 RESTORE_EVERY_SLOTS = 6
+
+_NODE_LOCAL = (ReadEvents, *INSPECTIONS)
+"""Queries that depend on a node's own history, or on the order of its indexes."""
 
 
 def _unordered(result: Result) -> object:
@@ -66,8 +70,7 @@ class RestoreEquivalence(Checker):
         for command, expected, actual in zip(
             self.world.ledger.commands, outcome.responses, twin_outcome.responses, strict=True
         ):
-            # each node has its own memory of events
-            if _unordered(expected[1]) != _unordered(actual[1]) and not isinstance(command.operation, ReadEvents):
+            if _unordered(expected[1]) != _unordered(actual[1]) and not isinstance(command.operation, _NODE_LOCAL):
                 raise self.fail(
                     f"slot {slot}: after a restart {command} would be answered {actual[1]}, not {expected[1]}"
                 )
