@@ -44,6 +44,7 @@ from ..core.wire.commands import (
     UpdateSemaphore,
 )
 from ..core.wire.events import Event
+from ..core.wire.inspection import Search
 from ..core.wire.labels import split_label
 from ..core.wire.results import (
     ClaimStatus,
@@ -55,6 +56,7 @@ from ..core.wire.results import (
     RecordPage,
     RegisterInfo,
     Result,
+    SearchPage,
     SemaphoreInfo,
     SessionInfo,
 )
@@ -458,6 +460,18 @@ def list_records(kind: str, namespace: str, info_type: type[InfoT], *, view: Cal
         cursor = page.cursor
         if not cursor:
             return views
+
+
+def search_sessions(namespace: str) -> Steps[list[Session]]:
+    """Fetch all sessions with their holders and hosts. A cluster that has not been upgraded rejects the request."""
+    sessions: list[Session] = []
+    cursor = 0
+    while True:
+        page = expect((yield Search("sessions", "session", namespace=namespace, cursor=cursor)), SearchPage)
+        sessions += [to_session(expect(row, SessionInfo)) for row in page.rows]
+        cursor = sessions[-1].number if page.truncated else page.cursor
+        if not cursor:
+            return sessions
 
 
 def events_since(namespace: str, name: Name | None, revision: int, *, below: bool) -> PreparedRequest[Events]:

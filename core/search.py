@@ -20,7 +20,8 @@ Key = tuple[int, tuple[str, ...], int]
 KeyFunction = Callable[[Any], Key]
 
 _FILL_SCALE: Final = 1_000_000
-"""Sort keys are integers, so a semaphore's fill level is expressed in millionths."""
+"""Sort keys are integers, so a semaphore's fill level is expressed in millionths. A semaphore that has been
+shrunk can be any number of times over its limit."""
 
 
 def _by_path(get_number: Callable[[Any], int]) -> KeyFunction:
@@ -29,7 +30,7 @@ def _by_path(get_number: Callable[[Any], int]) -> KeyFunction:
 
 _PATH_KEYS: Final = {
     "name": _by_path(lambda _: 0),
-    "fill": _by_path(lambda semaphore: semaphore.units * _FILL_SCALE // semaphore.limit),
+    "fill": _by_path(lambda semaphore: min(semaphore.units * _FILL_SCALE // semaphore.limit, INT_MAX)),
     **{name: _by_path(attrgetter(name)) for name in ("units", "limit", "waiting")},
 }
 

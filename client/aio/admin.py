@@ -2,6 +2,7 @@
 
 from functools import partial
 
+from ...core.errors import BadRequest
 from ...core.wire.commands import KEEP, Operation
 from ...core.wire.results import NamespaceInfo, PinInfo, RegisterInfo, Result, SemaphoreInfo, SessionInfo
 from ...core.wire.validation import check_operation
@@ -408,9 +409,12 @@ class AdminClient:
         [1]
         """
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
-        return await self._run_steps(
-            operations.list_records("sessions", namespace, SessionInfo, view=operations.to_session)
-        )
+        try:
+            return await self._run_steps(operations.search_sessions(namespace))
+        except BadRequest:  # the cluster is too old to search
+            return await self._run_steps(
+                operations.list_records("sessions", namespace, SessionInfo, view=operations.to_session)
+            )
 
     async def allow_key(
         self,

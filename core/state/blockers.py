@@ -92,7 +92,7 @@ class BlockerSearch:
             return Blocker(depth, waiter.claim, "lock_delay", resource.path, tombstones=(describe_tombstone(record),))
         reason, limit, units = "held" if record.token else "queued", 0, 0
         shares_path = resource.path == wanted.path and WRITE not in (resource.mode, wanted.mode)
-        if record.token and shares_path and not waiter.watermark:
+        if record.token and shares_path and not waiter.watermark and self._can_see(record.namespace, wanted.path):
             queues = self._claims.queues[record.namespace]
             reason, limit, units = "capacity", queues.capacity(wanted.path)[0], queues.units_held(wanted.path)
         claims, pins = (self._describe(record),), self._find_pins(record)

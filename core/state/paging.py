@@ -3,6 +3,7 @@
 import bisect
 import itertools
 from collections.abc import Callable, Iterator
+from operator import attrgetter
 from typing import Any, TypeVar
 
 from .. import limits
@@ -22,6 +23,12 @@ def slice_after(numbers: list[int], after: int, count: int) -> tuple[list[int], 
     start = bisect.bisect_right(numbers, after)
     end = start + count
     return numbers[start:end], numbers[end - 1] if end < len(numbers) else 0
+
+
+def limit_by_paths(claims: list[ClaimRecord], count: int) -> list[ClaimRecord]:
+    """Return the first claims, up to a total of `count` paths. The first claim is always included."""
+    totals = list(itertools.accumulate(map(len, map(attrgetter("resources"), claims))))
+    return claims[: max(1, bisect.bisect_right(totals, count))]
 
 
 def paginate(

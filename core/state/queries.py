@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from .. import limits
 from ..search import filter_rows, get_key_function, select_rows
+from ..wire import versions
 from ..wire.access import RULES_NAMESPACE
 from ..wire.commands import (
     Describe,
@@ -20,6 +21,7 @@ from ..wire.commands import (
     Validate,
 )
 from ..wire.inspection import ListBlockers, QueueInfo, ReadActivity, ReadTimeline, Search, SortKey
+from ..wire.labels import split_label
 from ..wire.resources import ALL_UNITS, Mode
 from ..wire.results import (
     ClaimInfo,
@@ -44,7 +46,7 @@ from .claims import Claims
 from .context import Context, Key
 from .history import History
 from .namespaces import Namespaces
-from .paging import claim_bytes, paginate, paginate_claims, slice_after
+from .paging import claim_bytes, limit_by_paths, paginate, paginate_claims, slice_after
 from .pins import Pins
 from .records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, SessionRecord
 from .registers import Registers
@@ -186,7 +188,7 @@ class Queries:
         describe: Callable[[Any], Any]
         match query.kind:
             case "sessions":
-                table, find, describe = self._sessions, self._find_session, self._session_info
+                table, find, describe = self._sessions, self._find_session, self._unlabelled_session_info
             case "semaphores":
                 table, find, describe = self._semaphores.table, self._semaphores.table.record, self._semaphore_info
             case "pins":
@@ -265,6 +267,13 @@ class Queries:
             waiting=len(session.claims) - held,
         )
 
+    def _unlabelled_session_info(self, record: SessionRecord) -> SessionInfo:
+        """Describe a session for clients that know nothing of labels. Others use `Search`, once it is available."""
+        info = self._session_info(record)
+        if self._context.header.version < versions.INSPECTION:
+            return info
+        return replace(info, description=split_label(info.description).description)
+
     def _semaphore_info(self, record: SemaphoreRecord) -> SemaphoreInfo:
         queues = self._claims.ensure_queues(record.namespace)
         return SemaphoreInfo(
@@ -299,7 +308,7 @@ class Queries:
         """Return the visible rows in a slice, the next slice's cursor, and the value of `SearchPage.waiting`."""
         match query.kind:
             case "sessions":
-                return *self._scan_sessions(query.cursor), 0
+                return *self._scan_sessions(query), 0
             case "namespaces":
                 return *self._scan_namespaces(query.cursor), 0
             case "semaphores":
@@ -308,7 +317,7 @@ class Queries:
                 records = filter(None, map(self._semaphores.table.record, batch))
                 rows = [self._semaphore_info(record) for record in records if self._is_record_visible(record)]
                 return rows, batch[-1] if next(numbers, 0) else 0, 0
-        claims, cursor = self._scan_claims(query.cursor)
+        claims, cursor = self._scan_claims(query)
         match query.kind:
             case "ephemeral_semaphores":
                 return self._find_ephemeral_semaphores(claims), cursor, 0
@@ -318,16 +327,38 @@ class Queries:
             case _:
                 return claims, cursor, 0
 
-    def _scan_claims(self, cursor: int) -> tuple[list[ClaimRecord], int]:
+    def _scan_claims(self, query: Search) -> tuple[list[ClaimRecord], int]:
         sees_all = self._can_see is all_visible  # checking rights costs more than all the rest
         count = limits.CLAIMS_SEARCH_MAX if sees_all else limits.LIST_SEARCH_MAX
-        numbers, cursor = slice_after(self._claims.numbers, cursor, count)
-        return list(filter(None, map(self._claims.by_number.get if sees_all else self._find_claim, numbers))), cursor
+        numbers, cursor = slice_after(self._list_candidates(query, count), query.cursor, count)
+        claims = list(filter(None, map(self._claims.by_number.get, numbers)))
+        examines_every_path = query.text or query.kind != "claims" or not sees_all
+        if examines_every_path and len(fewer := limit_by_paths(claims, count)) < len(claims):
+            claims, cursor = fewer, fewer[-1].claim
+        return claims if sees_all else list(filter(self._is_claim_visible, claims)), cursor
 
-    def _scan_sessions(self, cursor: int) -> tuple[list[SessionInfo], int]:
+    def _list_candidates(self, query: Search, count_max: int) -> list[int]:
+        """Return the sorted numbers of the claims to scan: all of them, unless an index narrows them to one slice."""
+        claims = self._claims
+        if query.kind == "claims" and query.session:
+            session = self._sessions.get(query.session)
+            if session is None:
+                return []
+            if len(session.claims) <= count_max:
+                return sorted(session.claims)
+        if query.kind == "queues":
+            waiting = len(claims.by_number) - len(claims.by_token)
+            if waiting <= count_max and len(claims.queues) <= limits.LIST_SEARCH_MAX:
+                return sorted(
+                    dict.fromkeys(number for queues in claims.queues.values() for number in queues.waiters(()))
+                )
+        return claims.numbers
+
+    def _scan_sessions(self, query: Search) -> tuple[list[SessionInfo], int]:
         rows: list[SessionInfo] = []
         claim_count = 0  # describing a session involves counting its claims
-        for index, number in enumerate(self._sessions.numbers_after(cursor)):
+        numbers = [query.session] if query.session > query.cursor else []
+        for index, number in enumerate(numbers if query.session else self._sessions.numbers_after(query.cursor)):
             if index >= limits.LIST_SEARCH_MAX or claim_count >= limits.CLAIMS_SEARCH_MAX:
                 return rows, number - 1
             record = self._find_session(number)

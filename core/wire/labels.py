@@ -1,6 +1,7 @@
 """The label that a client appends to its session's description to say who and where it is.
 
 The label is part of the description rather than a field of its own, so that nodes of every release accept it.
+`ListRecords` omits it, because older clients would show it as part of the description.
 """
 
 import re
@@ -25,6 +26,7 @@ def add_label(description: str, holder: str, host: str) -> str:
     """
     if split_label(description).host:  # the program has supplied its own label
         return description
+    holder = holder.replace("[holder=", "[holder_")  # or `split_label` would take it for the start of the label
     host = re.sub(r"[^\w.-]", "_", host, flags=re.ASCII)
     labelled = f"{description}{' ' if description else ''}[holder={holder} host={host}]"
     return labelled if len(labelled.encode()) <= limits.DESCRIPTION_BYTES_MAX else description

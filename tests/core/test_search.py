@@ -11,8 +11,20 @@ from lessor.core import limits
 from lessor.core.search import get_key_function
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
-from lessor.core.wire.commands import Break, CreateNamespace, CreateSemaphore, NamespaceConfig, required_version
+from lessor.core.wire.commands import (
+    FOREVER,
+    Break,
+    Claim,
+    CreateNamespace,
+    CreateSemaphore,
+    ListRecords,
+    NamespaceConfig,
+    OpenSession,
+    ResizeSemaphore,
+    required_version,
+)
 from lessor.core.wire.inspection import SORT_ORDERS, ListBlockers, ReadActivity, ReadTimeline, Scope, Search
+from lessor.core.wire.labels import add_label, split_label
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import NotHeld
 
@@ -97,6 +109,59 @@ def test_rows_and_totals_include_only_what_a_key_may_see() -> None:
         assert eves == Matches([], 0, None, 0)
 
 
+def test_a_semaphore_that_was_shrunk_far_below_its_use_can_be_sorted_by_fill() -> None:
+    service = Service()
+    service.execute(service.admin, CreateSemaphore("n", ("pool",), limits.SEMAPHORE_LIMIT_MAX, b""))
+    service.acquire("anna", Resource(("pool",), Mode.COUNT, limits.SEMAPHORE_LIMIT_MAX))
+    service.execute(service.admin, ResizeSemaphore("n", ("pool",), 1))
+    assert search(service, Search("semaphores", "fill")).total == 1
+
+
+@pytest.mark.parametrize(
+    ("query", "key_name"),
+    [(Search("queues", "name"), ""), (Search("claims", "claim", text="a"), ""), (Search("claims", "claim"), "ann")],
+)
+def test_a_slice_is_limited_by_its_paths(query: Search, key_name: str, monkeypatch: pytest.MonkeyPatch) -> None:  # P10
+    service = Service()
+    service.acquire("anna", "a")
+    for claim in range(8):
+        service.acquire("ben", *[f"a/b/{claim}-{index}" for index in range(10)])
+    expected = search(service, query, key_name)
+    for name in ("CLAIMS_SEARCH_MAX", "LIST_SEARCH_MAX"):
+        monkeypatch.setattr(limits, name, 20)
+    assert 0 < service.query(query, key_name).cursor <= 4
+    assert search(service, query, key_name) == expected
+
+
+def test_queues_and_single_sessions_are_found_without_scanning_everything(monkeypatch: pytest.MonkeyPatch) -> None:
+    service = Service()
+    for index in range(20):
+        service.acquire("anna", str(index))
+    session = [service.session() for _ in range(20)][10]
+    service.execute(session, Claim("n", (Resource(("7",)),), "ben", b"", 0, FOREVER, detached=False))
+    for name in ("CLAIMS_SEARCH_MAX", "LIST_SEARCH_MAX"):
+        monkeypatch.setattr(limits, name, 5)
+    for kind, (sort, *_) in SORT_ORDERS.items():
+        if kind in ("queues", "claims", "sessions"):
+            page = service.query(Search(kind, sort, session=session))
+            assert (page.total, page.cursor) == (1, 0)
+
+
+def test_released_clients_see_a_description_without_its_label() -> None:
+    service, labelled = Service(), add_label("nightly", "cron", "web-1")
+    service.execute(0, OpenSession(b"k" * limits.SESSION_KEY_BYTES, 10_000, labelled, "n"))
+    assert service.query(ListRecords("sessions", "", 0, 99)).records[-1].description == "nightly"
+    assert service.query(Search("sessions", "session")).rows[-1].description == labelled
+
+
+@pytest.mark.parametrize("holder", ["cron", "a [holder=b", "a host=b]"])
+@pytest.mark.parametrize("description", ["", " ", "job [holder=a", "d" * limits.DESCRIPTION_BYTES_MAX])
+def test_a_label_leaves_the_description_intact(description: str, holder: str) -> None:
+    labelled = add_label(description, holder, "web-1")
+    assert len(labelled) <= limits.DESCRIPTION_BYTES_MAX
+    assert split_label(labelled).description == description
+
+
 # --- blockers --------------------------------------------------------------------------------------------------------
 
 
@@ -150,6 +215,14 @@ def test_a_key_learns_only_that_something_hidden_is_in_the_way() -> None:
     secret, _ = [service.acquire("anna", Resource(("a",), Mode.READ)) for _ in range(2)]
     assert blockers(service, service.acquire("ben", "a/b"), "ann") == [(0, "hidden", "", "")]
     assert service.query(ListBlockers(secret.claim), "ann") == NotHeld()
+
+
+def test_a_key_does_not_learn_the_fill_level_of_a_hidden_semaphore() -> None:
+    service, units = Service(), Resource(("secret",), Mode.COUNT, 3)
+    service.execute(service.admin, CreateSemaphore("n", ("secret",), 5, b""))
+    _, waiter = [service.acquire(holder, f"a/b/{holder}", units) for holder in ("anna", "ben")]
+    (blocker,) = service.query(ListBlockers(waiter.claim), "ann").blockers
+    assert (blocker.reason, blocker.units, blocker.limit) == ("held", 0, 0)
 
 
 def test_every_waiter_in_random_histories_is_blocked_by_a_holder_or_a_lock_delay() -> None:
