@@ -6,14 +6,13 @@ corrupt or missing, the history starts after it.
 
 from collections.abc import Callable
 from contextlib import closing
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 import sqlite_utils
 
-from ..core import limits
 from ..core.errors import Malformed
 from ..core.state import timeline
-from ..core.state.timeline import ClockSample, IntervalLog, parse_rows, parse_samples
+from ..core.state.timeline import ClockSample, IntervalLog, SavedRing, parse_rows, parse_samples
 from ..core.wire.codec import dumps, loads
 from .database import Database, Row, Table, checksum
 
@@ -21,47 +20,61 @@ T = TypeVar("T")
 
 INTERVALS_PER_ROW: Final = 500
 
-_INTERVALS: Final = Table("intervals", ("last", "items"))
+_RINGS: Final = (Table("intervals", ("last", "items")), Table("notable_intervals", ("last", "items")))
+"""A table for each of `IntervalLog.rings`. Intervals are numbered from 1, and each row holds a batch up to `last`."""
 
-_SAMPLES_KEY: Final = 2**62
-"""The key of the row that holds the clock samples. It sorts after all other rows, so it is never trimmed."""
+_SAMPLES: Final = Table("clock_samples", ("id", "items"))
+"""A single row with all the samples."""
 
 
 def create(db: sqlite_utils.Database) -> None:
-    """Create the table. Intervals are numbered from 1, and each row holds a batch that ends with number `last`."""
-    columns = {"last": int, "items": bytes, "checksum": int}
-    db.table("intervals").create(columns, pk="last", not_null=columns.keys() - {"last"})
+    for table in (*_RINGS, _SAMPLES):
+        key = table.columns[0]
+        columns = {key: int, "items": bytes, "checksum": int}
+        db.table(table.name).create(columns, pk=key, not_null=columns.keys() - {key})
+
+
+class _Position(NamedTuple):
+    """The number of each ring's latest interval, and the latest clock sample."""
+
+    counts: tuple[int, ...] = (0,) * len(_RINGS)
+    sample: ClockSample | None = None
 
 
 class IntervalTable:
-    """Mirrors an `IntervalLog` in the table: appends new intervals and deletes those that the log no longer retains."""
+    """Mirrors an `IntervalLog` on disk: appends new intervals and deletes those that the log no longer retains."""
 
     def __init__(self) -> None:
-        self._written: tuple[int, ClockSample | None] = (0, None)  # the latest interval and the latest sample
-        self._committed: tuple[int, ClockSample | None] = (0, None)
+        self._written = self._committed = _Position()
 
-    def write(self, database: Database, log: IntervalLog, count: int = limits.INTERVALS_RETAINED) -> int:
-        """Write up to `count` new intervals and return the approximate number of bytes added to the write-ahead log."""
-        last, written_sample = self._written
-        rows: list[tuple[int, bytes, int]] = []
-        if intervals := log.after(last):
-            last, intervals = log.count - len(intervals), intervals[:count]
-            for start in range(0, len(intervals), INTERVALS_PER_ROW):
-                batch = intervals[start : start + INTERVALS_PER_ROW]
-                last += len(batch)
-                rows.append(_encode_row(last, batch))
-            database.delete_upto(_INTERVALS, last - limits.INTERVALS_RETAINED)
-        if log.latest_sample != written_sample:
-            rows.append(_encode_row(_SAMPLES_KEY, log.samples_to_primitives()))
-        if rows:
-            database.put_many(_INTERVALS, rows)
-        self._written = (last, log.latest_sample)
-        return sum(len(data) for _, data, _ in rows)
+    def write(self, database: Database, log: IntervalLog, count: int | None = None) -> int:
+        """Write up to `count` new intervals per ring, and return the approximate growth of the write-ahead log."""
+        counts: list[int] = []
+        size = 0
+        for table, ring, written in zip(_RINGS, log.rings, self._written.counts, strict=True):
+            last = written
+            if intervals := ring.after(written):
+                last, intervals = ring.count - len(intervals), intervals[:count]
+                rows: list[tuple[int, bytes, int]] = []
+                for start in range(0, len(intervals), INTERVALS_PER_ROW):
+                    batch = intervals[start : start + INTERVALS_PER_ROW]
+                    last += len(batch)
+                    rows.append(_encode_row(last, batch))
+                database.delete_upto(table, last - ring.capacity)
+                database.put_many(table, rows)
+                size += sum(len(data) for _, data, _ in rows)
+            counts.append(last)
+        if log.latest_sample != self._written.sample:
+            database.put(_SAMPLES, row := _encode_row(1, log.samples_to_primitives()))
+            size += len(row[1])
+        self._written = _Position(tuple(counts), log.latest_sample)
+        return size
 
     def replace(self, database: Database, log: IntervalLog) -> None:
-        """Replace the table's contents with the intervals in `log`."""
-        database.clear(_INTERVALS)
-        self._written = (0, None)
+        """Replace everything that has been saved with the contents of `log`."""
+        for table in (*_RINGS, _SAMPLES):
+            database.clear(table)
+        self._written = _Position()
         self.write(database, log)
 
     def on_commit(self) -> None:
@@ -71,22 +84,25 @@ class IntervalTable:
         self._written = self._committed
 
     def load(self, database: Database, log: IntervalLog) -> None:
-        """Fill an empty log with the saved clock samples and the last unbroken run of intervals."""
-        intervals: list[timeline.Row] = []
-        samples: list[ClockSample] = []
-        last = 0
-        with closing(database.rows(_INTERVALS)) as rows:
-            for row in rows:
-                if row[0] >= _SAMPLES_KEY:
-                    samples += _decode_row(row, parse_samples)
-                    continue
-                batch = _decode_row(row, parse_rows)
-                if row[0] != last + len(batch):
-                    intervals.clear()
-                intervals += batch
-                last = row[0]
-        log.restore(last, samples, intervals)
-        self._written = self._committed = (log.count, log.latest_sample)
+        """Fill an empty log with the saved clock samples and intervals."""
+        with closing(database.rows(_SAMPLES)) as rows:
+            samples = [sample for row in rows for sample in _decode_row(row, parse_samples)]
+        log.restore(samples, [_load_ring(database, table) for table in _RINGS])
+        self._written = self._committed = _Position(tuple([ring.count for ring in log.rings]), log.latest_sample)
+
+
+def _load_ring(database: Database, table: Table) -> SavedRing:
+    """Return the number of the latest interval, and the last unbroken run of intervals."""
+    intervals: list[timeline.Row] = []
+    last = 0
+    with closing(database.rows(table)) as rows:
+        for row in rows:
+            batch = _decode_row(row, parse_rows)
+            if row[0] != last + len(batch):
+                intervals.clear()
+            intervals += batch
+            last = row[0]
+    return last, intervals
 
 
 def _encode_row(key: int, items: list[Any]) -> tuple[int, bytes, int]:

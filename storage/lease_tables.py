@@ -173,7 +173,7 @@ def m006_byte_quotas(db: sqlite_utils.Database) -> None:
 
 @SCHEMA.migrations()
 def m007_intervals(db: sqlite_utils.Database) -> None:
-    """Add the table of recent holds and waits. It is deferred along with the previous migration."""
+    """Add the tables of recent holds and waits. This is deferred along with the previous migration."""
     interval_table.create(db)
 
 

@@ -12,12 +12,12 @@ from ..errors import Malformed
 from ..wire.codec import DECODER_OPTIONS, INT_MAX, from_list
 from ..wire.events import Event
 from .records import RECORD_KINDS
-from .timeline import ClockSample, Row, parse_rows, parse_samples
+from .timeline import ClockSample, SavedRing, parse_rows, parse_samples
 
-SavedIntervals = tuple[int, list[ClockSample], list[Row]]
+SavedIntervals = tuple[list[ClockSample], list[SavedRing]]
 """The arguments of `IntervalLog.restore`."""
 
-_NO_INTERVALS: Final[SavedIntervals] = (0, [], [])
+_NO_INTERVALS: Final[SavedIntervals] = ([], [])
 
 
 class _BufferReader:
@@ -72,13 +72,19 @@ def read_snapshot(data: bytes | bytearray) -> tuple[Any, list[list[Any]], list[E
 
 
 def _read_intervals(decoder: cbor2.CBORDecoder) -> SavedIntervals:
-    """Read the row count, the clock samples and the blocks of rows, which follow the events."""
+    """Read the clock samples and the two rings, which follow the events."""
     try:
-        count, samples = decoder.decode(), parse_samples(decoder.decode())
-        rows = [row for _ in range(_read_list_header(decoder)) for row in parse_rows(decoder.decode())]
+        return parse_samples(decoder.decode()), [_read_ring(decoder), _read_ring(decoder)]
     except Exception:  # noqa: BLE001 - as in `read_snapshot`
         return _NO_INTERVALS
-    return (count, samples, rows) if type(count) is int and 0 <= count <= INT_MAX // 2 else _NO_INTERVALS
+
+
+def _read_ring(decoder: cbor2.CBORDecoder) -> SavedRing:
+    """Read a row count, followed by blocks of rows."""
+    count = decoder.decode()
+    if type(count) is not int or not 0 <= count <= INT_MAX // 4:
+        raise Malformed("expected a number of intervals")
+    return count, [row for _ in range(_read_list_header(decoder)) for row in parse_rows(decoder.decode())]
 
 
 def _read_list(decoder: cbor2.CBORDecoder) -> list[Any]:

@@ -21,7 +21,7 @@ from ..wire.events import Event
 from ..wire.messages import FetchSnapshot, SnapshotChunk
 from ..wire.requests import BackupChunk, FetchBackup
 from .machine import StateMachine
-from .timeline import Row
+from .timeline import SavedRing
 
 BLOCK_RECORDS = 1000
 """Encoded records are stored in blocks of this size, so that no single step has to copy all of them."""
@@ -33,7 +33,7 @@ EVENTS_PER_SLICE = 500
 """Number of events to encode per slice. A slice takes about two milliseconds."""
 
 EVENTS_BYTES_MAX = 4 * 1024 * 1024
-"""Maximum size of the events in a snapshot, and of its intervals. Typically, each needs less than half."""
+"""Maximum size of the events in a snapshot, and of each ring of intervals. Typically, each needs less than half."""
 
 BYTES_PER_COST_UNIT = 256
 """Encoded bytes that count as one extra record in a slice. A single session may cache thousands of replies."""
@@ -160,7 +160,8 @@ def make_snapshot(state: StateMachine) -> SnapshotJob:
         events = state.history.after(0) if state.header.version >= versions.PERSISTENT_EVENTS else []
         log = state.intervals
         has_intervals = state.header.version >= versions.INSPECTION and log.samples
-        intervals = _encode_intervals(log.count, log.samples_to_primitives(), list(log.rows)) if has_intervals else None
+        rings = [(ring.count, list(ring.rows)) for ring in log.rings]
+        intervals = _encode_intervals(log.samples_to_primitives(), rings) if has_intervals else None
     finally:
         for encoder in encoders:
             encoder.table.changed = dict(encoder.changes)
@@ -219,18 +220,21 @@ def _encode_events(events: list[Event]) -> Generator[None, None, bytes]:
     return _list_header(count) + b"".join(reversed(blocks)) if count else b""
 
 
-def _encode_intervals(count: int, samples: list[Any], rows: list[Row]) -> Generator[None, None, bytes]:
-    """Encode an interval log, with as many of the newest rows as fit in `EVENTS_BYTES_MAX`."""
-    blocks: list[bytes] = []
-    size = 0
-    for end in range(len(rows), 0, -EVENTS_PER_SLICE):
-        block = dumps(rows[max(0, end - EVENTS_PER_SLICE) : end])
-        size += len(block)
-        if size > EVENTS_BYTES_MAX:
-            break
-        blocks.append(block)
-        yield None
-    return dumps(count) + dumps(samples) + _list_header(len(blocks)) + b"".join(reversed(blocks))
+def _encode_intervals(samples: list[Any], rings: list[SavedRing]) -> Generator[None, None, bytes]:
+    """Encode an interval log, with as many of each ring's newest rows as fit in `EVENTS_BYTES_MAX`."""
+    parts = [dumps(samples)]
+    for count, rows in rings:
+        blocks: list[bytes] = []
+        size = 0
+        for end in range(len(rows), 0, -EVENTS_PER_SLICE):
+            block = dumps(rows[max(0, end - EVENTS_PER_SLICE) : end])
+            size += len(block)
+            if size > EVENTS_BYTES_MAX:
+                break
+            blocks.append(block)
+            yield None
+        parts += [dumps(count), _list_header(len(blocks)), *reversed(blocks)]
+    return b"".join(parts)
 
 
 def _list_header(length: int) -> bytes:

@@ -1,4 +1,4 @@
-"""A ring buffer of the most recent holds and waits, which operators see as a timeline.
+"""A log of the most recent holds and waits, which operators see as a timeline.
 
 It is separate from the event history, so renewals cannot evict anything. Like that history, it is saved with the state
 and sent along with snapshots, but is not itself replicated state, and no decision depends on it.
@@ -9,9 +9,9 @@ timeline also remembers how the two clocks have been related.
 
 import bisect
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import fields
-from itertools import islice, pairwise
+from itertools import chain, islice, pairwise
 from operator import attrgetter
 from typing import Any, Final
 
@@ -33,6 +33,8 @@ OUTCOME: Final = 4
 CLAIM: Final = 5
 TOKEN: Final = 6
 
+LOSSES: Final = ("expired", "broken")
+
 CLOCK_TOLERANCE_MS: Final = 250
 """How far the wall clock may move relative to the lease clock before the timeline follows it."""
 
@@ -52,13 +54,38 @@ class ClockSample:
     leader: int
 
 
-class IntervalLog:
-    """The holds and waits that have ended, in the order in which they ended."""
+class Ring:
+    """A ring buffer of holds and waits, in the order in which they ended."""
 
-    def __init__(self, header: StateHeader) -> None:
-        self.rows: deque[Row] = deque(maxlen=limits.INTERVALS_RETAINED)
+    def __init__(self, capacity: int) -> None:
+        self.capacity = capacity
+        self.rows: deque[Row] = deque(maxlen=capacity)
         self.count = 0
         """The number of rows ever added."""
+
+    def after(self, count: int) -> list[Row]:
+        """Return the retained rows that were added after the first `count`."""
+        rows = list(islice(reversed(self.rows), self.count - count))
+        rows.reverse()
+        return rows
+
+    def restore(self, count: int, rows: Iterable[Row]) -> None:
+        """Fill an empty ring. `rows` are the most recent of the `count` rows that were ever added."""
+        self.rows.extend(rows)
+        self.count = max(count, len(self.rows))
+
+
+SavedRing = tuple[int, list[Row]]
+"""The arguments of `Ring.restore`."""
+
+
+class IntervalLog:
+    """The holds and waits that have ended. Long ones and losses are `notable`, and all others are `routine`."""
+
+    def __init__(self, header: StateHeader) -> None:
+        self.routine = Ring(limits.INTERVALS_RETAINED)
+        self.notable = Ring(limits.NOTABLE_INTERVALS_RETAINED)
+        self.rings = (self.routine, self.notable)
         self.samples: deque[ClockSample] = deque(maxlen=limits.CLOCK_SAMPLES_RETAINED)
         self.expected_offsets = range(0)
         """If the wall clock minus the lease clock is outside this range, `sample_clocks` must be called."""
@@ -93,9 +120,10 @@ class IntervalLog:
             start_ms = claim.since_ms + self._offset_ms
         else:
             start_ms = self.start_ms(claim, is_hold=claim.token > 0 and outcome != "granted")
+        ring = self.notable if end_ms - start_ms >= limits.LONG_INTERVAL_MS or outcome in LOSSES else self.routine
         for resource in claim.resources:
-            self.count += 1
-            self.rows.append(
+            ring.count += 1
+            ring.rows.append(
                 (
                     claim.namespace,
                     resource.path,
@@ -124,10 +152,19 @@ class IntervalLog:
         return self._header.clock_ms + self._offset_ms
 
     @property
+    def rows(self) -> Iterator[Row]:
+        """The rows of one ring, followed by those of the other."""
+        return chain(self.routine.rows, self.notable.rows)
+
+    @property
     def history_start_ms(self) -> int:
         """The time from which every hold and wait is known."""
-        if self.count > len(self.rows):
-            return self.rows[0][END] + 1 if self.rows else self.now_ms
+        return max(map(self.complete_from_ms, self.rings))
+
+    def complete_from_ms(self, ring: Ring) -> int:
+        """Return the time from which a ring has lost nothing."""
+        if ring.count > len(ring.rows):
+            return ring.rows[0][END] + 1 if ring.rows else self.now_ms
         return self.samples[0].wall_ms if self.samples else self.now_ms
 
     def start_ms(self, claim: ClaimRecord, *, is_hold: bool) -> int:
@@ -144,21 +181,15 @@ class IntervalLog:
 
     # --- persistence -------------------------------------------------------------------------------------------------
 
-    def after(self, count: int) -> list[Row]:
-        """Return the retained rows that were added after the first `count`."""
-        rows = list(islice(reversed(self.rows), self.count - count))
-        rows.reverse()
-        return rows
-
     def samples_to_primitives(self) -> list[Any]:
         return list(map(to_list, self.samples))
 
-    def restore(self, count: int, samples: Iterable[ClockSample], rows: Iterable[Row]) -> None:
-        """Fill an empty log. `rows` are the most recent of the `count` rows that were ever added."""
+    def restore(self, samples: Iterable[ClockSample], rings: Iterable[SavedRing]) -> None:
+        """Fill an empty log. `rings` is in the order of `self.rings`, or empty."""
         for sample in samples:
             self._add_sample(sample)
-        self.rows.extend(rows)
-        self.count = max(count, len(self.rows))
+        for ring, saved in zip(self.rings, rings, strict=False):
+            ring.restore(*saved)
 
 
 def parse_rows(items: Any) -> list[Row]:

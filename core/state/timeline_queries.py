@@ -13,10 +13,9 @@ from ..wire.resources import overlaps
 from .access import Visibility, all_visible
 from .claims import Claims
 from .context import Key
+from .paging import limit_by_paths
 from .records import ClaimRecord
-from .timeline import CLAIM, END, NAMESPACE, OUTCOME, PATH, START, TOKEN, IntervalLog, Row
-
-_LOSSES: Final = ("expired", "broken")
+from .timeline import CLAIM, END, LOSSES, NAMESPACE, OUTCOME, PATH, START, TOKEN, IntervalLog, Row
 
 _get_key: Final = itemgetter(NAMESPACE, PATH)
 
@@ -35,14 +34,14 @@ class TimelineQueries:
         current = _select(self._to_rows(candidates), scope, time_range, can_see)
         keys, more_lanes = _choose_lanes(ended + current, query)
         rows_by_key: dict[Key, list[Row]] = {key: [] for key in keys}
-        shown = [row for row in ended if _get_key(row) in rows_by_key]
+        shown = sorted([row for row in ended if _get_key(row) in rows_by_key], key=itemgetter(END))
         for row in shown:
             rows_by_key[_get_key(row)].append(row)
         lanes = [
             self._build_lane(key, rows, time_range, len(keys)) if can_see(*key) else Lane(*key, (), 0, 0)
             for key, rows in rows_by_key.items()
         ]
-        losses = [row for row in reversed(shown) if row[OUTCOME] in _LOSSES and row[END] <= time_range.end_ms]
+        losses = [row for row in reversed(shown) if row[OUTCOME] in LOSSES and row[END] <= time_range.end_ms]
         changes = [
             change
             for change in self._log.leader_changes()
@@ -66,8 +65,10 @@ class TimelineQueries:
         else:
             all_queues, others = list(islice(claims.queues.values(), count)), iter(claims.by_number)
         waiters = chain.from_iterable(queues.waiters(scope.path) for queues in all_queues)
-        numbers = dict.fromkeys(chain(islice(waiters, count), islice(others, count)))
-        return self._find(numbers), next(others, None) is not None
+        groups = [self._find(dict.fromkeys(islice(numbers, count))) for numbers in (waiters, others)]
+        samples = [limit_by_paths(group, count) for group in groups]
+        has_more = len(samples[1]) < len(groups[1]) or next(others, None) is not None
+        return list({claim.claim: claim for claim in chain(*samples)}.values()), has_more
 
     def _build_lane(self, key: Key, ended: list[Row], time_range: TimeRange, lane_count: int) -> Lane:
         """Build a lane within its share of the limits, preferring current claims and then the latest intervals."""
@@ -77,8 +78,8 @@ class TimelineQueries:
         numbers = [] if queues is None else queues.claims_on(path)
         rows = [
             row
-            for row in self._to_rows(self._find(numbers[:count_max]))
-            if row[PATH] == path and row[START] <= time_range.end_ms and row[END] >= time_range.start_ms
+            for row in self._to_rows(self._find(numbers[:count_max]), path)
+            if row[START] <= time_range.end_ms and row[END] >= time_range.start_ms
         ]
         rows += reversed(ended)
         intervals = _take(rows, count_max, 2 * limits.PAGE_BYTES // lane_count)
@@ -104,7 +105,7 @@ class TimelineQueries:
 
         # A claim has a row for each of its paths, so everything is keyed by claim in order to count it once.
         granted = count_by_bucket({row[CLAIM]: row[START] for row in rows if row[TOKEN] and row[OUTCOME] != "granted"})
-        lost = count_by_bucket({row[CLAIM]: row[END] for row in rows if row[OUTCOME] in _LOSSES})
+        lost = count_by_bucket({row[CLAIM]: row[END] for row in rows if row[OUTCOME] in LOSSES})
         waits: list[list[int]] = [[] for _ in range(count)]
         for row in {row[CLAIM]: row for row in rows if row[OUTCOME] == "granted"}.values():
             if first_ms <= row[END] <= last_ms:
@@ -115,34 +116,39 @@ class TimelineQueries:
     def _recent_grants(self, since_ms: int) -> tuple[list[ClaimRecord], int]:
         """Return the current grants made since a time. If there are too many, also return when the list starts."""
         grants: list[ClaimRecord] = []
+        path_count = 0
         for number in reversed(self._claims.by_token.values()):
             claim = self._claims.by_number[number]
             start_ms = self._log.start_ms(claim, is_hold=True)
             if start_ms < since_ms:
                 break
-            if len(grants) >= limits.LIST_SEARCH_MAX:
+            if path_count >= limits.LIST_SEARCH_MAX:
                 return grants, start_ms + 1
             grants.append(claim)
+            path_count += len(claim.resources)
         return grants, 0
 
     # --- helpers -----------------------------------------------------------------------------------------------------
 
     def _resolve_range(self, scope: Scope, history_start_ms: int) -> TimeRange:
-        end_ms = scope.end_ms or self._log.now_ms
-        return TimeRange(max(0, end_ms - scope.duration_ms), end_ms, self._log.now_ms, history_start_ms)
+        log = self._log
+        end_ms = scope.end_ms or log.now_ms
+        start_ms = max(0, end_ms - scope.duration_ms)
+        return TimeRange(start_ms, end_ms, log.now_ms, history_start_ms, log.complete_from_ms(log.notable))
 
     def _find(self, numbers: Iterable[int]) -> list[ClaimRecord]:
         """Return the claims with these numbers. The queues also hold the numbers of blocking tombstones."""
         return [claim for claim in map(self._claims.by_number.get, numbers) if claim and not claim.watermark]
 
-    def _to_rows(self, claims: Iterable[ClaimRecord]) -> Iterator[Row]:
-        """Yield the intervals of current claims."""
+    def _to_rows(self, claims: Iterable[ClaimRecord], path: tuple[str, ...] | None = None) -> Iterator[Row]:
+        """Yield the intervals of current claims, on all of their paths or only on `path`."""
         now_ms = self._log.now_ms
         for claim in claims:
             times = (self._log.start_ms(claim, is_hold=claim.token > 0), now_ms, "")
             identity = (claim.claim, claim.token, claim.session, claim.holder)
             for resource in claim.resources:
-                yield (claim.namespace, resource.path, *times, *identity, resource.mode, resource.count, "", "")
+                if path is None or resource.path == path:
+                    yield (claim.namespace, resource.path, *times, *identity, resource.mode, resource.count, "", "")
 
 
 def _select(rows: Iterable[Row], scope: Scope, time_range: TimeRange, can_see: Visibility) -> list[Row]:
@@ -165,7 +171,7 @@ def _choose_lanes(rows: list[Row], query: ReadTimeline) -> tuple[list[Key], bool
     The requested path comes first. The others are sorted by name, so that lanes keep their order as the scores change.
     """
     uses = Counter(map(_get_key, rows))
-    losses = Counter([_get_key(row) for row in rows if row[OUTCOME] in _LOSSES])
+    losses = Counter([_get_key(row) for row in rows if row[OUTCOME] in LOSSES])
     waited_ms: dict[Key, int] = {}
     for row in rows:
         if not row[TOKEN] or row[OUTCOME] == "granted":

@@ -181,12 +181,17 @@ class LeaderChange:
 @wire(240)
 @value
 class TimeRange:
-    """The range that a result covers, on the leader's wall clock. The history is complete from `history_start_ms`."""
+    """The range that a result covers, on the leader's wall clock.
+
+    The history is complete from `history_start_ms`. Long holds and waits, expiries and breaks are complete from
+    `notable_start_ms`, which is never later.
+    """
 
     start_ms: int
     end_ms: int
     now_ms: int
     history_start_ms: int
+    notable_start_ms: int
 
 
 @wire(241)

@@ -214,7 +214,7 @@ hold_until_ms chain watermark owner
 237 Interval namespace path start_ms end_ms outcome claim token session holder mode count cause reason
 238 Lane namespace path intervals omitted omitted_until_ms
 239 LeaderChange time_ms node
-240 TimeRange start_ms end_ms now_ms history_start_ms
+240 TimeRange start_ms end_ms now_ms history_start_ms notable_start_ms
 241 Bucket grants waited_ms longest_wait_ms losses
 242 Timeline range lanes more_lanes losses leader_changes scanned
 243 Activity range buckets

@@ -115,6 +115,38 @@ def test_activity_does_not_claim_to_cover_more_grants_than_it_examined(monkeypat
     assert (activity.range.history_start_ms, activity.buckets[0].grants) == (EPOCH_MS + 2_001, 2)
 
 
+def test_current_claims_are_limited_by_their_paths(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
+    for name in ("LIST_SEARCH_MAX", "TIMELINE_CLAIMS_MAX"):
+        monkeypatch.setattr(limits, name, 20)
+    service = Service()
+    for claim in range(8):
+        service.advance(1_000)
+        service.acquire("anna", *[f"{claim}/{index}" for index in range(10)])
+    assert service.query(ReadActivity(Scope("", (), HOUR_MS), 1)).buckets[0].grants == 2
+    timeline = service.timeline(lanes=100)
+    assert (timeline.scanned, timeline.more_lanes) == (20, True)
+
+
+def test_a_busy_lock_does_not_evict_long_intervals_or_losses(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "INTERVALS_RETAINED", 5)
+    service = Service()
+    service.execute(service.admin, Break(service.acquire("anna", "report").token, "stuck"))
+    token = service.acquire("ben", "report").token
+    service.acquire("carl", "report")
+    service.advance(limits.LONG_INTERVAL_MS)
+    service.release(service.admin, token)
+    for _ in range(20):
+        service.release(service.admin, service.acquire("dora", "busy").token)
+    timeline = service.timeline("report")
+    assert [(holder, outcome) for _, holder, _, _, outcome in bars(timeline)] == [
+        ("anna", "broken"),
+        ("ben", "released"),
+        ("carl", "granted"),
+        ("carl", ""),
+    ]
+    assert (timeline.range.notable_start_ms, timeline.range.history_start_ms) == (EPOCH_MS, service.wall_ms + 1)
+
+
 def test_renewals_do_not_evict_anything(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "EVENTS_RETAINED", 10)
     monkeypatch.setattr(limits, "INTERVALS_RETAINED", 10)
@@ -211,7 +243,7 @@ def test_a_snapshot_includes_the_timeline_only_from_state_version_4() -> None:
     damaged = StateMachine.restore(build_snapshot(original)[:-1])
     assert (damaged.snapshot(), list(damaged.intervals.rows)) == (original.snapshot(), [])
     original.header.version = versions.INSPECTION - 1
-    assert not StateMachine.restore(build_snapshot(original)).intervals.rows
+    assert not list(StateMachine.restore(build_snapshot(original)).intervals.rows)
 
 
 def test_a_snapshot_has_only_the_latest_intervals_if_they_are_too_large(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
@@ -219,5 +251,5 @@ def test_a_snapshot_has_only_the_latest_intervals_if_they_are_too_large(monkeypa
     monkeypatch.setattr(snapshots, "EVENTS_BYTES_MAX", 150)
     state = eventful().state
     restored = StateMachine.restore(build_snapshot(state)).intervals
-    assert list(restored.rows) == list(state.intervals.rows)[-2:]
-    assert restored.history_start_ms == EPOCH_MS + 4_001
+    assert list(restored.notable.rows) == list(state.intervals.notable.rows)[-2:]
+    assert restored.history_start_ms == restored.complete_from_ms(restored.notable) == EPOCH_MS + 4_001

@@ -16,7 +16,7 @@ from .test_event_table import load, on_each_store
 
 
 def contents(state: StateMachine) -> tuple[object, ...]:
-    return state.intervals.count, list(state.intervals.samples), list(state.intervals.rows)
+    return list(state.intervals.samples), *[(ring.count, list(ring.rows)) for ring in state.intervals.rings]
 
 
 def fill(directory: DataDirectory, version: int = versions.LATEST) -> StateMachine:
@@ -35,27 +35,30 @@ def fill(directory: DataDirectory, version: int = versions.LATEST) -> StateMachi
 @on_each_store
 def test_the_retained_intervals_survive_a_restart(directory: DataDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "INTERVALS_RETAINED", 10)
+    monkeypatch.setattr(limits, "NOTABLE_INTERVALS_RETAINED", 4)
     monkeypatch.setattr(interval_table, "INTERVALS_PER_ROW", 2)
     state = fill(directory)
-    assert state.intervals.count > 20
+    assert all(ring.count > 2 * ring.capacity for ring in state.intervals.rings)
     assert contents(load(directory)) == contents(state)
     with directory.open_lease_tables() as tables:
-        assert len(list(tables._database.rows(interval_table._INTERVALS))) <= 11, "the table is trimmed (P10)"
+        for table, ring in zip(interval_table._RINGS, state.intervals.rings, strict=True):
+            assert len(list(tables._database.rows(table))) <= ring.capacity, "the table is trimmed (P10)"
         tables.replace(state)
     assert contents(load(directory)) == contents(state)
 
 
+@on_each_store
 def test_the_history_starts_after_a_corrupt_row(directory: DataDirectory) -> None:
     state = fill(directory)
     with directory.open_lease_tables() as tables, tables._database.transaction:
-        key, data, _ = list(tables._database.rows(interval_table._INTERVALS))[3]
-        tables._database.put(interval_table._INTERVALS, (key, data, 0))
+        key, data, _ = list(tables._database.rows(interval_table._RINGS[0]))[3]
+        tables._database.put(interval_table._RINGS[0], (key, data, 0))
     loaded = load(directory)
     assert loaded.snapshot() == state.snapshot()
-    assert list(loaded.intervals.rows) == list(state.intervals.rows)[key:]
+    assert list(loaded.intervals.routine.rows) == list(state.intervals.routine.rows)[key:]
     assert loaded.intervals.history_start_ms > state.intervals.history_start_ms
 
 
 def test_nothing_is_saved_while_an_older_release_may_open_the_database(directory: DataDirectory) -> None:
-    assert fill(directory, versions.INSPECTION - 1).intervals.rows
-    assert contents(load(directory)) == (0, [], [])
+    assert fill(directory, versions.INSPECTION - 1).intervals.routine.rows
+    assert contents(load(directory)) == ([], (0, []), (0, []))

@@ -64,7 +64,9 @@ MODE: Final[Schema] = {
 
 MODE_NAME: Final[Schema] = {"enum": ["write", "read", "count", "observe"]}
 NAME_FIELDS: Final = {"namespace": STRING, "name": STRING, "path": PATH}
-TIME_RANGE_FIELDS: Final = dict.fromkeys(("start_ms", "end_ms", "now_ms", "history_start_ms"), INTEGER)
+TIME_RANGE_FIELDS: Final = dict.fromkeys(
+    ("start_ms", "end_ms", "now_ms", "history_start_ms", "notable_start_ms"), INTEGER
+)
 
 
 def _page(key: str, item: str) -> Schema:
