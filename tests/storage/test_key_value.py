@@ -36,7 +36,10 @@ from .stores import MemoryStore
 from .test_lease_tables import replay
 
 BOB = Identity("lessor", 2, (1, 2, 3))
-EVENTS = b"lessor/leases/events/"
+HISTORY = tuple(
+    b"lessor/leases/%s/" % name for name in (b"events", b"intervals", b"notable_intervals", b"clock_samples")
+)
+"""The state does not depend on these tables, so damage to them only shortens the history."""
 WRITER = b"lessor/control/writer"
 
 
@@ -141,7 +144,7 @@ def test_a_newer_schema_is_refused(path: Path, store: MemoryStore) -> None:
 @pytest.mark.parametrize("damage", ["flip", "truncate", "delete", "misplace"])
 def test_damage_to_any_value_is_detected(path: Path, store: MemoryStore, damage: str, rng: random.Random) -> None:
     intact, marks = dict(store.data), (path / "commits").read_bytes()
-    keys = [key for key in intact if key != WRITER and not key.startswith(EVENTS)]
+    keys = [key for key in intact if key != WRITER and not key.startswith(HISTORY)]
     assert len(keys) > 12
     for key in keys:
         store.data, value = dict(intact), bytearray(intact[key])
@@ -174,7 +177,7 @@ def test_a_commit_that_was_applied_in_part_is_detected(path: Path, store: Memory
 def test_damaged_events_do_not_stop_the_node(path: Path, store: MemoryStore) -> None:
     _, intact = load(path, store)
     assert intact.history.after(0)
-    store.data |= {key: b"\xff" for key in store.data if key.startswith(EVENTS)}
+    store.data |= {key: b"\xff" for key in store.data if key.startswith(HISTORY)}
     _, state = load(path, store)
     assert (state.snapshot(), state.history.after(0)) == (intact.snapshot(), [])
 
