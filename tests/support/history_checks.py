@@ -18,6 +18,7 @@ from lessor.core.wire.commands import (
     Operation,
     ReadEvents,
     Release,
+    ResizeSemaphore,
     Transact,
     Unpin,
     Upgrade,
@@ -212,8 +213,11 @@ class GuaranteeChecker:
                     pass
 
 
-def check_exclusion(state: StateMachine) -> None:
-    """Check that no two claims conflict (P3) and no semaphore exceeds its limit."""
+def check_exclusion(state: StateMachine, resized_at: dict[tuple[str, tuple[str, ...]], int]) -> None:
+    """Check that no two claims conflict (P3) and that no grant has taken a semaphore over its limit.
+
+    Holders keep their units when a semaphore shrinks. `resized_at` maps each one to the last token before that.
+    """
     held = [claim for claim in state.claims.records() if claim.token]
     units: Counter[tuple[str, tuple[str, ...]]] = Counter()
     limit: dict[tuple[str, tuple[str, ...]], int] = {}
@@ -229,6 +233,9 @@ def check_exclusion(state: StateMachine) -> None:
     for semaphore in state.semaphores.table.records():
         limit[semaphore.namespace, semaphore.path] = semaphore.limit
     for key, maximum in limit.items():
+        tokens = [claim.token for claim in held for r in claim.resources if (claim.namespace, r.path) == key]
+        if max(tokens, default=0) <= resized_at.get(key, 0):
+            continue
         exclusive = any(held_resource == Resource(key[1]) for claim in held for held_resource in claim.resources)
         assert exclusive or units[key] <= maximum, f"{units[key]} units of {key} are held, of {maximum}"
 
@@ -241,6 +248,7 @@ def run_with_restored_nodes(
 ) -> None:
     """Apply a history on four nodes: normal, non-responding, restored halfway, and restored before every entry."""
     normal, silent, once, often = cls(), cls(), cls(), cls()
+    resized_at: dict[tuple[str, tuple[str, ...]], int] = {}
     for slot, entry in enumerate(entries, start=1):
         if slot == len(entries) // 2:
             once = cls.restore(normal.snapshot())
@@ -258,7 +266,9 @@ def run_with_restored_nodes(
         assert cls.restore(state).snapshot() == state, "a restored state has the same bytes (P1)"
         check_consistent(normal)
         check_nothing_overdue(normal)
-        check_exclusion(normal)
+        resizes = [operation for operation in decode_operations(entry) if isinstance(operation, ResizeSemaphore)]
+        resized_at |= {(resize.namespace, resize.path): normal.header.last_token for resize in resizes}
+        check_exclusion(normal, resized_at)
         if counts is not None:
             count_coverage(entry, outcome, counts)
     assert silent.snapshot() == normal.snapshot(), "a non-responding node reaches the same state (P1)"
