@@ -292,4 +292,4 @@ def test_the_web_demo_explains_how_to_install_the_web_extra(run: Run, monkeypatc
     monkeypatch.setitem(sys.modules, "uvicorn", None)
     done = run("demo", "--web")
     assert done.code == exit_codes.USAGE
-    assert 'pip install "lessor[web]"' in done.err
+    assert 'pip install ".[web]"' in done.err
