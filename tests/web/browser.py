@@ -104,7 +104,8 @@ class Page:
         self.evaluate("document.activeElement.dispatchEvent(new Event('change'))")
 
     def press(self, key: str, modifiers: int = 0) -> None:
-        self.call("Input.dispatchKeyEvent", type="keyDown", key=key, modifiers=modifiers)
+        text = "\r" if key == "Enter" else ""  # without its text, Enter does not submit a form
+        self.call("Input.dispatchKeyEvent", type="keyDown", key=key, text=text, modifiers=modifiers)
         self.call("Input.dispatchKeyEvent", type="keyUp", key=key, modifiers=modifiers)
 
     def mouse(self, action: str, x: float, y: float, **parameters: Any) -> None:

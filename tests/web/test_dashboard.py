@@ -134,6 +134,11 @@ def stub_api(page: Page, route: str, body: Any, status: int = 200) -> "AbstractC
     }}""")
 
 
+def navigate(page: Page, href: str) -> None:
+    """Change the view without reloading the page, which is much faster."""
+    page.evaluate(f"history.pushState(null, '', {href!r}); dispatchEvent(new PopStateEvent('popstate'))")
+
+
 def wait_for_query(page: Page, **expected: object) -> None:
     wanted = {name: [str(value)] for name, value in expected.items()}
     until(lambda: parse_qs((page.evaluate("location.search") or "?")[1:]) == wanted, f"the query is {expected}")
@@ -173,17 +178,21 @@ def test_a_lease_can_be_broken_only_on_the_page_of_its_name(page: Page, visit: V
     page.wait_for("#holders", "second", "write", str(lease.token), "step 3")
     page.wait_for("#history", "granted", "second", "released", "first", "granted", "first")
     page.click("#holders button")
-    page.wait_for("dialog", "Break the lease on x?", "second holds it")
-    page.type("dialog textarea", "h7 is gone")
-    page.click("dialog button.danger")
+    page.wait_for("dialog", "Break the lease on x?", "second holds it", "Nobody is waiting.")
+    page.type("dialog input", "h7 is\tgone")
+    page.press("Enter")
+    page.wait_for("#notice", f"The lease of second (token {lease.token}) was broken")
+    assert "No holders." in page.text("#holders")
+    assert "The lock is free." in page.text("#availability")
     assert lease.lost.wait(60)
     assert lease.lost_reason == "h7 is gone"
-    page.wait_for("#holders", "No holders.")
-    visit("leases?search=x&holder=second")
-    page.wait_for("#history-link", "For past leases", "x")
+    page.click("#history td a")
+    page.wait_for("#timeline", "Paused")
+    page.box(".track .marker.broken")
     page.click(".brand")
     page.wait_for("#losses", "x", "second", "broken: h7 is gone")
     page.wait_for("#lost", "1 expired or broken")
+    assert float(page.text("#grants b")) > 0
 
 
 @pytest.mark.deep
@@ -197,6 +206,24 @@ def test_readers_do_not_look_like_a_double_grant(page: Page, visit: Visit, enque
     page.wait_for("#holders", "reader-1", "read · shared", "reader-2", "read · shared")
     page.wait_for(".lane-label", "catalog", "shared by readers")
     assert page.texts(".track .bar.hold.read") == ["read reader-1", "read reader-2"]
+    page.click("#holders button")
+    page.wait_for("dialog", "1 other lease will still be held.")
+
+
+@pytest.mark.deep
+def test_a_held_lock_is_found_in_any_spelling_and_never_called_free(page: Page, visit: Visit, connect: Connect) -> None:
+    connect("migrator").acquire(lessor.write("users", "42"))
+    connect("reporter", "staging").acquire("report")
+    visit("leases?search=/users/42")
+    wait_for_column(page, ["/users/42"])
+    for text, name in [("staging: report", "staging: report"), ("'users/42'", "/users/42")]:
+        navigate(page, f"leases?{urlencode({'search': text})}")
+        wait_for_column(page, [name])
+    page.wait_for("#history-link", "the path /users/42 or the plain name users/42")
+    page.click("#history-link a:last-of-type")
+    page.wait_for("#availability", "There is no record of this name.", "the path /users/42, held")
+    navigate(page, "lock?namespace=stagign&path=Report")
+    page.wait_for("#availability", "no record", "stagign has not been created", "staging: report, held")
 
 
 @pytest.mark.deep
@@ -210,6 +237,9 @@ def test_a_wait_is_explained_down_to_the_holder_and_its_host(
     page.click("#list a[href*='why=']")
     page.wait_for("#why", "report@cron-1 has waited", "warehouse", "etl@batch-1", "backup@db-2")
     page.wait_for("#why .root-cause", "backup@db-2", "orders", "host ")
+    query = parse_qs(page.evaluate("location.search")[1:])
+    navigate(page, f"lock?path=unrelated&why={query['why'][0]}")
+    page.wait_for("#why", "is for another name, warehouse.")
     page.click(".brand")
     page.wait_for("#why", "etl@batch-1 has waited", "backup@db-2", "report@cron-1 has waited")
 
@@ -257,6 +287,7 @@ def make_lane(name: str, *intervals: dict[str, Any]) -> dict[str, Any]:
 KNOWN_HISTORY = {
     "now_ms": START_MS + 1_000_000,
     "history_start_ms": START_MS + 5_000,
+    "notable_start_ms": START_MS + 2_000,
     "more_lanes": False,
     "lanes": [
         make_lane(
@@ -304,12 +335,14 @@ def test_bars_and_markers_are_drawn_at_their_times(page: Page) -> None:
     assert seconds(".track .wait") == (20, 40)
     assert seconds(".track .marker.expired") == (40,)
     assert seconds(".track .marker.leader_changed") == (80,)
-    assert seconds(".forgotten") == (0, 5)
+    assert (seconds(".forgotten"), seconds(".incomplete")) == ((0, 2), (2, 5))
     assert page.box(a)["y"] == page.box(b)["y"] < page.box(".track .wait")["y"]
     assert page.box(c)["bottom"] <= page.box(d)["top"], "concurrent readers are stacked"
-    page.wait_for("#timeline", "The retained history begins at")
-    page.hover(".track .wait")
+    page.wait_for("#timeline", "The history is complete from", "long holds, long waits and losses go back to")
+    wait = page.box(".track .wait")
+    page.mouse("Moved", wait["left"] - 2, wait["bottom"] + 2)  # a near miss is enough
     page.wait_for(".tooltip", "b waited 20 s for job", "granted", "Behind", "a on job, 20 s")
+    assert page.texts(".tooltip :is(.unexplained, a)") == []
 
 
 @pytest.mark.deep
@@ -323,16 +356,25 @@ def test_a_past_wait_is_traced_through_the_waiter_ahead_of_it(page: Page, visit:
         make_lane("orders", make_interval("hold", "b", "write", 5, 50, "broken"), etl),
         make_lane("unrelated", make_interval("hold", "u", "write", 5, 90, "released")),
     ]
-    with stub_api(page, "timeline", KNOWN_HISTORY | {"lanes": lanes, "markers": []}):
-        visit(f"?{urlencode(FIXED_RANGE)}")
-        page.box(".track .bar")
+    history = KNOWN_HISTORY | {"lanes": lanes, "markers": []}
+
+    def select_the_report() -> None:
         page.focus(".timeline")
         page.press("ArrowRight")
         page.press("ArrowLeft")
         page.wait_for(".tooltip", "r waited 40 s")
-        assert page.texts(".tooltip dd div") == ["b on orders, 30 s", "e on a-warehouse, 10 s"]
+
+    with stub_api(page, "timeline", history), stub_api(page, "timeline?namespace", history | {"lanes": lanes[:1]}):
+        visit(f"lock?path=a-warehouse&{urlencode(FIXED_RANGE)}")
+        page.box(".track .bar")
+        select_the_report()
+        page.wait_for(".tooltip", "e on a-warehouse, 10 s", "30 s unexplained", "Show all names during this wait")
         page.press("Enter")
-        wait_for_query(page, **{"from": START_MS + 16_000, "to": START_MS + 64_000})
+        wait_for_query(page, **{"from": START_MS + 16_000, "to": START_MS + 64_000, "lanes": 100})
+        page.wait_for(".timeline", "orders")
+        select_the_report()
+        assert page.texts(".tooltip dd div") == ["b on orders, 30 s", "e on a-warehouse, 10 s"]
+        assert page.texts(".tooltip :is(.unexplained, a)") == []
 
 
 @pytest.mark.deep
@@ -377,27 +419,30 @@ def test_the_timeline_pans_and_zooms_with_the_mouse(page: Page) -> None:
 
 
 @pytest.mark.deep
-def test_leases_are_paged_sorted_and_filtered_by_the_url(page: Page, visit: Visit, connect: Connect) -> None:
+def test_leases_are_paged_sorted_and_filtered_by_the_url(
+    page: Page, visit: Visit, connect: Connect, web: WebClient
+) -> None:
     client = connect("bulk", "paged")
-    names = [f"paged: item-{index:02}" for index in range(52)]
-    for index in range(52):
+    names = [f"paged: item-{index:02}" for index in range(53)]
+    for index in range(53):
         client.acquire((lessor.write if index else lessor.read)(f"item-{index:02}"))
-    visit("leases?namespace=paged")
-    wait_for_column(page, names[:50])
-    page.click(".pager a:last-child")
-    wait_for_column(page, names[50:])
-    page.evaluate("location.reload(); new Promise(() => {})")
-    wait_for_column(page, names[50:])
-    visit("leases?namespace=paged&sort=name")
+    cursor = json.loads(web.request("GET", "/api/leases?namespace=paged&limit=52")[2])["next"]
+    visit(f"leases?namespace=paged&cursor={cursor}")
+    wait_for_column(page, names[52:])
+    first, previous, following = (f".pager a[href]:nth-child({position})" for position in (1, 2, 3))
+    for link, start in [(previous, 2), (previous, 0), (following, 50), (first, 0)]:
+        page.click(link)
+        wait_for_column(page, names[start : start + 50])
+    navigate(page, "leases?namespace=paged&sort=name")
     page.click("th[aria-sort=ascending] a")
-    wait_for_column(page, names[:1:-1])
+    wait_for_column(page, names[:2:-1])
     page.select("[name=mode]", "read")
     wait_for_column(page, names[:1])
     wait_for_query(page, namespace="paged", sort="-name", mode="read")
     page.type("#list [name=holder]", "nobody")
     page.wait_for("#list", "No leases match these filters.")
     page.evaluate("history.back()")
-    wait_for_column(page, names[:1:-1])
+    wait_for_column(page, names[:2:-1])
 
 
 @pytest.mark.deep
@@ -524,10 +569,12 @@ def test_an_outage_is_announced_and_old_data_is_marked(page: Page, service: str,
 
 @pytest.mark.deep
 def test_a_cluster_with_a_node_down_is_not_called_healthy(page: Page, visit: Visit) -> None:
-    nodes = {"healthy": True, "leader": 1, "nodes": [{"error": None}, {"error": "cannot be reached"}], "conditions": []}
-    with stub_api(page, "nodes", nodes):
-        visit("namespaces")
+    down = dict.fromkeys(("node", "sessions", "held", "waiting", "revision")) | {"member": 2, "error": "no response"}
+    nodes = {"healthy": True, "leader": 1, "nodes": [down], "conditions": []}
+    with stub_api(page, "nodes", nodes), stub_api(page, "doctor", {"error": "skipped"}, 504):
+        visit("cluster")
         page.wait_for("#status", "1 node down")
+        page.wait_for("#nodes", "Node 2", "down")
 
 
 @pytest.mark.deep
@@ -537,6 +584,7 @@ def test_a_cluster_without_a_leader_is_announced(page: Page, visit: Visit) -> No
         visit()
         page.wait_for("#outage", "The cluster is unavailable: no leader is known.")
         page.wait_for("#timeline", "Offline", "Not available: no response")
+        page.wait_for("#totals", "Not updated since")  # although its own request has not failed
 
 
 @pytest.mark.deep

@@ -8,7 +8,7 @@ from pathlib import PurePosixPath
 from typing import Final
 
 from starlette.requests import Request
-from starlette.responses import Response
+from starlette.responses import HTMLResponse, Response
 from starlette.routing import BaseRoute, Route
 
 PAGES: Final = ("/", "/leases", "/lock", "/sessions", "/session", "/semaphores", "/namespaces", "/cluster")
@@ -28,11 +28,36 @@ HEADERS: Final = {
 LOGOUT_FORM: Final = b'<form action="logout" method="post"><button id="log-out">Log out</button></form>'
 LOGOUT_PLACEHOLDER: Final = b"<!-- log out -->"
 
+NOT_FOUND_PAGE: Final = """<!doctype html>
+<html lang="en">
+<meta charset="utf-8">
+<meta name="viewport" content="width=device-width">
+<title>Page not found &ndash; lessor</title>
+<link rel="stylesheet" href="{root}static/styles/base.css">
+<main>
+  <h1>Page not found</h1>
+  <p>There is no page at this address. <a href="{root}">Go to the overview</a>.</p>
+</main>
+</html>
+"""
+
 
 def routes(*, show_logout: bool = False) -> list[BaseRoute]:
     root = files(__package__)
     page = (root / "index.html").read_bytes().replace(LOGOUT_PLACEHOLDER, LOGOUT_FORM if show_logout else b"")
     return [*(_static_route(path, page, "text/html") for path in PAGES), *_asset_routes(root / "static", "/static")]
+
+
+def not_found_page(request: Request, path_prefix: str = "") -> Response | None:
+    """Return a 404 page if a browser has navigated to an unknown URL outside the API, or else None."""
+    root_path, prefix = request.scope.get("root_path", ""), path_prefix.removesuffix("/")
+    path = request.scope["path"].removeprefix(root_path)
+    if "text/html" not in request.headers.get("accept", "") or path.startswith("/api/"):
+        return None
+    root = "./" + "../" * (path.count("/") - 1)
+    if not root_path.endswith(prefix):  # the URL lacks the prefix
+        root += f"{prefix[1:]}/"
+    return HTMLResponse(NOT_FOUND_PAGE.format(root=root), 404, HEADERS)
 
 
 def _asset_routes(directory: Traversable, prefix: str) -> Iterator[Route]:

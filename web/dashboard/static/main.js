@@ -2,6 +2,7 @@
 import { connectionAlert, pollCluster, statusBadge } from "./components/health.js";
 import { showLoginDialog } from "./components/login-dialog.js";
 import { onUnauthorized } from "./lib/api.js";
+import { setClusterDown } from "./lib/poll.js";
 import { currentPage, navigate, startRouter } from "./lib/router.js";
 import { restoreTheme, toggleTheme } from "./lib/theme.js";
 import { pageUrl } from "./lib/urls.js";
@@ -29,6 +30,7 @@ const PAGES = {
 
 function draw() {
   const cluster = pollCluster();
+  setClusterDown(cluster.error !== null || cluster.data?.healthy === false);
   const { title, content, section = currentPage() } = PAGES[currentPage()]();
   document.title = `${title} – lessor`;
   for (const link of document.querySelectorAll("#masthead nav a")) {

@@ -1,20 +1,26 @@
 // "Why is it waiting?": the chain of claims that block a waiter, down to the holders and their hosts.
 import { formatDuration } from "../lib/format.js";
-import { pathsEqual } from "../lib/paths.js";
+import { pathsEqual, pathsOverlap } from "../lib/paths.js";
 import { poll } from "../lib/poll.js";
 import { lockUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
 import { emptyState, whenLoaded } from "./panel.js";
-import { holderLink, lockLink } from "./values.js";
+import { holderLink, join, lockLink } from "./values.js";
 
 /** Deeper levels are not indented further, so that a long chain still fits in a narrow card. */
 const MAX_INDENT = 5;
 
-/** Explain why a claim is waiting. Link to the name's page for any blockers beyond `limit`. */
-export function blockerChain(claim, limit = Infinity) {
+/**
+ * Explain why a claim is waiting. Link to the name's page for any blockers beyond `limit`.
+ * If `lock` is given, the claim must be for that name.
+ */
+export function blockerChain(claim, { limit = Infinity, lock } = {}) {
   const chain = poll(`claims/${claim}/blockers`);
-  if (chain.error?.status === 404) return emptyState("This claim is no longer waiting.");
+  if (chain.error?.status === 404) return emptyState(`Claim ${claim} has ended or never existed.`);
   return whenLoaded(chain, ({ lease, blockers, complete }) => {
+    if (lock && !isClaimOn(lease, lock)) {
+      return emptyState(html`Claim ${claim} is for another name, ${lockLink(lease, { why: claim })}.`);
+    }
     if (!lease.waiting) return emptyState(html`The wait is over: ${holderLink(lease)} now holds ${lockLink(lease)}.`);
     const names = lease.resources.map(({ path }) => lockLink({ ...lease, path }, { why: claim }));
     return html`
@@ -32,8 +38,8 @@ function remainder(lease, count, isComplete) {
   return isComplete ? nothing : html`<p class="muted">Further blockers are not shown.</p>`;
 }
 
-function join(parts, separator) {
-  return parts.map((part, index) => html`${index ? separator : ""}${part}`);
+function isClaimOn({ namespace, resources }, lock) {
+  return namespace === lock.namespace && resources.some(({ path }) => pathsOverlap(path, lock.path));
 }
 
 function renderBlocker(blocker) {

@@ -1,25 +1,30 @@
 import { request } from "../lib/api.js";
-import { formatPath } from "../lib/format.js";
-import { refreshAll } from "../lib/poll.js";
+import { formatCount, formatPath } from "../lib/format.js";
 import { html } from "../lib/view.js";
 import { cancelButton, showDialog } from "./dialog.js";
 
 /** Ask for a reason, and break the lease. The token guarantees that a later holder is never affected. */
-export function showBreakDialog(lease) {
+export function showBreakDialog(lease, { otherHolders, waiters, onBroken }) {
   showDialog({
     id: "break",
     title: `Break the lease on ${lease.resources.map(({ path }) => formatPath(path)).join(", ")}?`,
     content: html`
       <p>
         <b><bdi>${lease.holder}</bdi></b> holds it with token ${lease.token} and may still be working.
-        The lock will pass to the next waiter.
+        ${describeEffect(otherHolders, waiters)}
       </p>
-      <label>Reason (sent to the holder) <textarea name="reason" rows="2" maxlength="500" required></textarea></label>
+      <label>Reason (sent to the holder) <input name="reason" maxlength="500" autocomplete="off" required></label>
     `,
     buttons: html`${cancelButton}<button class="danger">Break lease</button>`,
     async submit({ reason }) {
-      await request(`api/leases/${lease.token}/break`, { body: { reason } });
-      refreshAll();
+      // The API rejects control characters, and pasted text may contain tabs.
+      await request(`api/leases/${lease.token}/break`, { body: { reason: reason.replace(/\p{Cc}+/gu, " ") } });
+      await onBroken(lease);
     },
   });
+}
+
+function describeEffect(otherHolders, waiters) {
+  const others = otherHolders ? `${formatCount(otherHolders, "other lease")} will still be held. ` : "";
+  return others + (waiters ? "The next waiter proceeds once nothing else blocks it." : "Nobody is waiting.");
 }

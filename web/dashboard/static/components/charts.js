@@ -22,15 +22,15 @@ const CHARTS = [
     title: "Grants per second",
     series: { grants_per_second: "" },
     total: mean,
-    caption: "on average",
+    caption: (peak) => `on average, peak ${formatNumber(peak)}`,
     format: formatNumber,
   },
   {
     id: "waits",
-    title: "Wait time",
+    title: "Completed waits",
     series: { wait_max: "longest", wait_mean: "mean" },
     total: max,
-    caption: "at most",
+    caption: () => "at most",
     format: formatDuration,
   },
   {
@@ -38,7 +38,7 @@ const CHARTS = [
     title: "Losses",
     series: { losses: "" },
     total: sum,
-    caption: "expired or broken",
+    caption: () => "expired or broken",
     format: formatNumber,
   },
 ];
@@ -47,12 +47,15 @@ const CHARTS = [
 export function activityCharts(scope) {
   const query = buildQuery({ ...scope, ...rangeQuery(), buckets: BUCKETS });
   const activity = poll(`activity?${query}`, { key: `activity ${buildQuery(scope)}` });
+  // The figures cover only the part of the range for which the history is complete.
+  const { start_ms, history_start_ms } = activity.data ?? {};
+  const period = history_start_ms > start_ms ? `since ${formatTime(history_start_ms)}` : describeRange();
   return CHARTS.map((chart) =>
     card(
       chart.id,
       chart.title,
       whenLoaded(activity, (data) => renderChart(chart, data)),
-      describeRange(),
+      period,
     ),
   );
 }
@@ -79,7 +82,7 @@ function renderChart({ title, series, total, caption, format }, data) {
     `;
   };
   return html`
-    <p class="figure"><b>${values.length ? format(total(values)) : "–"}</b> ${caption}</p>
+    <p class="figure"><b>${values.length ? format(total(values)) : "–"}</b> ${caption(peak)}</p>
     <svg class="chart" viewBox="0 0 ${data.time_ms.length} ${HEIGHT}" preserveAspectRatio="none" role="img"
       aria-label="${title} over time, peaking at ${format(peak)}">
       ${data.time_ms.map(renderBucket)}

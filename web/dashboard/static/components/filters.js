@@ -1,10 +1,8 @@
 // Filter controls. Each edits the URL parameter `name`, and is returned as { name, control }.
-import { poll } from "../lib/poll.js";
+// A filter that does not pass its value to the API unchanged also has a `query` of API parameters.
 import { getParam, navigate, replaceParams, urlWith } from "../lib/router.js";
+import { nameSearchQuery, pollNamespaces } from "../lib/search.js";
 import { html, repeat } from "../lib/view.js";
-
-const MAX_NAMESPACES = 500;
-const NAMESPACES_INTERVAL_MS = 15_000;
 
 export function textFilter(name, label) {
   const onInput = (event) => replaceParams({ [name]: event.target.value, cursor: null });
@@ -13,6 +11,10 @@ export function textFilter(name, label) {
       .value=${getParam(name)} @input=${onInput}>
   `;
   return { name, control };
+}
+
+export function nameFilter(label) {
+  return { ...textFilter("search", label), query: nameSearchQuery() };
 }
 
 /** `options` are [value, text] pairs. `allText` describes the choice that does not filter. */
@@ -31,7 +33,6 @@ export function selectFilter(name, label, allText, options) {
 }
 
 export function namespaceFilter() {
-  const { data } = poll(`namespaces?limit=${MAX_NAMESPACES}`, { intervalMs: NAMESPACES_INTERVAL_MS });
-  const options = (data?.namespaces ?? []).map(({ name }) => [name, name]);
+  const options = (pollNamespaces().data?.namespaces ?? []).map(({ name }) => [name, name]);
   return selectFilter("namespace", "Namespace", "All namespaces", options);
 }

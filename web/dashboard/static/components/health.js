@@ -6,7 +6,7 @@ import { table } from "./table.js";
 import { levelBadge } from "./values.js";
 
 export function pollCluster() {
-  return poll("nodes");
+  return poll("nodes", { needsLeader: false });
 }
 
 export function statusBadge({ data, error }) {

@@ -5,28 +5,26 @@ import { getParam, urlWith } from "../lib/router.js";
 import { buildQuery } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
 import { whenLoaded } from "./panel.js";
-import { table } from "./table.js";
+import { reverseSort, table } from "./table.js";
 
 const PAGE_SIZE = 50;
-
-/** The API's cursors only lead forward, so remember where each one came from. */
-const previousCursors = new Map();
+const PREVIOUS_PAGE_INTERVAL_MS = 60_000;
 
 /**
  * Render one page of `/api/${noun}s`. `filters` are controls from filters.js, and `scope` holds parameters that the
- * user cannot change. The remaining options are passed to `table`.
+ * user cannot change. The remaining options are passed to `table`, and must include `defaultSort`.
  */
 export function pagedList({ noun, filters = [], scope = {}, empty, ...tableOptions }) {
   const kind = `${noun}s`;
   const values = Object.fromEntries(filters.map(({ name }) => [name, getParam(name)]));
-  const query = buildQuery({
-    ...values,
+  const params = {
+    ...Object.assign({}, values, ...filters.map(({ query }) => query)),
     ...scope,
-    sort: getParam("sort"),
+    sort: getParam("sort") || tableOptions.defaultSort,
     cursor: getParam("cursor"),
     limit: PAGE_SIZE,
-  });
-  const list = poll(`${kind}?${query}`, { key: `list ${kind} ${buildQuery(scope)}` });
+  };
+  const list = poll(`${kind}?${buildQuery(params)}`, { key: `list ${kind} ${buildQuery(scope)}` });
   const isFiltered = Object.values(values).some(Boolean);
   const clearUrl = urlWith({ ...Object.fromEntries(filters.map(({ name }) => [name, null])), cursor: null });
   const emptyText = getParam("cursor") ? `No more ${kind}.` : isFiltered ? `No ${kind} match these filters.` : empty;
@@ -39,7 +37,7 @@ export function pagedList({ noun, filters = [], scope = {}, empty, ...tableOptio
       table({ ...tableOptions, rows, empty: emptyText }),
       summary(rows.length, total, noun),
     ])}
-    ${pager(list.data?.next)}
+    ${pager(kind, params, list.data?.next)}
   `;
 }
 
@@ -48,16 +46,16 @@ function summary(shown, total, noun) {
   return html`<p class="total">${shown < total ? `${formatNumber(shown)} of ` : ""}${formatCount(total, noun)}</p>`;
 }
 
-function pager(next) {
-  const cursor = getParam("cursor");
-  if (!cursor && !next) return nothing;
-  const link = (text, target, isEnabled, onClick) =>
-    html`<a class="button" href=${isEnabled ? urlWith({ cursor: target }) : nothing} @click=${onClick}>${text}</a>`;
+function pager(kind, params, next) {
+  if (!params.cursor && !next) return nothing;
+  // Cursors only lead forward. Reading one page in reverse order from this cursor ends at the previous page's cursor.
+  const reversed = buildQuery({ ...params, sort: reverseSort(params.sort) });
+  const previous = params.cursor && poll(`${kind}?${reversed}`, { intervalMs: PREVIOUS_PAGE_INTERVAL_MS }).data;
+  const link = (text, cursor, isEnabled) =>
+    html`<a class="button" href=${isEnabled ? urlWith({ cursor }) : nothing}>${text}</a>`;
   return html`
     <nav class="pager" aria-label="Pages of the list">
-      ${link("First", null, cursor)}
-      ${link("Previous", previousCursors.get(cursor), previousCursors.has(cursor))}
-      ${link("Next", next, next, () => next && previousCursors.set(next, cursor))}
+      ${link("First", null, params.cursor)} ${link("Previous", previous?.next, previous)} ${link("Next", next, next)}
     </nav>
   `;
 }

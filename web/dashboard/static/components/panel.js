@@ -16,13 +16,14 @@ export function emptyState(text) {
 }
 
 /** Render a poller's data with `view`. Data that could not be refreshed stays visible, but is marked as stale. */
-export function whenLoaded({ data, error, updatedAt }, view) {
+export function whenLoaded({ data, error, isStale, updatedAt }, view) {
   if (!data) return error ? html`<p class="empty error">Not available: ${error.message}</p>` : emptyState("Loading…");
-  const note =
-    error && html`<p class="stale-note" title=${error.message}>Not updated since ${formatTime(updatedAt)}</p>`;
+  const note = isStale
+    ? html`<p class="stale-note" title=${error?.message ?? nothing}>Not updated since ${formatTime(updatedAt)}</p>`
+    : nothing;
   return html`
     ${note}
-    <div class=${error ? "stale" : nothing}>${view(data)}</div>
+    <div class=${isStale ? "stale" : nothing}>${view(data)}</div>
   `;
 }
 

@@ -23,10 +23,14 @@ export function table({ columns, rows, key, empty, defaultSort = "" }) {
   `;
 }
 
+export function reverseSort(sort) {
+  return sort.startsWith("-") ? sort.slice(1) : `-${sort}`;
+}
+
 function heading(column, sort) {
   if (!column.sort) return html`<th scope="col" class=${column.type ?? nothing}>${column.title}</th>`;
   // A column whose key starts with a minus sign sorts in reverse on the first click.
-  const reversed = column.sort.startsWith("-") ? column.sort.slice(1) : `-${column.sort}`;
+  const reversed = reverseSort(column.sort);
   const isActive = sort === column.sort || sort === reversed;
   const direction = sort.startsWith("-") === Boolean(column.largestFirst) ? "ascending" : "descending";
   const href = urlWith({ sort: sort === column.sort ? reversed : column.sort, cursor: null });

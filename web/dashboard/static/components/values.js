@@ -11,6 +11,15 @@ export function lockLink(lock, params = {}) {
   return html`<a href=${lockUrl(lock, params)}>${prefix}${formatPath(lock.path)}</a>`;
 }
 
+/** Link to a name's page, and say whether it is a path or a plain name, since the two can look alike. */
+export function describedLockLink(lock) {
+  return html`the ${lock.path.length === 1 ? "plain name" : "path"} ${lockLink(lock)}`;
+}
+
+export function join(parts, separator) {
+  return parts.map((part, index) => html`${index ? separator : ""}${part}`);
+}
+
 /** Render a holder, linked to its session if it has one. */
 export function holderLink({ holder, session }) {
   return session

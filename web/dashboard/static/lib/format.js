@@ -1,10 +1,12 @@
 // Turns values into text.
 
 const NUMBER = new Intl.NumberFormat("en", { maximumFractionDigits: 2 });
+const FRACTION = new Intl.NumberFormat("en", { maximumSignificantDigits: 2 });
 const DAY = new Intl.DateTimeFormat("en", { month: "short", day: "numeric" });
 
+/** Format a number, without ever rounding a small one to zero: 1,234.57 or 0.0033. */
 export function formatNumber(number) {
-  return NUMBER.format(number);
+  return (number < 1 ? FRACTION : NUMBER).format(number);
 }
 
 /** Format a count with its noun: 1 unit, 2 units. */

@@ -1,8 +1,9 @@
 // Paths are arrays of segments. A plain name is a path with one segment.
 
-/** Parse text in the form that `formatPath` produces. */
-export function parsePath(text) {
-  return text.startsWith("/") ? text.split("/").filter(Boolean) : [text];
+/** Return the paths that text could mean: users/42 is a path with two segments, or a plain name with a slash. */
+export function possiblePaths(text) {
+  const segments = text.split("/").filter(Boolean);
+  return segments.length && text.includes("/") ? [segments, [text]] : [[text]];
 }
 
 /** Return whether one path equals or contains the other. */

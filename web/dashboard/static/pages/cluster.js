@@ -16,7 +16,7 @@ const countColumn = (title, key) => ({
 });
 
 const COLUMNS = [
-  { title: "Node", cell: (node) => (node.node === null ? "Unknown" : `Node ${node.node}`) },
+  { title: "Node", cell: ({ node, member }) => ((node ?? member) ? `Node ${node ?? member}` : "Unknown") },
   { title: "State", cell: renderState },
   { title: "Endpoint", cell: (node) => html`<code>${node.endpoint}</code>` },
   { title: "Version", cell: (node) => node.version ?? nothing },
@@ -27,7 +27,7 @@ const COLUMNS = [
 ];
 
 export function clusterPage() {
-  const doctor = poll("doctor", { intervalMs: DOCTOR_INTERVAL_MS });
+  const doctor = poll("doctor", { intervalMs: DOCTOR_INTERVAL_MS, needsLeader: false });
   const tally = doctor.data
     ? `${formatCount(doctor.data.faults, "fault")}, ${formatCount(doctor.data.warnings, "warning")}`
     : "";

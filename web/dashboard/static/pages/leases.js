@@ -1,11 +1,12 @@
 // The list of all leases and waiters.
-import { namespaceFilter, selectFilter, textFilter } from "../components/filters.js";
+import { nameFilter, namespaceFilter, selectFilter, textFilter } from "../components/filters.js";
 import { claimKey, SORTABLE_COLUMNS } from "../components/lease-columns.js";
 import { pagedList } from "../components/list.js";
 import { listPage } from "../components/panel.js";
-import { lockLink } from "../components/values.js";
-import { parsePath } from "../lib/paths.js";
+import { describedLockLink, join } from "../components/values.js";
+import { possiblePaths } from "../lib/paths.js";
 import { getParam } from "../lib/router.js";
+import { parseSearch } from "../lib/search.js";
 import { html, nothing } from "../lib/view.js";
 
 const MODES = [
@@ -23,13 +24,14 @@ export function leasesPage() {
   const list = pagedList({
     noun: "lease",
     filters: [
-      textFilter("search", "Search names and holders"),
+      nameFilter("Search names and holders"),
       textFilter("holder", "Exact holder"),
       namespaceFilter(),
       selectFilter("mode", "Mode", "All modes", MODES),
       selectFilter("state", "State", "Held and waiting", STATES),
     ],
     columns: SORTABLE_COLUMNS,
+    defaultSort: "claim",
     key: claimKey,
     empty: "No leases are held, and nobody is waiting.",
   });
@@ -38,8 +40,8 @@ export function leasesPage() {
 
 /** A search finds only current leases, but a name that is free now may still have a history. */
 function historyLink() {
-  const text = getParam("search").trim();
-  if (!text) return nothing;
-  const lock = { namespace: getParam("namespace") || "default", path: parsePath(text) };
-  return html`<p id="history-link" class="total">For past leases, open the page of the name ${lockLink(lock)}.</p>`;
+  const { namespace = getParam("namespace") || "default", name } = parseSearch();
+  if (!name) return nothing;
+  const links = possiblePaths(name).map((path) => describedLockLink({ namespace, path }));
+  return html`<p id="history-link" class="total">For past leases, open ${join(links, " or ")}.</p>`;
 }

@@ -5,6 +5,7 @@ import { activityCharts } from "../components/charts.js";
 import { claimKey, DATA, EXPIRY, HELD_FOR, HOLDER, TOKEN } from "../components/lease-columns.js";
 import { card, emptyState, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
+import { unheldVerdict } from "../components/unheld.js";
 import { fillLevel, lockLink, modeBadge } from "../components/values.js";
 import { followEvents } from "../lib/events.js";
 import {
@@ -17,23 +18,35 @@ import {
   formatTime,
 } from "../lib/format.js";
 import { pathsEqual, pathsOverlap } from "../lib/paths.js";
-import { poll } from "../lib/poll.js";
+import { poll, refreshAll } from "../lib/poll.js";
 import { getAllParams, getParam, urlWith } from "../lib/router.js";
 import { lockKey, pageUrl } from "../lib/urls.js";
-import { html, nothing } from "../lib/view.js";
+import { html, nothing, redraw, retain } from "../lib/view.js";
+import { fixedParams } from "../timeline/range.js";
 import { timelineCard } from "../timeline/timeline.js";
 
 const MAX_ROWS = 100;
+const EVENT_MARGIN_MS = 30_000;
 
 export function lockPage() {
   const lock = { namespace: getParam("namespace") || "default", path: getAllParams("path") };
   const details = poll(`name?${lockKey(lock)}`);
+  const log = followEvents(lockKey(lock));
+  const notice = retain(`notice ${lockKey(lock)}`, () => ({ text: "" }));
   const holders = details.data?.leases.filter((lease) => !lease.waiting) ?? [];
   const waiters = details.data?.leases.filter((lease) => lease.waiting) ?? [];
   const explained = Math.round(Number(getParam("why"))) || waiters[0]?.claim;
   const explanation = explained
-    ? html`<div class="scrolls">${blockerChain(explained)}</div>`
+    ? html`<div class="scrolls">${blockerChain(explained, { lock })}</div>`
     : whenLoaded(details, () => emptyState("Nobody is waiting."));
+  const onBroken = async ({ holder, token }) => {
+    refreshAll();
+    await details.refresh(); // the dialog stays open until the old holder is gone from the page
+    notice.text = `The lease of ${holder} (token ${token}) was broken at ${formatTime(Date.now())}.`;
+    redraw();
+  };
+  const onBreak = (lease) =>
+    showBreakDialog(lease, { otherHolders: holders.length - 1, waiters: waiters.length, onBroken });
   const content = html`
     <header class="page-header">
       <h1 id="name">${formatPath(lock.path)}</h1>
@@ -43,7 +56,7 @@ export function lockPage() {
       ${card(
         "availability",
         "Availability",
-        whenLoaded(details, (data) => availability(data, holders, waiters, lock)),
+        whenLoaded(details, (data) => availability(data, holders, waiters, lock, log.events.length > 0)),
       )}
       ${card("why", "Why is it waiting?", explanation)}
     </div>
@@ -51,7 +64,10 @@ export function lockPage() {
     ${card(
       "holders",
       "Holders",
-      whenLoaded(details, () => holdersTable(holders, lock)),
+      html`
+        <p id="notice" role="status">${notice.text || nothing}</p>
+        ${whenLoaded(details, () => holdersTable(holders, lock, onBreak))}
+      `,
     )}
     ${card(
       "waiters",
@@ -59,7 +75,7 @@ export function lockPage() {
       whenLoaded(details, () => waitersTable(waiters, lock, explained)),
     )}
     <div class="summary">${activityCharts(lock)}</div>
-    ${card("history", "Events", eventsTable(followEvents(lockKey(lock))))}
+    ${card("history", "Events", eventsTable(log))}
   `;
   return { title: formatPath(lock.path), section: "leases", content };
 }
@@ -71,7 +87,8 @@ function findResource(lease, lock) {
   return { namespace: lease.namespace, path, mode, units: count, isElsewhere: !pathsEqual(path, lock.path) };
 }
 
-function availability({ closed_for, lapsed, pins, semaphore }, holders, waiters, lock) {
+function availability(details, holders, waiters, lock, hasEvents) {
+  const { closed_for, lapsed, pins, semaphore, register_version } = details;
   const notes = [
     waiters.length > 0 && `${formatCount(waiters.length, "waiter")} in the queue.`,
     pins.length > 0 && `Pinned by ${pins.join(", ")}, so its leases do not expire.`,
@@ -79,9 +96,13 @@ function availability({ closed_for, lapsed, pins, semaphore }, holders, waiters,
       `Unavailable for another ${formatDuration(closed_for)} because the last lease was lost (lock delay).`,
     lapsed && `${lapsed.holder} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`,
   ];
-  const unheld = closed_for || waiters.length ? "The lock is not held." : "The lock is free.";
+  const isFree = !holders.length && !waiters.length && !closed_for;
+  const isKnown = Boolean(hasEvents || lapsed || pins.length || semaphore || register_version);
+  const verdict = isFree
+    ? unheldVerdict(lock, isKnown)
+    : html`<p class="verdict">${holders.length ? describeHolders(holders, lock) : "The lock is not held."}</p>`;
   return html`
-    <p class="verdict">${holders.length ? describeHolders(holders, lock) : unheld}</p>
+    ${verdict}
     ${semaphore ? html`<p>Units in use: ${fillLevel(semaphore)}</p>` : nothing}
     ${notes.filter(Boolean).map((note) => html`<p>${note}</p>`)}
   `;
@@ -134,8 +155,8 @@ function truncationNote(total, { namespace, path }) {
   return html`<p class="total">The first ${MAX_ROWS} of ${formatNumber(total)}. <a href=${href}>See all</a></p>`;
 }
 
-function holdersTable(holders, lock) {
-  const breakButton = (lease) => html`<button class="break" @click=${() => showBreakDialog(lease)}>Break…</button>`;
+function holdersTable(holders, lock, onBreak) {
+  const breakButton = (lease) => html`<button class="break" @click=${() => onBreak(lease)}>Break…</button>`;
   return claimsTable(
     [HELD_FOR, EXPIRY, TOKEN, DATA, { title: "", type: "number", cell: breakButton }],
     holders,
@@ -146,7 +167,7 @@ function holdersTable(holders, lock) {
 
 function waitersTable(waiters, lock, explained) {
   const whyLink = ({ claim }) => html`
-    <a href=${urlWith({ why: claim })} aria-current=${claim === explained ? "true" : nothing}>Why is it waiting?</a>
+    <a href=${urlWith({ why: claim })} aria-current=${claim === explained ? "true" : nothing}>Why?</a>
   `;
   return claimsTable(
     [{ ...HELD_FOR, title: "Waiting for" }, DATA, { title: "", type: "number", cell: whyLink }],
@@ -156,9 +177,15 @@ function waitersTable(waiters, lock, explained) {
   );
 }
 
+function momentLink(time) {
+  const href = urlWith(fixedParams(time, time, EVENT_MARGIN_MS));
+  const reveal = () => document.getElementById("timeline").scrollIntoView();
+  return html`<a href=${href} title="Show in the timeline" data-in-place @click=${reveal}>${formatTime(time)}</a>`;
+}
+
 function eventsTable({ events, hasGaps }) {
   const columns = [
-    { title: "Time", type: "shrink", cell: (event) => (event.time ? formatTime(Date.parse(event.time)) : nothing) },
+    { title: "Time", type: "shrink", cell: (event) => (event.time ? momentLink(Date.parse(event.time)) : nothing) },
     { title: "Event", cell: (event) => formatOutcome(event.kind, event.why) },
     { title: "Holder", cell: (event) => event.holder },
     TOKEN,

@@ -69,7 +69,7 @@ function longestWaits({ waiting }) {
   if (!waiting) return nobody;
   return whenLoaded(poll(`leases?state=waiting&limit=${WAITERS_FETCHED}`), ({ leases }) => {
     const firstInLine = [...Map.groupBy(leases, lockKey).values()].map(([first]) => first).slice(0, MAX_CHAINS);
-    const renderChain = ({ claim }) => html`<li>${blockerChain(claim, MAX_BLOCKERS_PER_CHAIN)}</li>`;
+    const renderChain = ({ claim }) => html`<li>${blockerChain(claim, { limit: MAX_BLOCKERS_PER_CHAIN })}</li>`;
     return leases.length ? html`<ul class="entries">${repeat(firstInLine, claimKey, renderChain)}</ul>` : nobody;
   });
 }

@@ -1,5 +1,5 @@
 // The list of semaphores and their fill levels.
-import { namespaceFilter, textFilter } from "../components/filters.js";
+import { nameFilter, namespaceFilter } from "../components/filters.js";
 import { pagedList } from "../components/list.js";
 import { listPage } from "../components/panel.js";
 import { fillLevel, lockLink, payload } from "../components/values.js";
@@ -17,7 +17,7 @@ const COLUMNS = [
 export function semaphoresPage() {
   const list = pagedList({
     noun: "semaphore",
-    filters: [textFilter("search", "Search names"), namespaceFilter()],
+    filters: [nameFilter("Search names"), namespaceFilter()],
     columns: COLUMNS,
     defaultSort: "name",
     key: lockKey,

@@ -32,6 +32,12 @@ function describeSession({ holder, host, namespace, description, timeout, expire
 }
 
 function leaseList(session) {
-  const empty = "This session holds nothing and is not waiting.";
-  return pagedList({ noun: "lease", scope: { session }, columns: SORTABLE_COLUMNS, key: claimKey, empty });
+  return pagedList({
+    noun: "lease",
+    scope: { session },
+    columns: SORTABLE_COLUMNS,
+    defaultSort: "claim",
+    key: claimKey,
+    empty: "This session holds nothing and is not waiting.",
+  });
 }

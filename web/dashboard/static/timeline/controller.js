@@ -7,12 +7,16 @@ import { getRange, goLive, moveTo, pan, zoom } from "./range.js";
 export const PAN_STEP = 0.25;
 export const ZOOM_STEP = 2;
 const DRAG_THRESHOLD_PX = 4;
+/** How far from an item the pointer may be. A brief hold or wait is only a few pixels wide. */
+const HIT_DISTANCE_PX = 12;
 const WHEEL_PX_PER_DOUBLING = 200;
 
 export class TimelineController {
   /** The lanes and the server's time, as of the last redraw. */
   lanes = [];
   now = 0;
+  /** Whether no other view would have more lanes for this range. */
+  showsAllNames = false;
   /** Items are tracked by key rather than by DOM focus, so an update that removes one cannot take the focus away. */
   selectedKey = null;
   hoveredKey = null;
@@ -24,7 +28,7 @@ export class TimelineController {
   }
 
   hover(key) {
-    this.hoveredKey = this.#drag?.isMoving ? null : key;
+    this.hoveredKey = key;
     redraw();
   }
 
@@ -36,13 +40,15 @@ export class TimelineController {
   onPointerDown = (event) => {
     const track = event.target.closest(".track");
     if (!track || event.button !== 0 || event.target.closest(".tooltip")) return;
-    const itemKey = event.target.closest("[data-key]")?.dataset.key ?? null;
+    const itemKey = findItemKey(event);
     this.#drag = { x: event.clientX, width: track.clientWidth, range: getRange(this.now), itemKey, isMoving: false };
   };
 
   onPointerMove = (event) => {
     if (!event.buttons) this.#drag = null; // the button was released outside the timeline
     const drag = this.#drag;
+    const key = drag?.isMoving ? null : findItemKey(event);
+    if (key !== this.hoveredKey) this.hover(key);
     if (!drag || (!drag.isMoving && Math.abs(event.clientX - drag.x) < DRAG_THRESHOLD_PX)) return;
     drag.isMoving = true;
     event.currentTarget.setPointerCapture(event.pointerId);
@@ -54,6 +60,8 @@ export class TimelineController {
     if (this.#drag && !this.#drag.isMoving) this.select(this.#drag.itemKey);
     this.#drag = null;
   };
+
+  onPointerLeave = () => this.hover(null);
 
   onFocusOut = (event) => {
     if (!event.currentTarget.contains(event.relatedTarget)) this.select(null);
@@ -121,4 +129,18 @@ export class TimelineController {
     const item = this.#find(this.selectedKey)?.item;
     zoom(factor, this.now, item && Math.max(0, (item.start - start) / span));
   }
+}
+
+/** Return the key of the item under the pointer, or else of the nearest one within reach, or null. */
+function findItemKey({ target, clientX: x, clientY: y }) {
+  if (target.closest(".tooltip")) return null;
+  let nearest = target.closest("[data-key]");
+  if (nearest) return nearest.dataset.key;
+  let reach = HIT_DISTANCE_PX;
+  for (const element of target.closest(".track")?.querySelectorAll("[data-key]") ?? []) {
+    const { left, right, top, bottom } = element.getBoundingClientRect();
+    const distance = Math.hypot(Math.max(left - x, 0, x - right), Math.max(top - y, 0, y - bottom));
+    if (distance <= reach) [nearest, reach] = [element, distance];
+  }
+  return nearest?.dataset.key ?? null;
 }

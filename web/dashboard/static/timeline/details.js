@@ -4,10 +4,12 @@ import { modeBadge } from "../components/values.js";
 import { formatDuration, formatOutcome, formatPath, formatTime } from "../lib/format.js";
 import { lockUrl, pageUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
-import { findBlockingHolds } from "./causes.js";
-import { rangeParams } from "./range.js";
+import { explainWait } from "./causes.js";
+import { fixedParams, MAX_LANES, rangeParams } from "./range.js";
 
 const MAX_HOLDERS_LISTED = 4;
+/** Shorter gaps between holds are not worth reporting. */
+const MIN_UNEXPLAINED_MS = 100;
 
 /** Summarize an item in one sentence. */
 export function describeItem(item) {
@@ -28,10 +30,11 @@ export function itemUrl(item) {
   if (item.end_ms === null) return lockUrl(item, { ...rangeParams(), why: item.claim });
   // The cause of a past wait may be on another name, and only the overview shows those.
   const margin = Math.ceil((item.end - item.start) / 10);
-  return pageUrl("", { from: item.start - margin, to: item.end + margin });
+  return pageUrl("", { ...fixedParams(item.start, item.end, margin), lanes: MAX_LANES });
 }
 
-export function renderDetails(item, lanes) {
+export function renderDetails(item, range, timeline) {
+  const { holds = [], unexplainedMs = 0 } = item.kind === "wait" ? explainWait(item, timeline.lanes) : {};
   const rows = item.isMarker
     ? [
         ["Time", formatTime(item.start)],
@@ -43,18 +46,29 @@ export function renderDetails(item, lanes) {
         ["Token", item.token],
         ["From", formatTime(item.start)],
         ["Until", item.outcome && `${formatTime(item.end)}, ${formatOutcome(item.outcome, item.why)}`],
-        ["Behind", item.kind === "wait" ? listBlockingHolds(item, lanes) : null],
+        ["Behind", listHolds(holds)],
       ];
-  const linkText = item.end_ms === null ? "Why is it waiting?" : "Show all names during this wait";
+  const isUnexplained = unexplainedMs >= MIN_UNEXPLAINED_MS;
+  const canShowMore = !timeline.showsAllNames || item.start < range.start || item.end > range.end;
+  const link = (text) => html`<a href=${itemUrl(item)} tabindex="-1">${text}</a>`;
+  const isOpen = item.end_ms === null;
   return html`
     <p><b>${describeItem(item)}</b></p>
     ${facts(rows)}
-    ${item.kind === "wait" ? html`<a href=${itemUrl(item)} tabindex="-1">${linkText}</a>` : nothing}
+    ${isUnexplained ? unexplainedNote(unexplainedMs, canShowMore) : nothing}
+    ${isOpen && item.kind === "wait" ? link("Why is it waiting?") : nothing}
+    ${!isOpen && isUnexplained && canShowMore ? link("Show all names during this wait") : nothing}
   `;
 }
 
-function listBlockingHolds(wait, lanes) {
-  const holds = findBlockingHolds(wait, lanes);
+function unexplainedNote(durationMs, canShowMore) {
+  const cause = canShowMore ? "a hold that is not in view" : "a lock delay, or a hold that is omitted or forgotten";
+  return html`
+    <p class="unexplained"><b>${formatDuration(durationMs / 1000)} unexplained.</b> The cause may be ${cause}.</p>
+  `;
+}
+
+function listHolds(holds) {
   if (!holds.length) return null;
   const renderHold = ({ hold, durationMs }) => html`
     <div><bdi>${hold.holder}</bdi> on <bdi>${formatPath(hold.path)}</bdi>, ${formatDuration(durationMs / 1000)}</div>

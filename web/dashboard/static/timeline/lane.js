@@ -27,7 +27,7 @@ export function renderLane(lane, range, timeline, active) {
         ${repeat(
           lane.items,
           (item) => item.key,
-          (item) => renderItem(item, lane, range, timeline, active),
+          (item) => renderItem(item, lane, range, active),
         )}
         ${lane.items.includes(active) ? tooltip(active, lane, range, timeline) : nothing}
       </div>
@@ -60,7 +60,7 @@ function getTop(item, lane) {
   return PADDING_PX + (bar?.row ?? 0) * HOLD_ROW_PX;
 }
 
-function renderItem(item, lane, range, timeline, active) {
+function renderItem(item, lane, range, active) {
   const left = toPercent(item.start, range);
   const width = item.isMarker ? "" : `width: ${toPercent(item.end, range) - left}%`;
   const classes = [
@@ -72,14 +72,14 @@ function renderItem(item, lane, range, timeline, active) {
   return html`
     <div class=${classes.filter(Boolean).join(" ")} id=${item === active ? itemId(item) : nothing} data-key=${item.key}
       role="img" aria-label=${describeItem(item)} .style=${`left: ${left}%; top: ${getTop(item, lane)}px; ${width}`}
-      @pointerenter=${() => timeline.hover(item.key)} @pointerleave=${() => timeline.hover(null)}
     >${item.isMarker ? MARKER_SYMBOLS[item.kind] : barLabel(item)}</div>
     ${item.kind === "leader_changed" ? leaderLabel(item, left) : nothing}
   `;
 }
 
 function leaderLabel({ node }, left) {
-  return html`<span class="marker-label" .style=${`left: ${left}%`}>node ${node}</span>`;
+  const side = left < 50 ? "after" : "before";
+  return html`<span class="marker-label ${side}" .style=${`left: ${left}%`}>node ${node}</span>`;
 }
 
 function barLabel(bar) {
@@ -94,7 +94,7 @@ function tooltip(item, lane, range, timeline) {
   return html`
     <div class="tooltip ${item.key === timeline.selectedKey ? "pinned" : ""}" role="tooltip"
       .style=${`--centre: ${centre}%; top: ${top}px`}>
-      ${renderDetails(item, timeline.lanes)}
+      ${renderDetails(item, range, timeline)}
     </div>
   `;
 }

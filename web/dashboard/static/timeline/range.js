@@ -4,8 +4,10 @@ import { getParam, replaceParams } from "../lib/router.js";
 
 const DEFAULT_WINDOW_S = 300;
 const MIN_SPAN_MS = 1000;
-const MAX_SPAN_MS = 7 * 86_400_000;
+export const MAX_SPAN_MS = 7 * 86_400_000;
 const MAX_TIME_MS = Date.UTC(9999, 0);
+
+export const MAX_LANES = 100;
 
 const clampSpan = (span) => Math.min(MAX_SPAN_MS, Math.max(MIN_SPAN_MS, span));
 
@@ -31,6 +33,11 @@ export function rangeParams() {
 
 export function liveParams(span) {
   return { window: Math.round(span / 1000), from: null, to: null };
+}
+
+/** Return the URL parameters for the range from `start` to `end`, extended by a margin on both sides. */
+export function fixedParams(start, end, margin) {
+  return { window: null, from: start - margin, to: end + margin };
 }
 
 export function describeRange() {

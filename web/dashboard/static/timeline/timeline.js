@@ -8,13 +8,12 @@ import { html, nothing, redraw, repeat, retain } from "../lib/view.js";
 import { TimelineController } from "./controller.js";
 import { itemId, MARKER_SYMBOLS, renderLane } from "./lane.js";
 import { layOut } from "./layout.js";
-import { getRange, rangeQuery, toPercent } from "./range.js";
+import { getRange, MAX_LANES, rangeQuery, toPercent } from "./range.js";
 import { getTicks } from "./ticks.js";
 import { toolbar } from "./toolbar.js";
 
 const POLL_INTERVAL_MS = 1000;
 const DEFAULT_LANES = 12;
-const MAX_LANES = 100;
 const MAX_ROWS = { overview: 5, name: 25 };
 const MAX_TICKS = { narrow: 4, wide: 8 };
 
@@ -36,7 +35,7 @@ export function timelineCard(scope) {
     "timeline",
     "Timeline",
     content,
-    html`<div class="toolbar">${toolbar(timeline, Boolean(history.error))}</div>`,
+    html`<div class="toolbar">${toolbar(timeline, history.isStale)}</div>`,
   );
 }
 
@@ -55,17 +54,20 @@ function renderTimeline(data, timeline, scope) {
     MAX_ROWS[scope.path ? "name" : "overview"],
     timeline.lanes,
   );
+  timeline.showsAllNames = !scope.path && (!data.more_lanes || getLaneLimit() === MAX_LANES);
   const active = timeline.activeItem;
   const ticks = getTicks(range, MAX_TICKS[narrowWindow.matches ? "narrow" : "wide"]);
   const at = (time) => `left: ${toPercent(time, range)}%`;
   const leaderChanges = timeline.lanes.find((lane) => !lane.lock)?.items ?? [];
   return html`
-    <div class="timeline" tabindex="0" role="application" aria-label="Timeline" aria-describedby="timeline-help"
-      aria-activedescendant=${active ? itemId(active) : nothing}
+    <div class="timeline ${timeline.hoveredKey ? "hovering" : ""}" tabindex="0" role="application"
+      aria-label="Timeline" aria-describedby="timeline-help" aria-activedescendant=${active ? itemId(active) : nothing}
       @keydown=${timeline.onKeyDown} @focusout=${timeline.onFocusOut} @wheel=${timeline.onWheel}
-      @pointerdown=${timeline.onPointerDown} @pointermove=${timeline.onPointerMove} @pointerup=${timeline.onPointerUp}>
+      @pointerdown=${timeline.onPointerDown} @pointermove=${timeline.onPointerMove} @pointerup=${timeline.onPointerUp}
+      @pointerleave=${timeline.onPointerLeave}>
       <div class="backdrop" aria-hidden="true">
-        ${forgottenArea(data, range)}
+        ${shadedArea("incomplete", data.notable_start_ms, data.history_start_ms, range)}
+        ${shadedArea("forgotten", 0, data.notable_start_ms, range)}
         ${ticks.map(({ time, label }) => html`<div class="tick" .style=${at(time)}><span>${label}</span></div>`)}
         ${leaderChanges.map(({ start }) => html`<div class="leader-line" .style=${at(start)}></div>`)}
       </div>
@@ -85,13 +87,20 @@ function compareLanes(a, b) {
   return isOutsideDefault(a) - isOutsideDefault(b) || lockKey(a).localeCompare(lockKey(b), "en", { numeric: true });
 }
 
-function forgottenArea({ history_start_ms }, range) {
-  if (history_start_ms <= range.start) return nothing;
-  const width = toPercent(history_start_ms, range);
-  return html`<div class="forgotten" .style=${`width: ${width}%`}><span>no history</span></div>`;
+function shadedArea(type, start, end, range) {
+  const [left, right] = [start, end].map((time) => toPercent(time, range));
+  return left < right ? html`<div class=${type} .style=${`left: ${left}%; width: ${right - left}%`}></div>` : nothing;
 }
 
-function footer({ history_start_ms, more_lanes }, range) {
+function describeHistory({ history_start_ms, notable_start_ms }) {
+  const complete = `The history is complete from ${formatTime(history_start_ms)}`;
+  if (notable_start_ms >= history_start_ms) return `${complete}.`;
+  return `${complete}; long holds, long waits and losses go back to ${formatTime(notable_start_ms)}.`;
+}
+
+function footer(data, range) {
+  const { history_start_ms, notable_start_ms, more_lanes } = data;
+  const isPartlyRetained = Math.max(notable_start_ms, range.start) < history_start_ms;
   const limit = getLaneLimit();
   const moreLink = html`<a href=${urlWith({ lanes: Math.min(MAX_LANES, 3 * limit) })} data-in-place>Show more</a>`;
   return html`
@@ -103,10 +112,12 @@ function footer({ history_start_ms, more_lanes }, range) {
       <li><i class="marker expired">${MARKER_SYMBOLS.expired}</i>expired</li>
       <li><i class="marker broken">${MARKER_SYMBOLS.broken}</i>broken</li>
       <li><i class="marker leader_changed"></i>leader change</li>
+      ${notable_start_ms > range.start ? html`<li><i class="forgotten"></i>no history</li>` : nothing}
+      ${isPartlyRetained ? html`<li><i class="incomplete"></i>brief holds and waits are missing</li>` : nothing}
     </ul>
     <p class="timeline-note">
       ${formatTime(range.start)} to ${range.isLive ? "now" : formatTime(range.end)}, local time.
-      The retained history begins at ${formatTime(history_start_ms)}.
+      ${describeHistory(data)}
       ${more_lanes ? `Only the ${limit} most eventful names are shown.` : nothing}
       ${more_lanes && limit < MAX_LANES ? moreLink : nothing}
     </p>

@@ -1,0 +1,81 @@
+// The verdict on a name that nobody holds. Any name can be locked, so a mistyped one would otherwise look free.
+import { possiblePaths } from "../lib/paths.js";
+import { poll } from "../lib/poll.js";
+import { buildQuery, lockKey } from "../lib/urls.js";
+import { html, nothing } from "../lib/view.js";
+import { MAX_LANES, MAX_SPAN_MS } from "../timeline/range.js";
+import { emptyState } from "./panel.js";
+import { describedLockLink } from "./values.js";
+
+/** These queries scan the whole history or all leases, so they are repeated less often than others. */
+const INTERVAL_MS = 10_000;
+const ROWS_FETCHED = 200;
+const MAX_SIMILAR_NAMES = 8;
+
+const pollSlowly = (route, params) => poll(`${route}?${buildQuery(params)}`, { intervalMs: INTERVAL_MS });
+const pollHistory = (scope) => pollSlowly("timeline", { ...scope, window: MAX_SPAN_MS / 1000, lanes: MAX_LANES });
+const isUsed = (lane) => lane.intervals.length > 0;
+const isHeld = (lane) => lane.intervals.some(({ kind, end_ms }) => kind === "hold" && end_ms === null);
+
+/** `isKnown` is true if the caller already has evidence that the name has been used. */
+export function unheldVerdict(lock, isKnown) {
+  const history = isKnown ? null : pollHistory(lock);
+  if (history && !history.data && !history.error) return emptyState("Loading…");
+  const verdict =
+    isKnown || history.data?.lanes.some(isUsed)
+      ? html`<p class="verdict">The lock is free.</p>`
+      : html`
+          <p class="verdict">There is no record of this name.</p>
+          <p>It has no holders, waiters or retained history. Check its spelling and its namespace.</p>
+          ${namespaceNote(lock.namespace)}
+        `;
+  return html`${verdict}${similarNames(lock)}`;
+}
+
+function namespaceNote(name) {
+  if (name === "default") return nothing;
+  const { data } = pollSlowly("namespaces", { namespace: name, limit: 1 });
+  // Sessions do not count, because `lessor web` opens one in order to look up the name.
+  if (!data || data.namespaces.some(({ created, claims }) => created || claims)) return nothing;
+  return html`
+    <p>
+      The namespace <b><bdi>${name}</bdi></b> has not been created, and nothing is held in it.
+      <a href="namespaces">See all namespaces</a>.
+    </p>
+  `;
+}
+
+function similarNames(lock) {
+  const names = findSimilarNames(lock).slice(0, MAX_SIMILAR_NAMES);
+  if (!names.length) return nothing;
+  const renderName = (name) =>
+    html`<li>${describedLockLink(name)}, ${name.isHeld ? html`<b>held</b>` : "not held"}</li>`;
+  return html`<div id="similar"><p>Did you mean another lock?</p><ul>${names.map(renderName)}</ul></div>`;
+}
+
+/** Return the used names that differ from `lock` only in case, namespace or segmentation, with held ones first. */
+function findSimilarNames(lock) {
+  const text = lock.path.join("/");
+  const spelling = normalize(lock.path);
+  // The search and the ranked lanes are both truncated, so look up the most likely mistake directly.
+  const respelled = possiblePaths(text)
+    .map((path) => ({ ...lock, path }))
+    .filter((other) => lockKey(other) !== lockKey(lock))
+    .flatMap((other) => {
+      const lanes = pollHistory(other).data?.lanes ?? [];
+      return lanes.some(isUsed) ? [{ ...other, isHeld: lanes.some(isHeld) }] : [];
+    });
+  const leases = pollSlowly("leases", { search: spelling, sort: "name", limit: ROWS_FETCHED }).data?.leases ?? [];
+  const claimed = leases.flatMap(({ namespace, resources, waiting }) =>
+    resources.map(({ path }) => ({ namespace, path, isHeld: !waiting })),
+  );
+  const past = (pollHistory({}).data?.lanes ?? []).map((lane) => ({ ...lane, isHeld: isHeld(lane) }));
+  const similar = [...respelled, ...claimed, ...past]
+    .filter((other) => normalize(other.path) === spelling && lockKey(other) !== lockKey(lock))
+    .sort((a, b) => b.isHeld - a.isHeld);
+  return [...Map.groupBy(similar, lockKey).values()].map(([first]) => first);
+}
+
+function normalize(path) {
+  return path.join("/").toLowerCase().split("/").filter(Boolean).join("/").trim();
+}
