@@ -8,6 +8,8 @@ from starlette.applications import Starlette
 from starlette.exceptions import HTTPException
 from starlette.middleware import Middleware
 from starlette.middleware.cors import CORSMiddleware
+from starlette.requests import Request
+from starlette.responses import Response
 from starlette.routing import BaseRoute, Mount, Router
 
 from ..client.durations import Duration, to_milliseconds
@@ -69,6 +71,11 @@ def make_app(
             locktopus.stop()
             await clients.close()
 
+    async def handle_http_error(request: Request, error: Exception) -> Response:
+        is_not_found = isinstance(error, HTTPException) and error.status_code == 404
+        page = dashboard.not_found_page(request, path_prefix) if is_not_found else None
+        return page or await handle_routing_error(request, error)
+
     middleware = _build_middleware([normalize_origin(origin) for origin in origins])
     routes: list[BaseRoute] = [*locktopus.routes, *api.routes, trailing_slash_route()]
     if access_token is not None:
@@ -78,7 +85,7 @@ def make_app(
     app = Starlette(
         routes=add_prefix(path_prefix, [*pages, *routes]),
         middleware=middleware,
-        exception_handlers={HTTPException: handle_routing_error},
+        exception_handlers={HTTPException: handle_http_error},
         lifespan=lifespan,
     )
     app.router.redirect_slashes = False

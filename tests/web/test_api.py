@@ -115,6 +115,7 @@ def test_describing_a_name_and_listing_a_namespace(web: WebClient, client: lesso
 def test_the_list_of_nodes_shows_the_leader(web: WebClient) -> None:
     response = call_api(web, "GET", "/api/nodes")
     assert response["healthy"]
+    assert [node["member"] for node in response["nodes"]] == [1]
     assert [(node["node"], node["leads"], node["error"]) for node in response["nodes"]] == [(1, True, None)]
 
 

@@ -122,3 +122,14 @@ def test_the_cookie_is_secure_behind_a_proxy_with_tls(service: str, loop: str) -
 def test_an_invalid_prefix_is_rejected(service: str, prefix: str) -> None:
     with pytest.raises(lessor.BadRequest, match="invalid path prefix"):
         make_app(service, path_prefix=prefix)
+
+
+def test_a_browser_gets_a_404_page_that_links_to_the_dashboard(service: str) -> None:
+    html = {"Accept": "text/html"}
+    with run_app(service, path_prefix="/locks") as web:
+        for path, root in {"/locks/nope": "./", "/locks/a/b": "./../", "/nope": "./locks/"}.items():
+            status, _, body = web.request("GET", path, headers=html)
+            assert status == 404
+            assert f'<a href="{root}">' in body.decode()
+        for path, headers in {"/locks/api/nope": html, "/locks/nope": {}}.items():
+            assert web.request("GET", path, headers=headers)[1]["Content-Type"] == "application/json"

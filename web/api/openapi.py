@@ -198,6 +198,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
         endpoint=STRING,
         error=_nullable(STRING),
         node=_nullable(INTEGER),
+        member=_nullable(INTEGER),
         leads=BOOLEAN,
         version=_nullable(STRING),
         revision=_nullable(INTEGER),

@@ -150,7 +150,7 @@ class HttpApi:
 
     async def _fetch_nodes(self) -> tuple[Json, float]:
         cluster = await asyncio.to_thread(query_status, self._clients.endpoints, STATUS_TIMEOUT_S)
-        nodes = [serialize_node(node, cluster.leader) for node in cluster.nodes]
+        nodes = [serialize_node(node, cluster) for node in cluster.nodes]
         conditions = [condition.as_json() for condition in cluster.conditions]
         body = {"healthy": cluster.healthy, "leader": cluster.leader or None, "nodes": nodes, "conditions": conditions}
         return body, NODES_TTL_S

@@ -9,8 +9,9 @@ from ...client.operations import to_namespace, to_session
 from ...client.overview import Overview
 from ...client.sansio.watch import Missed
 from ...client.serialization import data_fields, summarize_event
-from ...client.status import NodeStatus
+from ...client.status import ClusterStatus, NodeStatus
 from ...client.views import Description, Lapse, LeaseView
+from ...core.diagnostics.diagnosis import newest_status
 from ...core.wire.events import Event
 from ...core.wire.resources import Mode, Resource, format_quoted_path
 from ...core.wire.results import Blocker, Blockers, NamespaceInfo, SemaphoreInfo, SessionInfo
@@ -187,14 +188,16 @@ def serialize_missed(missed: Missed) -> dict[str, Any]:
     return {"first": missed.first, "last": missed.last, "count": missed.count}
 
 
-def serialize_node(node: NodeStatus, leader: int) -> dict[str, Any]:
-    """Serialize a node's status. An unreachable node has only an endpoint and an error."""
+def serialize_node(node: NodeStatus, cluster: ClusterStatus) -> dict[str, Any]:
+    """Serialize a node's status. An unreachable node has only an endpoint, an error and, if known, its member ID."""
     status = node.response
+    members = newest_status(cluster.responses).members if cluster.responses else ()
     return {
         "endpoint": node.endpoint,
         "error": node.error or None,
         "node": status and status.node,
-        "leads": status is not None and status.node == leader,
+        "member": next((member.node for member in members if member.endpoint == node.endpoint), None),
+        "leads": status is not None and status.node == cluster.leader,
         "version": status and status.version,
         "revision": status and status.revision,
         "held": status and status.held,
