@@ -1,5 +1,7 @@
 """Declares which rights each client message requires, and on what. Undeclared messages are rejected.
 
+A key identifies the caller: rights are granted to keys, and each session and claim records the key that owns it.
+
 Operations are authorized as the log is applied, because only the state can resolve a token or a claim number. A new
 requirement must therefore name the state version that introduces it. All other messages are authorized by the node that
 receives them.
@@ -71,7 +73,10 @@ class Lookup:
         return ()
 
     def foreign_claims(self, _session: int, _among: Sequence[int] | None = None, /) -> Iterable[ClaimLike]:
-        """Return other keys' claims in a session that another key opened, optionally only those in `_among`."""
+        """Return the session's claims that the caller does not own, or none if the caller owns the session itself.
+
+        If `_among` is given, consider only the claims with those numbers.
+        """
         return ()
 
     def namespace_of(self, _session: int, /) -> Iterable[str]:

@@ -25,7 +25,7 @@ JOINING: Final = 0
 """A reserved roster key (not a node ID) under which a joining node records which cluster it has started copying."""
 
 _COPY_REQUESTS: Final = (Fetch, FetchSnapshot)
-_CANDIDATE_MESSAGES: Final = (*_COPY_REQUESTS, ChangeReport, Probe)
+_NON_VOTER_MESSAGES: Final = (*_COPY_REQUESTS, ChangeReport, Probe)
 _REQUIRES_BINDING: Final = (ChangeCheck, Fetched, SnapshotChunk)
 
 
@@ -56,7 +56,7 @@ class Origin:
 class SenderKind(enum.Enum):
     MEMBER = enum.auto()
     FIRST_CONTACT = enum.auto()  # an initial member not seen before: store its incarnation, then classify it again
-    CANDIDATE = enum.auto()  # may only copy the log: a new node, or one that must learn that it was removed
+    NON_VOTER = enum.auto()  # may only copy the log: a new node, or one that must learn that it was removed
     CATCH_UP_SOURCE = enum.auto()  # any node in the cluster that this non-voting node is catching up from
     UNINITIALIZED = enum.auto()  # like this node, it belongs to no cluster yet
     UNKNOWN_INCARNATION = enum.auto()  # it has a member's ID, but a different data directory
@@ -66,7 +66,7 @@ class SenderKind(enum.Enum):
         """Return whether to deliver a message from this kind of sender. Only members' messages can count as votes."""
         if self is SenderKind.CATCH_UP_SOURCE:
             return not isinstance(message, _COPY_REQUESTS)
-        return self is SenderKind.MEMBER or (self is SenderKind.CANDIDATE and isinstance(message, _CANDIDATE_MESSAGES))
+        return self is SenderKind.MEMBER or (self is SenderKind.NON_VOTER and isinstance(message, _NON_VOTER_MESSAGES))
 
     def requires_cluster_binding(self, message: object) -> bool:
         """Return whether a non-voting node must store the sender's cluster before it handles this message.
@@ -79,8 +79,9 @@ class SenderKind(enum.Enum):
 class Admission:
     """A node's view of its peers, shared by all roles: each attribute has one writer and is replaced atomically.
 
-    This view may reflect a membership change that some role has not seen yet. That is safe: an acceptor votes only in
-    the epochs in which its own directory is a member, and votes count only within their epoch.
+    This view may reflect a membership change that some role has not seen yet. That is safe: each change starts a new
+    epoch, an acceptor votes in an epoch only if that epoch's membership includes its node with its current data
+    directory, and a vote counts only in the epoch in which it was cast.
     """
 
     def __init__(self, settings: NodeSettings, roster: Mapping[int, int] | None = None) -> None:
@@ -91,7 +92,7 @@ class Admission:
         self.clock_ms = 0  # the lease clock
         self._inherited = False  # the state comes from a backup or an earlier release
         self._binding = {JOINING: self.roster[JOINING]} if JOINING in self.roster else {}
-        self.was_voter = False  # whether this node has had a vote since it started
+        self.was_voter = False  # whether this node has been a voting member at any time since it started
         self._planned = Members()
         self._former_incarnations: dict[int, int] = {}  # the incarnations of the members before the last change
         self._view: tuple[Membership, dict[int, int]] = (Membership(0, (), is_voter=False), {})
@@ -121,7 +122,7 @@ class Admission:
 
     @property
     def is_joining(self) -> bool:
-        """Whether this node has no vote and is waiting to be admitted."""
+        """Whether this node is waiting to be admitted as a voting member."""
         return self.settings.joined and not self.membership.is_voter
 
     @property
@@ -156,10 +157,13 @@ class Admission:
         if origin.joined and planned.epoch > membership.epoch:
             for voter in planned.voters:
                 if (voter.node, voter.incarnation, voter.since) == (node, origin.incarnation, planned.epoch):
-                    return SenderKind.CANDIDATE
+                    return SenderKind.NON_VOTER
         if node not in recorded and origin.cluster and self._former_incarnations.get(node) == origin.incarnation != 0:
-            return SenderKind.CANDIDATE
-        # An initial member that missed its cluster's startup must accept a peer whose --cluster is newer.
+            return SenderKind.NON_VOTER
+        # The peer's --cluster option may have been updated after a membership change, and so differ from this node's.
+        # That is allowed if both nodes have the same cluster identity. An initial member that was down when the
+        # identity was assigned does not know it yet but must still catch up, so it also accepts a peer that has an
+        # identity if it has seen that peer's incarnation before.
         first_seen = self.roster.get(node)
         if node not in recorded or not (
             origin.same_config or (origin.cluster and (own or first_seen == origin.incarnation))
@@ -176,9 +180,13 @@ class Admission:
         """The lease clock time, or `ESTABLISHED` once this cluster can no longer be an accidental duplicate.
 
         A node that has lost its directory and restarts with its old options bootstraps a second cluster, on its own or
-        through a deployment that runs `lessor init` on every start. That is ruled out if this cluster was restored,
-        reconfigured or run by an earlier release, or if three empty initial members have all connected: a cluster that
-        loses that many nodes at once has also lost its majority.
+        through a deployment that runs `lessor init` on every start. This cluster cannot be such a duplicate if it was
+        restored, reconfigured or run by an earlier release.
+
+        It also counts as established once its state records three or more initial members. They are recorded only after
+        every one of them has responded, and each began with an empty directory. For this cluster to be a duplicate, the
+        original would have had to lose all of those directories at once, and with them its majority (unless it had
+        since more than doubled in size).
         """
         membership = self.membership
         changed = membership.epoch > 1 or any(voter.since != membership.epoch for voter in membership.voters)

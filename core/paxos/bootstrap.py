@@ -23,7 +23,7 @@ def initial_members(endpoints: Mapping[int, str], incarnations: Mapping[int, int
 
 
 def initial_state(request: BootstrapCluster) -> StateMachine:
-    """Return the initial state of a new cluster. It counts as slot 1, so that empty nodes have to catch up."""
+    """Return the initial state of a new cluster. It counts as slot 1, so the other nodes have to fetch it."""
     return StateMachine(
         StateHeader(
             applied_upto=1,

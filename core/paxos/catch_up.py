@@ -25,7 +25,7 @@ class SnapshotDownload:
     requested_at_ms: int = 0
     slot: int = 0  # 0 until the first chunk arrives
     data: bytearray = field(default_factory=bytearray)
-    other_sources: dict[int, None] = field(default_factory=dict)  # also asked; may take over by sending chunk 0
+    other_sources: dict[int, None] = field(default_factory=dict)  # other peers asked; the first to respond takes over
 
 
 class CatchUp:

@@ -1,4 +1,4 @@
-"""Decides which acceptors get each `Accept` immediately, and which get them later in batches.
+"""Decides which acceptors get each `Accept` immediately, and which get it later as part of a batch.
 
 A slot needs only a majority of the votes. The other followers get the same messages later and sync their journals once
 for all of them. Paxos allows any delay, so this cannot affect safety.

@@ -98,7 +98,7 @@ class LeaderTerm:
         while len(self.in_flight) < limits.WINDOW_SLOTS and (entry := self._next_entry(wall_ms)) is not None:
             slot = self.next_slot
             self.next_slot += 1
-            if slot > applied_upto:  # otherwise it was open in phase 1, and has been chosen and applied since
+            if slot > applied_upto:  # skip a recovered slot that has already been chosen and applied
                 self.in_flight[slot] = (entry, now_ms, now_ms)
                 self.fan_out.send(Accept(self.ballot, slot, entry, applied_upto), effects)
 
@@ -110,8 +110,8 @@ class LeaderTerm:
         if self.sealed:
             return None
         if self.change is not None:
-            # A change also waits for earlier slots, so by the time it is chosen, the old members have decided all their
-            # slots.
+            # A membership change also waits for earlier slots. By the time it is chosen, every slot that the old
+            # members are responsible for has therefore been decided.
             if self.in_flight:
                 return None
             self.sealed = True

@@ -103,7 +103,7 @@ class Summary:
     version: int = versions.FIRST  # the state version
     cluster: int = 0  # the cluster's identity
     last_token: int = 0
-    closed_until_ms: int = 0  # after a restore: when names can be granted again
+    closed_until_ms: int = 0  # after a restore, the time at which leases can be granted again
 
 
 class Learner:
@@ -228,7 +228,7 @@ class Learner:
         """Return a vote with the chosen value of a slot, or None if this node cannot know the value yet."""
         chosen = self._chosen.get(slot)
         if chosen is not None:
-            return chosen  # from a peer that has applied it
+            return chosen  # fetched from a peer that has applied the slot
         vote = self._accepted.get(slot)
         if vote is None:
             return None

@@ -21,8 +21,8 @@ def resolve_membership(
 ) -> Membership:
     """Return the membership as seen by `node`, whose data directory is identified by `incarnation`.
 
-    `configured` lists the members in its `--cluster`. `joined` means that its directory was not created by an implicit
-    bootstrap, so it votes only if the log lists it.
+    `configured` lists the members in its `--cluster`. `joined` means that the node was started with --join or restored
+    from a backup, so it votes only if the log lists it as a member.
     """
     if not members.voters:
         return Membership(0, configured, is_voter=not joined)

@@ -295,7 +295,7 @@ class Proposer:
     # --- follower ----------------------------------------------------------------------------------------------------
 
     def _become_follower(self, leader: Ballot, effects: Effects) -> None:
-        """Follow `leader`, or nobody if it is `NO_BALLOT`."""
+        """Become a follower of `leader`, which is `NO_BALLOT` if no leader is known."""
         self.candidacy = self.term = None
         self.leader = leader
         self._reports = FollowerReports(self.node)

@@ -29,7 +29,7 @@ PEER_ROLES: Final = (Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
 
 
 class Participant:
-    """The side of the check that every node runs: the leader, the other members and the new node."""
+    """Responds to a `ChangeCheck`. Runs on every node: the leader, the other members and the new node."""
 
     def __init__(self, admission: Admission) -> None:
         self._admission = admission
@@ -88,7 +88,7 @@ class _Attempt:
     started_ms: int = 0
     requested: bool = True  # whether the client has polled since the last tick
     requested_ms: int = 0
-    unblocked_ms: int = 0  # when the change was last waiting for nothing except a node to catch up
+    unblocked_ms: int = 0  # the last time at which nothing blocked the change, apart from a node catching up
     check_at_ms: int = 0
     target: int = 0  # the slot that the changed node should reach
     target_ms: int = 0  # when `target` was set
@@ -100,7 +100,7 @@ class _Attempt:
 
 
 class Coordinator:
-    """The leader's side of the check. It lasts for one term."""
+    """Runs on the leader for one term, and checks each requested membership change before proposing it."""
 
     def __init__(self, admission: Admission) -> None:
         self._admission = admission
@@ -184,7 +184,7 @@ class Coordinator:
             attempt.check_at_ms = now_ms + limits.CHANGE_CHECK_INTERVAL_MS
             members = Members(attempt.members.epoch, attempt.members.voters)
             check = ChangeCheck(self._node, attempt.number, members, attempt.request.node, summary.applied_upto)
-            # A new node must not be bound to a cluster without an identity, so it waits for the upgrade.
+            # A new node binds itself to the cluster's identity, so do not contact it until an upgrade has assigned one.
             planned = [voter.node for voter in members.voters if summary.cluster]
             for node in dict.fromkeys((*self._admission.membership.nodes, *planned)):
                 effects.send(Address(node, Role.PROPOSER), check)
@@ -229,7 +229,8 @@ class Coordinator:
                 f"node {format_nodes(voter.node for voter in present) or request.node} would be available; {remedy}"
             )
         for voter in present:
-            if reports[voter.node].epoch < membership.epoch:  # after several changes, it might know none of the members
+            # A node that falls several changes behind might not recognize any of the current members.
+            if reports[voter.node].epoch < membership.epoch:
                 return f"node {voter.node} has not applied the last change; wait for it to catch up or stop it"
         subject = next((voter for voter in attempt.members.voters if voter.node == request.node), None)
         if subject is None:

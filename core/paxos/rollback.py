@@ -244,7 +244,8 @@ class RollbackCheckingAcceptor(Acceptor):
     def publishes_position(self) -> bool:
         """Whether packets may carry the journal's position. Only a voter that has finished checking publishes it.
 
-        Otherwise peers would record a boot from the stale copy, and the up-to-date disk would then look rolled back.
+        Otherwise, if the node booted from a stale copy of its disk, its peers would record that boot. The up-to-date
+        disk has no record of it, and would appear to be rolled back once it was put back in place.
         """
         return self.is_voter and not self.is_checking
 
@@ -274,7 +275,7 @@ class RollbackCheckingAcceptor(Acceptor):
             self._start_voting(effects)
 
     def _member_positions(self) -> PeerPositions:
-        """Return the members' positions to store, omitting incarnations while older releases must read them."""
+        """Return the members' positions to store. Omit incarnations while an older release may read the journal."""
         recorded = {voter.node: voter.incarnation for voter in self.voters}
         with_incarnations = self.version >= versions.INCARNATIONS
         return tuple(

@@ -16,8 +16,8 @@ DISKLESS_ROLES: Final = (Role.GATEWAY, Role.EXPIRY_TIMER)
 class ProgressTimeout:
     """How long a leader waits for a slot to be chosen before it steps down.
 
-    The timeout is longer if the leader's disk is slow, and doubles if the other nodes did no better after it last
-    stepped down.
+    The timeout is longer if the leader's disk is slow, and doubles if this node is re-elected soon after stepping down
+    and no other leader made prompt progress in between.
     """
 
     def __init__(self) -> None:

@@ -1,8 +1,9 @@
 """Builds snapshots incrementally while the state keeps changing, and serves them to peers.
 
-Encoding a large state takes seconds, and the learner cannot block for that long. Records are therefore encoded in
-number order, one slice at a time. Records that change in the meantime are marked dirty and re-encoded in progressively
-shorter rounds. The final round runs without yielding, so the snapshot is exactly the state at a single slot (P1).
+Encoding a large state takes seconds, and the learner cannot block for that long. Each table's records are therefore
+encoded one slice at a time, in ascending order of their numeric IDs. Records that change in the meantime are marked
+dirty and re-encoded in progressively shorter rounds. The final round runs without yielding, so the snapshot is exactly
+the state at a single slot (P1).
 
 A *slice* is the bounded amount of work that is done before yielding control to the learner.
 """
@@ -33,7 +34,8 @@ EVENTS_PER_SLICE = 500
 """Number of events to encode per slice. A slice takes about two milliseconds."""
 
 EVENTS_BYTES_MAX = 4 * 1024 * 1024
-"""Maximum size of the events in a snapshot, and of each ring of intervals. Typically, each needs less than half."""
+"""Maximum encoded size of the events in a snapshot. The same limit applies separately to each of the two ring buffers
+in `IntervalLog`, which record past holds and waits. Each typically needs less than half of this."""
 
 BYTES_PER_COST_UNIT = 256
 """Encoded bytes that count as one extra record in a slice. A single session may cache thousands of replies."""

@@ -90,7 +90,7 @@ class HeldInterval:
 
 @dataclass(frozen=True, slots=True)
 class LeaseLoss:
-    """The loss of a lease. The client library reported it no later than `noticed`."""
+    """The loss of a lease. `noticed` is an upper bound on the time at which the client library reported it."""
 
     client: str
     token: int

@@ -151,7 +151,7 @@ class Nemesis:
         healthy = self._healthy_nodes()
         if victim is Victim.ALL:
             return healthy
-        # If no fault is active, there must be a leader. Wait for it, since its response may just be late.
+        # If no fault is active, there must be a leader. Keep polling, since its status response may just be late.
         leader = self._find_leader() if self._active else self._wait_for_leader(now() + RECOVERY_TIMEOUT_S)
         if victim is Victim.LEADER and leader in healthy:
             return [leader]

@@ -11,7 +11,7 @@ BUSY_TIMEOUT_S: Final = 60.0
 
 
 class FencedStore:
-    """A connection to the store in `directory`, which is created if necessary. Not thread-safe."""
+    """A connection to the database in `directory`. Creates the database if it does not exist. Not thread-safe."""
 
     def __init__(self, directory: Path) -> None:
         self._connection = sqlite3.connect(directory / "store.db", timeout=BUSY_TIMEOUT_S)

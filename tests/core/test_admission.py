@@ -51,13 +51,13 @@ def test_first_contact_counts_only_for_a_founder_that_is_not_on_record():
 def test_the_new_node_of_a_planned_change_may_copy_the_log_but_not_vote():
     admission, new = node1(RECORDED), Origin(2, 77, joined=True)
     admission.plan(Members(1, (Voter(1, "tcp://a:1", 11), Voter(2, "tcp://d:1", 77, 1))))
-    assert admission.classify(new) is SenderKind.CANDIDATE
+    assert admission.classify(new) is SenderKind.NON_VOTER
     assert admission.classify(Origin(2, 22)) is SenderKind.MEMBER
     assert admission.classify(Origin(2, 77, cluster=6, joined=True)) is SenderKind.FOREIGN
     ballot = Ballot(1, 1)
     votes = (Accepted(ballot, 2, 1), Promise(ballot, 2, 1, (), 0, 0), HeartbeatResponse(ballot, 2, 0))
-    assert not any(map(SenderKind.CANDIDATE.allows, votes))
-    assert all(map(SenderKind.CANDIDATE.allows, (Fetch(2, 1), FetchSnapshot(2, 0, 0))))
+    assert not any(map(SenderKind.NON_VOTER.allows, votes))
+    assert all(map(SenderKind.NON_VOTER.allows, (Fetch(2, 1), FetchSnapshot(2, 0, 0))))
     admission.plan(Members())
     assert admission.classify(new) is SenderKind.UNKNOWN_INCARNATION
 
@@ -107,7 +107,7 @@ def test_a_removed_node_may_still_copy_the_change_that_removed_it():
     admission = node1(RECORDED)
     admission.change_members(resolve_membership(Members(1, RECORDED.voters[:2]), (), 1, 11, joined=False))
     assert [admission.classify(Origin(3, item, OURS)) for item in (33, 34)] == [
-        SenderKind.CANDIDATE,
+        SenderKind.NON_VOTER,
         SenderKind.FOREIGN,
     ]
 

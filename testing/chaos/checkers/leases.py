@@ -61,7 +61,7 @@ def check_lease_duration(history: list[Record]) -> Verdict:
 
 
 def _unexpected_losses(history: list[Record], released_at: dict[int, float]) -> Iterator[LeaseLoss]:
-    """Yield unrequested losses, whether the client noticed them before the release or in its response."""
+    """Yield unrequested losses, whether the client noticed them before releasing or from the release response."""
     lost_tokens = set()
     for lost in select(history, LeaseLoss):
         lost_tokens.add(lost.token)

@@ -18,6 +18,8 @@ class Violation:
 class Verdict:
     """The result of one checker. `checked` counts the items examined; if it is 0, the verdict proves nothing."""
 
+    # The name of the check, such as "tokens grow". These names are released values of `rule` in the JSON output, so
+    # they must not be reworded.
     rule: str
     checked: int
     violations: tuple[Violation, ...]

@@ -55,7 +55,7 @@ def judge_by_number(original: Any) -> Any:
         known = origin.node in self.membership.nodes
         return (
             SenderKind.MEMBER
-            if known and verdict in (SenderKind.UNKNOWN_INCARNATION, SenderKind.CANDIDATE)
+            if known and verdict in (SenderKind.UNKNOWN_INCARNATION, SenderKind.NON_VOTER)
             else verdict
         )
 
