@@ -1,4 +1,4 @@
-"""A node inside an application's process: either a service of its own, or one member of a cluster."""
+"""A node inside an application's process: either standalone or as a member of a cluster."""
 
 import asyncio
 import logging
@@ -214,7 +214,7 @@ class Embedded:
             shutil.rmtree(self._temp_dir, ignore_errors=True)
 
     def _record_failure(self, role: str, error: BaseException) -> None:
-        """Keep the first failure, and have the node stopped."""
+        """Record the first failure and request a shutdown."""
         with self._failure_lock:
             if self._failure is None and not self._stopped.is_set():
                 self._failure = role, arguments.reword(error)

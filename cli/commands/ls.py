@@ -24,8 +24,8 @@ SUMMARY = "List the leases in a namespace with their holders, modes, expiry time
 NOTES = """
 There is one line per holder of each path. Multi-segment paths are printed in --path syntax, such as /users/42.
 
-The nodes apply the filters and the limit, which is much faster than listing everything if there are many leases. They
-select held leases, and each name is still shown with its whole queue.
+The nodes apply the filters and the limit, which is much faster than listing everything if there are many leases. Only
+held leases are matched, but each name is still shown with its whole queue.
 """
 EXAMPLES = """
 lessor ls
