@@ -140,7 +140,7 @@ def test_nodes_with_different_cluster_lists_log_it(nodes: ClusterFactory, caplog
         with Node(other).start():
             for node, members in ((2, "1, 2"), (1, "1, 2, 3")):
                 fragment = f"node {node} is configured for another cluster and is ignored"
-                until(lambda w=fragment, m=members: f"(here {m})" in matching_lines(caplog, w), fragment)  # type: ignore[misc]
+                until(lambda w=fragment, m=members: f"--cluster ({m})" in matching_lines(caplog, w), fragment)  # type: ignore[misc]
 
 
 def matching_lines(caplog: pytest.LogCaptureFixture, fragment: str) -> str:

@@ -15,7 +15,9 @@ from tooz import ToozError, coordination
 import lessor
 from lessor.actors.embedded import Embedded
 from lessor.adapters.tooz import LessorDriver
+from lessor.core.wire.commands import Renew
 from lessor.testing import Cluster
+from lessor.transport.packets import decode_packet
 
 from ..support.project import ROOT
 from ..support.timeouts import extended_close_timeouts
@@ -121,7 +123,9 @@ def test_one_heartbeat_renews_groups_and_leaderships_in_one_packet(
 
     def take_output() -> Any:
         packets = take()
-        sent.extend(len(packet.numbers) for packet in packets)
+        for packet in packets:  # count only renewals, because a ping may be due at the same time
+            operations = [getattr(message, "operation", None) for message in decode_packet(packet.frame)]
+            sent.append(sum(isinstance(operation, Renew) for operation in operations))
         return packets
 
     monkeypatch.setattr(protocol, "take_output", take_output)

@@ -28,6 +28,11 @@ def working_cluster(program: Program) -> Iterator[tuple[LocalCluster, Any]]:
             yield cluster, load
 
 
+def without_progress(stderr: str) -> list[str]:
+    """Drop the progress messages that appear if a change takes more than a few seconds."""
+    return [line for line in stderr.splitlines() if not line.startswith("lessor member replace: waiting: ")]
+
+
 def lose_disk(cluster: LocalCluster, node: int) -> None:
     """Kill a node, delete its data, and start it so that it waits to be admitted."""
     cluster.kill(node)
@@ -42,7 +47,7 @@ def test_no_lease_is_lost_or_granted_twice_while_each_node_is_replaced(program: 
         for epoch, node in enumerate(cluster.nodes, start=1):
             lose_disk(cluster, node)
             done = run_process("member", "replace", str(node), "--endpoints", cluster.endpoints, "--json")
-            assert (done.code, done.err) == (0, "")
+            assert (done.code, without_progress(done.err)) == (0, [])
             assert done.json["epoch"] == epoch
             granted = len(load.granted_at)
             until(lambda granted=granted: len(load.granted_at) > granted, "another grant")  # type: ignore[misc]
@@ -62,7 +67,7 @@ def test_nodes_killed_while_the_members_change_lose_nothing(program: Program, rn
             cluster.kill(victim)
             cluster.start(victim)
             done = finish(command)
-            assert (done.code, done.err) == (0, "")
+            assert (done.code, without_progress(done.err)) == (0, [])
             assert done.json["epoch"] == epoch
             # Losing the next disk before the victim knows the change would be the loss of two nodes at once.
             until(
