@@ -1,6 +1,7 @@
 """Runs at startup in each process of a chaos run, and injects the bug named by CHAOS_KNOWN_BUG."""
 
 import os
+import sqlite3
 
 from lessor.fencing import SqlGuard
 
@@ -8,8 +9,9 @@ UNFENCED = "unfenced"
 """A bug that makes the fenced store accept every token. Any other name refers to a simulator mutant."""
 
 
-def accept_every_token(_guard: SqlGuard, connection: object, _name: str, _token: int) -> None:
-    connection.execute("BEGIN IMMEDIATE")  # type: ignore[attr-defined]
+def accept_every_token(_guard: SqlGuard, connection: sqlite3.Connection, _name: str, _token: int) -> None:
+    if not connection.in_transaction:  # `transaction` checks the token twice
+        connection.execute("BEGIN IMMEDIATE")
 
 
 bug = os.environ["CHAOS_KNOWN_BUG"]
