@@ -18,6 +18,7 @@ from typing import Any, Final, Self
 
 from ..core.diagnostics.conditions import prevents_readiness
 from ..core.diagnostics.diagnosis import EXIT_TIMEOUT_S
+from ..core.endpoints import LOOPBACK
 from ..core.errors import BadRequest
 from ..core.wire.requests import Condition
 from ..transport.internal_threads import is_internal_thread
@@ -30,7 +31,6 @@ from .node import NodeConfig
 from .service import Service, run_service
 
 START_ATTEMPTS: Final = 20
-LOOPBACK: Final = "127.0.0.1"
 
 READY_POLL_S: Final = 0.02
 """How often `wait_ready` checks. Readiness depends on the state of several roles, so no single event signals it."""

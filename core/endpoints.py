@@ -15,6 +15,8 @@ from .effects import Role
 from .errors import BadRequest
 from .wire.codec import INT_MAX
 
+LOOPBACK: Final = "127.0.0.1"
+
 DEFAULT_PORT: Final = 7411
 
 DEFAULT_ENDPOINTS: Final = f"tcp://127.0.0.1:{DEFAULT_PORT}"

@@ -10,7 +10,7 @@ import threading
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
-from ...core.endpoints import parse_cluster
+from ...core.endpoints import LOOPBACK, parse_cluster
 from ...core.errors import BadRequest, Corrupt, ForeignDatabase, LessorError
 from ...transport.fd_limits import raise_fd_limit
 from ...transport.ports import AddressInUse
@@ -23,7 +23,6 @@ from ..options import Choice, host, port, positive_int
 from ..parser import Commands, Parser
 from ..streams import drain_output, non_blocking_output
 from . import serve_dev
-from .serve_dev import LOOPBACK
 
 SUMMARY = "Run one node of a cluster in the foreground until SIGTERM or Ctrl-C."
 NOTES = """

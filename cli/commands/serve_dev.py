@@ -7,13 +7,13 @@ from contextlib import contextmanager
 from typing import Final
 
 from ...core import endpoints
+from ...core.endpoints import LOOPBACK
 from ...core.errors import BadRequest
 from ...transport.ports import AddressInUse
 from ..options import port
 from ..parser import Parser
 from ..tempdir import temporary_directory
 
-LOOPBACK: Final = "127.0.0.1"
 NODE_ID: Final = 1
 
 
