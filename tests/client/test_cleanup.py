@@ -12,6 +12,7 @@ import pytest
 
 import lessor
 from lessor.actors.embedded import Embedded
+from lessor.client.sansio.records import Acquire
 
 from ..support.children import WARNINGS_AS_ERRORS
 from ..support.progress import without_progress
@@ -59,6 +60,21 @@ def test_a_collected_client_releases_its_leases(node: Embedded, observer: lessor
     gc.collect()
     until(lambda: observer.describe("x") == [], "it is released")
     until(lambda: engine.ended, "and the thread has ended")
+
+
+def test_an_acquire_and_its_release_leave_nothing_to_the_garbage_collector(observer: lessor.Client) -> None:
+    def count_acquires() -> int:
+        return sum(type(item) is Acquire for item in gc.get_objects())
+
+    gc.collect()
+    gc.disable()
+    try:
+        before = count_acquires()
+        for _ in range(20):
+            observer.acquire("x", ttl=600).release()
+        assert count_acquires() <= before + 1  # the client's thread may still refer to the last one
+    finally:
+        gc.enable()
 
 
 def test_a_lease_with_a_callback_does_not_keep_its_client_alive(node: Embedded, observer: lessor.Client) -> None:
