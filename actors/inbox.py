@@ -63,7 +63,6 @@ class Batch:
 @dataclass(slots=True)
 class _PeriodicCall:
     callback: Callable[[], int]
-    earliest_ms: int = 0
     due_ms: int = 0
 
 
@@ -89,7 +88,7 @@ class Inbox:
         self._signalled: dict[Socket, None] = {}
         self._to_recheck: dict[Socket, None] = {}
         self._periodic_calls: list[_PeriodicCall] = []
-        self._calls_earliest_ms = self._calls_due_ms = NEVER
+        self._calls_due_ms = NEVER
         self._turn_at_ms: int | None = None  # cleared once this turn's batch is taken
         self._closed = False
 
@@ -119,10 +118,11 @@ class Inbox:
         """Run `callback` periodically during the actor's turns, whether or not messages arrive.
 
         The callback runs after the sockets have been read, and returns the delay in milliseconds until its next call.
-        If the actor is taking a turn anyway, the callback may run as early as halfway through that delay.
+        The delay is shortened by up to half to align the calls with multiples of it. Calls with the same delay then
+        share one wakeup, even across roles.
         """
         self._periodic_calls.append(_PeriodicCall(callback))
-        self._calls_earliest_ms = self._calls_due_ms = 0
+        self._calls_due_ms = 0
 
     def begin_turn(self, now_ms: int) -> None:
         """Allow `get` to return one batch."""
@@ -181,16 +181,15 @@ class Inbox:
             for socket in signalled:
                 if not self.readers[socket](batch):
                     self._to_recheck[socket] = None
-        if now_ms >= self._calls_earliest_ms:
+        if now_ms >= self._calls_due_ms:
             self._run_periodic_calls(now_ms)
         return Batch(batch) if batch or (self.wake_at_ms is not None and now_ms >= self.wake_at_ms) else None
 
     def _run_periodic_calls(self, now_ms: int) -> None:
         for call in self._periodic_calls:
-            if now_ms >= call.earliest_ms:
-                delay_ms = call.callback()
-                call.earliest_ms, call.due_ms = now_ms + delay_ms // 2, now_ms + max(1, delay_ms)
-        self._calls_earliest_ms = min([call.earliest_ms for call in self._periodic_calls])
+            if now_ms >= call.due_ms:
+                delay_ms = max(1, call.callback())
+                call.due_ms = now_ms + delay_ms - min(now_ms % delay_ms, delay_ms // 2)
         self._calls_due_ms = min([call.due_ms for call in self._periodic_calls])
         self._to_recheck = dict.fromkeys(self.readers)
 

@@ -117,13 +117,13 @@ def test_an_actor_gets_an_empty_batch_at_its_requested_time(inbox):
     assert run_turn(inbox, 60) == []
 
 
-def test_periodic_calls_trigger_turns_without_batches_and_may_run_early(inbox):
+def test_periodic_calls_trigger_turns_without_batches_and_align_with_multiples_of_their_delay(inbox):
     calls = []
     inbox.call_periodically(lambda: calls.append(now_ms) or 100)
-    for now_ms in (1_000, 1_049, 1_050, 1_060, 1_099, 1_150):
+    for now_ms in range(1_080, 1_310):
         assert run_turn(inbox, now_ms) is None
-        assert inbox.due_ms == calls[-1] + 100
-    assert calls == [1_000, 1_050, 1_150]
+        assert calls[-1] + 50 <= inbox.due_ms <= calls[-1] + 100
+    assert calls == [1_080, 1_130, 1_200, 1_300]
 
 
 @pytest.mark.parametrize("envelope", [Envelope(_ActorStop()), Envelope("request", reply_to=pykka.ThreadingFuture())])
