@@ -11,8 +11,9 @@ from contextlib import contextmanager, suppress
 from ..client.errors import Unavailable
 from ..client.sync.client import Client
 from ..core.errors import BadRequest, LessorError
+from .connection import connect_client
 from .names import Path, parse_name, parse_path, quote_path
-from .options import connect_client, get_command_name
+from .options import get_command_name
 from .output import print_error
 from .tables import ELLIPSIS
 

@@ -2,10 +2,8 @@
 
 import argparse
 from collections.abc import Callable
-from typing import Any
 
 from ..client.durations import parse_seconds
-from ..client.sync.client import Client, connect
 from ..core.endpoints import DEFAULT_ENDPOINTS, DEFAULT_PORT, parse_list
 from ..core.errors import BadRequest
 from ..core.wire.commands import DEFAULT_NAMESPACE
@@ -174,11 +172,6 @@ def add_group(commands: "Commands[Parser]", name: str, help: str, summary: str, 
 
 
 # --- using parsed options --------------------------------------------------------------------------------------------
-
-
-def connect_client(options: argparse.Namespace, **settings: Any) -> Client:
-    namespace = getattr(options, "namespace", DEFAULT_NAMESPACE)
-    return connect(options.endpoints, namespace, request_timeout=options.request_timeout, **settings)
 
 
 def describe_scope(options: argparse.Namespace) -> str:

@@ -15,16 +15,9 @@ from ...core.errors import BadRequest, LessorError
 from ...core.wire.access import Right
 from ...transport.security.keys import is_key, make_key, read_public, read_service_keys
 from .. import exit_codes
+from ..connection import connect_client
 from ..names import parse_path
-from ..options import (
-    Choice,
-    add_group,
-    add_namespace,
-    connect_client,
-    non_empty_str,
-    non_negative_int,
-    setup_cluster_command,
-)
+from ..options import Choice, add_group, add_namespace, non_empty_str, non_negative_int, setup_cluster_command
 from ..output import print_error, print_json, print_list, printable
 from ..parser import Commands, Parser
 

@@ -8,15 +8,9 @@ from ...client.views import LeaseView
 from ...core import limits
 from ...core.wire.inspection import Search
 from ..claims import PathClaims, claims_by_path, claims_to_json, format_mode, resource_at
+from ..connection import connect_client
 from ..names import format_path
-from ..options import (
-    add_all_namespaces,
-    connect_client,
-    describe_scope,
-    non_empty_str,
-    positive_int,
-    setup_client_command,
-)
+from ..options import add_all_namespaces, describe_scope, non_empty_str, positive_int, setup_client_command
 from ..output import format_duration, print_error, print_list, printable
 from ..parser import Commands, Parser
 

@@ -7,14 +7,8 @@ from typing import Any
 from ...client.errors import NamespaceInUse
 from ...client.operations import Namespace
 from .. import exit_codes
-from ..options import (
-    add_group,
-    connect_client,
-    duration,
-    get_command_name,
-    non_negative_int,
-    setup_cluster_command,
-)
+from ..connection import connect_client
+from ..options import add_group, duration, get_command_name, non_negative_int, setup_cluster_command
 from ..output import confirm, format_duration, pluralize, print_error, print_json, print_list
 from ..parser import Commands, Parser
 

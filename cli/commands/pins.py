@@ -5,9 +5,10 @@ from typing import Any
 
 from ...client.operations import Pinned
 from .. import exit_codes
+from ..connection import connect_client
 from ..name_hints import connect_for_name
 from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, quote_path
-from ..options import add_all_namespaces, connect_client, describe_scope, setup_client_command
+from ..options import add_all_namespaces, describe_scope, setup_client_command
 from ..output import print_json, print_list, printable
 from ..parser import Commands, Parser
 

@@ -8,12 +8,12 @@ from ...client.operations import Semaphore
 from ...client.serialization import data_fields
 from .. import exit_codes
 from ..claims import claims_at
+from ..connection import connect_client
 from ..name_hints import connect_for_name
 from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, quote_path
 from ..options import (
     add_all_namespaces,
     add_group,
-    connect_client,
     describe_scope,
     get_command_name,
     positive_int,

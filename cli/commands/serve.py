@@ -204,6 +204,7 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
     if not __debug__:
         command_log.report("a node requires assertions to be enabled; run Python without -O or PYTHONOPTIMIZE")
         return exit_codes.USAGE
+    gc.set_threshold(*GC_THRESHOLDS)  # early, since importing and loading the state allocate a lot and free little
     with guard_server_import("lessor serve"):
         from ...actors.node import NodeConfig
         from ...actors.service import run_service
@@ -238,7 +239,6 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
                 serve_dev.print_instructions(options)
             # Messages contain no reference cycles, and a full collection would pause all threads to scan the state.
             gc.freeze()
-            gc.set_threshold(*GC_THRESHOLDS)
             signal_name = stop_signal.wait()
     except BadRequest as error:
         command_log.report(str(error))

@@ -3,7 +3,8 @@
 import argparse
 from dataclasses import asdict
 
-from ..options import add_all_namespaces, connect_client, describe_scope, setup_client_command
+from ..connection import connect_client
+from ..options import add_all_namespaces, describe_scope, setup_client_command
 from ..output import format_duration, print_list, printable
 from ..parser import Commands, Parser
 

@@ -20,10 +20,11 @@ from ...core.wire.events import KINDS, Event
 from ...core.wire.reasons import format_reason
 from ...transport.resolver import describe_unresolved_hosts
 from .. import exit_codes
+from ..connection import connect_client
 from ..errors import find_key_refusal
 from ..name_hints import print_name_hints
 from ..names import PATH_HELP, Path, add_name_argument, format_path, get_path
-from ..options import add_endpoints, add_json, add_request_timeout, connect_client, non_empty_str, non_negative_int
+from ..options import add_endpoints, add_json, add_request_timeout, non_empty_str, non_negative_int
 from ..output import colourize, format_duration, print_error, print_json_line, printable, supports_colour
 from ..parser import Commands, Parser
 from ..suggestions import did_you_mean

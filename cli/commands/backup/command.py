@@ -17,12 +17,9 @@ from ....core.diagnostics.diagnosis import RECOVERY_HINT
 from ....core.errors import BadRequest, LessorError
 from ....core.wire.requests import BackupChunk
 from ... import exit_codes
+from ...connection import connect_client
 from ...errors import MissingExtra, diagnose_outage, guard_server_import
-from ...options import (
-    connect_client,
-    non_empty_str,
-    setup_cluster_command,
-)
+from ...options import non_empty_str, setup_cluster_command
 from ...output import print_error, print_json
 from ...parser import Commands, Parser
 from ...tempdir import temporary_directory

@@ -12,17 +12,10 @@ from ....client.sync.client import Lease
 from ....core.errors import LessorError
 from ....core.wire.resources import Mode, Resource
 from ... import exit_codes
+from ...connection import connect_client
 from ...errors import explain_error
 from ...names import parse_name, quote_path, suggest_path
-from ...options import (
-    add_client_options,
-    connect_client,
-    duration,
-    get_command_name,
-    non_empty_str,
-    positive_duration,
-    positive_int,
-)
+from ...options import add_client_options, duration, get_command_name, non_empty_str, positive_duration, positive_int
 from ...output import print_error
 from ...parser import Parser
 from .acquire import Acquisition, report_not_granted, wait_for_lease

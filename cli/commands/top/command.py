@@ -7,8 +7,9 @@ import time
 from typing import Final
 
 from ... import exit_codes
+from ...connection import connect_client
 from ...errors import guard_import
-from ...options import add_endpoints, connect_client, positive_duration
+from ...options import add_endpoints, positive_duration
 from ...parser import Commands, Parser
 from .keyboard import cbreak_mode
 from .poller import ClusterPoller

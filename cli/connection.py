@@ -1,0 +1,13 @@
+"""Connects a command to the cluster. Separate from `options`, so that `lessor serve` need not import the client."""
+
+import argparse
+from typing import Any
+
+from ..client.sync.client import Client, connect
+from ..core.wire.commands import DEFAULT_NAMESPACE
+
+
+def connect_client(options: argparse.Namespace, **settings: Any) -> Client:
+    """Return a client for the endpoints and the namespace in the parsed options."""
+    namespace = getattr(options, "namespace", DEFAULT_NAMESPACE)
+    return connect(options.endpoints, namespace, request_timeout=options.request_timeout, **settings)
