@@ -32,7 +32,7 @@ from .postgresql_url import PostgresqlUrl
 from .sqlite import SqliteDatabase, SqliteStore
 from .store_files import MARKS_FILE, describe_store_mismatch
 from .store_spec import CustomStore, StoreSpec, resolve_store
-from .write_ahead_log import wal_path
+from .write_ahead_log import has_stale_log, wal_path
 
 JOINED, CHANGED = "[]", "{}"
 """Sentinels that replace the member list if the node joined a running cluster or the membership has changed.
@@ -44,10 +44,6 @@ CLUSTER: Final = Table("cluster", ("id", "members", "roster_sum"))
 _ROSTER: Final = Table("roster", ("node", "incarnation"))
 
 DATABASE_FILES: Final = ("node.db", "journal.db", "leases.db")
-
-_FORMAT_VERSIONS: Final = slice(18, 20)
-"""The bytes of an SQLite header that hold the journal mode: https://www.sqlite.org/fileformat2.html"""
-_ROLLBACK_MODE: Final = b"\x01\x01"
 
 
 @SCHEMA.migrations()
@@ -106,7 +102,7 @@ class DataDirectory:
         _open_directories.add(self)
         with ExitStack() as cleanup:
             cleanup.callback(self._release_lock)
-            self._check_for_stale_logs()
+            check_for_stale_logs(self.path)
             self._store = cleanup.enter_context(closing(self._open_store(resolved_store)))
             self._database = cleanup.enter_context(closing(self._open_node_db()))
             self._owner = self._load_or_create_owner()
@@ -128,27 +124,6 @@ class DataDirectory:
                 raise ForeignDatabase(
                     f"{self.path} has no state, but {node_db.parent} contains a node's files; point --data at that "
                     f"directory, or move its files up into {self.path}. If they are not needed, move them elsewhere"
-                )
-
-    def _check_for_stale_logs(self) -> None:
-        """Raise `ForeignDatabase` if restored databases were copied over those of a node that left its logs behind.
-
-        SQLite would apply the old write-ahead log to the new database. A restored database is in rollback mode until
-        it is first opened, so it cannot have a log of its own. Call this before opening any database, because closing
-        a file releases the process's POSIX locks on it.
-        """
-        for path in (self.path / name for name in DATABASE_FILES):
-            try:
-                with path.open("rb") as file:
-                    header = file.read(_FORMAT_VERSIONS.stop)
-                log_bytes = wal_path(path).stat().st_size
-            except OSError:
-                continue  # there is no log, or opening the database will report the problem
-            if log_bytes and header[_FORMAT_VERSIONS] == _ROLLBACK_MODE:
-                raise ForeignDatabase(
-                    f"{path} was restored from a backup, but {wal_path(path).name} "
-                    f"was left behind by an earlier node; move {self.path} aside, "
-                    "and copy the restored files into an empty directory"
                 )
 
     def _open_store(self, store: PostgresqlUrl | CustomStore | None) -> Store:
@@ -346,6 +321,19 @@ os.register_at_fork(after_in_child=_after_fork_in_child)
 
 def _format_nodes(nodes: Iterable[int]) -> str:
     return ", ".join(map(str, nodes))
+
+
+def check_for_stale_logs(directory: Path) -> None:
+    """Raise `ForeignDatabase` if restored databases were copied over those of a node that left its logs behind.
+
+    Call this before opening any database, because closing a file releases the process's POSIX locks on it.
+    """
+    for path in (directory / name for name in DATABASE_FILES):
+        if has_stale_log(path):
+            raise ForeignDatabase(
+                f"{path} was restored from a backup, but {wal_path(path).name} was left behind by an earlier node; "
+                f"move {directory} aside, and copy the restored files into an empty directory"
+            )
 
 
 def _create_directory(path: Path) -> None:

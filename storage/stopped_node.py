@@ -20,7 +20,7 @@ from ..core.state.machine import StateMachine
 from ..core.wire.messages import Learn, Watermark
 from . import journal, lease_tables
 from .database import Owner, Store
-from .directory import CLUSTER, read_lock_holder
+from .directory import CLUSTER, check_for_stale_logs, read_lock_holder
 from .directory import SCHEMA as NODE_SCHEMA
 from .key_value import KeyValueBackend
 from .postgresql_url import PostgresqlUrl
@@ -58,6 +58,7 @@ def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None)
 
     Raises:
         BadRequest: `path` is not a data directory, or `store` is missing, of the wrong kind, or cannot be loaded.
+        ForeignDatabase: restored files were copied over those of an earlier node.
         UnusableNode: the node is running or has no state, or its data is corrupt or unreadable.
         OSError: a file cannot be read or copied.
     """
@@ -75,6 +76,7 @@ def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None)
         return text.replace(str(scratch), str(path))
 
     with _lock_directory(path):
+        check_for_stale_logs(path)
         _copy_databases(path, scratch, spec)
     warnings = []
     if (path / "refused").exists():

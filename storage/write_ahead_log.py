@@ -23,9 +23,27 @@ PAGE_BYTES_MIN: Final = 512
 SECTOR_BYTES: Final = 512
 """The smallest unit that a disk writes atomically."""
 
+_FORMAT_VERSIONS: Final = slice(18, 20)
+"""The bytes of an SQLite header that hold the journal mode: https://www.sqlite.org/fileformat2.html"""
+_ROLLBACK_MODE: Final = b"\x01\x01"
+
 
 def wal_path(path: Path) -> Path:
     return path.with_name(path.name + "-wal")
+
+
+def has_stale_log(path: Path) -> bool:
+    """Return whether a database has another database's log, which SQLite would apply to it.
+
+    A restored database is in rollback mode until it is first opened, so it cannot have a log of its own.
+    """
+    try:
+        with path.open("rb") as file:
+            header = file.read(_FORMAT_VERSIONS.stop)
+        log_bytes = wal_path(path).stat().st_size
+    except OSError:
+        return False  # there is no log, or opening the database will report the problem
+    return log_bytes > 0 and header[_FORMAT_VERSIONS] == _ROLLBACK_MODE
 
 
 def find_corruption(path: Path) -> str | None:

@@ -21,6 +21,7 @@ from lessor.core.wire.codec import encode
 from lessor.core.wire.entries import NoOp
 from lessor.core.wire.messages import Vote, WriteVote, WriteWatermark
 from lessor.storage.directory import DataDirectory, Identity
+from lessor.storage.new_cluster import create_directories
 from lessor.storage.postgresql_url import PostgresqlUrl
 
 from ..storage.stores import postgres_url
@@ -68,6 +69,18 @@ def save(run: Run, file: Path) -> Save:
         return result
 
     return save
+
+
+def test_restored_files_next_to_a_stale_log_are_refused(save: Save, tmp_path: Path) -> None:
+    """SQLite would apply the log to the restored file, and the backup would hold the earlier node's state."""
+    (tmp_path / "new").mkdir()
+    restored = create_directories(tmp_path / "new", tmp_path, "lessor", {1: DEAD_ENDPOINT}, StateMachine())[1]
+    with closing(sqlite3.connect(tmp_path / "old.db")) as old:
+        old.executescript("PRAGMA journal_mode = WAL; PRAGMA user_version = 1")
+        shutil.copy(tmp_path / "old.db-wal", restored / "leases.db-wal")
+    result = save(restored)
+    assert result.code == exit_codes.FAILED
+    assert "leases.db-wal was left behind by an earlier node" in result.err
 
 
 def write_register(endpoints: str) -> int:
