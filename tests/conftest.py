@@ -1,5 +1,6 @@
 """Fixtures for all tests: seeded random numbers and a PostgreSQL server."""
 
+import gc
 import random
 from collections.abc import Iterator
 
@@ -31,8 +32,14 @@ def postgres_host() -> Iterator[str]:
         yield host
 
 
+def pytest_collection_finish() -> None:
+    """Exempt the collected tests from garbage collection, or every full collection would scan a million objects."""
+    gc.freeze()
+
+
 def pytest_configure(config: pytest.Config) -> None:
-    """Run a test that is given by name, deep or not, so that the command printed for a failure works."""
+    gc.set_threshold(20_000)  # the simulator and the codec tests allocate a lot, and rarely create cycles
+    # Run a test that is given by name, deep or not, so that the command printed for a failure works.
     given = config.invocation_params.args
     if any("::" in argument for argument in given) and not any(argument.startswith("-m") for argument in given):
         config.option.markexpr = ""

@@ -59,6 +59,7 @@ def test_a_forked_child_keeps_neither_the_ports_nor_the_directory_of_its_parents
     assert run(program, str(tmp_path)) == "True"
 
 
+@pytest.mark.deep
 def test_a_forked_child_that_leaves_the_with_block_does_not_stop_its_parents_node() -> None:
     program = """
         import os, signal, sys, lessor
@@ -81,6 +82,7 @@ def test_a_forked_child_that_leaves_the_with_block_does_not_stop_its_parents_nod
     assert run(program) == "True None"
 
 
+@pytest.mark.deep
 def test_a_forked_child_may_start_its_own_node() -> None:
     program = """
         import os, sys, lessor
@@ -98,6 +100,7 @@ def test_a_forked_child_may_start_its_own_node() -> None:
     assert run(program) == "1"
 
 
+@pytest.mark.deep
 def test_a_forked_child_does_not_wait_for_its_parents_node_or_keep_its_http_port() -> None:
     program = """
         import asyncio, os, socket, urllib.parse, uvloop, lessor

@@ -116,6 +116,7 @@ def test_an_invalid_request_is_rejected_with_the_reason(raw_client: RawClient) -
     assert "page size" in receive_rejection(raw_client, 6).reason
 
 
+@pytest.mark.deep
 def test_large_burst_of_responses_arrives_in_full(raw_client: RawClient) -> None:  # P10: in packets within the limits
     count = 9_000
     numbers = list(range(1, count + 1))

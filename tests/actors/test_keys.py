@@ -197,6 +197,7 @@ def test_old_and_new_keys_are_both_valid(single: Keyed) -> None:
     assert single.take(key=old) < single.take(key="bob")
 
 
+@pytest.mark.deep
 def test_service_key_is_rotated_node_by_node(tmp_path: Path) -> None:
     with keyed(tmp_path, 3) as cluster:
         cluster.take()

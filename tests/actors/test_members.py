@@ -2,6 +2,8 @@
 
 from collections.abc import Callable
 
+import pytest
+
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.client.status import change_member, query_status
@@ -77,6 +79,7 @@ def test_node_with_an_empty_disk_replaces_a_lost_one(nodes: Callable[[int], Node
         lease.release()
 
 
+@pytest.mark.deep
 def test_the_old_disk_of_a_replaced_node_is_ignored(nodes: Callable[[int], Nodes]) -> None:
     cluster = nodes(3)
     cluster.start()
@@ -103,6 +106,7 @@ def test_the_old_disk_of_a_replaced_node_is_ignored(nodes: Callable[[int], Nodes
     assert leaders() == [0, 0]
 
 
+@pytest.mark.deep
 def test_a_node_joins_and_another_leaves(nodes: Callable[[int], Nodes]) -> None:
     def joins_and_leaves() -> bool:
         """Return False after an unexpected election, since the wrong node may have been removed."""

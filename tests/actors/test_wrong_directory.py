@@ -53,6 +53,7 @@ def test_a_node_whose_directory_was_restored_from_an_older_copy_stops_with_the_r
     assert lock_once(cluster.connect_to) > token
 
 
+@pytest.mark.deep
 def test_a_node_of_another_cluster_with_the_same_name_and_members_is_ignored(
     nodes: ClusterFactory, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -52,7 +52,7 @@ def test_every_documented_command_line_is_valid(source: str, line: str, monkeypa
     for name in ("NODE_ID", "CLUSTER", "DATA"):
         monkeypatch.setenv(f"LESSOR_{name}", {"NODE_ID": "1", "CLUSTER": CLUSTER, "DATA": "x"}[name])
     arguments, rest = split_command(split_arguments(line))
-    options, unknown = build_parser().parse_known_args(arguments)
+    options, unknown = build_parser(arguments[0]).parse_known_args(arguments)
     options.parser.assign_extra_args(options, unknown)
     options.parser.assign_trailing_args(options, rest)
     options.parser.resolve_options(options)

@@ -45,6 +45,7 @@ def test_an_ignored_sigchld_does_not_lose_the_exit_code(service: str) -> None:
     assert run_after(ignored, *lock(service), "sh", "-c", "exit 7").code == 7
 
 
+@pytest.mark.deep
 def test_the_command_starts_without_blocked_signals(service: str) -> None:
     """SIGTERM must be able to stop the command when the lease ends."""
     blocked = "signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM, signal.SIGINT, signal.SIGCHLD})"
@@ -52,6 +53,7 @@ def test_the_command_starts_without_blocked_signals(service: str) -> None:
     assert int(result.out.split()[1], 16) == 0
 
 
+@pytest.mark.deep
 def test_sigterm_ends_a_watch_even_if_it_was_blocked_before(service: str) -> None:
     before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})
     try:
@@ -63,6 +65,7 @@ def test_sigterm_ends_a_watch_even_if_it_was_blocked_before(service: str) -> Non
     assert finish(process).code == -signal.SIGTERM
 
 
+@pytest.mark.deep
 def test_an_inherited_alarm_ends_the_command_and_releases_the_lock(service: str, client: lessor.Client) -> None:
     """`perl -e 'alarm 10; exec @ARGV'` limits how long a command runs."""
     process = lessor_process(*lock(service), "sh", "-c", "echo go; exec sleep 600")
@@ -77,12 +80,14 @@ def test_an_inherited_alarm_ends_the_command_and_releases_the_lock(service: str,
 # --- standard streams ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("closed", [0, 2])
 def test_a_closed_standard_stream_is_replaced_by_dev_null(closed: int, service: str) -> None:
     result = run_after(f"os.close({closed})", *lock(service), "sh", "-c", f"readlink /proc/self/fd/{closed}; exit 3")
     assert (result.code, result.out) == (3, "/dev/null\n")
 
 
+@pytest.mark.deep
 @pytest.mark.skipif(not Path("/proc/self/fd").exists(), reason="needs /proc")
 def test_the_command_inherits_exactly_the_files_open_before(service: str) -> None:
     """`lessor lock x -- diff <(a) <(b)` in a shell needs this, and so does the job server of `make -j`."""
@@ -102,6 +107,7 @@ def test_a_script_without_an_interpreter_gets_a_hint(service: str, tmp_path: Pat
     assert "a script must start with an interpreter line" in result.err
 
 
+@pytest.mark.deep
 def test_errors_do_not_reach_stdout_if_stderr_is_closed(service: str) -> None:
     result = run_after("os.close(2)", "show", "nobody-holds-it", "--json", "--endpoints", service)
     assert result.code == exit_codes.FAILED
@@ -109,6 +115,7 @@ def test_errors_do_not_reach_stdout_if_stderr_is_closed(service: str) -> None:
     assert run_after("os.close(2)", "ls", "--endpoints", service).out == ""
 
 
+@pytest.mark.deep
 def test_no_confirmation_is_asked_if_stdin_is_closed(service: str, client: lessor.Client) -> None:
     with client.lock("x"):
         result = run_after("os.close(0)", "break", "x", "--reason", "r", "--endpoints", service)
@@ -116,6 +123,7 @@ def test_no_confirmation_is_asked_if_stdin_is_closed(service: str, client: lesso
     assert "cannot prompt for confirmation without a terminal" in result.err
 
 
+@pytest.mark.deep
 def test_an_unwritable_stderr_does_not_change_the_exit_code(service: str, client: lessor.Client) -> None:
     """Python itself would exit with 120, which means that the lock was not granted."""
     with Path("/dev/full").open("w") as full, client.lock("x"):
@@ -158,6 +166,7 @@ def test_names_are_the_same_in_an_ascii_locale(service: str, client: lessor.Clie
     assert (result.code, result.out) == (0, "Grüße ü\n")
 
 
+@pytest.mark.deep
 def test_binary_arguments_are_stored_unchanged(service: str, client: lessor.Client) -> None:
     with client.lock("x") as lease:
         args = ("register", "put", "x", "--token", str(lease.token), "--endpoints", service)

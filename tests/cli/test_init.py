@@ -104,6 +104,7 @@ def test_nodes_with_different_options_are_refused(deployment):
     assert "--strict-namespaces`; start all nodes with the same options" in refused.err
 
 
+@pytest.mark.deep
 def test_founder_of_a_grown_cluster_does_not_bootstrap_again_after_losing_its_data(deployment):
     deployment.grow()
     token = deployment.token()
@@ -117,6 +118,7 @@ def test_founder_of_a_grown_cluster_does_not_bootstrap_again_after_losing_its_da
     assert deployment.token() > token
 
 
+@pytest.mark.deep
 def test_another_cluster_with_a_wrong_address_does_not_stop_an_established_one(deployment, tmp_path):
     for node in (1, 2, 3):
         deployment.start(node)

@@ -312,8 +312,13 @@ def test_a_ttl_out_of_bounds_is_refused(service: str) -> None:
     assert "ttl" in result.err
 
 
-@pytest.mark.deep
-@pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT, signal.SIGUSR1])
+@pytest.mark.parametrize(
+    "signum",
+    [
+        signal.SIGTERM,
+        *(pytest.param(other, marks=pytest.mark.deep) for other in (signal.SIGHUP, signal.SIGINT, signal.SIGUSR1)),
+    ],
+)
 def test_signals_are_forwarded_and_the_lock_is_held_until_the_command_ends(
     signum: signal.Signals, service: str, client: lessor.Client
 ) -> None:

@@ -46,7 +46,7 @@ def test_the_pages_are_well_formed(pages: dict[str, Path]) -> None:
 
 @pytest.mark.parametrize(
     "command",
-    [["mandoc", "-Tlint", "-Werror"], ["man", "--warnings=all", "--local-file"]],
+    [["mandoc", "-Tlint", "-Werror"], pytest.param(["man", "--warnings=all", "--local-file"], marks=pytest.mark.deep)],
     ids=lambda command_line: command_line[0],
 )
 def test_programs_accept_the_pages(command: list[str], pages: dict[str, Path]) -> None:

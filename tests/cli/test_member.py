@@ -220,6 +220,7 @@ def test_a_founder_that_never_started_can_be_replaced_or_removed(tmp_path: Path,
             members.stop()
 
 
+@pytest.mark.deep
 def test_cluster_recovers_after_all_addresses_change_and_stores_the_new_ones(
     members: Members, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -306,6 +307,7 @@ def test_command_fails_if_no_node_responds(kind: str, run: Run) -> None:
     assert result.err == f"lessor member {kind}: no node is responding; start the nodes, or correct --endpoints\n"
 
 
+@pytest.mark.deep
 def test_with_keys_the_others_must_know_the_key_of_a_new_node(
     tmp_path: Path, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -30,7 +30,8 @@ def commands(top: Parser | None = None) -> dict[str, Parser]:
     return parsers
 
 
-COMMANDS = sorted(commands())
+PARSERS = commands()
+COMMANDS = sorted(PARSERS)
 
 
 def test_the_main_commands_exist() -> None:
@@ -55,7 +56,7 @@ LOCKTOPUS_FLAGS = {"--host", "--port", "--log-clients", "--log-locks", "--stats-
 def test_each_option_has_an_environment_variable_in_the_help(command: str, run: Run) -> None:
     flags = {
         flag
-        for action in commands()[command]._actions
+        for action in PARSERS[command]._actions
         for flag in action.option_strings
         if flag.startswith("--") and flag != "--help" and not flag.startswith("--no-")
     }
@@ -63,7 +64,7 @@ def test_each_option_has_an_environment_variable_in_the_help(command: str, run: 
     flags -= FLAGS_ONLY.get(command, set())
     locktopus_flags = LOCKTOPUS_FLAGS if command == "web" else set()
     variables = {flag: env_var_for(flag, "LOCKTOPUS_" if flag in locktopus_flags else "LESSOR_") for flag in flags}
-    assert commands()[command].env_vars() == variables
+    assert PARSERS[command].env_vars() == variables
     for flag, variable in variables.items():
         assert flag in help_
         assert f"[{variable}]" in help_
@@ -74,7 +75,7 @@ def test_each_help_has_a_description_and_examples(command: str, run: Run) -> Non
     result = run(*command.split(), "--help")
     assert result.code == 0
     assert "examples:\n  lessor" in result.out
-    assert commands()[command].description
+    assert PARSERS[command].description
 
 
 def test_variables_that_lock_sets_are_not_options() -> None:

@@ -48,6 +48,7 @@ def start(monkeypatch: pytest.MonkeyPatch) -> Iterator[Start]:
         yield start_process
 
 
+@pytest.mark.deep
 def test_the_help_loads_every_command(start: Start) -> None:
     result = finish(start("--help"))
     assert (result.code, result.err) == (0, "")
@@ -77,6 +78,7 @@ def test_bench_measures_without_proc(start: Start) -> None:
     assert (result.code, result.err) == (0, "")
 
 
+@pytest.mark.deep
 def test_a_backup_is_synced_fully(start: Start, service: str, tmp_path: Path) -> None:
     environment = os.environ | {"SYNC_LOG": str(tmp_path / "syncs")}
     assert finish(start("backup", str(tmp_path / "backup"), "--endpoints", service, env=environment)).code == 0
@@ -91,6 +93,7 @@ def test_lock_waits_for_the_lease_and_returns_the_exit_code(start: Start, servic
     assert (result.code, int(result.out), client.describe("x")) == (7, first.token + 1, [])
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT])
 def test_lock_forwards_signals(start: Start, service: str, tmp_path: Path, signum: int) -> None:
     script = "echo > running; exec sleep 120"
@@ -100,6 +103,7 @@ def test_lock_forwards_signals(start: Start, service: str, tmp_path: Path, signu
     assert finish(process).code == exit_codes.SIGNALLED + signum
 
 
+@pytest.mark.deep
 def test_lock_does_not_forward_ctrl_c(start: Start) -> None:
     program = """
 import fcntl, termios
@@ -132,6 +136,7 @@ def test_lock_kills_a_child_that_outlives_the_command(
     until(lambda: has_process_exited(child), "the child was killed")
 
 
+@pytest.mark.deep
 def test_hold_releases_on_a_signal(start: Start, service: str, client: lessor.Client) -> None:
     process = start("hold", "x", "--endpoints", service)
     assert process.stdout is not None

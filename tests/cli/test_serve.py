@@ -247,8 +247,7 @@ def test_node_with_a_parent_option_exits_with_its_parent(arguments: list[str]) -
     script = """
 import os, subprocess, sys
 node = subprocess.Popen([*sys.argv[1:], "--parent", str(os.getpid())], stderr=subprocess.PIPE, text=True)
-while " listens at " not in node.stderr.readline():
-    pass
+assert any(" listens at " in line for line in node.stderr)
 print(node.pid, flush=True)
 sys.stdin.read()
 """

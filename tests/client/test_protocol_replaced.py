@@ -16,6 +16,7 @@ from lessor.transport.packets import decode_packet, encode_packet
 
 from ..support.fake_nodes import IDENTITY
 from ..support.fake_service import Hop, World, delivered
+from ..support.seeds import quick_and_deep_seeds
 
 OTHER = IDENTITY + 1
 
@@ -234,7 +235,7 @@ def test_one_answer_shows_that_all_of_a_packet_are_from_an_earlier_state() -> No
         assert isinstance(outcome.value, Unavailable), outcome
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", quick_and_deep_seeds(8, 40))
 def test_no_lease_outlives_its_cluster_on_any_network(seed: int) -> None:
     rng = random.Random(seed)
     world = World()

@@ -7,6 +7,8 @@ outcomes do not change. Packets are lost, delayed and reordered, but not repeate
 import random
 from collections.abc import Callable, Sequence
 
+import pytest
+
 from lessor.client.sansio.records import LeaseRecord
 
 from ..support.fake_service import FakeClient, Hop, Outcome, World
@@ -98,6 +100,7 @@ def run_random(seed: int) -> World:
     return world
 
 
+@pytest.mark.deep
 def test_random_runs_keep_every_promise_and_leave_nothing_behind() -> None:
     seen: set[str] = set()
     for seed in range(20):

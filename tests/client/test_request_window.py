@@ -2,6 +2,8 @@
 
 from typing import Any
 
+import pytest
+
 from lessor.client.errors import AcquireTimeout, Unavailable
 from lessor.client.sansio.requests import WINDOW
 from lessor.core import limits
@@ -26,6 +28,7 @@ def acquire_many(client: FakeClient, count: int) -> list[Outcome]:
     return outcomes
 
 
+@pytest.mark.deep
 def test_five_thousand_requests_are_served_in_order_within_the_window() -> None:  # P7
     world = World()
     client = world.client()

@@ -261,8 +261,9 @@ def test_the_bytes_of_known_messages_have_not_changed() -> None:
 
 
 @EACH
-def test_a_message_round_trips_and_always_has_the_same_bytes(cls: type) -> None:
-    for seed in range(150):
+@pytest.mark.parametrize("seeds", [range(50), pytest.param(range(50, 150), marks=pytest.mark.deep)], ids=str)
+def test_a_message_round_trips_and_always_has_the_same_bytes(cls: type, seeds: range) -> None:
+    for seed in seeds:
         value = random_instance(Random(seed), cls)
         data = encode(value)
         assert decode(data) == value, f"seed {seed}"
@@ -334,9 +335,15 @@ WRONG: list[Any] = [
 WRONG += [[[]], ["1"], [None], [1, 2], [1, -1], [1, 2, 3], {}, {1: 2}, [113, 1], [113, -1], [32], [99_999], [[113, 1]]]
 
 
+def list_with_every_field(cls: type) -> list[Any]:
+    """Return a valid message as a list from which the encoder has omitted no trailing field."""
+    candidates = (to_list(random_instance(Random(seed), cls)) for seed in range(100))
+    return next(items for items in candidates if len(items) > len(shapes(cls)))
+
+
 @EACH
 def test_a_field_of_the_wrong_type_sign_or_size_is_refused(cls: type) -> None:
-    good = to_list(random_instance(Random(1), cls))
+    good = list_with_every_field(cls)
     for position, (name, of) in enumerate(shapes(cls).items(), start=1):
         for value in WRONG:
             if fits(value, of):
@@ -347,7 +354,7 @@ def test_a_field_of_the_wrong_type_sign_or_size_is_refused(cls: type) -> None:
 
 @EACH
 def test_a_field_may_reach_its_limit_but_not_exceed_it(cls: type) -> None:
-    good = to_list(random_instance(Random(1), cls))
+    good = list_with_every_field(cls)
     for position, (name, of) in enumerate(shapes(cls).items(), start=1):
         if of.kind not in (str, bytes, tuple):
             continue
@@ -473,6 +480,7 @@ def mutated(rng: Random) -> bytes:
     return bytes(data)
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize(
     ("make", "count", "values_at_least"),
     [(random_bytes, 30_000, 0), (random_tokens, 30_000, 0), (mutated, 40_000, 500)],

@@ -16,6 +16,7 @@ from lessor.core.wire.validation import check_operation
 
 from ..support.history_generator import HistoryGenerator
 from ..support.inspections import random_inspection
+from ..support.seeds import quick_and_deep_seeds
 from .test_snapshots import build_snapshot
 
 WALL_CLOCKS_MS = (0, 1, 1_800_000_000_000, 1_800_000_000_300, 2**63 // 1_000_000)
@@ -38,7 +39,7 @@ def check_queries(state: StateMachine, rng: Random) -> None:
     assert (state.snapshot(), list(state.claims.queues)) == before
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", quick_and_deep_seeds(3, 12))
 def test_any_query_on_any_state_has_a_valid_result(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:  # P1, P11
     rng, state = Random(seed), StateMachine()
     for name in rng.sample((*SMALL_LIMITS, "CLOCK_SAMPLES_RETAINED", "TOMBSTONES_MAX"), 3):

@@ -168,6 +168,7 @@ def arrivals() -> Iterator[tuple[list[Any], dict[int, list[set[int]]]]]:
     yield [*mixed, Accepted(TERM, 3, 4)], {1: [{0, 1}, {0, 3}], 2: [{2, 3}], 3: [{4}], 4: [{5, 6}]}
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize(("messages", "proofs"), list(arrivals()), ids=["quorums", "watermark", "chosen", "mixed"])
 def test_slots_are_applied_in_order_without_a_gap_however_their_messages_arrive(
     messages: list[Any], proofs: dict[int, list[set[int]]]

@@ -409,6 +409,7 @@ def test_anything_but_a_snapshot_is_refused(parts: Any) -> None:  # P11
         StateMachine.restore(dumps(parts))
 
 
+@pytest.mark.deep
 def test_a_damaged_snapshot_is_malformed_or_another_valid_state() -> None:  # P11
     data = populated_state().snapshot()
     for seed in range(8000):

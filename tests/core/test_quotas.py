@@ -128,6 +128,7 @@ def run(seed: int) -> Counter[str]:
     return outcomes
 
 
+@pytest.mark.deep
 def test_each_key_gets_all_of_its_quota_and_no_more() -> None:  # P1, P10
     outcomes = sum((run(seed) for seed in range(60)), Counter[str]())
     assert min(outcomes["sessions_of_key"], outcomes["claims_of_key"]) > 100

@@ -81,10 +81,12 @@ def check_restore(seed: int, after_ms: int) -> int:
     return len(grants)
 
 
+@pytest.mark.deep
 def test_no_name_is_granted_before_the_leases_of_the_old_cluster_have_ended() -> None:
     assert sum(check_restore(seed, after_ms) for seed in SEEDS for after_ms in (0, 1)) > 20
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize(
     ("module", "name", "wrong"),
     [

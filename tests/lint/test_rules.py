@@ -44,12 +44,6 @@ def enforce(rule: Rule, paths: Iterable[Path]) -> None:
 # The rules, applied to the project.
 
 
-def test_the_blocking_client_is_generated_from_the_asyncio_client() -> None:
-    command = [sys.executable, ROOT / "tools/make_blocking.py", "--check"]
-    result = subprocess.run(command, capture_output=True, text=True, check=False)
-    assert result.returncode == 0, result.stdout + result.stderr
-
-
 def test_the_blocking_and_the_asyncio_client_have_the_same_files() -> None:
     blocking, awaited = ({path.relative_to(api) for path in api.rglob("*.py")} for api in (SYNC, AIO))
     assert awaited - blocking == {Path("scope.py"), Path("loop.py")}, "a thread cannot be cancelled, and has no loop"

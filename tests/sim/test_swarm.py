@@ -45,6 +45,7 @@ def test_a_swarm_keeps_every_guarantee(part: int) -> None:
     assert not stats.missed, "interesting states that no world has reached"
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize("seed", failed_seeds())
 def test_a_world_that_failed_before_keeps_every_guarantee(seed: int) -> None:
     # some failed before nodes could have different limits and messages could arrive in any order

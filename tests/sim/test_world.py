@@ -41,10 +41,13 @@ def test_a_seed_gives_the_same_world_with_any_hash_seed(seed: int) -> None:
     assert len({digest_in_subprocess(seed, hash_seed) for hash_seed in ("0", "1", "4242")}) == 1
 
 
-def test_two_runs_of_a_seed_have_the_same_trace() -> None:
+@pytest.mark.parametrize(
+    "changes", [{"duration_ms": 2_000}, pytest.param({}, marks=pytest.mark.deep)], ids=["short", "full"]
+)
+def test_two_runs_of_a_seed_have_the_same_trace(changes: dict[str, int]) -> None:
     traces: list[list[str]] = [[], []]
     for trace in traces:
-        run_seed(11, ALL, trace=trace)
+        run_seed(11, ALL, trace=trace, changes=changes)
     assert traces[0] == traces[1]
     assert len(traces[0]) > 100
 
@@ -129,7 +132,12 @@ def test_a_run_reports_how_many_interesting_states_it_reached(wide: int, capsys:
 
 @pytest.mark.parametrize(
     ("worlds", "required"),
-    [(SMALL_SWARM - 1, ()), (SMALL_SWARM, COMMON), (LARGE_SWARM - 1, COMMON), (LARGE_SWARM, ALL_STATES)],
+    [
+        (SMALL_SWARM - 1, ()),
+        (SMALL_SWARM, COMMON),
+        pytest.param(LARGE_SWARM - 1, COMMON, marks=pytest.mark.deep),
+        pytest.param(LARGE_SWARM, ALL_STATES, marks=pytest.mark.deep),
+    ],
 )
 def test_a_swarm_that_misses_an_interesting_state_fails(
     worlds: int, required: tuple[str, ...], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

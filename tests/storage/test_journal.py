@@ -169,6 +169,7 @@ def test_a_failed_write_changes_nothing_and_stops_the_journal(directory: DataDir
 # --- P10: bounded ----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize(("votes", "entry_bytes", "rounds"), [(50, 200, 1_200), (1, 200_000, 300), (3, 3_000, 2_000)])
 def test_the_journal_does_not_grow_with_the_number_of_slots(
     directory: DataDirectory, votes: int, entry_bytes: int, rounds: int

@@ -97,6 +97,7 @@ def test_new_lease_tables_hold_the_empty_state(directory: DataDirectory) -> None
     assert load(directory).snapshot() == StateMachine().snapshot()
 
 
+@pytest.mark.deep
 @on_each_store
 def test_a_state_saved_at_any_moment_is_loaded_byte_for_byte(directory: DataDirectory, rng: random.Random) -> None:
     """P1, P5: including the clock, the last token, and the responses cached for retries."""
@@ -113,6 +114,7 @@ def test_a_state_saved_at_any_moment_is_loaded_byte_for_byte(directory: DataDire
         assert load(directory).snapshot() == history.state.snapshot()
 
 
+@pytest.mark.deep
 @on_each_store
 def test_a_loaded_state_behaves_like_the_saved_one(directory: DataDirectory, rng: random.Random) -> None:
     """P1: queues and deadlines are not in the tables, but derived from them."""

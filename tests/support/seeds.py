@@ -3,7 +3,10 @@
 import os
 import random
 import sys
+from typing import Any
 from zlib import crc32
+
+import pytest
 
 
 def derive_seed(test: str) -> int:
@@ -19,3 +22,8 @@ def derive_seed(test: str) -> int:
 def seeded_rng(test: str) -> random.Random:
     """Return a random number generator with the test's seed."""
     return random.Random(derive_seed(test))
+
+
+def quick_and_deep_seeds(quick: int, total: int) -> list[Any]:
+    """Return `total` seeds as test parameters. `make test` runs the first `quick`, and `make deep` runs the rest."""
+    return [*range(quick), *(pytest.param(seed, marks=pytest.mark.deep) for seed in range(quick, total))]

@@ -1,6 +1,7 @@
 """Random instances of every wire class, generated from field annotations, and builders for raw CBOR."""
 
 import dataclasses
+import functools
 import importlib
 import pkgutil
 import types
@@ -35,6 +36,7 @@ class Shape:
     item: Any = None
 
 
+@functools.cache
 def shape(hint: Any) -> Shape:
     """Read an annotation independently of the encoder under test."""
     bound = None
@@ -57,6 +59,7 @@ def shape(hint: Any) -> Shape:
     return Shape((hint,))
 
 
+@functools.cache
 def shapes(cls: type) -> dict[str, Shape]:
     """Return the fields of a wire class with their shapes."""
     hints = typing.get_type_hints(cls, include_extras=True)
@@ -72,7 +75,7 @@ def random_value(rng: Random, spec: Shape) -> Any:
     if spec.kind is Ballot:
         return Ballot(random_value(rng, Shape(int)) % (limits.BALLOT_COUNTER_MAX + 1), random_value(rng, Shape(int)))
     if spec.kind is str:
-        text = "".join(rng.choice(LETTERS) for _ in range(rng.choice((0, 1, 5, 23, 24, 300))))
+        text = "".join(rng.choices(LETTERS, k=rng.choice((0, 1, 5, 23, 24, 300))))
         return text.encode()[: spec.bound].decode(errors="ignore")
     if spec.kind is bytes:
         return rng.randbytes(min(rng.choice((0, 1, 23, 24, 255, 256, 3000)), spec.bound))

@@ -359,7 +359,7 @@ def test_a_node_that_ends_by_itself_is_reported(monkeypatch: pytest.MonkeyPatch)
 
 
 @pytest.mark.usefixtures("nothing_left")
-@pytest.mark.parametrize("processes", [False, True])
+@pytest.mark.parametrize("processes", [False, pytest.param(True, marks=pytest.mark.deep)])
 def test_a_secure_cluster_accepts_only_its_key_and_has_the_same_faults(*, processes: bool) -> None:
     with Cluster(3 if not processes else 1, processes=processes, secure=True) as cluster:
         client = cluster.client(request_timeout=60)
@@ -451,6 +451,7 @@ def test_a_failing_test_leaves_no_thread_file_or_directory() -> None:
         body()
 
 
+@pytest.mark.deep
 @pytest.mark.usefixtures("nothing_left")
 @pytest.mark.parametrize("processes", [False, True])
 def test_a_node_whose_port_was_taken_moves_to_another(monkeypatch: pytest.MonkeyPatch, *, processes: bool) -> None:

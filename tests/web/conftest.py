@@ -82,7 +82,7 @@ def run_app(endpoints: str, loop: str = "auto", **settings: Any) -> Iterator[Web
         thread.join()
 
 
-@pytest.fixture(scope="module", params=["asyncio", "uvloop"])
+@pytest.fixture(scope="module", params=["asyncio", pytest.param("uvloop", marks=pytest.mark.deep)])
 def loop(request: pytest.FixtureRequest) -> str:
     """The server's event loop. Both matter, because uvicorn picks uvloop whenever it is installed."""
     return str(request.param)

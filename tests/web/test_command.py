@@ -140,6 +140,7 @@ def test_a_public_address_without_a_token_causes_a_warning(address: str) -> None
     )
 
 
+@pytest.mark.deep
 def test_a_port_in_use_is_reported(service: str) -> None:
     with run_web_process(service, "--port", "0") as (_, address):
         port = address.rpartition(":")[2]
@@ -159,6 +160,7 @@ def test_missing_packages_are_reported_with_the_command_to_install_them(missing:
     assert result.stderr == f"lessor web: {missing} is not installed; {hint}\n"
 
 
+@pytest.mark.deep
 def test_open_event_streams_do_not_delay_shutdown(service: str) -> None:
     with (
         run_web_process(service, "--port", "0") as (process, address),

@@ -151,6 +151,7 @@ def test_a_request_that_disconnected_can_be_retried(web: WebClient, key: str, cl
     assert post(web, key, body)[0] == 201
 
 
+@pytest.mark.deep
 def test_a_grant_that_a_killed_process_never_recorded_is_replaced(
     service: str, web: WebClient, key: str, client: lessor.Client
 ) -> None:

@@ -50,6 +50,7 @@ def release(client: ClientConnection) -> str:
     return str(response["state"])
 
 
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"], indirect=True)  # `make test` covers both loops here
 def test_a_connection_can_acquire_and_release_locks_repeatedly(web: WebClient) -> None:
     with web.websocket() as client:
         for _ in range(2):
@@ -265,6 +266,7 @@ def test_locks_outlive_the_web_server_for_their_abandon_timeout(
         client.release(token)
 
 
+@pytest.mark.deep
 @pytest.mark.parametrize(
     ("loop", "connections"),
     [("asyncio", 100), ("uvloop", 100), pytest.param("uvloop", 1_000, marks=pytest.mark.deep)],
