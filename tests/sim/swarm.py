@@ -139,7 +139,7 @@ def run_seeds(
             while pending:
                 yield pending.popleft().get()
         return
-    gc_enabled = gc.isenabled()
+    gc_enabled, was_frozen = gc.isenabled(), gc.get_freeze_count() > 0
     gc.collect()
     gc.freeze()  # objects from before the first world need no garbage collection
     gc.disable()
@@ -149,7 +149,8 @@ def run_seeds(
             if count % COLLECT_EVERY == 0:
                 gc.collect()
     finally:
-        gc.unfreeze()
+        if not was_frozen:  # unfreezing would also undo the caller's freeze
+            gc.unfreeze()
         if gc_enabled:
             gc.enable()
 
