@@ -71,7 +71,7 @@ class Protocol:
         hooks = RequestHooks(
             on_notice=self._on_notice,
             on_session_expired=self._on_session_expired,
-            on_target_changed=lambda: self._pings.poll_all_soon(),  # noqa: PLW0108 - created below
+            on_missed_notices=lambda: self._pings.poll_all_soon(),  # noqa: PLW0108 - created below
             on_fatal_error=self.fail_all,
             on_cluster_replaced=self._on_cluster_replaced,
         )

@@ -10,8 +10,8 @@ from lessor.client.errors import Unavailable
 from lessor.client.sansio.cluster import UNIDENTIFIED_MAX, UNKNOWN_KIND, ClusterTracker, ResponseOrigin
 from lessor.client.states import LeaseState, Loss
 from lessor.core.wire.commands import Break, CreateSemaphore, Describe, Release, Renew, Transact, Validate
-from lessor.core.wire.requests import Announce, Rejected, Response
-from lessor.core.wire.results import ClaimPage, Done, NotHeld, Released
+from lessor.core.wire.requests import Announce, Notice, Rejected, Response
+from lessor.core.wire.results import ClaimPage, ClaimPhase, ClaimStatus, Done, NotHeld, Released
 from lessor.transport.packets import decode_packet, encode_packet
 
 from ..support.fake_nodes import IDENTITY
@@ -66,6 +66,35 @@ def test_a_cluster_that_gets_an_identity_counts_as_the_same() -> None:
     world.run(20_000)
     assert client.held_leases() == [lease.lease]
     assert client.protocol._requests.tracker.cluster == IDENTITY
+
+
+def test_a_waiter_from_before_the_cluster_had_an_identity_gets_its_grant_at_once() -> None:
+    world = World()
+    world.service.state.header.cluster = 0
+    holder, waiter = world.client(), world.client(session_timeout_ms=600_000)
+    first = holder.acquire("x", 600_000)
+    world.finish(first)
+    second = waiter.acquire("x", 600_000)
+    world.run(1_000)
+    assert not second.done
+    world.service.state.header.cluster = IDENTITY
+    world.finish(holder.release(first.lease))
+    world.run(100)
+    assert waiter.held_leases() == [second.lease]
+
+
+def test_a_grant_notice_from_another_cluster_is_not_trusted() -> None:  # P3
+    world = World()
+    world.service.state.header.cluster = 0
+    holder, waiter = world.client(), world.client()
+    world.finish(holder.acquire("x", 600_000))
+    second = waiter.acquire("x", 600_000)
+    world.run(1_000)
+    grant = ClaimStatus(second.acquire.claim, ClaimPhase.HELD, 2, 10**6, 0, 600_000)
+    notice = Notice(waiter.protocol.session_number, 1_000, grant, OTHER)
+    waiter.protocol.receive(waiter.protocol.target, encode_packet([notice]), waiter.now_ms)
+    world.run(1_000)
+    assert not second.done
 
 
 def classify(tracker: ClusterTracker, cluster: int, sent_ms: int) -> ResponseOrigin:
