@@ -1,10 +1,10 @@
 """Keeps the session alive with pings, which also poll the client's claims in case a notice was lost.
 
 Invariants:
-- Every ping polls waiting claims. After a reconnect or a leader change, all of them are polled immediately.
+- Every ping polls waiting claims. Every `FULL_PING_INTERVAL`-th ping also polls held leases, so the client learns that
+  a lease was broken or taken over even if the notice was lost.
+- After a reconnect, a leader change or an ignored notice, all claims are polled immediately, in consecutive pings.
 - With `auto_ping` off, no ping is sent automatically unless a claim is waiting.
-- Every `FULL_PING_INTERVAL`-th ping, and the first after a reconnect or a leader change, also polls held leases, so the
-  client learns that a lease was broken or taken over even if the notice was lost.
 """
 
 from collections.abc import Sequence
@@ -44,6 +44,7 @@ class PingScheduler:
         self._cursors = {"waiting": 0, "held": 0}
         self._should_poll_held = False
         self._stale: dict[int, None] = {}  # waiting claims whose grant notice may have been lost
+        self._stale_held: list[LeaseRecord] = []  # the held leases that `poll_all_soon` has yet to poll
 
     def schedule_next(self) -> None:
         self.due_at_ms = self._requests.now_ms + self._session.timeout_ms // 3
@@ -54,7 +55,7 @@ class PingScheduler:
             self._requests.wake_by(self.due_at_ms)
 
     def poll_all_soon(self) -> None:
-        """Poll every claim after a reconnect, since notices may have been lost with the old connection."""
+        """Poll every claim, since notices may have been missed, for example during a reconnect."""
         self._should_poll_held = True
         self._stale = dict.fromkeys(self._acquires.waiting)
         self._expedite()
@@ -66,7 +67,9 @@ class PingScheduler:
 
     def _expedite(self) -> None:
         """Ping now if there is something to poll. If a ping is in flight, its response triggers the next one."""
-        if not self.in_flight and (self._stale or (self._should_poll_held and self._session_leases())):
+        if self.in_flight:
+            return
+        if self._stale or self._stale_held or (self._should_poll_held and self._session_leases()):
             self.due_at_ms = self._requests.now_ms
             self._requests.wake_by(self.due_at_ms)
 
@@ -80,13 +83,13 @@ class PingScheduler:
             return
         self._ping_count += 1
         is_full = self._ping_count % FULL_PING_INTERVAL == 0
-        held: list[LeaseRecord] = []
         if is_full and self._requests.tracker.cluster:
             self._requests.tracker.reannounce(self._requests.target)  # a node remembers only so many clients
         if self._should_poll_held or is_full:
-            held = self._next_held_batch()
-            self._should_poll_held = False
             self._validate_survivors()
+        if self._should_poll_held:
+            self._stale_held, self._should_poll_held = self._session_leases(), False
+        held = self._take_stale_held() or (self._next_held_batch() if is_full else [])
         # Waiting claims that do not fit into one ping are polled round-robin.
         capacity = limits.CLAIMS_PER_PING_MAX - len(held)
         claims = stale[:capacity] or self._round_robin("waiting", list(waiting), capacity)
@@ -119,6 +122,12 @@ class PingScheduler:
 
     def _session_leases(self) -> list[LeaseRecord]:
         return [lease for lease in self._leases.list_all() if lease.session == self._requests.session]
+
+    def _take_stale_held(self) -> list[LeaseRecord]:
+        """Remove and return the next batch of stale leases, without those that have since left the session."""
+        size = limits.CLAIMS_PER_PING_MAX // 2
+        batch, self._stale_held = self._stale_held[:size], self._stale_held[size:]
+        return [lease for lease in batch if not lease.has_ended and lease.session == self._requests.session]
 
     def _next_held_batch(self) -> list[LeaseRecord]:
         return self._round_robin("held", self._session_leases(), limits.CLAIMS_PER_PING_MAX // 2)

@@ -9,6 +9,7 @@ import pytest
 from lessor.client.errors import Unavailable
 from lessor.client.sansio.cluster import UNIDENTIFIED_MAX, UNKNOWN_KIND, ClusterTracker, ResponseOrigin
 from lessor.client.states import LeaseState, Loss
+from lessor.core import limits
 from lessor.core.wire.commands import Break, CreateSemaphore, Describe, Release, Renew, Transact, Validate
 from lessor.core.wire.requests import Announce, Notice, Rejected, Response
 from lessor.core.wire.results import ClaimPage, ClaimPhase, ClaimStatus, Done, NotHeld, Released
@@ -81,6 +82,23 @@ def test_a_waiter_from_before_the_cluster_had_an_identity_gets_its_grant_at_once
     world.finish(holder.release(first.lease))
     world.run(100)
     assert waiter.held_leases() == [second.lease]
+
+
+@pytest.mark.parametrize("count", [1, 2 * limits.CLAIMS_PER_PING_MAX])
+def test_a_holder_from_before_the_cluster_had_an_identity_learns_of_a_break_at_once(count: int) -> None:
+    world = World()
+    world.service.state.header.cluster = 0
+    holder = world.client(session_timeout_ms=600_000)
+    held = [holder.acquire(f"x{number}", 600_000) for number in range(count)]
+    world.finish(*held)
+    world.run(1_000)
+    world.service.state.header.cluster = IDENTITY
+    last = held[-1].lease
+    world.broken.add(last.token)
+    world.finish(world.client().call(Break(last.token, "stuck")))
+    world.run(100)
+    assert last.loss is Loss.BROKEN
+    assert len(holder.held_leases()) == count - 1
 
 
 def test_a_grant_notice_from_another_cluster_is_not_trusted() -> None:  # P3
