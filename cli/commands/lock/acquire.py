@@ -1,4 +1,8 @@
-"""Acquires the lease on a background thread and reports progress while waiting."""
+"""Acquires the lease on a background thread and reports progress while waiting.
+
+With `--min-hold`, each run of a job also acquires a marker: a second lease that records the job's last start. Until the
+marker expires, further runs are skipped on every host.
+"""
 
 import argparse
 import threading
@@ -67,7 +71,8 @@ class Acquisition:
         if lease is None:
             return None
         self.warnings = _find_name_hints(client, options, lease)
-        # Do this last, and only if the command can still start. Otherwise every other host would skip the job too.
+        # Acquire the marker last, and only if the command can still start. Otherwise every other host would skip a job
+        # that never ran.
         if lease.held and not mark_start(client, options):
             lease.release()
             return None
@@ -93,7 +98,7 @@ def wait_for_lease(acquisition: Acquisition, signals: SignalReceiver, options: a
                 reported = True
                 threading.Thread(target=_report_progress, args=(acquisition, options), daemon=True).start()
         elif received.number in TERMINATING:
-            return exit_codes.SIGNALLED + received.number  # closing the client withdraws the claim
+            return exit_codes.SIGNALLED + received.number  # closing the client withdraws the pending request
     if reported and isinstance(acquisition.outcome, Lease):
         elapsed = format_duration(time.monotonic() - acquisition.started)
         message = f"acquired {format_names(options)} after {elapsed} with token {acquisition.outcome.token}"
@@ -144,26 +149,31 @@ def _describe_blockers(client: Client, resources: Sequence[Resource]) -> str:
     """Describe who holds the resources and how many clients are ahead in the queue.
 
     If nobody holds them but a lock delay blocks them, describe the longest such delay instead. Return "" if
-    nothing is blocking the request.
+    nothing is blocking the request. A lock delay is the period for which a name cannot be granted after its lease
+    expired or was broken (forcibly revoked).
     """
-    lapses: list[Lapse] = []  # recent leases that expired or were broken
-    holders: dict[int, str] = {}
+    # A `Lapse` describes a lease that recently ended without being released. Its `closed_for` is the remaining lock
+    # delay in seconds, and its `why` is the reason that the lease ended.
+    ended_leases: list[Lapse] = []
+    holders: dict[int, str] = {}  # by claim ID; a claim is a request for a lease, whether granted or still waiting
     ahead: set[int] = set()
     for resource in resources:
-        info = client.about(resource.path)
-        claims = claims_at(resource.path, info.leases)
+        path_state = client.about(resource.path)  # the path's holders, waiters and last ended lease
+        claims = claims_at(resource.path, path_state.leases)
         for view in (*claims.holders, *claims.overlapping):
             if conflicts_with(view, resource):
                 holders[view.claim] = _describe_holder(view, resource, include_name=len(resources) > 1)
         ahead |= {view.claim for view in takewhile(lambda view: view.holder != client.holder, claims.waiting)}
         if not holders:
-            lapses += filter(None, (info.lapse, *find_ancestors_in_lock_delay(client, resource.path).values()))
-    lapse = max(lapses, key=lambda candidate: candidate.closed_for, default=None)
-    if not holders and lapse is not None and lapse.closed_for:
-        if not lapse.token:  # the delay was caused by a restore from backup, not by a lease ending
-            return f"blocked for {format_duration(lapse.closed_for)}: {printable(lapse.why)}"
+            ended_leases += filter(
+                None, (path_state.lapse, *find_ancestors_in_lock_delay(client, resource.path).values())
+            )
+    ended = max(ended_leases, key=lambda candidate: candidate.closed_for, default=None)
+    if not holders and ended is not None and ended.closed_for:
+        if not ended.token:  # the delay was caused by a restore from backup, not by a lease ending
+            return f"blocked for {format_duration(ended.closed_for)}: {printable(ended.why)}"
         return (
-            f"blocked for {format_duration(lapse.closed_for)} after its last lease expired or was broken (lock delay)"
+            f"blocked for {format_duration(ended.closed_for)} after its last lease expired or was broken (lock delay)"
         )
     parts = list(holders.values())[:1]
     if len(holders) > 1:
@@ -178,7 +188,7 @@ def _describe_holder(view: LeaseView, requested: Resource, *, include_name: bool
     if is_marker(view) and len(resource.path) > len(requested.path):
         return (
             f"{quote_path(resource.path)} records the start of another job (--min-hold) and blocks the paths above it "
-            f"for {format_duration(view.expires_in)}; use a name that is not above another job's"
+            f"for {format_duration(view.expires_in)}; use a name that is not a parent path of another job's name"
         )
     prefix = f"{quote_path(resource.path)} is " if include_name or resource.path != requested.path else ""
     details = f"token {view.token}" if resource.mode == Mode.WRITE else f"{format_mode(resource)}, token {view.token}"

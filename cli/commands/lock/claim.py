@@ -1,4 +1,7 @@
-"""The options and the acquire/release cycle shared by `lessor lock` and `lessor hold`."""
+"""The options and the acquire/release cycle shared by `lessor lock` and `lessor hold`.
+
+A claim is a request for a lease, whether granted or still waiting.
+"""
 
 import argparse
 import logging
@@ -78,7 +81,7 @@ def add_claim_options(parser: Parser, *, max_hold_help: str, timeout_default_tex
         "-q", "--quiet", help="print nothing while waiting, or about a skipped run (-E 0); errors are still printed"
     )
     add_client_options(parser)
-    parser.set_defaults(markers=())  # set by --min-hold
+    parser.set_defaults(markers=())  # --min-hold sets this to the leases that record the job's last start
 
 
 def resolve_resources(options: argparse.Namespace) -> None:
@@ -117,6 +120,7 @@ def _acquire_and_run(options: argparse.Namespace, signals: SignalReceiver, callb
         if signal_exit_code:
             return signal_exit_code
         outcome = acquisition.outcome
+        # An `indefinite` timeout means that the lease may still be granted, so it is an error rather than a conflict.
         if outcome is None or (isinstance(outcome, AcquireTimeout) and not outcome.indefinite):
             report_not_granted(client, options)
             return int(options.conflict_exit_code)

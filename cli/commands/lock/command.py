@@ -117,7 +117,7 @@ def run(options: argparse.Namespace) -> int:
         grace = f"--grace ({format_duration(options.grace)})"
         options.parser.error(f"--max-hold must be longer than {grace}, got {format_duration(options.max_hold)}")
     resolve_resources(options)
-    resolve_markers(options)
+    resolve_markers(options)  # the leases with which --min-hold records the job's last start
     error_code = _check_command(options.command_line[0])
     return error_code or acquire_and_run(options, lambda lease, signals: run_under_lease(lease, options, signals))
 

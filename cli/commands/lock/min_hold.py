@@ -1,7 +1,10 @@
 """`--min-hold`: starts a job at most once per interval, however many hosts try to.
 
-As in the `singleton` recipe, a run acquires the job's lease first and then a marker: a second lease that is never
-renewed or released. Both must use this order, or each could get one of the two leases and neither would run the job.
+A run acquires the job's lease first and then a marker: a second lease, on NAME.started (see `cooldown_path`), that
+records the start. The marker is never renewed or released, so it blocks further runs until the interval has passed.
+
+The Python client's `singleton` recipe uses the same two leases. It must acquire them in the same order, or it and this
+command could each get one of the two, and neither would run the job.
 """
 
 import argparse
@@ -65,13 +68,14 @@ def is_routine_skip(client: Client, options: argparse.Namespace) -> bool:
     """Return whether `--quiet` may hide this skipped run.
 
     With `--min-hold`, the cause must be another run of the same job, since otherwise no host has run it. Without it,
-    the cause can be anything but a marker, which blocks the paths above it even though nothing is running.
+    the cause can be anything but a marker, which blocks its parent paths even though nothing is running.
     """
     if not options.markers:
         return not any(is_marker(view) for resource in options.resources for view in client.describe(resource.path))
     # Check in the order of acquisition. A run that releases its lease in the meantime has left its marker by then.
     for resource in (*options.resources, *options.markers):
-        info = client.about(resource.path)
-        if claims_at(resource.path, info.leases).holders or info.closed_for:
+        path_state = client.about(resource.path)
+        # `closed_for` is the remaining lock delay: the time a path stays blocked after its lease expires or is revoked.
+        if claims_at(resource.path, path_state.leases).holders or path_state.closed_for:
             return True
     return False
