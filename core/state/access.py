@@ -1,4 +1,10 @@
-"""Replicated access rules: the keys, rights and quota that belong to each key name."""
+"""Replicated access rules: the keys, rights and quota that belong to each key name.
+
+A key name identifies a client, which may authenticate with any of the keys listed under that name. Each rule is stored
+in a register (a small replicated value at a path). A `Grant` here is a right given to a key, not a lease.
+
+Labels such as P1 refer to docs/guarantees.md.
+"""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace

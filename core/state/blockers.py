@@ -1,4 +1,10 @@
-"""Explains why a claim is waiting, by following the queues' conflict rules down to the holders."""
+"""Explains why a claim is waiting, by following the queues' conflict rules down to the holders.
+
+A claim is a request for a lease; it gets a fencing token when it is granted. An observer is a claim that waits for a
+path to become free without acquiring it. Only observers have a `watermark`: the last token issued before they arrived.
+A tombstone is the record of a lease that expired or was broken; it keeps blocking that lease's paths for a set period,
+the lock delay.
+"""
 
 from collections.abc import Callable, Iterator
 
@@ -49,7 +55,7 @@ class BlockerSearch:
         return Blockers(self._describe(claim), tuple(blockers), self._complete)
 
     def _visit(self, claim: ClaimRecord, depth: int) -> Iterator[Blocker]:
-        """Yield the holders and then the earliest waiters, which leads to a holder as early as possible."""
+        """Yield holders first, then waiters in queue order, so that the search reaches a holder quickly."""
         conflicts = self._find_conflicts(claim)
         self._seen |= dict.fromkeys(record.claim for record, _ in conflicts)
         has_hidden = False
@@ -79,7 +85,9 @@ class BlockerSearch:
         return list(conflicts.values())
 
     def _is_visible(self, record: ClaimRecord | TombstoneRecord) -> bool:
-        if isinstance(record, TombstoneRecord) and not record.token:  # the block after a restore involves no lease
+        # After a restore from backup, a tombstone without a token blocks the whole namespace. It belongs to no client,
+        # so there is nothing to hide.
+        if isinstance(record, TombstoneRecord) and not record.token:
             return True
         return any(self._can_see(record.namespace, resource.path) for resource in record.resources)
 
@@ -101,7 +109,7 @@ class BlockerSearch:
         )
 
     def _find_pins(self, claim: ClaimRecord) -> tuple[str, ...]:
-        """Return the entities that keep a grant from expiring."""
+        """Return the owners of the pins on a granted claim's paths. A pin keeps a lease from expiring."""
         paths = [resource.path for resource in claim.resources if self._can_see(claim.namespace, resource.path)]
         entities = [
             entity for path in paths if claim.token for entity in self._pins.get_entities(claim.namespace, path)
@@ -109,7 +117,7 @@ class BlockerSearch:
         return tuple(dict.fromkeys(entities))[: limits.PINS_PER_NAME_MAX]
 
     def _find_host(self, claim: ClaimRecord) -> str:
-        """Return the host of a claim's session. A detached lease may be in use anywhere, so it has none."""
+        """Return the host of a claim's session. A detached lease is not tied to a session, so its host is unknown."""
         session = self._sessions.get(claim.session)
         if session is None or claim.detached or not self._can_see(session.record.namespace, ()):
             return ""

@@ -1,4 +1,7 @@
-"""Context shared by all components of the state machine while an entry is applied."""
+"""Context shared by all components of the state machine while an entry is applied.
+
+Labels such as P1 refer to docs/guarantees.md.
+"""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
@@ -50,7 +53,7 @@ class Context:
 
     @property
     def clock_ms(self) -> int:
-        """The lease clock."""
+        """The lease clock: the cluster's replicated clock, which stops while there is no leader."""
         return self.header.clock_ms
 
     def next_record_number(self) -> int:
@@ -83,7 +86,10 @@ class Context:
 
     @property
     def data_owner(self) -> str:
-        """The key name that is charged for registers, semaphores and pins written by the current command."""
+        """The key name that is charged for registers, semaphores and pins written by the current command.
+
+        A register is a small value stored at a path. A pin keeps the leases on a path from expiring.
+        """
         return self.owner if self.header.version >= versions.BYTE_QUOTAS else ""
 
     def bytes_max(self, owner: str) -> int:

@@ -1,4 +1,8 @@
-"""A min-heap of deadlines on the lease clock, with lazy deletion of stale entries."""
+"""A min-heap of deadlines on the lease clock, with lazy deletion of stale entries.
+
+The lease clock is the cluster's replicated clock, which stops while there is no leader. A lock delay is the period for
+which a lost lease's paths stay blocked; a tombstone is the record of that lease.
+"""
 
 import heapq
 from collections.abc import Callable, Iterator

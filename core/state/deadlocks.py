@@ -2,6 +2,10 @@
 
 A task that acquires claims one at a time holds the earlier ones while it waits for the next. A single claim on several
 resources cannot deadlock by itself, because it joins all of its queues atomically.
+
+A claim is a request for a lease; it gets a fencing token when it is granted. Its `chain` is the ID of the task that
+made it. An observer is a claim that waits for a path to become free without acquiring it. Only observers have a
+`watermark`: the last token issued before they arrived.
 """
 
 import itertools
@@ -21,10 +25,10 @@ class DeadlockDetector:
         """Return the deadlock that would arise if this claim were queued, if any.
 
         The search is bounded, so very long cycles go undetected. Every node uses the same bound and therefore reaches
-        the same verdict (P1).
+        the same verdict (P1 in docs/guarantees.md).
         """
         claims = self._claims
-        origin = (claim.session, claim.chain)  # `chain` is the ID of the client's task
+        origin = (claim.session, claim.chain)
         oldest = itertools.islice(claims.by_task.get(origin, ()), limits.DEADLOCK_SEARCH_MAX)
         if not any(claims.by_number[number].token for number in oldest):
             return None  # nobody can be waiting for a task that holds nothing
@@ -76,11 +80,7 @@ class DeadlockDetector:
 
 
 def _is_waiting_for(observer: ClaimRecord, other: ClaimRecord) -> bool:
-    """Return whether the observer is waiting for `other`, a grant that either predates it or is below its path.
-
-    An observer is a claim that only waits for a path to become free. Its `watermark` is the last token issued before it
-    arrived.
-    """
+    """Return whether the observer is waiting for `other`, a grant that either predates it or is below its path."""
     path = observer.resources[0].path
     is_below = any(len(r.path) > len(path) and r.path[: len(path)] == path for r in other.resources)
     return other.token > 0 and (is_below or other.token <= observer.watermark)

@@ -8,6 +8,11 @@ docs/guarantees.md. Invariants:
 - Only the holder or an operator can end a grant early. A grant without a TTL also ends with its session (P4).
 - Tokens are unique and strictly increasing (P5).
 - Overlapping claims are granted in log order (P7), and a claim that ends is removed from every queue (P10).
+
+The lease clock is the cluster's replicated clock, which stops while there is no leader. A claim is a request for a
+lease; it gets a fencing token when it is granted. A pin keeps the leases on a path from expiring. A register is a small
+value stored at a path. A tombstone is the record of a lease that expired or was broken; it keeps blocking that lease's
+paths for the namespace's lock delay, if one is set.
 """
 
 from collections.abc import Callable, Sequence

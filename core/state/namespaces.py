@@ -1,6 +1,8 @@
 """Namespaces, the counterpart of YDB's coordination nodes.
 
 An explicitly created namespace has its own config. Any other namespace exists implicitly while it is in use.
+
+Labels such as P4 refer to docs/guarantees.md.
 """
 
 from .. import limits

@@ -1,4 +1,7 @@
-"""Cursor-based pagination that bounds both the size of a page and the number of records scanned (P10)."""
+"""Cursor-based pagination that bounds both the size of a page and the number of records scanned (P10).
+
+Labels such as P10 refer to docs/guarantees.md.
+"""
 
 import bisect
 import itertools
@@ -41,7 +44,7 @@ def paginate(
 ) -> tuple[list[T], int]:
     """Return a page of the records in `namespace` ("" for all), and the cursor for the next page.
 
-    The cursor is 0 on the last page. Any other page may be empty if the scan limit is reached before a match is found.
+    The cursor is 0 on the last page. An earlier page may be empty if the scan reaches its limit without a match.
     """
     page: list[T] = []
     size = last_scanned = last_included = 0

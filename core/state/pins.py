@@ -1,4 +1,7 @@
-"""Pins, as in Juju: while a path is pinned, no current or future lease on it expires."""
+"""Pins, as in Juju: while a path is pinned, no current or future lease on it expires.
+
+An entity is the owner of a pin, identified by a name that the client chooses.
+"""
 
 from .. import limits
 from ..wire.commands import Pin, Unpin

@@ -1,4 +1,10 @@
-"""Read-only queries: descriptions, listings, searches and recent history."""
+"""Read-only queries: descriptions, listings, searches and recent history.
+
+A claim is a request for a lease; it gets a fencing token when it is granted. A claim with a `watermark` is an observer:
+it waits for a path to become free without acquiring it. A pin keeps the leases on a path from expiring. A register is a
+small value stored at a path. A tombstone is the record of a lease that expired or was broken. A search scans one slice
+(a bounded range of records) per request.
+"""
 
 import itertools
 from collections.abc import Callable, Iterator
@@ -268,7 +274,10 @@ class Queries:
         )
 
     def _unlabelled_session_info(self, record: SessionRecord) -> SessionInfo:
-        """Describe a session for clients that know nothing of labels. Others use `Search`, once it is available."""
+        """Describe a session without the label in its description, which gives details such as the client's host.
+
+        Clients that understand labels get them from `Search`. If the state version predates `Search`, keep the label.
+        """
         info = self._session_info(record)
         if self._context.header.version < versions.INSPECTION:
             return info
@@ -328,7 +337,7 @@ class Queries:
                 return claims, cursor, 0
 
     def _scan_claims(self, query: Search) -> tuple[list[ClaimRecord], int]:
-        sees_all = self._can_see is all_visible  # checking rights costs more than all the rest
+        sees_all = self._can_see is all_visible  # permission checks dominate the cost of a scan
         count = limits.CLAIMS_SEARCH_MAX if sees_all else limits.LIST_SEARCH_MAX
         numbers, cursor = slice_after(self._list_candidates(query, count), query.cursor, count)
         claims = list(filter(None, map(self._claims.by_number.get, numbers)))
@@ -376,7 +385,7 @@ class Queries:
         return rows, end if end < len(names) else 0
 
     def _find_queues(self, waiters: list[ClaimRecord]) -> list[QueueInfo]:
-        """Return the queues that these claims head. Each queue therefore appears in only one slice."""
+        """Return the queues whose first waiter is among these claims, so that each appears in only one slice."""
         return [
             QueueInfo(claim.namespace, resource.path, queues.count_waiters(resource.path), claim.since_ms)
             for claim in waiters

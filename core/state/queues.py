@@ -4,6 +4,11 @@ A claim is granted when no held claim conflicts with it (P3) and no earlier over
 The design follows Locktopus. As in YDB, the head of a queue blocks everything behind it. Each claim is counted at
 every prefix of its paths, so a check costs one step per path segment, regardless of the number of claims. Claims are
 identified by their numbers, which increase in arrival order.
+
+A claim is a request for a lease on one or more paths. An observer is a claim that waits for a path to become free
+without acquiring it; its watermark is the last fencing token issued before it arrived.
+
+Labels such as P3 refer to docs/guarantees.md.
 """
 
 import itertools
@@ -137,7 +142,7 @@ class Queues:
         return affects_others
 
     def observe(self, claim: int, path: tuple[str, ...]) -> None:
-        """Add an observer: a claim that waits for a path to become free without blocking other claims."""
+        """Add an observer. It never blocks other claims."""
         self._observer_count += 1
         *ancestors, node = nodes = self._ensure_nodes(path)
         node.observers = node.observers or OrderedDict()

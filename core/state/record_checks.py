@@ -1,4 +1,13 @@
-"""Consistency checks for records loaded from a snapshot or from the lease tables."""
+"""Consistency checks for records loaded from a snapshot or from the lease tables.
+
+A claim is a request for a lease; it gets a fencing token when it is granted. An observer is a claim that waits for a
+path to become free without acquiring it. Only observers have a `watermark`: the last token issued before they arrived.
+A tombstone is the record of a lease that expired or was broken; it blocks that lease's paths until `closed_until_ms`. A
+pin keeps the leases on a path from expiring, and its `entities` are its owners. A register is a small value stored at a
+path.
+
+Labels such as P3 refer to docs/guarantees.md.
+"""
 
 from typing import Any
 

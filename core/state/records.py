@@ -2,6 +2,8 @@
 
 Field names are column names and field order is the wire format, so neither may change. `owner` is always the name of
 the access key whose quota the record is charged to, or "" if that key is unrestricted.
+
+The lease clock is the cluster's replicated clock, which stops while there is no leader.
 """
 
 from dataclasses import dataclass
@@ -59,7 +61,7 @@ class StateHeader:
 @wire(121)
 @value
 class CachedReply:
-    """A result that is cached for retries until the client acknowledges it (P6)."""
+    """A result that is cached for retries until the client acknowledges it (P6 in docs/guarantees.md)."""
 
     number: int
     result: Result
@@ -91,14 +93,15 @@ class SessionRecord:
 @wire(123, added=1)
 @dataclass(slots=True)
 class ClaimRecord:
-    """A claim. Its token is 0 while it is waiting, and nonzero once it has been granted.
+    """A request for a lease. Its fencing token is 0 while it is waiting, and nonzero once it has been granted.
 
     Attributes:
         session: 0 once the lease has outlived its session.
         ends_at_ms: a deadline on the lease clock, or 0 for none. For a grant, the end of its TTL or maximum hold time;
             for a waiter, its timeout.
         chain: the ID of the client thread or task that made the claim, or 0 to opt out of deadlock detection.
-        watermark: for an observer, the last token issued before it arrived; otherwise 0.
+        watermark: for an observer (a claim that waits for a path to become free without acquiring it), the last token
+            issued before it arrived; otherwise 0.
         owner: the key that made the claim, even after another session adopts it.
     """
 
@@ -160,7 +163,7 @@ class SemaphoreRecord:
 @wire(126, added=1)
 @dataclass(slots=True)
 class PinRecord:
-    """A path whose leases do not expire, and the entities that pinned it. Charged to the key that last added a pin."""
+    """A path whose leases do not expire. `entities` lists who pinned it. Charged to the last key to add a pin."""
 
     number: int
     namespace: Namespace

@@ -4,6 +4,8 @@ Responses are redacted on the way out, and the reply cache stores them in full. 
 the state version, and a retry is filtered by the key's current rights. Anything that can no longer be looked up at the
 time of the retry is omitted. Query results need no redaction, because queries skip invisible records in the first
 place.
+
+A claim is a request for a lease. A tombstone is the record of a lease that expired or was broken.
 """
 
 from dataclasses import replace
@@ -58,7 +60,8 @@ class Redactor:
 
     def _is_blocker_visible(self, denial: Denied, operation: object, can_see: Visibility) -> bool:
         if denial.paths:
-            # After a restore the whole namespace is blocked. No lease is involved, so there is nothing to hide.
+            # After a restore from backup, a tombstone without a token blocks the whole namespace. It belongs to no
+            # client, so there is nothing to hide.
             after_restore = any(info.cause == causes.RESTORED and not info.token for info in denial.tombstones)
             return after_restore or any(can_see(denial.namespace, path) for path in denial.paths)
         if not isinstance(operation, Claim):  # the client reused a claim's request number for another operation

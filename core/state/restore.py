@@ -4,6 +4,8 @@ The old cluster kept running after the backup was taken, so it may have issued t
 leases that the backup does not contain. Two rules make the restore safe (docs/guarantees.md, "After a restore"):
 - All counters resume far above any value that the old cluster could have reached (P5).
 - Nothing is granted until every lease from the old cluster has ended, whether or not it is in the backup (P3).
+
+The second rule is enforced with tombstones: records of ended leases, which block their paths until `closed_until_ms`.
 """
 
 from dataclasses import replace
@@ -26,7 +28,8 @@ _ENTIRE_NAMESPACE: Final = (Resource((), Mode.WRITE),)
 def build_initial_state(state: StateMachine, cluster: int, wall_ms: int, closed_ms: int) -> StateMachine:
     """Return the initial state of a new cluster.
 
-    Semaphores, pins, registers and namespaces are preserved. Sessions, leases and waiting claims are dropped.
+    Semaphores, namespaces, registers (values stored at paths) and pins (which keep leases from expiring) are preserved.
+    Sessions, leases and waiting claims are dropped.
 
     Args:
         state: the state in the backup.

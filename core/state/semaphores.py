@@ -1,6 +1,8 @@
 """Persistent semaphores, which are created and deleted explicitly, as in YDB.
 
 Ephemeral semaphores have no record: they exist only in the queues, for as long as they have claims.
+
+Labels such as P4 refer to docs/guarantees.md.
 """
 
 from .. import limits

@@ -1,4 +1,4 @@
-"""Client sessions, and the reply cache that makes retries safe (P6)."""
+"""Client sessions, and the reply cache that makes retries safe (P6 in docs/guarantees.md)."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -124,7 +124,7 @@ class Sessions:
         return SessionOpened(number, session.record.expires_at_ms, session.record.attach)
 
     def attach(self, operation: AttachSession) -> Result:
-        """Hand a session over to a client that knows its key (YDB: session ID, sequence number and protection key)."""
+        """Hand a session over to a client that knows its key. As in YDB, a sequence number orders the handovers."""
         session = self._sessions.get(operation.session)
         if session is None:
             return failed(SESSION_EXPIRED)
@@ -202,7 +202,7 @@ class Sessions:
         self.changed[record.session] = None
 
     def add_grace(self, grace_ms: dict[str, int]) -> None:
-        """Restart the timeout of every session in these namespaces, and add the namespace's grace period (YDB)."""
+        """Restart the timeout of every session in these namespaces, and add their grace period, as in YDB."""
         for session in self._sessions.values() if grace_ms else ():
             record = session.record
             if record.namespace in grace_ms:

@@ -1,8 +1,11 @@
-"""Size accounting, which ensures that the state always fits in a snapshot (P10).
+"""Size accounting, which ensures that the state always fits in a snapshot (P10 in docs/guarantees.md).
 
 Each record is charged at least its encoded size, so the total is an upper bound on the snapshot. The total depends only
 on the records, so it is the same whether a node applied the log or installed a snapshot (P1). Because it decides when
 commands are refused, any change to these formulas requires a new state version.
+
+The records include claims (requests for leases), tombstones (leases that expired or were broken), registers (values
+stored at paths) and pins (which keep leases from expiring).
 """
 
 from dataclasses import dataclass, field

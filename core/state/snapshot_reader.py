@@ -2,6 +2,10 @@
 
 The CBOR decoder blocks all other threads while it decodes a value. A snapshot can be as large as a gigabyte, so
 decoding it in a single call would stop the node's acceptor from voting.
+
+After the records come the recent events and the intervals: past holds and waits, kept in two ring buffers.
+
+Labels such as P11 refer to docs/guarantees.md.
 """
 
 from typing import IO, Any, Final, cast

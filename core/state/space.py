@@ -1,7 +1,10 @@
-"""Refuses operations that would exceed the state's size limit or a key's byte quota (P10).
+"""Refuses operations that would exceed the state's size limit or a key's byte quota (P10 in docs/guarantees.md).
 
 Operations that do not grow the state must always succeed: releases and deletions free up space, and holders depend on
 renewals. Each operation is checked as a whole before it runs, so a transaction never runs out of space halfway through.
+
+A claim is a request for a lease. A register is a small value stored at a path. A pin keeps the leases on a path from
+expiring, and its `entity` is its owner.
 """
 
 from typing import Final

@@ -41,7 +41,7 @@ BATCH_SIZE_BUCKETS: Final = (1, 2, 4, 8, 16, 32, 64, 128, 256, 512)
 
 @dataclass(slots=True, eq=False)
 class Statistics:
-    """The state machine's metrics. All durations are measured on the lease clock."""
+    """The state machine's metrics. Durations use the replicated lease clock, which stops while there is no leader."""
 
     events: Counter[str] = field(default_factory=lambda: Counter(dict.fromkeys(KINDS, 0)))
     losses: Counter[str] = field(default_factory=lambda: Counter(dict.fromkeys(LOSS_CAUSES, 0)))

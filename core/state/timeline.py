@@ -4,7 +4,7 @@ It is separate from the event history, so renewals cannot evict anything. Like t
 and sent along with snapshots, but is not itself replicated state, and no decision depends on it.
 
 Times are on the leader's wall clock. Claims record only the lease clock, which stops while there is no leader, so the
-timeline also remembers how the two clocks have been related.
+timeline also keeps samples of the offset between the two clocks.
 """
 
 import bisect
@@ -80,7 +80,7 @@ SavedRing = tuple[int, list[Row]]
 
 
 class IntervalLog:
-    """The holds and waits that have ended. Long ones and losses are `notable`, and all others are `routine`."""
+    """The holds and waits that have ended. Long ones and lost leases are `notable`; the rest are `routine`."""
 
     def __init__(self, header: StateHeader) -> None:
         self.routine = Ring(limits.INTERVALS_RETAINED)
@@ -112,7 +112,10 @@ class IntervalLog:
         self._offset_ms, self._last_claim = sample.wall_ms - sample.clock_ms, sample.last_claim
 
     def add(self, claim: ClaimRecord, outcome: str, cause: str = "", reason: str = "") -> None:
-        """Record the end of a claim's hold or wait, once for each of its paths. Observers are not recorded."""
+        """Record the end of a claim's hold or wait, once for each of its paths.
+
+        Claims with a `watermark` are skipped: they only wait for a path to become free, and never acquire it.
+        """
         if claim.watermark or not self.samples:
             return
         end_ms = self._header.clock_ms + self._offset_ms
@@ -158,17 +161,17 @@ class IntervalLog:
 
     @property
     def history_start_ms(self) -> int:
-        """The time from which every hold and wait is known."""
+        """The time since which the log of holds and waits is complete."""
         return max(map(self.complete_from_ms, self.rings))
 
     def complete_from_ms(self, ring: Ring) -> int:
-        """Return the time from which a ring has lost nothing."""
+        """Return the time since which a ring is complete, with no rows evicted."""
         if ring.count > len(ring.rows):
             return ring.rows[0][END] + 1 if ring.rows else self.now_ms
         return self.samples[0].wall_ms if self.samples else self.now_ms
 
     def start_ms(self, claim: ClaimRecord, *, is_hold: bool) -> int:
-        """Return when a claim was granted or, unless `is_hold`, when it was made."""
+        """Return when a claim was granted if `is_hold` is true, or else when it was made."""
         if claim.claim > self._last_claim or not self.samples:
             return claim.since_ms + self._offset_ms
         # Times cannot identify the sample: the lease clock may have the same value before and after a leader change.

@@ -1,4 +1,8 @@
-"""Builds timelines and activity counts from the recorded intervals and the current claims."""
+"""Builds timelines and activity counts from the recorded intervals and the current claims.
+
+A claim is a request for a lease, and an interval is the time that a claim spent holding or waiting for a path. A
+timeline has one lane of intervals per path. A loss is a lease that expired or was broken.
+"""
 
 import heapq
 from collections import Counter
@@ -57,7 +61,7 @@ class TimelineQueries:
         )
 
     def _sample_claims(self, scope: Scope) -> tuple[list[ClaimRecord], bool]:
-        """Return the current claims that compete for a lane, and whether there are more than that."""
+        """Return a bounded sample of the current claims to choose lanes from, and whether any were left out."""
         claims, count = self._claims, limits.TIMELINE_CLAIMS_MAX
         if scope.namespace:
             queues = claims.queues.get(scope.namespace)
@@ -114,7 +118,7 @@ class TimelineQueries:
         return Activity(time_range, tuple(buckets))
 
     def _recent_grants(self, since_ms: int) -> tuple[list[ClaimRecord], int]:
-        """Return the current grants made since a time. If there are too many, also return when the list starts."""
+        """Return the current grants made since `since_ms`, and the time the list goes back to if truncated (else 0)."""
         grants: list[ClaimRecord] = []
         path_count = 0
         for number in reversed(self._claims.by_token.values()):
@@ -137,7 +141,11 @@ class TimelineQueries:
         return TimeRange(start_ms, end_ms, log.now_ms, history_start_ms, log.complete_from_ms(log.notable))
 
     def _find(self, numbers: Iterable[int]) -> list[ClaimRecord]:
-        """Return the claims with these numbers. The queues also hold the numbers of blocking tombstones."""
+        """Return the claims with these numbers that hold a path or are waiting to acquire one.
+
+        This skips ended leases that still block their paths, and claims with a `watermark`, which only wait for a path
+        to become free.
+        """
         return [claim for claim in map(self._claims.by_number.get, numbers) if claim and not claim.watermark]
 
     def _to_rows(self, claims: Iterable[ClaimRecord], path: tuple[str, ...] | None = None) -> Iterator[Row]:
@@ -166,7 +174,7 @@ def _select(rows: Iterable[Row], scope: Scope, time_range: TimeRange, can_see: V
 
 
 def _choose_lanes(rows: list[Row], query: ReadTimeline) -> tuple[list[Key], bool]:
-    """Choose the paths with the most losses, then the most waiting, then the most use. Also return if there are more.
+    """Return the top paths by losses, then by wait time, then by use, and whether any paths were left out.
 
     The requested path comes first. The others are sorted by name, so that lanes keep their order as the scores change.
     """

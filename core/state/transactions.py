@@ -1,4 +1,8 @@
-"""Atomic transactions: a list of preconditions and a list of steps (as in etcd's Txn)."""
+"""Atomic transactions: a list of preconditions and a list of steps (as in etcd's Txn).
+
+A claim is a request for a lease. A register is a small value stored at a path. A pin keeps the leases on a path from
+expiring, even past their deadline.
+"""
 
 from collections.abc import Callable
 from typing import Any
