@@ -1,4 +1,4 @@
-"""The expiry timer, which requests a batch shortly after each deadline.
+"""The expiry timer, which asks for a log entry shortly after each deadline in order to advance the lease clock.
 
 It is only a trigger: the lease clock alone decides whether a deadline has passed.
 """

@@ -91,7 +91,7 @@ class ClientConfig:
         return self._holder if self._holder is not None else _default_holder(os.getpid())
 
     def make_protocol(self) -> Protocol:
-        """Create a protocol. Only the first one takes over the session: a forked child opens its own."""
+        """Create a protocol. Only the first one takes over the given `session`; a forked child opens its own."""
         ticket, self._ticket = self._ticket, None
         protocol = Protocol(
             self.endpoints,
