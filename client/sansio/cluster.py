@@ -145,7 +145,8 @@ class LeaderLocator:
         if leader != self._leader:
             self._leader, self._excluded = leader, set()
         self._excluded.add(source)
-        if self._cache.get(leader) in self._excluded:
+        cached = self._cache.get(leader)
+        if cached is not None and (cached in self._excluded or is_broken(cached)):  # the node may have moved
             del self._cache[leader]
         candidates = [self._cache[leader]] if leader in self._cache else []
         candidates += [

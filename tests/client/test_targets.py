@@ -166,6 +166,13 @@ def test_an_address_among_the_endpoints_is_used_directly() -> None:
     assert LeaderLocator([A, B, C]).locate(3, C, A, is_broken=none_broken) == C
 
 
+def test_a_leader_that_has_moved_is_found_at_its_new_address() -> None:
+    locator = LeaderLocator([A])
+    assert locator.locate(3, B, A, is_broken=none_broken) == B
+    locator.confirm(B)
+    assert locator.locate(3, C, A, is_broken=lambda endpoint: endpoint == B) == C
+
+
 def test_broken_endpoints_are_skipped() -> None:
     assert LeaderLocator([A, B, C]).locate(3, INSIDE[3], A, is_broken=lambda endpoint: endpoint == B) == C
     assert LeaderLocator([A, B]).locate(3, INSIDE[3], A, is_broken=lambda endpoint: endpoint == B) == INSIDE[3]
