@@ -1,4 +1,4 @@
-"""Connects a command to the cluster. Separate from `options`, so that `lessor serve` need not import the client."""
+"""Connects a command to the cluster. Separate from `options`, so that `lessor serve` does not import `Client`."""
 
 import argparse
 from typing import Any

@@ -33,7 +33,7 @@ def postgres_host() -> Iterator[str]:
 
 
 def pytest_collection_finish() -> None:
-    """Exempt the collected tests from garbage collection, or every full collection would scan a million objects."""
+    """Exempt the collected tests from garbage collection, so that full collections do not scan them."""
     gc.freeze()
 
 

@@ -26,6 +26,9 @@ FULL_PING_INTERVAL: Final = 10
 """One ping in this many also polls held leases. Doing so every time would be costly: empty pings are batched across
 clients, but pings that poll claims are not."""
 
+HELD_PER_PING: Final = limits.CLAIMS_PER_PING_MAX // 2
+"""The most held leases that one ping polls, which leaves room for waiting claims."""
+
 
 class PingScheduler:
     """Decides when the next ping is due, and which claims it polls."""
@@ -124,18 +127,20 @@ class PingScheduler:
         return [lease for lease in self._leases.list_all() if lease.session == self._requests.session]
 
     def _take_stale_held(self) -> list[LeaseRecord]:
-        """Remove and return the next batch of stale leases, without those that have since left the session."""
-        size = limits.CLAIMS_PER_PING_MAX // 2
-        batch, self._stale_held = self._stale_held[:size], self._stale_held[size:]
-        return [lease for lease in batch if not lease.has_ended and lease.session == self._requests.session]
+        """Remove and return the next batch of stale leases, without those from an earlier session.
+
+        The service reports another session's claims as gone, even if they are still held.
+        """
+        batch, self._stale_held = self._stale_held[:HELD_PER_PING], self._stale_held[HELD_PER_PING:]
+        return [lease for lease in batch if lease.session == self._requests.session]
 
     def _next_held_batch(self) -> list[LeaseRecord]:
-        return self._round_robin("held", self._session_leases(), limits.CLAIMS_PER_PING_MAX // 2)
+        return self._round_robin("held", self._session_leases(), HELD_PER_PING)
 
     def _validate_survivors(self) -> None:
         """Validate the leases that outlived their session: the service sends no notices about them."""
         survivors = [lease for lease in self._leases.list_all() if lease.session not in (0, self._requests.session)]
-        for lease in survivors[: limits.CLAIMS_PER_PING_MAX // 2]:
+        for lease in survivors[:HELD_PER_PING]:
             self._requests.begin(Call(Validate(lease.token), on_done=self._on_validated))
 
     def _on_validated(self, result: ResultOrError) -> None:

@@ -220,19 +220,23 @@ def test_store_accepts_a_postgresql_url(members: Members, postgres_host: str) ->
     assert lock_once(members.start_alone(store=url).endpoints) > token
 
 
-def test_the_node_leaves_process_settings_alone(members: Members, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_node_leaves_process_settings_alone(
+    members: Members, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> None:
+    gc.unfreeze()  # otherwise the freeze count would fall whenever a frozen object is freed
+    request.addfinalizer(gc.freeze)
+
     def read_settings() -> list[object]:
         handlers = [signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)]
-        interpreter = [gc.get_threshold(), sys.getswitchinterval()]
+        interpreter = [gc.get_threshold(), gc.get_freeze_count(), sys.getswitchinterval()]
         return [handlers, interpreter, resource.getrlimit(resource.RLIMIT_NOFILE), logging.getLogger().handlers[:]]
 
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
         systemd.bind(f"\0lessor-test-{os.getpid()}")
         monkeypatch.setenv("NOTIFY_SOCKET", f"@lessor-test-{os.getpid()}")
-        before, frozen_count = read_settings(), gc.get_freeze_count()
+        before = read_settings()
         members.start_alone().wait_ready(SOON_S)
         assert read_settings() == before
-        assert gc.get_freeze_count() <= frozen_count  # it falls whenever a frozen object is freed
         with pytest.raises(BlockingIOError):
             systemd.recv(1024, socket.MSG_DONTWAIT)
 

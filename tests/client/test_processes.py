@@ -50,7 +50,6 @@ def run(program: str, observer: lessor.Client, tmp_path: Path) -> str:
 # --- multiprocessing -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.deep
 @pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
 def test_a_multiprocessing_job_releases_its_leases_at_its_end(
     observer: lessor.Client, tmp_path: Path, method: str
@@ -158,7 +157,6 @@ def test_exit_handlers_can_still_use_the_client(observer: lessor.Client, tmp_pat
     assert observer.leases() == []
 
 
-@pytest.mark.deep
 def test_busy_daemon_threads_end_silently_with_the_program(observer: lessor.Client, tmp_path: Path) -> None:
     program = """
         import os, threading, lessor

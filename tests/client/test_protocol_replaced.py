@@ -101,6 +101,21 @@ def test_a_holder_from_before_the_cluster_had_an_identity_learns_of_a_break_at_o
     assert len(holder.held_leases()) == count - 1
 
 
+def test_leases_that_outlive_their_session_while_they_are_being_polled_stay_held() -> None:  # P4
+    world = World()
+    client = world.client(session_timeout_ms=500)
+    held = [client.acquire(f"x{number}", 600_000) for number in range(2 * limits.CLAIMS_PER_PING_MAX)]
+    world.finish(*held)
+    session = client.protocol.session_number
+    world.fate = lambda _: (600.0,)  # longer than the session timeout, but too short for the client to try another node
+    client.protocol.handle_connect(client.protocol.target, client.now_ms)
+    client.turn()
+    world.fate = delivered
+    world.run(5_000)
+    assert client.protocol.session_number not in (0, session)
+    assert len(client.held_leases()) == len(held)
+
+
 def test_a_grant_notice_from_another_cluster_is_not_trusted() -> None:  # P3
     world = World()
     world.service.state.header.cluster = 0

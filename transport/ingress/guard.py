@@ -20,7 +20,7 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from socket import AF_INET, IPPROTO_TCP, SHUT_RDWR, SO_LINGER, SOCK_STREAM, SOL_SOCKET, SocketType
+from socket import AF_INET, IPPROTO_TCP, SHUT_RDWR, SO_LINGER, SOCK_STREAM, SOL_SOCKET
 from socket import socket as KernelSocket  # noqa: N812 - it is a class, and `Socket` is ZeroMQ's
 from typing import Any, Protocol, cast
 
@@ -466,13 +466,13 @@ def _get_source_fd(frame: zmq.Frame) -> int:
         return -1
 
 
-def get_bytes_received(sock: SocketType) -> int:
+def get_bytes_received(sock: KernelSocket) -> int:
     """Return the total number of bytes received on a connection, whether read or not."""
     return int.from_bytes(sock.getsockopt(IPPROTO_TCP, TCP_INFO, TCP_INFO_BYTES)[BYTES_RECEIVED], sys.byteorder)
 
 
 def _get_fd_bytes_received(fd: int) -> int:
-    sock = SocketType(AF_INET, SOCK_STREAM, 0, fd)  # half the cost of its subclass, `socket.socket`
+    sock = KernelSocket(AF_INET, SOCK_STREAM, 0, fileno=fd)
     try:
         return get_bytes_received(sock)
     finally:
