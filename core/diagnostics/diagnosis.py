@@ -142,7 +142,7 @@ def _check_configuration(status: StatusResponse, observations: Observations) -> 
                 node,
                 f"the cluster has stored {member.endpoint} for node {member.node}, but node {node}'s --cluster says "
                 f"{address}",
-                f"correct --cluster, or run `lessor member update {member.node} {address}` if the node has moved",
+                f"correct --cluster, or run `lessor member update {member.node} {address}` if the node listens there",
             )
 
 
