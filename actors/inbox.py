@@ -8,7 +8,7 @@ batch.
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Final, Protocol
+from typing import Any, Final, Protocol, Self
 
 from ..transport.sockets import Socket, is_readable
 
@@ -24,8 +24,11 @@ Reader = Callable[[list[Any]], bool | None]
 class Envelope(Protocol):
     """Pykka's envelope: a message, and a future for the reply if one is expected."""
 
-    message: Any
-    reply_to: Any
+    @property
+    def message(self) -> Any: ...
+
+    @property
+    def reply_to(self) -> Any: ...
 
 
 class Scheduler(Protocol):
@@ -51,13 +54,17 @@ class Batch:
     thread.
     """
 
-    __slots__ = ("error", "message", "messages", "reply_to")
+    __slots__ = ("error", "messages")
+    reply_to: Final = None
 
     def __init__(self, messages: list[Any], error: Exception | None = None) -> None:
         self.messages = messages
         self.error = error
-        self.message = self
-        self.reply_to = None
+
+    @property
+    def message(self) -> Self:
+        """The batch itself. An attribute would create a cycle that keeps the messages alive until a collection."""
+        return self
 
 
 @dataclass(slots=True)

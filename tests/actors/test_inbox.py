@@ -1,5 +1,6 @@
 """An inbox delivers all pending messages as one ordered batch, and signals when its actor needs a turn."""
 
+import weakref
 from types import SimpleNamespace
 
 import pykka
@@ -151,3 +152,15 @@ def test_any_error_while_reading_reaches_the_actor(inbox, error, text):
     inbox.add_reader(FakeSocket("a"), fail)
     inbox.begin_turn(0)
     assert str(inbox.get().error) == text
+
+
+def test_a_batch_is_freed_without_the_garbage_collector() -> None:
+    """Messages that linger until a collection evict useful data from the CPU's caches."""
+
+    class Message:
+        """An object that supports weak references."""
+
+    batch = Batch([Message()])
+    message = weakref.ref(batch.message.messages[0])
+    del batch
+    assert message() is None
