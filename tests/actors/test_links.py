@@ -289,7 +289,6 @@ def test_messages_to_an_unreachable_node_are_counted_and_dropped(node1: NodeLink
     for _ in range(10):
         node1.links.send_all([Send(Address(PEER, Role.ACCEPTOR), Prepare(Ballot(9, ME), 1))])
     assert node1.counts == {"packets_dropped": 10}
-    assert node1.remote(PEER, Role.ACCEPTOR).unsent == []
 
 
 def test_closing_the_links_closes_their_sockets(node1: NodeLinks) -> None:

@@ -83,8 +83,7 @@ class PeerGate(Links):
         batch: list[Any] = []
         self._lost_journal_sent_at.clear()  # as if a second had passed since the last response
         if self._classify_sender(sender, Header(), flight.role) is SenderKind.MEMBER:
-            for message in messages:
-                self._accept_message(message, sender, (type(flight.message),), batch)
+            self._handle_packet(sender, Header(), messages, flight.role, batch)
         else:
             self.node.world.log(
                 OUTCOMES, f"{self.node.name} does not listen to {flight.sender}: it has lost its journal"
