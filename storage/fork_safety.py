@@ -29,6 +29,11 @@ class ForkSafeConnection(sqlite3.Connection):
     def execute(self, statement: str, parameters: Any = (), /) -> sqlite3.Cursor:
         return ForkSafeCursor(self).execute(statement, parameters)
 
+    def run(self, statement: str, parameters: Any = (), /) -> None:
+        """Execute a statement and discard its cursor. This is faster than `execute`, and used for every commit."""
+        with self.call_lock:
+            sqlite3.Connection.execute(self, statement, parameters)
+
     def executemany(self, statement: str, rows: Iterable[Any], /) -> sqlite3.Cursor:
         return ForkSafeCursor(self).executemany(statement, rows)
 
@@ -51,12 +56,8 @@ class ForkSafeCursor(sqlite3.Cursor):
         self.connection.call_lock.release()
 
     def execute(self, statement: str, parameters: Any = (), /) -> Self:
-        with self.connection.call_lock:  # hot path: `with self` would cost two more calls for each statement
-            try:
-                return super().execute(statement, parameters)
-            except BaseException:
-                super().close()
-                raise
+        with self:
+            return super().execute(statement, parameters)
 
     def executemany(self, statement: str, rows: Iterable[Any], /) -> Self:
         with self:

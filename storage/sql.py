@@ -53,10 +53,10 @@ class SqlDatabase(Database):
         return int(self.connection.execute(query, (first, last)).fetchone()[0])
 
     def put(self, table: Table, row: Row) -> None:
-        self.connection.execute(_build_upsert(table), row)
+        self.connection.execute(build_upsert(table), row)
 
     def put_many(self, table: Table, rows: Iterable[Row]) -> None:
-        self.connection.executemany(_build_upsert(table), rows)
+        self.connection.executemany(build_upsert(table), rows)
 
     def delete_many(self, table: Table, keys: Iterable[int]) -> None:
         self.connection.executemany(f'DELETE FROM {table.name} WHERE "{table.key}" = ?', [(key,) for key in keys])
@@ -73,7 +73,7 @@ def _quote_columns(table: Table) -> list[str]:
 
 
 @cache
-def _build_upsert(table: Table) -> str:
+def build_upsert(table: Table) -> str:
     names = _quote_columns(table)
     assignments = ", ".join(f"{name} = excluded.{name}" for name in names[1:])
     return (

@@ -141,6 +141,8 @@ class FailingCheckpoint:
             raise self.error
         return self.connection.execute(statement, *parameters)
 
+    run = execute
+
 
 def test_the_error_for_a_read_only_file_says_so(tmp_path: Path) -> None:
     with DataDirectory(tmp_path / "data", ALICE) as directory:
