@@ -129,4 +129,4 @@ def test_the_statistics_continue_after_a_snapshot() -> None:
     learner.step(make_chunk(6, 0, 10**6))
     learner.step(Chosen(vote(7)))
     assert learner.applied_upto == 7
-    assert +learner.core.state.context.stats.events == Counter(session_opened=2)  # from slots 2 and 7
+    assert +Counter(learner.core.state.context.stats.events) == Counter(session_opened=2)  # from slots 2 and 7
