@@ -96,7 +96,7 @@ def test_the_statistics_agree_with_the_events_of_a_long_history() -> None:
     history = sample_history()
     tally = history.state.context.stats
     kinds = Counter(event.kind for event in history.events)
-    assert +tally.events == kinds
+    assert +Counter(tally.events) == kinds
     assert sum(tally.waits_ms.counts) == kinds["granted"]
     assert sum(tally.holds_ms.counts) == kinds["released"] + kinds["expired"] + kinds["broken"]
     assert sum(tally.losses.values()) == kinds["expired"] + kinds["broken"] + kinds["adopted"]
