@@ -94,7 +94,7 @@ def test_messages_of_several_threads_are_neither_lost_nor_reordered(actors):
 
 
 def test_no_wake_up_is_missed_while_the_loop_keeps_changing_threads(actors, monkeypatch):
-    monkeypatch.setattr(loop_module, "WATCHDOG_INTERVAL_S", 0.0001)
+    monkeypatch.setattr(loop_module, "STALL_MS", 0.1)
     stall = threading.Event().wait
     for number in range(600):
         first, second = actors[number % 3], actors[(number + 1) % 3]
@@ -163,7 +163,8 @@ def test_loop_resumes_after_a_long_turn_if_no_thread_can_start(actors, monkeypat
 
 def test_an_error_of_the_loop_is_reported_and_actors_can_still_stop(actors, errors, monkeypatch):
     def fail():
-        monkeypatch.undo()
+        if threading.current_thread().name == "lessor-loop":  # the watchdog reads the clock too
+            monkeypatch.undo()
         raise MemoryError
 
     monkeypatch.setattr(loop_module, "now_ms", fail)
