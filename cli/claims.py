@@ -1,20 +1,20 @@
 """Groups the claims on a path into holders, waiters and overlapping leases, and formats them."""
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 from ..client.errors import NotAllowed
 from ..client.serialization import data_fields
 from ..client.sync.client import Client
 from ..client.views import Description, Lapse, LeaseView
+from ..core.value import value
 from ..core.wire.resources import Mode, Resource
 from .names import Path
 
 NO_HOLDER = dict.fromkeys("holder token mode count ttl expires_in held_for session detached data data_base64".split())
 
 
-@dataclass(frozen=True, slots=True)
+@value
 class PathClaims:
     """The claims that affect one path.
 

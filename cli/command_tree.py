@@ -4,13 +4,13 @@ import argparse
 from collections.abc import Iterator
 from typing import Final
 
-from ..core.value import frozen
+from ..core.value import value
 from .parser import Commands, Parser
 
 PATH_METAVARS: Final = frozenset({"DIR", "FILE"})
 
 
-@frozen
+@value
 class OptionSpec:
     flags: tuple[str, ...]
     help: str
@@ -25,7 +25,7 @@ class OptionSpec:
         return self.metavar in PATH_METAVARS
 
 
-@frozen
+@value
 class CommandNode:
     """A command, a command group such as `namespace`, or `lessor` itself."""
 

@@ -2,70 +2,79 @@
 
 `@value` leaves immutability to the type checker. Enforcing it at run time with `frozen=True` makes `__init__` five
 times slower, and every node creates about twenty values per command.
+
+A CLI command imports over a hundred of these classes and uses a dozen. `dataclass` therefore runs only when one of the
+attributes that it generates is first used. Running it eagerly would double the CLI's startup time.
 """
 
+import sys
 from collections.abc import Callable
-from dataclasses import dataclass, field, fields, make_dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, TypeVar, dataclass_transform
 
 T = TypeVar("T")
 
-_DATACLASS_OPTIONS: Final = {"__init__": "init", "__repr__": "repr", "__eq__": "eq", "__hash__": "unsafe_hash"}
+_OPTIONS: Final = {"__init__": "init", "__repr__": "repr", "__eq__": "eq", "__hash__": "unsafe_hash"}
+"""The methods that `dataclass` generates only on request, and the option that requests each."""
+
+_ATTRIBUTES: Final = ("__init__", "__dataclass_fields__", "__dataclass_params__")
+_METHODS: Final = ("__repr__", "__eq__", "__hash__", *(["__replace__"] if sys.version_info >= (3, 13) else []))
+_FROZEN_METHODS: Final = (*_METHODS, "__setattr__", "__delattr__", "__getstate__", "__setstate__")
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
 def value(cls: type[T]) -> type[T]:
-    """Turn a class into a slotted dataclass that is compared and hashed by its fields."""
-    return _with_lazy_methods(cls, frozen=False)
+    """Turn a class into a slotted dataclass that is compared and hashed by its fields. It cannot inherit fields."""
+    return _make_lazy_dataclass(cls, frozen=False)
 
 
 @dataclass_transform(frozen_default=True, field_specifiers=(field,))
 def frozen(cls: type[T]) -> type[T]:
     """Like `value`, but also enforce immutability at run time. For objects that are handed to users."""
-    return _with_lazy_methods(cls, frozen=True)
+    return _make_lazy_dataclass(cls, frozen=True)
 
 
-def _with_lazy_methods(cls: type[T], *, frozen: bool) -> type[T]:
-    """Generate each dataclass method on first use. Generating them eagerly would double the CLI's startup time."""
-    cls.__doc__ = cls.__doc__ or cls.__name__  # otherwise `dataclass` derives one from the signature, which is slow
-    slotted = dataclass(slots=True, frozen=frozen, init=False, repr=False, eq=False)(cls)
-    for name in _DATACLASS_OPTIONS:
-        if name not in vars(slotted):
-            generate = partial(_generate, slotted, name, frozen=frozen)
-            setattr(slotted, name, _LazyInit(generate) if name == "__init__" else _stub(generate))
-    return slotted
+def _make_lazy_dataclass(cls: type[T], *, frozen: bool) -> type[T]:
+    annotations = cls.__annotations__
+    names = tuple(annotations)
+    body = {key: item for key, item in vars(cls).items() if key not in ("__dict__", "__weakref__")}
+    body |= {"__qualname__": cls.__qualname__, "__annotations__": annotations}
+    body["__doc__"] = cls.__doc__ or cls.__name__  # otherwise `dataclass` derives one from the signature, which is slow
+
+    def generate(name: str) -> Any:
+        options: Any = {option: method == name for method, option in _OPTIONS.items()}
+        template: Any = dataclass(type(cls.__name__, cls.__bases__, body), frozen=frozen, slots=frozen, **options)
+        setattr(lazy, name, vars(template)[name])
+        return vars(template)[name]
+
+    namespace = {key: item for key, item in body.items() if key not in annotations}  # defaults would hide the slots
+    for name in _ATTRIBUTES:
+        namespace.setdefault(name, _LazyAttribute(partial(generate, name)))
+    for name in _FROZEN_METHODS if frozen else _METHODS:
+        namespace.setdefault(name, _stub(partial(generate, name)))
+    lazy: Any = type(cls.__name__, cls.__bases__, namespace | {"__slots__": names, "__match_args__": names})
+    return lazy  # type: ignore[no-any-return]
 
 
-class _LazyInit:
+class _LazyAttribute:
     """A descriptor rather than a stub, so that `inspect.signature` sees the real parameters."""
 
     def __init__(self, generate: Callable[[], Any]) -> None:
         self._generate = generate
 
     def __get__(self, instance: object, owner: type | None = None) -> Any:
-        return self._generate().__get__(instance, owner)
+        attribute = self._generate()
+        return attribute.__get__(instance, owner) if callable(attribute) else attribute
 
 
 def _stub(generate: Callable[[], Any]) -> Callable[..., Any]:
     """Return a plain function that generates the real method when it is first called.
 
-    If `__eq__` or `__hash__` were a descriptor, Python would swallow its exceptions, including `KeyboardInterrupt`.
+    If a method such as `__eq__` were a descriptor, Python would swallow its exceptions, including `KeyboardInterrupt`.
     """
 
-    def method(*arguments: Any) -> Any:
-        return generate()(*arguments)
+    def method(self: object, /, *args: Any, **kwargs: Any) -> Any:
+        return generate()(self, *args, **kwargs)
 
-    return method
-
-
-def _generate(cls: type, name: str, *, frozen: bool) -> Any:
-    field_specs: Any = [
-        (spec.name, spec.type, field(default=spec.default, compare=spec.compare, repr=spec.repr))
-        for spec in fields(cls)
-    ]
-    options: Any = {option: method == name for method, option in _DATACLASS_OPTIONS.items()}
-    namespace = {key: vars(cls)[key] for key in ("__doc__", "__post_init__") if key in vars(cls)}
-    method = vars(make_dataclass(cls.__name__, field_specs, namespace=namespace, frozen=frozen, **options))[name]
-    setattr(cls, name, method)
     return method

@@ -23,6 +23,7 @@ import cbor2
 from .. import limits
 from ..ballot import Ballot
 from ..errors import Malformed
+from ..value import value
 
 T = TypeVar("T")
 Packer = Callable[[Any], Any]
@@ -57,14 +58,14 @@ _NULL: Final = b"\xf6"
 _LIST_OPTIONS: Final = DECODER_OPTIONS | {"max_depth": limits.CBOR_DEPTH_MAX + 1}
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
+@value
 class MaxBytes:
     """The maximum size of a `str` (in UTF-8) or `bytes` field: `Annotated[str, MaxBytes(255)]`."""
 
     count: int
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
+@value
 class MaxItems:
     """The maximum length of a tuple field: `Annotated[tuple[int, ...], MaxItems(10)]`."""
 
@@ -81,26 +82,18 @@ def wire(code: int, *, added: int = 0) -> Callable[[type[T]], type[T]]:
         if code in _by_code:
             raise TypeError(f"code {code} is taken by {_by_code[code][0].__name__}")
 
-        class_fields = dataclasses.fields(cls)  # type: ignore[arg-type]
-        defaults = {field.name: field.default for field in class_fields if field.default is not dataclasses.MISSING}
-        if any(field.name not in defaults for field in class_fields[len(class_fields) - added :]):
-            raise TypeError(f"fields added to {cls.__name__} must have defaults")
-
         # Compile on first use, so that CLI commands, which need few classes, start faster.
-        def field_codecs() -> dict[str, _FieldCodec]:
-            return {field.name: _field_codec(field.type) for field in class_fields}
-
         def pack(value: Any) -> Any:
-            _by_type[cls] = compiled = _compile_pack(code, field_codecs(), defaults, added)
+            _by_type[cls] = compiled = _compile_pack(cls, code, added)
             return compiled(value)
 
         def unpack(items: Any) -> Any:
-            compiled = _compile_unpack(cls, field_codecs(), defaults, trusted=False)
+            compiled = _compile_unpack(cls, trusted=False)
             _by_code[code] = (cls, compiled)
             return compiled(items)
 
         def unpack_trusted(items: Any) -> Any:
-            _trusted_by_code[code] = compiled = _compile_unpack(cls, field_codecs(), defaults, trusted=True)
+            _trusted_by_code[code] = compiled = _compile_unpack(cls, trusted=True)
             return compiled(items)
 
         _by_type[cls] = pack
@@ -127,7 +120,17 @@ _GLOBALS: Final[dict[str, Any]] = {
 """The globals available to the expressions of a `_FieldCodec`."""
 
 
-def _compile_pack(code: int, fields: dict[str, "_FieldCodec"], defaults: dict[str, Any], added: int) -> Packer:
+def _inspect(cls: type) -> tuple[dict[str, "_FieldCodec"], dict[str, Any]]:
+    """Return the codecs and the defaults of a class's fields, by name."""
+    fields = dataclasses.fields(cls)
+    defaults = {field.name: field.default for field in fields if field.default is not dataclasses.MISSING}
+    return {field.name: _field_codec(field.type) for field in fields}, defaults
+
+
+def _compile_pack(cls: type, code: int, added: int) -> Packer:
+    fields, defaults = _inspect(cls)
+    if added > len(defaults):
+        raise TypeError(f"fields added to {cls.__name__} must have defaults")
     names: dict[str, Any] = {"_by_type": _by_type}
     items = [str(code), *[_fill(codec.pack, f"_value.{name}") for name, codec in fields.items()]]
     lines = ["def pack(_value):"]
@@ -138,10 +141,9 @@ def _compile_pack(code: int, fields: dict[str, "_FieldCodec"], defaults: dict[st
     return _compile("pack", [*lines, f"    return [{', '.join(items)}]"], names)
 
 
-def _compile_unpack(
-    cls: type, fields: dict[str, "_FieldCodec"], defaults: dict[str, Any], *, trusted: bool
-) -> Unpacker:
+def _compile_unpack(cls: type, *, trusted: bool) -> Unpacker:
     """Compile a function that builds a `cls` from a decoded list, validating the fields unless they are `trusted`."""
+    fields, defaults = _inspect(cls)
     count = len(fields)
 
     def reject_length(items: list[Any]) -> None:
@@ -241,7 +243,7 @@ def decode_trusted(encoded: Sequence[bytes]) -> list[Any]:
         raise Malformed("unknown message code") from None
 
 
-@dataclasses.dataclass(frozen=True, slots=True)
+@value
 class _FieldCodec:
     """How to pack and unpack one field. The strings are Python expressions in which `{0}` stands for the field.
 
@@ -293,7 +295,7 @@ def _field_codec(hint: Any) -> _FieldCodec:
         return _tuple_codec(_field_codec(typing.get_args(hint)[0]), count)
     if isinstance(hint, types.UnionType) or typing.get_origin(hint) is typing.Union:
         return _union_codec(typing.get_args(hint))
-    if dataclasses.is_dataclass(hint):
+    if hint in _code_of:
         return _union_codec((hint,))
     raise TypeError(f"no encoding for {hint}")
 

@@ -1,5 +1,6 @@
 """Values behave like dataclasses, although their methods are generated on first use."""
 
+import copy
 import dataclasses
 import inspect
 
@@ -35,6 +36,32 @@ def test_an_interrupt_during_the_first_use_of_a_method_is_raised(use, monkeypatc
         raise KeyboardInterrupt
 
     one = point_class(values.value)(1)
-    monkeypatch.setattr(values, "make_dataclass", interrupted)
+    monkeypatch.setattr(values, "dataclass", interrupted)
     with pytest.raises(KeyboardInterrupt):
         use(one)
+
+
+@pytest.mark.parametrize("decorator", [values.value, values.frozen])
+@pytest.mark.parametrize(
+    ("use", "expected"),
+    [
+        (dataclasses.is_dataclass, True),
+        (dataclasses.asdict, {"x": 1, "y": 2}),
+        (lambda one: dataclasses.replace(one, x=5).x, 5),
+        (lambda one: copy.deepcopy(one).y, 2),
+        (lambda one: one.__match_args__, ("x", "y")),
+        (lambda one: hasattr(one, "__dict__"), False),
+    ],
+)
+def test_any_use_of_a_dataclass_may_be_the_first(decorator, use, expected):
+    assert use(point_class(decorator)(1)) == expected
+
+
+def test_a_frozen_value_can_be_extended_as_a_dataclass():
+    @dataclasses.dataclass(frozen=True)
+    class Point3D(point_class(values.frozen)):
+        z: int = 3
+
+    assert dataclasses.astuple(Point3D(1)) == (1, 2, 3)
+    with pytest.raises(dataclasses.FrozenInstanceError):
+        del Point3D(1).x
