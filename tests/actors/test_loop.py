@@ -2,6 +2,7 @@
 
 import queue
 import threading
+from functools import partial
 
 import pytest
 from pykka._envelope import Envelope
@@ -121,6 +122,22 @@ def test_hung_turn_blocks_only_its_own_actor(actors):
     assert actors[0].received.empty(), "no second thread takes a turn of an actor that is in one"
     unblock.set()
     assert [actor.next() for actor in actors[:2]] == ["afterwards"] * 2
+
+
+def test_turns_that_are_slow_only_in_sum_do_not_starve_the_last_actor(actors):
+    done = threading.Event()
+
+    def stay_busy(actor):
+        if not done.wait(0.6 * loop_module.STALL_MS / 1000):
+            actor.tell(partial(stay_busy, actor))
+
+    for actor in actors[:2]:
+        actor.tell(partial(stay_busy, actor))
+    try:
+        for _ in range(10):  # a stalled machine may let a few through by chance
+            assert actors[2].call(lambda: "served") == "served"
+    finally:
+        done.set()
 
 
 def test_slow_actor_runs_on_a_separate_thread(actors):
