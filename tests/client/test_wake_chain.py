@@ -59,3 +59,17 @@ def test_an_engine_is_freed_without_the_cycle_collector():  # and with it the de
     reference = weakref.ref(engine)
     del engine
     assert reference() is None
+
+
+def test_the_engine_times_out_a_broken_chain_while_nothing_else_happens():
+    engine = Engine(
+        Protocol(["tcp://127.0.0.1:1"], generate_key=bytes, session_timeout_ms=10_000, description="", random=float)
+    )
+    interrupted, following = Waiter(), Waiter()
+    engine.start()
+    try:
+        engine.submit(lambda: (engine.wake_waiter(interrupted), engine.wake_waiter(following)))
+        assert following.wait_open(30)
+    finally:
+        engine.retire(1_000)
+        engine.join(60)
