@@ -7,9 +7,8 @@ A CLI command imports over a hundred of these classes and uses a dozen. `datacla
 attributes that it generates is first used. Running it eagerly would double the CLI's startup time.
 """
 
-import sys
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final, TypeVar, dataclass_transform
 
@@ -19,7 +18,7 @@ _OPTIONS: Final = {"__init__": "init", "__repr__": "repr", "__eq__": "eq", "__ha
 """The methods that `dataclass` generates only on request, and the option that requests each."""
 
 _ATTRIBUTES: Final = ("__init__", "__dataclass_fields__", "__dataclass_params__")
-_METHODS: Final = ("__repr__", "__eq__", "__hash__", *(["__replace__"] if sys.version_info >= (3, 13) else []))
+_METHODS: Final = ("__repr__", "__eq__", "__hash__")
 _FROZEN_METHODS: Final = (*_METHODS, "__setattr__", "__delattr__", "__getstate__", "__setstate__")
 
 
@@ -49,6 +48,7 @@ def _make_lazy_dataclass(cls: type[T], *, frozen: bool) -> type[T]:
         return vars(template)[name]
 
     namespace = {key: item for key, item in body.items() if key not in annotations}  # defaults would hide the slots
+    namespace["__replace__"] = replace  # for `copy.replace`
     for name in _ATTRIBUTES:
         namespace.setdefault(name, _LazyAttribute(partial(generate, name)))
     for name in _FROZEN_METHODS if frozen else _METHODS:
@@ -74,7 +74,7 @@ def _stub(generate: Callable[[], Any]) -> Callable[..., Any]:
     If a method such as `__eq__` were a descriptor, Python would swallow its exceptions, including `KeyboardInterrupt`.
     """
 
-    def method(self: object, /, *args: Any, **kwargs: Any) -> Any:
-        return generate()(self, *args, **kwargs)
+    def method(*arguments: Any) -> Any:
+        return generate()(*arguments)
 
     return method

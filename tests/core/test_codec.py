@@ -314,6 +314,14 @@ def test_an_unsupported_field_type_is_refused_when_its_class_is_first_used(hint:
         codec.to_list(cls(None))
 
 
+def test_an_added_field_needs_a_default(monkeypatch) -> None:
+    for registry in ("_by_code", "_by_type", "_code_of"):
+        monkeypatch.setattr(codec, registry, dict(getattr(codec, registry)))
+    cls = wire(99_999, added=1)(dataclasses.make_dataclass("Grown", [("field", int)]))
+    with pytest.raises(TypeError, match="fields added to Grown must have defaults"):
+        codec.to_list(cls(1))
+
+
 # --- each field of each message --------------------------------------------------------------------------------------
 
 WRONG: list[Any] = [
