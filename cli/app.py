@@ -125,7 +125,7 @@ def _run(argv: Sequence[str] | None, on_loaded: Callable[[], object]) -> int:
     if not arguments:
         parser.print_help(sys.stderr)
         return exit_codes.USAGE
-    parser.reject_leading_option(arguments[0])
+    parser.reject_leading_option(arguments)
     options, unknown = parser.parse_known_args(arguments)
     subparser: Parser = options.parser
     subparser.assign_extra_args(options, unknown)

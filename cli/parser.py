@@ -253,8 +253,14 @@ class Parser(argparse.ArgumentParser):
                 hint = f"; put names starting with a dash after --: {self._dashed_name_usage}"
         self.error(f"unknown argument {unknown}{hint}")
 
-    def reject_leading_option(self, first: str) -> None:
-        """Reject an option that precedes the command, because argparse would mistake its value for the command."""
+    def reject_leading_option(self, arguments: Sequence[str]) -> None:
+        """Reject an option that precedes a command, because argparse would mistake its value for the command."""
+        commands = next((action for action in self._actions if isinstance(action, Commands)), None)
+        if commands is None or not arguments:
+            return
+        first = arguments[0]
+        if first in commands.choices:
+            commands.choices[first].reject_leading_option(arguments[1:])
         if first.startswith("-") and first not in self._option_string_actions:
             suggestion = suggest_command(self.prog, first, ())
             if suggestion:

@@ -24,6 +24,8 @@ COMMAND_EQUIVALENTS: Final = {
     "lessor namespace ls": "namespaces",
     "lessor semaphore list": "semaphores",
     "lessor semaphore ls": "semaphores",
+    "lessor register read": "register get",
+    "lessor register write": "register put",
     "lessor register list": "register ls",
 }
 """Commands that users know from other tools, mapped to their lessor equivalents."""

@@ -35,6 +35,9 @@ SHORT = ("--request-timeout", "200ms")
         ("ls --no-color", "unknown argument --no-color\n"),
         ("version", "did you mean `lessor --version`?"),
         ("-v", "unknown argument -v; did you mean `lessor --version`?"),
+        ("register --json get x", "options must come after the command, as in: lessor register COMMAND --json"),
+        ("register --endpoints tcp://h:1 get x", "as in: lessor register COMMAND --endpoints"),
+        ("register read x", "did you mean `lessor register get`?"),
         ("--endpoints tcp://h:1 ls", "options must come after the command, as in: lessor COMMAND --endpoints"),
     ],
 )
