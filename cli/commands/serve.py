@@ -7,6 +7,7 @@ import os
 import signal
 import sys
 import threading
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Final, NoReturn
 
@@ -16,7 +17,7 @@ from ...transport.fd_limits import raise_fd_limit
 from ...transport.ports import AddressInUse
 from ...transport.prctl import exit_with_parent
 from .. import exit_codes
-from ..allocator import use_single_arena
+from ..allocator import HeapTrimmer, use_single_arena
 from ..errors import MissingExtra, guard_server_import
 from ..log import CommandLog, add_log_format
 from ..options import Choice, host, port, positive_int
@@ -233,13 +234,14 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
         store=options.store,
     )
     http_address = None if options.http_port is None else (options.http_host or LOOPBACK, options.http_port)
+    notify_socket = os.environ.get("NOTIFY_SOCKET", "")
     try:
-        with run_service(config, _abort, http_address=http_address, notify_socket=os.environ.get("NOTIFY_SOCKET", "")):
+        with run_service(config, _abort, http_address=http_address, notify_socket=notify_socket) as service:
             if options.dev:
                 serve_dev.print_instructions(options)
             # Messages contain no reference cycles, and a full collection would pause all threads to scan the state.
             gc.freeze()
-            signal_name = stop_signal.wait()
+            signal_name = stop_signal.wait(on_poll=HeapTrimmer(service.node.counters.counts).poll)
     except BadRequest as error:
         command_log.report(str(error))
         return exit_codes.USAGE
@@ -264,11 +266,11 @@ class StopSignal:
         if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # respect nohup
             signal.signal(signal.SIGHUP, self._handle)
 
-    def wait(self) -> str:
-        """Wait for the first signal and return its name."""
+    def wait(self, *, on_poll: Callable[[], None]) -> str:
+        """Wait for the first signal and return its name. Call `on_poll` every `SIGNAL_POLL_S` until then."""
         # Use a timeout, because a signal that arrives just before the wait starts would not wake it up.
         while not self._received.wait(SIGNAL_POLL_S):
-            pass
+            on_poll()
         return self._name
 
     def _handle(self, signum: int, _frame: Any) -> None:

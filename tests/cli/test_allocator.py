@@ -34,3 +34,29 @@ def test_the_memory_of_long_turns_on_different_threads_does_not_add_up() -> None
         return int(subprocess.check_output([sys.executable, "-c", PROGRAM, mode], timeout=120))
 
     assert megabytes("shared") < 100 < megabytes("default")
+
+
+TRIMMING = """
+import resource
+from lessor.cli.allocator import TRIM_AFTER_POLLS, HeapTrimmer
+
+def poll_and_print():
+    for _ in range(TRIM_AFTER_POLLS + 1):
+        trimmer.poll()
+    with open("/proc/self/statm") as file:
+        print(int(file.read().split()[1]) * resource.getpagesize() // 2**20)
+
+counts = {}
+trimmer = HeapTrimmer(counts)
+kept = [bytes([1]) * 2000 for _ in range(75_000)][::5_000] + [bytes([1]) * 2000]
+poll_and_print()
+counts["messages_endless"] = 1
+poll_and_print()
+"""
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other allocators release memory differently")
+def test_freed_memory_below_a_live_allocation_is_returned_after_a_flood() -> None:
+    before, after = map(int, subprocess.check_output([sys.executable, "-c", TRIMMING], timeout=120).split())
+    assert before > 100
+    assert after < 50
