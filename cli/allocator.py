@@ -11,7 +11,7 @@ FLOOD_COUNTERS: Final = ("messages_endless", "subscriptions_endless", "connectio
 """The counters of connections that were closed for sending too much."""
 
 TRIM_AFTER_POLLS: Final = 10
-"""How long to wait after a flood, since ZeroMQ frees its frames asynchronously and a backlog must be read first."""
+"""The delay after a flood. ZeroMQ frees its frames asynchronously, and a backlog must be read first."""
 
 
 def use_single_arena() -> None:
@@ -25,7 +25,7 @@ def use_single_arena() -> None:
 
 
 class HeapTrimmer:
-    """Returns the memory that a flood has used to the operating system.
+    """Releases freed heap memory to the operating system after a flood.
 
     glibc only shrinks its heap from the top, so one live allocation can keep all of that memory resident. Trimming
     blocks other threads' allocations, which is why it is not done periodically.

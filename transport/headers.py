@@ -16,7 +16,6 @@ from ..core.wire.codec import INT_MAX, decode
 from ..core.wire.messages import JournalPosition, PeerHello
 
 _FIELDS: Final = Struct(">QQQ")
-_FIELDS_BYTES: Final = _FIELDS.size
 _JOINED: Final = b"\1"
 """The flag byte that follows the fixed fields. It is optional on the wire."""
 
@@ -40,15 +39,14 @@ def decode_header(frames: Sequence[bytes]) -> Header:
 
     Trailing bytes are ignored, so that later versions can add fields. An invalid header raises `Malformed`.
     """
-    frame = frames[-2] if len(frames) > 2 else b""  # the first frame is the routing ID and the last is the packet
-    if not frame:
+    if len(frames) < 3 or not frames[-2]:  # the first frame is the routing ID and the last is the packet
         return Header()
-    if len(frame) < _FIELDS_BYTES:
-        raise Malformed(f"a packet header must be at least {_FIELDS_BYTES} bytes, got {len(frame)}")
-    cluster, boot_id, commits = _FIELDS.unpack_from(frame)
+    if len(frames[-2]) < _FIELDS.size:
+        raise Malformed(f"a packet header must be at least {_FIELDS.size} bytes, got {len(frames[-2])}")
+    cluster, boot_id, commits = _FIELDS.unpack_from(frames[-2])
     if cluster | boot_id | commits > INT_MAX:
         raise Malformed(f"packet header fields must be at most {INT_MAX}")
-    return Header(cluster, JournalPosition(boot_id, commits), frame[_FIELDS_BYTES : _FIELDS_BYTES + 1] == _JOINED)
+    return Header(cluster, JournalPosition(boot_id, commits), frames[-2].startswith(_JOINED, _FIELDS.size))
 
 
 def decode_hello(frames: Sequence[bytes]) -> PeerHello | None:

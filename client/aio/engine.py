@@ -56,7 +56,7 @@ class LoopEngine:
         """Schedule a turn, so that pending messages are sent in the next loop iteration."""
         if not self._turn_scheduled and not self.ended and not self.loop.is_closed():
             self._turn_scheduled = True
-            self.loop.call_soon(self._run_scheduled_turn)
+            self.loop.call_soon(self._turn)
 
     def end_session(self, timeout_ms: int, *, on_ended: Callable[[], object] = lambda: None) -> None:
         """Start ending the session. Idempotent. If the loop stops first, `retire` finishes the job."""
@@ -134,15 +134,13 @@ class LoopEngine:
             self._stopped.set()
             forget_engine(self)
 
-    def _run_scheduled_turn(self) -> None:
-        self._turn_scheduled = False
-        self._turn()
-
     def _on_readable(self, *descriptors: int) -> None:
         self._pump.signal(descriptors)
-        self._turn()
+        if not self._turn_scheduled:  # otherwise more requests may be about to join the scheduled turn's packet
+            self._turn()
 
     def _turn(self) -> None:
+        self._turn_scheduled = False  # in every turn, since an interrupt can cancel the scheduled one
         if self.ended:
             return
         self._in_turn = True

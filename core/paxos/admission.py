@@ -211,7 +211,7 @@ class Admission:
 
         The same dict is returned until the addresses change.
         """
-        membership, planned = self._view[0], self._planned
+        membership, planned = self.membership, self._planned
         cached_membership, cached_plan, routes = self._routes
         if cached_membership is not membership or cached_plan is not planned:
             routes = self._find_routes(membership, planned)

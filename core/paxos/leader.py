@@ -58,7 +58,7 @@ class LeaderTerm:
         self._counters = counters
 
     def submit(self, commands: tuple[bytes, ...]) -> None:
-        assert not commands or max(map(len, commands)) <= limits.BATCH_BYTES_MAX, "the gateway bounds it"
+        assert max(map(len, commands), default=0) <= limits.BATCH_BYTES_MAX, "the gateway bounds it"
         self.pending.extend(commands)
         assert len(self.pending) <= limits.PROPOSER_QUEUE_MAX, "the gateway bounds what is in flight"
 

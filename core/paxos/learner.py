@@ -353,7 +353,7 @@ class Learner:
             due.append(retry_at_ms)
         if self._snapshot_sender is not None:
             due.append(self._snapshot_sender.wake_at_ms)
-        return min(due) if due else None
+        return min(due, default=None)
 
     def _is_summary_due(self) -> bool:
         reported = self._reported_summary

@@ -579,8 +579,10 @@ class Claims:
         """Return a claim's status. If `count_max` or more waiters are ahead of it, report `WAITERS_COUNTED_MAX`."""
         if claim.token:
             expires_at_ms = claim.ends_at_ms if claim.ttl_ms else self.expires_at_ms(claim)
-            status = ClaimStatus(claim.claim, HELD, claim.token, expires_at_ms, 0, claim.ttl_ms, claim.hold_until_ms)
-            return replace(status, pinned=True) if self._pins.is_pinned(claim) else status
+            pinned = self._pins.is_pinned(claim)
+            return ClaimStatus(
+                claim.claim, HELD, claim.token, expires_at_ms, 0, claim.ttl_ms, claim.hold_until_ms, pinned=pinned
+            )
         ahead = 0
         if not claim.watermark:
             limit = limits.WAITERS_COUNTED_MAX if count_max is None else count_max

@@ -4,7 +4,7 @@ Every node counts the entries that it applies, so all nodes count the same event
 installing a snapshot are not counted.
 """
 
-from collections import defaultdict
+from collections import Counter
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -43,8 +43,8 @@ BATCH_SIZE_BUCKETS: Final = (1, 2, 4, 8, 16, 32, 64, 128, 256, 512)
 class Statistics:
     """The state machine's metrics. Durations use the replicated lease clock, which stops while there is no leader."""
 
-    events: dict[str, int] = field(default_factory=lambda: defaultdict(int, dict.fromkeys(KINDS, 0)))
-    losses: dict[str, int] = field(default_factory=lambda: defaultdict(int, dict.fromkeys(LOSS_CAUSES, 0)))
+    events: Counter[str] = field(default_factory=lambda: Counter(dict.fromkeys(KINDS, 0)))
+    losses: Counter[str] = field(default_factory=lambda: Counter(dict.fromkeys(LOSS_CAUSES, 0)))
     leaders: int = 0
     """Number of leader terms started."""
     waits_ms: Histogram = field(default_factory=lambda: Histogram(DURATION_BUCKETS_MS))

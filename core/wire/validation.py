@@ -249,8 +249,7 @@ def _check_operation_on_path(operation: Any) -> None:
 
 
 def _check_claim(claim: Claim) -> None:
-    """Validate a claim. Both the client and the gateway do this for every acquire, so defaults skip their checks."""
-    _check_text("a namespace", claim.namespace, limits.NAMESPACE_BYTES_MAX)
+    _check_namespace(claim.namespace)
     count, wants_all_free = len(claim.resources), False
     if not 1 <= count <= limits.RESOURCES_PER_CLAIM_MAX:
         raise BadRequest(f"a claim must have 1 to {limits.RESOURCES_PER_CLAIM_MAX} resources, got {count}")
@@ -267,10 +266,8 @@ def _check_claim(claim: Claim) -> None:
     if wants_all_free and (count > 1 or claim.wait_ms):
         raise BadRequest("a claim for all free units must have one resource and must not wait")
     check_holder(claim.holder)
-    if type(claim.data) is not bytes or claim.data:
-        _check_data(claim.data)
-    if claim.detached is not False:
-        check_flag("detached", claim.detached)
+    _check_data(claim.data)
+    check_flag("detached", claim.detached)
     if claim.ttl_ms:
         _check_duration("ttl", claim.ttl_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
     elif claim.detached:

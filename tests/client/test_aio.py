@@ -193,8 +193,9 @@ def test_many_tasks_are_served_in_fifo_order(run: Callable[[Body], None]) -> Non
     run(body)
 
 
+@pytest.mark.parametrize("wakeup_between_tasks", [False, True])
 def test_concurrent_requests_travel_in_one_packet(
-    node: Embedded, run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
+    node: Embedded, run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch, *, wakeup_between_tasks: bool
 ) -> None:
     monkeypatch.setattr(
         "lessor.client.sansio.requests.RESPONSE_TIMEOUT_MS", 60_000
@@ -213,11 +214,10 @@ def test_concurrent_requests_travel_in_one_packet(
 
             with monkeypatch.context() as patched:
                 patched.setattr(pump, "send", send)
-                for _ in range(10):  # without readers, a late wakeup by the polling thread may land between two tasks
-                    sent.clear()
-                    await asyncio.gather(*[client.describe(f"name {number}") for number in range(100)])
-                    if len(sent) == 1:
-                        break
+                tasks = [asyncio.create_task(client.describe(f"name {number}")) for number in range(3)]
+                if wakeup_between_tasks:  # as the polling thread of a loop without readers may schedule it
+                    asyncio.get_running_loop().call_soon(client._connection._engine._on_readable, *pump.descriptors)
+                await asyncio.gather(*tasks, *[client.describe(f"name {number}") for number in range(3, 100)])
             assert sent == [100], "all in one packet"
 
     run(body)

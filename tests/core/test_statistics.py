@@ -96,7 +96,7 @@ def test_the_statistics_agree_with_the_events_of_a_long_history() -> None:
     history = sample_history()
     tally = history.state.context.stats
     kinds = Counter(event.kind for event in history.events)
-    assert +Counter(tally.events) == kinds
+    assert +tally.events == kinds
     assert sum(tally.waits_ms.counts) == kinds["granted"]
     assert sum(tally.holds_ms.counts) == kinds["released"] + kinds["expired"] + kinds["broken"]
     assert sum(tally.losses.values()) == kinds["expired"] + kinds["broken"] + kinds["adopted"]
@@ -129,4 +129,4 @@ def test_the_statistics_continue_after_a_snapshot() -> None:
     learner.step(make_chunk(6, 0, 10**6))
     learner.step(Chosen(vote(7)))
     assert learner.applied_upto == 7
-    assert +Counter(learner.core.state.context.stats.events) == Counter(session_opened=2)  # from slots 2 and 7
+    assert +learner.core.state.context.stats.events == Counter(session_opened=2)  # from slots 2 and 7

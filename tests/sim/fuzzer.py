@@ -182,7 +182,7 @@ class PacketFuzzer:
         world = self.world
         world.count_fault(f"hostile: {kind}")
         counts = node.ingress.counters.counts
-        before = sum(counts.values()) - _count_normal(counts)
+        before = counts.total() - _count_normal(counts)
         batch: list[Any] = []
         error: Exception | None = None
         try:
@@ -190,7 +190,7 @@ class PacketFuzzer:
         except Exception as raised:  # noqa: BLE001 - any exception would end a real node
             error = raised
         reached = [message for message in batch if not is_undetectable(message)]
-        counted = sum(counts.values()) - _count_normal(counts) - before
+        counted = counts.total() - _count_normal(counts) - before
         if len(reached) < len(batch) or node.ingress.reported_peers:
             counted += 1  # a flipped bit within a value cannot be noticed
             node.ingress.reported_peers.clear()

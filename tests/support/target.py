@@ -175,7 +175,7 @@ def check_node_unchanged(target: Target) -> None:
     until(lambda: target.status().revision == target.revision, "the status to reach the feed's revision")
     status = target.status()
     assert (status.sessions, status.held, status.waiting) == (1, 0, 0)
-    until(lambda: target.memory() < 50 * MB + MEMORY_KEPT_MAX, "the memory to be given back")
+    assert target.memory() < 50 * MB + MEMORY_KEPT_MAX
     target.worker.close()
     log = target.cluster.log_path(1).read_text(encoding="utf-8")
     assert "Traceback" not in log
