@@ -1,10 +1,12 @@
-"""P10: the memory that one thread of a node has freed serves the next."""
+"""P10: the memory that one thread of a node has freed serves the next, and that of a flood is released."""
 
 import platform
 import subprocess
 import sys
 
 import pytest
+
+from ..support.sockets import free_endpoints
 
 PROGRAM = """
 import resource, sys, threading
@@ -60,3 +62,25 @@ def test_freed_memory_below_a_live_allocation_is_returned_after_a_flood() -> Non
     before, after = map(int, subprocess.check_output([sys.executable, "-c", TRIMMING], timeout=120).split())
     assert before > 100
     assert after < 50
+
+
+SERVING = """
+import os, sys, types
+from lessor.actors.links import NodeCounters
+from lessor.cli import allocator
+from lessor.cli.main import main
+
+def start_after_a_flood(counters, original=NodeCounters.__init__):
+    original(counters)
+    counters.increment("messages_endless")
+
+NodeCounters.__init__ = start_after_a_flood
+allocator.TRIM_AFTER_POLLS = 1
+allocator._load_glibc = lambda: types.SimpleNamespace(mallopt=lambda *_: 1, malloc_trim=lambda _: os._exit(42))
+sys.exit(main())
+"""
+
+
+def test_serve_trims_the_heap_after_a_flood(tmp_path) -> None:
+    options = ["--node-id", "1", "--cluster", f"1={free_endpoints(1)[1]}", "--data", str(tmp_path / "data")]
+    assert subprocess.call([sys.executable, "-c", SERVING, "serve", *options], timeout=60) == 42

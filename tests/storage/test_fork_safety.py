@@ -4,8 +4,11 @@ import subprocess
 import sys
 import textwrap
 
+import pytest
 
-def test_a_fork_waits_for_a_running_call_and_then_both_processes_use_sqlite() -> None:
+
+@pytest.mark.parametrize("method", ["execute", "run"])
+def test_a_fork_waits_for_a_running_call_and_then_both_processes_use_sqlite(method: str) -> None:
     program = """
         import os, sqlite3, threading
 
@@ -25,7 +28,7 @@ def test_a_fork_waits_for_a_running_call_and_then_both_processes_use_sqlite() ->
 
         connection = sqlite3.connect(":memory:", factory=fork_safety.ForkSafeConnection, check_same_thread=False)
         connection.create_function("call", 0, call)
-        thread = threading.Thread(target=connection.execute, args=("SELECT call()",))
+        thread = threading.Thread(target=connection.METHOD, args=("SELECT call()",))
         thread.start()
         running.wait()
         child = os.fork()
@@ -37,7 +40,7 @@ def test_a_fork_waits_for_a_running_call_and_then_both_processes_use_sqlite() ->
             assert connection.execute("SELECT 2").fetchone() == (2,)
             print(observed)
         """
-    result = run(program)
+    result = run(program.replace("METHOD", method))
     assert (result.returncode, result.stdout, result.stderr) == (0, "[False]\n", "")
 
 
