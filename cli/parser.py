@@ -259,7 +259,7 @@ class Parser(argparse.ArgumentParser):
         if commands is None or not arguments:
             return
         first = arguments[0]
-        if first in commands.choices:
+        if first in commands.choices and {"-h", "--help"}.isdisjoint(arguments):
             commands.choices[first].reject_leading_option(arguments[1:])
         if first.startswith("-") and first not in self._option_string_actions:
             suggestion = suggest_command(self.prog, first, ())

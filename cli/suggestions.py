@@ -25,6 +25,7 @@ COMMAND_EQUIVALENTS: Final = {
     "lessor semaphore list": "semaphores",
     "lessor semaphore ls": "semaphores",
     "lessor register read": "register get",
+    "lessor register set": "register put",
     "lessor register write": "register put",
     "lessor register list": "register ls",
 }

@@ -37,6 +37,7 @@ SHORT = ("--request-timeout", "200ms")
         ("-v", "unknown argument -v; did you mean `lessor --version`?"),
         ("register --json get x", "options must come after the command, as in: lessor register COMMAND --json"),
         ("register --endpoints tcp://h:1 get x", "as in: lessor register COMMAND --endpoints"),
+        ("register set x v", "did you mean `lessor register put`?"),
         ("register read x", "did you mean `lessor register get`?"),
         ("--endpoints tcp://h:1 ls", "options must come after the command, as in: lessor COMMAND --endpoints"),
     ],
@@ -132,3 +133,7 @@ def test_read_only_commands_change_nothing(service: str, client: lessor.Client, 
             name = [str(tmp_path / "file")] if command == "backup" else name
             assert run(*command.split(), *name, "--endpoints", service).code in (exit_codes.OK, exit_codes.FAILED)
         assert run("show", "x", "--endpoints", service, "--json").json["token"] == before
+
+
+def test_help_is_shown_despite_a_misplaced_option(run: Run) -> None:
+    assert "usage: lessor member" in run("member", "--json", "--help").out
