@@ -289,7 +289,7 @@ def test_the_error_comes_within_a_second(single: Keyed) -> None:
 def test_only_a_new_node_needs_the_key_of_every_member_to_start(tmp_path: Path) -> None:
     with keyed(tmp_path, 2) as cluster:
         cluster.take()
-        until(cluster.is_upgraded, "both nodes have state")
+        cluster.wait_for_upgrade()
         cluster.stop()
         (cluster.keys / "node-2.pub").unlink()
         cluster.start(1)

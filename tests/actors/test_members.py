@@ -11,6 +11,7 @@ from lessor.core.wire.requests import ChangeKind, ChangeMember, StatusResponse
 
 from ..support.elections import leading_ballot
 from ..support.sockets import free_endpoints
+from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from .conftest import Nodes
 
@@ -63,7 +64,7 @@ def test_node_with_an_empty_disk_replaces_a_lost_one(nodes: Callable[[int], Node
     cluster.start()
     with lessor.connect(cluster.connect_to) as client:
         lease = client.acquire("job", ttl=60)
-        until(lambda: fetch_status(cluster.endpoints[1]).state_version >= 3, "the state version")
+        wait_for_upgrade(cluster.endpoints.values())
         leader = cluster.leader()
         lost = next(node for node in cluster.endpoints if node != leader)
         cluster.stop(lost)
@@ -83,10 +84,7 @@ def test_node_with_an_empty_disk_replaces_a_lost_one(nodes: Callable[[int], Node
 def test_the_old_disk_of_a_replaced_node_is_ignored(nodes: Callable[[int], Nodes]) -> None:
     cluster = nodes(3)
     cluster.start()
-    until(
-        lambda: all(fetch_status(endpoint).state_version >= 3 for endpoint in cluster.endpoints.values()),
-        "the state version",
-    )
+    wait_for_upgrade(cluster.endpoints.values())
     leader = cluster.leader()
     lost, other = (node for node in cluster.endpoints if node != leader)
     cluster.stop(lost)
@@ -112,7 +110,7 @@ def test_a_node_joins_and_another_leaves(nodes: Callable[[int], Nodes]) -> None:
         """Return False after an unexpected election, since the wrong node may have been removed."""
         cluster = nodes(3)
         cluster.start()
-        until(lambda: fetch_status(cluster.endpoints[1]).state_version >= 3, "the state version")
+        wait_for_upgrade(cluster.endpoints.values())
         (endpoint,) = free_endpoints(1).values()
         with Node(
             NodeConfig(4, cluster.endpoints | {4: endpoint}, cluster.root / "node4", joins=True)

@@ -24,7 +24,7 @@ from ..support.waiting import until
 @pytest.fixture(scope="module")
 def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Keyed]:
     with keyed(tmp_path_factory.mktemp("rights"), 1) as cluster:
-        until(cluster.is_upgraded, "a state version with names of keys")
+        cluster.wait_for_upgrade()
         yield cluster
 
 

@@ -13,7 +13,6 @@ from lessor.cli.polling import Progress
 from lessor.client.status import query_status, transfer_leadership
 from lessor.core.ballot import Ballot
 from lessor.core.endpoints import parse
-from lessor.core.wire import versions
 from lessor.core.wire.requests import StatusResponse
 from lessor.transport.security.keys import make_key
 
@@ -21,6 +20,7 @@ from ..support.elections import leading_ballot
 from ..support.keyed import Keyed
 from ..support.progress import without_progress
 from ..support.sockets import free_endpoints
+from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, CliResult, Run
 
@@ -145,10 +145,7 @@ def test_the_command_waits_for_a_new_node_to_start(
 def test_a_leader_that_never_met_a_lost_node_replaces_it(make_cluster: Callable[..., Members]) -> None:
     """It must not mistake the new node for the lost one: only a node with an empty log can be admitted."""
     members = make_cluster(5)
-    until(
-        lambda: query_status([members.endpoints[1]], 60).responses[0].state_version >= versions.MEMBERSHIP_CHANGES,
-        "upgrade",
-    )
+    wait_for_upgrade(members.endpoints.values())
     for lost in (4, 5):
         members.nodes.pop(lost).stop()
     members.nodes[4] = members.start_node(4, "new", joins=True)
@@ -168,11 +165,7 @@ def test_a_leader_that_never_met_a_lost_node_replaces_it(make_cluster: Callable[
 
 def test_the_old_disk_of_a_replaced_node_is_no_longer_a_member(members: Members) -> None:
     node = members.follower()
-    address = members.endpoints[node]
-    until(
-        lambda: query_status([address], 60).responses[0].state_version >= versions.MEMBERSHIP_CHANGES,
-        "all have run this release",
-    )
+    wait_for_upgrade(members.endpoints.values())
     members.nodes.pop(node).stop()
     members.nodes[node] = members.start_node(node, "new", joins=True)
     assert members.run("replace", str(node)).code == exit_codes.OK
@@ -212,10 +205,7 @@ def test_a_founder_that_never_started_can_be_replaced_or_removed(tmp_path: Path,
                 members.nodes[3] = members.start_node(3, joins=True)
             assert members.run(kind, "3", "--json").json["epoch"] == 1
             assert members.run(kind, "3").code == exit_codes.OK
-            until(
-                lambda address=members.endpoints[1]: fetch_status(address).state_version == versions.LATEST,
-                "the upgrade",
-            )
+            wait_for_upgrade([members.endpoints[1]])
         finally:
             members.stop()
 

@@ -6,12 +6,11 @@ from pathlib import Path
 
 import lessor
 from lessor.actors.node import Node, NodeConfig
-from lessor.client.status import query_status
-from lessor.core.wire import versions
 from lessor.transport.security.keys import make_key, read_client_credentials
 from lessor.transport.sockets import Context, make_context
 
 from .sockets import free_endpoints
+from .upgrades import wait_for_upgrade
 from .waiting import until
 
 
@@ -47,10 +46,9 @@ class Keyed:
         for node in nodes or list(self.nodes):
             self.nodes.pop(node).stop()
 
-    def is_upgraded(self) -> bool:
-        """Return whether the state has the newest version. Before that, events do not say whose key it was."""
-        answers = query_status(list(self.endpoints.values()), 60, self.key("alice")).responses
-        return {answer.state_version for answer in answers} == {versions.LATEST}
+    def wait_for_upgrade(self) -> None:
+        """Wait for the latest state version. Before that, events do not say whose key it was."""
+        wait_for_upgrade(self.endpoints.values(), self.key("alice"))
 
     def counted(self, name: str) -> int:
         return sum(node.counters.counts[name] for node in self.nodes.values())

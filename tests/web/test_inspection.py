@@ -10,11 +10,11 @@ from urllib.parse import quote
 import pytest
 
 import lessor
-from lessor.client.status import query_status
 from lessor.core import gateway, limits
 from lessor.core.wire import versions
 from lessor.web.api import inspection
 
+from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from .conftest import WebClient, run_app
 from .test_api import call_api
@@ -22,7 +22,7 @@ from .test_api import call_api
 
 @pytest.fixture(scope="module")
 def web(service: str) -> Iterator[WebClient]:
-    until(lambda: query_status([service]).responses[0].state_version == versions.LATEST, "the cluster has upgraded")
+    wait_for_upgrade([service])
     with run_app(service) as web_client:
         yield web_client
 
