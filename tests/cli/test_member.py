@@ -263,6 +263,7 @@ def test_an_impossible_change_is_refused_with_the_reason(make_cluster: Callable[
     def all_refused() -> bool:
         """Return False after an unexpected election, since a node may have been removed."""
         members = make_cluster()
+        wait_for_upgrade(members.endpoints.values())
         ballot = members.ballot()
         leader = ballot.node
         stopped, remaining = (node for node in members.nodes if node != leader)
