@@ -13,19 +13,19 @@ import uvicorn
 from websockets.sync.client import ClientConnection, connect
 
 import lessor
-from lessor.client.status import query_status
 from lessor.core import limits
 from lessor.web import make_app
 
 from ..support.sockets import HOST, free_port
 from ..support.timeouts import extended_close_timeouts
+from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 
 
 @pytest.fixture(scope="module")
 def service() -> Iterator[str]:
     with lessor.embedded() as node:
-        until(lambda: query_status([node.endpoints]).healthy, "the node is the leader")
+        wait_for_upgrade([node.endpoints])
         yield node.endpoints
 
 

@@ -14,7 +14,6 @@ from lessor.core import gateway, limits
 from lessor.core.wire import versions
 from lessor.web.api import inspection
 
-from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from .conftest import WebClient, run_app
 from .test_api import call_api
@@ -22,7 +21,6 @@ from .test_api import call_api
 
 @pytest.fixture(scope="module")
 def web(service: str) -> Iterator[WebClient]:
-    wait_for_upgrade([service])
     with run_app(service) as web_client:
         yield web_client
 
