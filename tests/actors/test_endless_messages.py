@@ -41,10 +41,9 @@ def send_endless_message(target: Target, role: Role, part: bytes) -> None:
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket introspection")
 @pytest.mark.parametrize("role", PORTS)
 def test_an_endless_message_is_not_kept_in_memory(target: Target, role: Role) -> None:  # P10, P11
-    before = target.memory()
     name = "subscriptions_endless" if role is Role.FEED else "messages_endless"
     attack(target, "never_ends", lambda target, _: send_endless_message(target, role, bytes(2_000)), name, ENDED)
-    until(lambda: target.memory() < before + 50 * MB, "the memory to be given back")
+    until(lambda: target.memory() < target.initial_memory + 50 * MB, "the memory to be given back")
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket introspection")

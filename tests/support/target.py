@@ -111,6 +111,7 @@ class Target:
         self.feed = FeedSubscriber(context, for_role(self.endpoint, Role.FEED))
         self.revision = 0
         self.worker = Worker(self.endpoint)
+        self.initial_memory = self.memory()
 
     def check_feed(self) -> None:
         """Read the feed: it must contain only what the client has acquired and released."""
