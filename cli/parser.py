@@ -9,7 +9,7 @@ from typing import Any, Final, NamedTuple, NoReturn
 
 from . import exit_codes
 from .process import decode_argument
-from .suggestions import suggest_command, suggest_option
+from .suggestions import suggest_command, suggest_number_option, suggest_option
 
 ENV_PREFIX: Final = "LESSOR_"
 WIDTH_MAX: Final = 110
@@ -110,6 +110,11 @@ class Parser(argparse.ArgumentParser):
         self._name_required = False
         self._multiple_names = False
         self.runs_command = False
+
+    @property
+    def commands(self) -> Mapping[str, "Parser"]:
+        """The parsers of the subcommands, by name."""
+        return next((action.choices for action in self._actions if isinstance(action, Commands)), {})
 
     def option(
         self,
@@ -242,8 +247,8 @@ class Parser(argparse.ArgumentParser):
         return [(dest, metavar) for dest, metavar in self._positional_args if getattr(args, dest) in (None, [])]
 
     def _reject_argument(self, unknown: str) -> NoReturn:
-        """Report an unknown argument, with a suggestion if it looks like an option or a name starting with a dash."""
-        hint = ""
+        """Report an unknown argument, with a suggestion if it looks like an option, its value or a dashed name."""
+        hint = suggest_number_option(self.prog, unknown)
         if unknown.startswith("-"):
             flags = [
                 flag for action in self._actions if action.help != argparse.SUPPRESS for flag in action.option_strings
@@ -255,12 +260,11 @@ class Parser(argparse.ArgumentParser):
 
     def reject_leading_option(self, arguments: Sequence[str]) -> None:
         """Reject an option that precedes a command, because argparse would mistake its value for the command."""
-        commands = next((action for action in self._actions if isinstance(action, Commands)), None)
-        if commands is None or not arguments:
+        if not self.commands or not arguments:
             return
         first = arguments[0]
-        if first in commands.choices and {"-h", "--help"}.isdisjoint(arguments):
-            commands.choices[first].reject_leading_option(arguments[1:])
+        if first in self.commands and {"-h", "--help"}.isdisjoint(arguments):
+            self.commands[first].reject_leading_option(arguments[1:])
         if first.startswith("-") and first not in self._option_string_actions:
             suggestion = suggest_command(self.prog, first, ())
             if suggestion:
@@ -269,7 +273,8 @@ class Parser(argparse.ArgumentParser):
 
     def _check_value(self, action: argparse.Action, value: Any) -> None:
         if isinstance(action, Commands) and value not in action.choices:
-            self.error(f"unknown command {value!r}{suggest_command(self.prog, value, action.choices)}")
+            groups = [name for name, parser in self.commands.items() if value in parser.commands]
+            self.error(f"unknown command {value!r}{suggest_command(self.prog, value, self.commands, groups)}")
         super()._check_value(action, value)
 
     def resolve_options(self, args: argparse.Namespace, config: ConfigFile | None = None) -> None:

@@ -48,15 +48,33 @@ OPTION_EQUIVALENTS: Final = {
 }
 """Options that users know from other tools, such as flock(1), mapped to their lessor equivalents."""
 
+NUMBER_OPTIONS: Final = {
+    "lessor leader transfer": "--to",
+    "lessor semaphore create": "--limit",
+    "lessor semaphore resize": "--limit",
+}
+"""Commands whose main option takes a number, which users tend to pass without the option."""
 
-def suggest_command(prog: str, word: str, candidates: Iterable[str]) -> str:
+
+def suggest_command(prog: str, word: str, candidates: Iterable[str], groups: Iterable[str] = ()) -> str:
     """Return a suggestion for a mistyped command, or "" if nothing is close.
+
+    `groups` are the command groups that have a subcommand named `word`.
 
     >>> suggest_command("lessor", "list", ["lock"]), suggest_command("lessor namespace", "creat", ["create"])
     ('; did you mean `lessor ls`?', '; did you mean `lessor namespace create`?')
     """
-    equivalent = COMMAND_EQUIVALENTS.get(f"{prog} {word}")
-    return f"; did you mean `lessor {equivalent}`?" if equivalent else did_you_mean(word, candidates, f"{prog} ")
+    if equivalent := COMMAND_EQUIVALENTS.get(f"{prog} {word}"):
+        return f"; did you mean `lessor {equivalent}`?"
+    if subcommands := " or ".join(f"`{prog} {group} {word}`" for group in groups):
+        return f"; did you mean {subcommands}?"
+    return did_you_mean(word, candidates, f"{prog} ")
+
+
+def suggest_number_option(prog: str, word: str) -> str:
+    """Return a suggestion for a number that lacks its option, or "" if there is none."""
+    option = NUMBER_OPTIONS.get(prog)
+    return f"; did you mean `{option} {word}`?" if option and word.isdecimal() else ""
 
 
 def suggest_option(word: str, candidates: Iterable[str]) -> str:
