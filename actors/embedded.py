@@ -23,7 +23,7 @@ from ..core.errors import BadRequest
 from ..core.wire.requests import Condition
 from ..transport.internal_threads import is_internal_thread
 from ..transport.native import is_threading_patched
-from ..transport.ports import AddressInUse, free_base_port
+from ..transport.ports import AddressInUse, reserve_base_port
 from ..transport.security.keys import make_keys
 from . import arguments
 from .errors import NodeNotReady
@@ -254,14 +254,18 @@ class Embedded:
             )
             return stack.enter_context(service)
 
+        def start_on_free_ports() -> Service:
+            with reserve_base_port() as base:
+                return start({1: f"tcp://{LOOPBACK}:{base}"})
+
         if config.endpoints or port is not None:
             return start(config.endpoints or {1: f"tcp://{LOOPBACK}:{port}"})
         for _ in range(START_ATTEMPTS - 1):
             try:
-                return start({1: f"tcp://{LOOPBACK}:{free_base_port()}"})
+                return start_on_free_ports()
             except AddressInUse:
                 continue  # another process took a port between the check and the bind
-        return start({1: f"tcp://{LOOPBACK}:{free_base_port()}"})
+        return start_on_free_ports()
 
 
 def _require_native_threads() -> None:

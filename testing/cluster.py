@@ -13,7 +13,7 @@ from ..client.sync.client import Client, connect
 from ..client.views import LeaseView
 from ..core import limits
 from ..core.errors import BadRequest
-from ..transport.ports import AddressInUse, free_base_port
+from ..transport.ports import AddressInUse, reserve_base_port
 from .admin import end_session
 from .launcher import HOST, STATUS_TIMEOUT_S, ClusterFailed, Launcher
 from .network import BIND_ATTEMPTS, CLIENTS, Network
@@ -230,18 +230,19 @@ class Cluster:
             raise ClusterFailed(failures)
 
     def _start_nodes(self, *nodes: int) -> None:
-        for node in nodes:  # create all of them first, so that processes start in parallel
-            self._create_node(node)
-        for node in nodes:
-            self._start_node(node)
+        with ExitStack() as reservations:
+            for node in nodes:  # create all of them first, so that processes start in parallel
+                self._create_node(node, reservations)
+            for node in nodes:
+                self._start_node(node, reservations)
 
-    def _create_node(self, node: int) -> None:
+    def _create_node(self, node: int, reservations: ExitStack) -> None:
         """Create a node on free ports. Clients and peers reach it only through the proxy."""
         launcher = self._launcher
         endpoints = {member: self.endpoint_of(member) for member in self.nodes}
         peers = endpoints | {peer: self._network.endpoint(node, peer) for peer in self.nodes if peer != node}
         for attempt in range(1, BIND_ATTEMPTS + 1):
-            port = free_base_port(HOST)
+            port = reservations.enter_context(reserve_base_port(HOST))
             config = NodeConfig(
                 node, endpoints, launcher.data_dir(node), bind=HOST, bind_port=port, peers=peers, keys=launcher.key_dir
             )
@@ -255,14 +256,14 @@ class Cluster:
                 self._network.up(node, port)
                 return
 
-    def _start_node(self, node: int) -> None:
+    def _start_node(self, node: int, reservations: ExitStack) -> None:
         for attempt in range(1, BIND_ATTEMPTS + 1):
             try:
                 self._launcher.handles[node].start()
             except AddressInUse:  # a child process reports this only after it has been spawned
                 if attempt == BIND_ATTEMPTS:
                     raise
-                self._create_node(node)
+                self._create_node(node, reservations)
             except ClusterFailed as error:
                 raise ClusterFailed(f"{error}{self._launcher.log_tail(node)}") from None
             else:

@@ -17,7 +17,7 @@ from typing import Final
 
 from ..core.effects import Role
 from ..core.errors import LessorError
-from ..transport.ports import AddressInUse, free_base_port
+from ..transport.ports import AddressInUse, reserve_base_port
 from .launcher import HOST
 
 CLIENTS: Final = 0
@@ -162,17 +162,17 @@ class Network:
         self._run_task(task)
 
     def _bind_ports(self, direction: Direction) -> None:
+        roles = CLIENT_ROLES if direction[0] == CLIENTS else PEER_ROLES
         for _ in range(BIND_ATTEMPTS):
-            base = free_base_port(HOST)
-            roles = CLIENT_ROLES if direction[0] == CLIENTS else PEER_ROLES
             ports: list[ProxyPort] = []
-            try:
-                for role in roles:
-                    ports.append(ProxyPort(self._selector, direction, base + role, role, self._accept))  # noqa: PERF401 - closed below
-            except OSError:  # another process took one of the ports
-                for port in ports:
-                    port.close()
-                continue
+            with reserve_base_port(HOST) as base:
+                try:
+                    for role in roles:
+                        ports.append(ProxyPort(self._selector, direction, base + role, role, self._accept))  # noqa: PERF401 - closed below
+                except OSError:  # another process took one of the ports
+                    for port in ports:
+                        port.close()
+                    continue
             self._ports += ports
             self._base_ports[direction] = base
             return

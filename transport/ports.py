@@ -4,7 +4,8 @@ import ipaddress
 import random
 import socket
 import sys
-from contextlib import closing
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from typing import Final
 
@@ -44,12 +45,14 @@ class ReservedPorts:
             index = random.randrange(len(candidates))  # noqa: S311 - not security-sensitive
             base, candidates[index] = candidates[index], candidates[-1]
             candidates.pop()
-            if not all(_is_free(host, port) for port in range(base, base + step)):
+            # Reserve before probing: the previous owner releases its reservation only after it has bound the ports.
+            if (reservation := _reserve(base)) is None:
                 continue
-            reservation = _reserve(base)
-            if reservation is not None:
-                self._reservations.append(reservation)
+            self._reservations.append(reservation)
+            if all(_is_free(host, port) for port in range(base, base + step)):
                 self.bases.append(base)
+            else:
+                self._reservations.pop().close()
         if len(self.bases) < count:
             self.close()
             raise AddressInUse(f"cannot find {count} x {step} consecutive free ports on {host}")
@@ -61,10 +64,11 @@ class ReservedPorts:
             self._reservations.pop().close()
 
 
-def free_base_port(host: str = "127.0.0.1") -> int:
-    """Return a free base port, or raise `AddressInUse`. Another process may take it before the caller binds it."""
+@contextmanager
+def reserve_base_port(host: str = "127.0.0.1") -> Iterator[int]:
+    """Yield a free base port to bind within the block, or raise `AddressInUse`. Other programs may still take it."""
     with closing(ReservedPorts(1, host)) as ports:
-        return ports.bases[0]
+        yield ports.bases[0]
 
 
 def parse_host(text: str) -> str:

@@ -7,6 +7,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -408,7 +409,7 @@ def test_an_embedded_service_that_cannot_start_removes_its_temporary_directory(
 def test_an_embedded_service_tries_other_ports_if_its_free_ports_are_taken(monkeypatch: pytest.MonkeyPatch) -> None:
     port = free_port()
     offers = [port, port, free_port()]
-    monkeypatch.setattr("lessor.actors.embedded.free_base_port", lambda: offers.pop(0))
+    monkeypatch.setattr("lessor.actors.embedded.reserve_base_port", lambda: nullcontext(offers.pop(0)))
     with socket.create_server((HOST, port + 4)), Embedded() as node:
         assert lock_once(node.endpoints) == 1
     assert offers == []

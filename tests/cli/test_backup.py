@@ -22,9 +22,9 @@ from lessor.core.state.machine import StateMachine
 from lessor.storage.directory import DataDirectory
 from lessor.storage.failures import StorageFailed
 from lessor.testing import Cluster
-from lessor.transport.ports import free_base_port
 
 from ..support.keyed import keyed
+from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, Run
 
@@ -79,7 +79,7 @@ def test_a_restored_cluster_grants_nothing_until_the_longest_lease_is_over(
 
 
 def test_three_nodes_start_from_a_backup_of_another_cluster(backup: Path, run: Run, tmp_path: Path) -> None:
-    endpoints = {node: f"tcp://127.0.0.1:{free_base_port()}" for node in (1, 2, 3)}
+    endpoints = free_endpoints(3)
     cluster = ",".join(f"{node}={endpoint}" for node, endpoint in endpoints.items())
     result = run("restore", str(backup), "--cluster", cluster, "--into", str(tmp_path), "--longest-lease", "0")
     assert result.code == exit_codes.OK, result.err

@@ -8,6 +8,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +24,7 @@ from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.wire.messages import Accept
 from lessor.testing import Cluster, ClusterFailed
 from lessor.testing.nodes import ProcessNode, ThreadNode
-from lessor.transport.ports import free_base_port
+from lessor.transport.ports import reserve_base_port
 
 from ..support.processes import process_state
 from ..support.waiting import until
@@ -455,10 +456,11 @@ def test_a_failing_test_leaves_no_thread_file_or_directory() -> None:
 @pytest.mark.usefixtures("nothing_left")
 @pytest.mark.parametrize("processes", [False, True])
 def test_a_node_whose_port_was_taken_moves_to_another(monkeypatch: pytest.MonkeyPatch, *, processes: bool) -> None:
-    with socket.create_server(("127.0.0.1", free_base_port())) as taken:
-        ports = [taken.getsockname()[1]]
+    with reserve_base_port() as taken, socket.create_server(("127.0.0.1", taken)):
+        ports = [taken]
         monkeypatch.setattr(
-            "lessor.testing.cluster.free_base_port", lambda _: ports.pop() if ports else free_base_port()
+            "lessor.testing.cluster.reserve_base_port",
+            lambda _: nullcontext(ports.pop()) if ports else reserve_base_port(),
         )
         with Cluster(1, processes=processes) as cluster:
             assert (ports, cluster.wait_for_leader()) == ([], 1)

@@ -5,17 +5,27 @@ import socket
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
+from functools import partial
 from itertools import pairwise
 from pathlib import Path
 
 import pytest
 
+import lessor
+from lessor.actors.node import Node
 from lessor.core import limits
+from lessor.testing import Cluster
+from lessor.testing.network import ProxyPort
 from lessor.transport import ports
-from lessor.transport.ports import AddressInUse, ReservedPorts, free_base_port, get_ephemeral_range
+from lessor.transport.ports import AddressInUse, ReservedPorts, get_ephemeral_range, reserve_base_port
 
 HOST = "127.0.0.1"
+
+
+def free_base_port() -> int:
+    with reserve_base_port() as base:
+        return base
 
 
 def test_offered_ports_do_not_overlap_and_avoid_the_ephemeral_range() -> None:
@@ -107,3 +117,52 @@ def test_ports_are_found_even_if_the_kernels_range_is_unknown_or_covers_all(
     range_file.write_text("1024\t65535\n")
     with closing(ReservedPorts(2)) as reserved:
         assert len(reserved.bases) == 2
+
+
+def test_a_base_is_not_offered_if_its_previous_owner_binds_it_at_the_last_moment(
+    base: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    reserve = ports._reserve
+    with ExitStack() as stack:
+
+        def bind_then_reserve(port: int) -> socket.socket | None:
+            stack.enter_context(socket.create_server((HOST, port)))
+            return reserve(port)
+
+        monkeypatch.setattr(ports, "_reserve", bind_then_reserve)
+        with pytest.raises(AddressInUse):
+            ReservedPorts(1)
+    monkeypatch.setattr(ports, "_reserve", reserve)
+    assert free_base_port() == base, "the rejected base must not stay reserved"
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="port reservations need Linux")
+@pytest.mark.parametrize(
+    ("start", "binder", "method"),
+    [
+        (lessor.embedded, Node, "_bind"),
+        (partial(Cluster, 1), Node, "_bind"),
+        (partial(Cluster, 1), ProxyPort, "__init__"),
+    ],
+    ids=["embedded", "cluster", "proxy"],
+)
+def test_ports_stay_reserved_until_they_are_bound(start, binder, method, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise another process could reserve them in between, and then fail to bind them."""
+    reserve, bind = ports._reserve, getattr(binder, method)
+    reservations: list[socket.socket] = []
+    was_reserved: list[bool] = []
+
+    def spy_reserve(port: int) -> socket.socket | None:
+        if (reservation := reserve(port)) is not None:
+            reservations.append(reservation)
+        return reservation
+
+    def spy_bind(*arguments):
+        was_reserved.append(reservations[-1].fileno() >= 0)
+        return bind(*arguments)
+
+    monkeypatch.setattr(ports, "_reserve", spy_reserve)
+    monkeypatch.setattr(binder, method, spy_bind)
+    with start():
+        assert set(was_reserved) == {True}
+        assert {reservation.fileno() for reservation in reservations} == {-1}, "they are released once bound"
