@@ -36,6 +36,13 @@ class ReservedPorts:
         """Reserve `count` base ports, each with the consecutive ports that a node needs, or raise `AddressInUse`."""
         self.bases: list[int] = []
         self._reservations: list[socket.socket] = []
+        try:
+            self._reserve_bases(count, host)
+        except BaseException:
+            self.close()
+            raise
+
+    def _reserve_bases(self, count: int, host: str) -> None:
         step = limits.PORTS_PER_NODE
         low, high = get_ephemeral_range()
         all_bases = range(LOWEST_PORT, PORT_MAX - step, step)
@@ -54,7 +61,6 @@ class ReservedPorts:
             else:
                 self._reservations.pop().close()
         if len(self.bases) < count:
-            self.close()
             raise AddressInUse(f"cannot find {count} x {step} consecutive free ports on {host}")
         self.bases.sort()
 
@@ -128,14 +134,12 @@ def _reserve(base: int) -> socket.socket | None:
     An abstract socket name is unique within the network namespace, just like a port, and is released when its process
     exits (see unix(7)). On systems without abstract sockets, only the random order guards against collisions.
     """
-    reservation: socket.socket | None = None
+    if sys.platform != "linux":
+        return socket.socket()
+    reservation = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
     try:
-        if sys.platform != "linux":
-            return socket.socket()
-        reservation = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
         reservation.bind(RESERVATION.format(base))
-    except OSError:  # the name is taken, or the process is out of descriptors
-        if reservation is not None:
-            reservation.close()
+    except OSError:  # the name is taken
+        reservation.close()
         return None
     return reservation

@@ -1,5 +1,6 @@
 """Finding free ports quickly, without overlap, and outside the kernel's ephemeral range."""
 
+import errno
 import os
 import socket
 import subprocess
@@ -166,3 +167,23 @@ def test_ports_stay_reserved_until_they_are_bound(start, binder, method, monkeyp
     with start():
         assert set(was_reserved) == {True}
         assert {reservation.fileno() for reservation in reservations} == {-1}, "they are released once bound"
+
+
+@pytest.mark.parametrize("free_descriptors", [0, 1])
+def test_a_descriptor_shortage_is_reported_as_such_and_leaves_nothing_reserved(
+    base: int, free_descriptors: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    opened: list[socket.socket] = []
+    real_socket = socket.socket
+
+    def open_socket(*arguments):
+        if len(opened) == free_descriptors:
+            raise OSError(errno.EMFILE, "Too many open files")
+        opened.append(real_socket(*arguments))
+        return opened[-1]
+
+    with monkeypatch.context() as patch:
+        patch.setattr(socket, "socket", open_socket)
+        with pytest.raises(OSError, match="Too many open files"):
+            ReservedPorts(1)
+    assert free_base_port() == base
