@@ -205,7 +205,7 @@ class Parser(argparse.ArgumentParser):
     def assign_extra_args(self, args: argparse.Namespace, unknown: list[str]) -> None:
         """Assign the positional arguments that argparse did not consume because they follow an option."""
         if any(text.startswith("-") for text in unknown):
-            self._reject_argument(next(text for text in unknown if text.startswith("-")))
+            self._reject_option(next(text for text in unknown if text.startswith("-")))
         for text in unknown:
             missing = self._missing_positionals(args)
             if self._multiple_names:
@@ -213,7 +213,8 @@ class Parser(argparse.ArgumentParser):
             elif missing:
                 setattr(args, missing[0][0], text)
             else:
-                self._reject_argument(text)
+                unset = [f"--{option.name}" for option in self._options if getattr(args, option.action.dest) is _UNSET]
+                self.error(f"unknown argument {text}{suggest_number_option(self.prog, text, unset)}")
 
     def assign_trailing_args(self, args: argparse.Namespace, rest: list[str] | None) -> list[str] | None:
         """Assign the names that follow the first `--`, and return the command to run, if any."""
@@ -246,16 +247,12 @@ class Parser(argparse.ArgumentParser):
     def _missing_positionals(self, args: argparse.Namespace) -> list[tuple[str, str]]:
         return [(dest, metavar) for dest, metavar in self._positional_args if getattr(args, dest) in (None, [])]
 
-    def _reject_argument(self, unknown: str) -> NoReturn:
-        """Report an unknown argument, with a suggestion if it looks like an option, its value or a dashed name."""
-        hint = suggest_number_option(self.prog, unknown)
-        if unknown.startswith("-"):
-            flags = [
-                flag for action in self._actions if action.help != argparse.SUPPRESS for flag in action.option_strings
-            ]
-            hint = suggest_option(unknown.partition("=")[0], flags)
-            if not hint and self._positional_args:
-                hint = f"; put names starting with a dash after --: {self._dashed_name_usage}"
+    def _reject_option(self, unknown: str) -> NoReturn:
+        """Report an unknown option, and suggest a similar one or how to pass a name that starts with a dash."""
+        flags = [flag for action in self._actions if action.help != argparse.SUPPRESS for flag in action.option_strings]
+        hint = suggest_option(unknown.partition("=")[0], flags)
+        if not hint and self._positional_args:
+            hint = f"; put names starting with a dash after --: {self._dashed_name_usage}"
         self.error(f"unknown argument {unknown}{hint}")
 
     def reject_leading_option(self, arguments: Sequence[str]) -> None:

@@ -1,6 +1,6 @@
 """Suggests corrections for mistyped commands and options."""
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Final
 
 COMMAND_EQUIVALENTS: Final = {
@@ -71,10 +71,10 @@ def suggest_command(prog: str, word: str, candidates: Iterable[str], groups: Ite
     return did_you_mean(word, candidates, f"{prog} ")
 
 
-def suggest_number_option(prog: str, word: str) -> str:
-    """Return a suggestion for a number that lacks its option, or "" if there is none."""
-    option = NUMBER_OPTIONS.get(prog)
-    return f"; did you mean `{option} {word}`?" if option and word.isdecimal() else ""
+def suggest_number_option(prog: str, word: str, unset: Container[str]) -> str:
+    """Return a suggestion for a number that lacks its option, or "" if that option is not among the `unset` ones."""
+    option = NUMBER_OPTIONS.get(prog, "")
+    return f"; did you mean `{option} {word}`?" if option in unset and word.isdecimal() else ""
 
 
 def suggest_option(word: str, candidates: Iterable[str]) -> str:

@@ -32,6 +32,7 @@ SHORT = ("--request-timeout", "200ms")
         ("create namespace x", "did you mean `lessor namespace create` or `lessor semaphore create`?"),
         ("transfer", "unknown command 'transfer'; did you mean `lessor leader transfer`?"),
         ("leader transfer 2", "unknown argument 2; did you mean `--to 2`?"),
+        ("leader transfer 2 --to 3", "unknown argument 2\n"),
         ("semaphore create workers 4", "unknown argument 4; did you mean `--limit 4`?"),
         ("semaphore resize workers many", "unknown argument many\n"),
         ("init 3", "unknown argument 3\n"),
