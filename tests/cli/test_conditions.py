@@ -103,6 +103,20 @@ def test_nodes_that_wait_for_init(deployment: Deployment) -> None:
     assert "`lessor init`" in deployment.command("ls", "--request-timeout", "0.5").err
 
 
+def test_a_client_without_a_leader_leaves_recovery_advice_to_doctor(deployment: Deployment) -> None:
+    deployment.start(1)
+
+    def leaderless_error() -> str:
+        client = lessor.connect(deployment.endpoints, request_timeout=1.5)
+        with client, pytest.raises(lessor.Unavailable) as raised:
+            client.try_acquire("x")
+        return str(raised.value) if "no leader" in str(raised.value) else ""
+
+    message = until(leaderless_error, "the node to report that it has no leader")
+    assert "`lessor doctor`" in message
+    assert "backup" not in message
+
+
 @pytest.mark.deep
 def test_replacement_waiting_for_admission(deployment: Deployment) -> None:
     deployment.bootstrap()
