@@ -65,8 +65,11 @@ def explain_error(error: Exception, endpoints: Sequence[str] = (), *, read_only:
     return f"{text}; {hint}" if hint else text
 
 
-def diagnose_outage(endpoints: Sequence[str]) -> str:
-    """Query the nodes for their status and explain why the service is unavailable. Return "" if it is available."""
+def diagnose_outage(endpoints: Sequence[str], *, suggest_recovery: bool = True) -> str:
+    """Query the nodes for their status and explain why the service is unavailable. Return "" if it is available.
+
+    Progress messages turn off `suggest_recovery`, because a routine restart also loses the majority for a moment.
+    """
     try:
         cluster = query_status(endpoints, STATUS_TIMEOUT_S)
     except NoDescriptors as error:
@@ -77,7 +80,8 @@ def diagnose_outage(endpoints: Sequence[str]) -> str:
         outage = find_outage(cluster.conditions, leader=0)
         if outage is not None and outage.name not in (ConditionKind.NO_MAJORITY, ConditionKind.NO_LEADER):
             return printable(str(outage))
-        advice = f". {RECOVERY_HINT}" if outage is not None and outage.name == ConditionKind.NO_MAJORITY else ""
+        lacks_majority = outage is not None and outage.name == ConditionKind.NO_MAJORITY
+        advice = f". {RECOVERY_HINT}" if suggest_recovery and lacks_majority else ""
         down = [node.endpoint for node in cluster.nodes if node.response is None]
         detail = f", and {', '.join(down)} {'is' if len(down) == 1 else 'are'} not responding" if down else ""
         return f"no leader is known{detail} (is a majority of the nodes running?){advice}"

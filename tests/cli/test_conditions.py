@@ -30,7 +30,7 @@ from lessor.storage.journal import Journal
 
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
-from .commands import Run, finish, lessor_process
+from .commands import Run, finish, lessor_process, read_until
 
 pytestmark = pytest.mark.system
 
@@ -115,6 +115,16 @@ def test_a_client_without_a_leader_leaves_recovery_advice_to_doctor(deployment: 
     message = until(leaderless_error, "the node to report that it has no leader")
     assert "`lessor doctor`" in message
     assert "backup" not in message
+
+
+def test_lock_gives_no_recovery_advice_while_it_is_still_trying(deployment: Deployment) -> None:
+    deployment.start(1)
+    deployment.expect_condition(1, "no_majority", "`lessor backup FILE --from-data DIR`", ready=False)
+    process = lessor_process("lock", "x", "--endpoints", deployment.addresses[1], "--", "true")
+    progress = read_until(process, "still trying")
+    deployment.start(2, 3)
+    assert finish(process).code == exit_codes.OK
+    assert "backup" not in progress
 
 
 @pytest.mark.deep

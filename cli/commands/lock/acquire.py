@@ -133,7 +133,7 @@ def _report_progress(acquisition: Acquisition, options: argparse.Namespace) -> N
 
 
 def _diagnose_wait(options: argparse.Namespace) -> str:
-    outage = diagnose_outage(options.endpoints)
+    outage = diagnose_outage(options.endpoints, suggest_recovery=False)
     if outage:
         return f"{outage}; still trying"
     try:
