@@ -159,6 +159,8 @@ def run(options: argparse.Namespace) -> int:
         else ""
     )
     print(f"{delay}tokens start above {state.header.last_token}")
+    clients = "" if options.longest_lease else ", and stop all of its clients"
+    print(f"before you start these nodes, shut down every node of the old cluster permanently{clients}")
     return exit_codes.OK
 
 

@@ -1,4 +1,4 @@
-"""Messages of `lessor lock` while names are blocked after a restore, and of `lessor restore` on a full disk."""
+"""Messages of `lessor restore`, and of `lessor lock` while names are blocked after a restore."""
 
 import errno
 import os
@@ -19,6 +19,14 @@ def restore(service: str, endpoint: str, run: Run, tmp_path: Path) -> list[str]:
     backup = str(tmp_path / "backup")
     assert run("backup", backup, "--endpoints", service).code == exit_codes.OK
     return ["restore", backup, "--cluster", f"1={endpoint}", "--into", str(tmp_path), "--longest-lease", "1h"]
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("longest_lease", ["1h", "0"])
+def test_restore_ends_with_what_must_be_stopped_first(restore: list[str], run: Run, longest_lease: str) -> None:
+    reminder = run(*restore[:-1], longest_lease).out.splitlines()[-1]
+    assert "shut down every node of the old cluster permanently" in reminder
+    assert ("all of its clients" in reminder) == (longest_lease == "0")
 
 
 @pytest.mark.system
