@@ -253,7 +253,8 @@ def _diagnose_non_member(status: StatusResponse, newest: StatusResponse) -> Cond
 
 def _admission_condition(node: int, command: str) -> Condition:
     cause = f"node {node} is waiting for `{command}`: its directory is new, so it has no vote"
-    return ConditionKind.WAITING_FOR_ADMISSION.create(node, cause, "run that command")
+    remedy = "if it has the wrong --data, correct that; otherwise run that command, which needs a majority"
+    return ConditionKind.WAITING_FOR_ADMISSION.create(node, cause, remedy)
 
 
 def _check_availability(

@@ -95,6 +95,14 @@ def test_a_lost_majority_comes_with_a_recovery_hint() -> None:
     assert "`lessor backup FILE --from-data DIR`" in alone.conditions[0].remedy
 
 
+def test_a_wrong_data_directory_is_suggested_before_replacing_a_node() -> None:
+    responses = {"tcp://h1:1": status(leader=0, unheard=(2, 3)), "tcp://h2:1": status(2, **EMPTY)}
+    waiting = diagnose_cluster(responses)[0]
+    assert waiting.name == "waiting_for_admission"
+    assert waiting.remedy.startswith("if it has the wrong --data")
+    assert "needs a majority" in waiting.remedy
+
+
 def test_hung_or_non_voting_nodes_do_not_count_as_spares() -> None:
     assert cluster_conditions(status(1), status(2), status(3, vitals=HUNG)) == [
         ("role_unresponsive", 3),
