@@ -53,8 +53,8 @@ def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
         cause = "connection refused or host unreachable"
         remedy = f"start the node, open port {parse(endpoint)[1]} to this machine, or correct the endpoint"
     elif node.error.startswith("no response"):
-        cause = f"{node.error}, so either the node is hung or a firewall is dropping packets"
-        remedy = f"check the node's log, or open port {parse(endpoint)[1]} to this machine"
+        cause = f"{node.error}, so the node is hung, a firewall is dropping packets, or this is not a client port"
+        remedy = f"check the node's log, open port {parse(endpoint)[1]} to this machine, or correct the endpoint"
     else:
         cause, remedy = node.error, "correct the endpoint: another program is listening there"
     symptom = f"node {node_id} is not responding at {endpoint}" if node_id else f"{endpoint} is not responding"

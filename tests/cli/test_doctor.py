@@ -99,6 +99,13 @@ def test_a_node_that_is_down_leaves_no_spare_node() -> None:
     assert "only 2 of 3 nodes are running" in spare.text
 
 
+def test_a_silent_endpoint_may_be_the_wrong_port() -> None:
+    result = probe(status(1, unseen=[3], closed=[3]), status(2, unseen=[3]), "no response in 2 s")
+    silent, _ = problems(result)
+    assert "not a client port" in silent.text
+    assert "correct the endpoint" in silent.remedy
+
+
 def test_a_node_that_only_this_machine_cannot_reach_is_not_down() -> None:
     finding = expect_problem(
         probe(status(1), status(2), "no response in 2 s"), FAULT, "endpoints", "nodes 1 and 2 recently heard from it"
