@@ -6,7 +6,6 @@ from typing import Any
 
 from ...client.status import ClusterStatus, NodeStatus, query_status
 from ...core.diagnostics.conditions import ConditionKind, find_condition, find_outage
-from ...core.diagnostics.diagnosis import RECOVERY_HINT
 from ...core.endpoints import DEFAULT_ENDPOINTS
 from ...core.wire import versions
 from ...core.wire.requests import StatusResponse
@@ -191,4 +190,4 @@ def explain_unhealthy(cluster: ClusterStatus) -> str:
         is_unconfigured = not cluster.responses and [node.endpoint for node in cluster.nodes] == [DEFAULT_ENDPOINTS]
         return printable(f"{outage}, or {DEV_HINT}" if is_unconfigured else str(outage))
     responded = f"only {len(cluster.responses)} of {len(cluster.nodes)} endpoints responded"
-    return f"{responded}; a majority is required. {RECOVERY_HINT}"
+    return f"{responded}; a majority is required. Check --endpoints, or run `lessor doctor`"

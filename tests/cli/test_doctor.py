@@ -11,10 +11,11 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
+from lessor.cli.commands.status import explain_unhealthy
 from lessor.client.doctor import consensus
 from lessor.client.doctor.findings import run_checks
 from lessor.client.doctor.model import GOOD, Finding, ProbeResult
-from lessor.client.status import UNREACHABLE_ERROR, NodeStatus, query_status
+from lessor.client.status import UNREACHABLE_ERROR, ClusterStatus, NodeStatus, query_status
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.diagnostics.conditions import FAULT, WARNING
@@ -104,6 +105,14 @@ def test_a_silent_endpoint_may_be_the_wrong_port() -> None:
     silent, _ = problems(result)
     assert "not a client port" in silent.text
     assert "correct the endpoint" in silent.remedy
+
+
+def test_status_refers_to_doctor_if_only_this_machine_cannot_reach_a_majority() -> None:
+    cluster = ClusterStatus(probe(status(1), UNREACHABLE_ERROR, UNREACHABLE_ERROR).nodes)
+    assert cluster.leader
+    message = explain_unhealthy(cluster)
+    assert "`lessor doctor`" in message
+    assert "backup" not in message
 
 
 def test_a_node_that_only_this_machine_cannot_reach_is_not_down() -> None:
