@@ -364,8 +364,8 @@ def _take_lock(path: Path, node: int) -> int:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise DirectoryInUse(
-                f"{path.parent} is in use by process {read_lock_holder(fd)}; is node {node} already running? "
-                "Each node needs its own --data"
+                f"{path.parent} is in use by process {read_lock_holder(fd)}; is node {node} or its backup "
+                "running? Each node needs its own --data"
             ) from None
         os.ftruncate(fd, 0)
         os.write(fd, f"{os.getpid()}\n".encode())
