@@ -121,7 +121,7 @@ def test_lock_gives_no_recovery_advice_while_it_is_still_trying(deployment: Depl
     deployment.start(1)
     deployment.expect_condition(1, "no_majority", "`lessor backup FILE --from-data DIR`", ready=False)
     process = lessor_process("lock", "x", "--endpoints", deployment.addresses[1], "--", "true")
-    progress = read_until(process, "still trying")
+    progress = read_until(process, "no leader is known")
     deployment.start(2, 3)
     assert finish(process).code == exit_codes.OK
     assert "backup" not in progress
