@@ -140,7 +140,7 @@ def test_invalid_arguments_are_refused_before_anything_is_created(
 
 def test_startup_errors_name_arguments_rather_than_flags(members: Members) -> None:
     node = members.start(1, http_port=0)
-    with pytest.raises(lessor.DirectoryInUse, match=rf"process {os.getpid()};.* different data=\. Under a server"):
+    with pytest.raises(lessor.DirectoryInUse, match=rf"process {os.getpid()};.* its own data=\. Under a server"):
         members.start(1)
     with pytest.raises(lessor.AddressInUse, match="choose another http_port= or http_host="):
         members.start(2, http_port=int(node.http_url.rpartition(":")[2]))
