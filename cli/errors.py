@@ -68,7 +68,8 @@ def explain_error(error: Exception, endpoints: Sequence[str] = (), *, read_only:
 def diagnose_outage(endpoints: Sequence[str], *, suggest_recovery: bool = True) -> str:
     """Query the nodes for their status and explain why the service is unavailable. Return "" if it is available.
 
-    Progress messages turn off `suggest_recovery`, because a routine restart also loses the majority for a moment.
+    `suggest_recovery` adds disaster recovery advice if there is no majority. Turn it off in progress messages, because
+    a routine restart also loses the majority for a moment.
     """
     try:
         cluster = query_status(endpoints, STATUS_TIMEOUT_S)

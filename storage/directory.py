@@ -96,7 +96,7 @@ class DataDirectory:
             if not self._node_db.exists():
                 self.check_for_misplaced_files()
             _create_directory(self.path)
-            self._lock_fd = _take_lock(self.path / "lock", identity.node)
+            self._lock_fd = _take_lock(self.path / "lock")
         except OSError as error:
             raise translate_os_error(error, self.path) from error
         _open_directories.add(self)
@@ -352,7 +352,7 @@ def read_lock_holder(fd: int) -> str:
     return os.read(fd, 32).decode("ascii", "replace").strip() or "unknown"
 
 
-def _take_lock(path: Path, node: int) -> int:
+def _take_lock(path: Path) -> int:
     """Lock the file and return its descriptor. Closing the descriptor releases the lock.
 
     `flock` locks belong to the open file description. Unlike `fcntl` locks, they conflict even if the same process
@@ -364,7 +364,7 @@ def _take_lock(path: Path, node: int) -> int:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise DirectoryInUse(
-                f"{path.parent} is in use by process {read_lock_holder(fd)}; is node {node} or its backup "
+                f"{path.parent} is in use by process {read_lock_holder(fd)}; is a node or a backup already "
                 "running? Each node needs its own --data"
             ) from None
         os.ftruncate(fd, 0)

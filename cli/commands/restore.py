@@ -132,6 +132,8 @@ def run(options: argparse.Namespace) -> int:
         print_error("restore", f"cannot use {error.filename or options.into}: {error.strerror}; nothing was restored")
         return exit_codes.FAILED
     keys = [to_key_rule(state.access.key_info(name)) for name in sorted(state.access.rules)]
+    clients = "" if options.longest_lease else ", and stop all of its clients"
+    print_error("restore", f"before starting the new nodes, shut down the old cluster permanently{clients}")
     if options.json:
         print_json(
             {
@@ -159,8 +161,6 @@ def run(options: argparse.Namespace) -> int:
         else ""
     )
     print(f"{delay}tokens start above {state.header.last_token}")
-    clients = "" if options.longest_lease else ", and stop all of its clients"
-    print(f"before you start these nodes, shut down every node of the old cluster permanently{clients}")
     return exit_codes.OK
 
 

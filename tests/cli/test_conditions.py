@@ -127,6 +127,14 @@ def test_lock_gives_no_recovery_advice_while_it_is_still_trying(deployment: Depl
     assert "backup" not in progress
 
 
+def test_backup_gives_recovery_advice_once(deployment: Deployment, tmp_path: Path) -> None:
+    deployment.start(1)
+    deployment.expect_condition(1, "no_majority", "`lessor backup FILE --from-data DIR`", ready=False)
+    result = deployment.command("backup", str(tmp_path / "backup"), "--request-timeout", "0.5")
+    assert result.code == exit_codes.UNAVAILABLE
+    assert result.err.count("--from-data") == 1
+
+
 @pytest.mark.deep
 def test_replacement_waiting_for_admission(deployment: Deployment) -> None:
     deployment.bootstrap()

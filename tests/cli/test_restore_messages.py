@@ -22,11 +22,14 @@ def restore(service: str, endpoint: str, run: Run, tmp_path: Path) -> list[str]:
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("longest_lease", ["1h", "0"])
-def test_restore_ends_with_what_must_be_stopped_first(restore: list[str], run: Run, longest_lease: str) -> None:
-    reminder = run(*restore[:-1], longest_lease).out.splitlines()[-1]
-    assert "shut down every node of the old cluster permanently" in reminder
-    assert ("all of its clients" in reminder) == (longest_lease == "0")
+@pytest.mark.parametrize("flags", [(), ("--json",)], ids=["text", "json"])
+@pytest.mark.parametrize(("longest_lease", "clients"), [("1h", ""), ("0", ", and stop all of its clients")])
+def test_restore_warns_what_must_be_stopped_first(
+    restore: list[str], run: Run, flags: tuple[str, ...], longest_lease: str, clients: str
+) -> None:
+    result = run(*restore[:-1], longest_lease, *flags)
+    warning = f"before starting the new nodes, shut down the old cluster permanently{clients}"
+    assert (result.code, result.err) == (exit_codes.OK, f"lessor restore: {warning}\n")
 
 
 @pytest.mark.system

@@ -119,7 +119,7 @@ def test_the_error_for_a_second_process_names_the_one_that_uses_the_directory(tm
     assert process.stdout is not None
     assert process.stdout.readline() == "open\n"
     with pytest.raises(
-        ForeignDatabase, match=f"data is in use by process {process.pid}; is node 1 or its backup running"
+        ForeignDatabase, match=f"data is in use by process {process.pid}; is a node or a backup already running"
     ):
         DataDirectory(tmp_path / "data", ALICE)
     finish(process)

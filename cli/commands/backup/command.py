@@ -87,11 +87,10 @@ def run(options: argparse.Namespace) -> int:
             is_stream = destination.directory is None
             header = back_up(options, destination)
     except Unavailable as error:
-        reason = "" if isinstance(error, KeyRefused) else diagnose_outage(options.endpoints)
+        reason = "" if isinstance(error, KeyRefused) else diagnose_outage(options.endpoints, suggest_recovery=False)
         if not reason:
             raise
-        hint = "" if RECOVERY_HINT in reason else f". {RECOVERY_HINT}"
-        print_error("backup", f"the service is unavailable: {reason}{hint}")
+        print_error("backup", f"the service is unavailable: {reason}. {RECOVERY_HINT}")
         return exit_codes.UNAVAILABLE
     except OSError as error:
         if isinstance(error, LessorError):
