@@ -127,10 +127,17 @@ def test_lock_gives_no_recovery_advice_while_it_is_still_trying(deployment: Depl
     assert "backup" not in progress
 
 
-def test_backup_gives_recovery_advice_once(deployment: Deployment, tmp_path: Path) -> None:
+@pytest.mark.parametrize("command", ["ls", "backup"])
+def test_a_failed_command_gives_recovery_advice_once(deployment: Deployment, tmp_path: Path, command: str) -> None:
     deployment.start(1)
     deployment.expect_condition(1, "no_majority", "`lessor backup FILE --from-data DIR`", ready=False)
-    result = deployment.command("backup", str(tmp_path / "backup"), "--request-timeout", "0.5")
+    arguments = [str(tmp_path / "backup")] if command == "backup" else []
+
+    def leaderless_result() -> Any:
+        result = deployment.command(command, *arguments, "--request-timeout", "0.5")
+        return result if "no leader is known" in result.err else None  # a stalled node looks like one that is down
+
+    result = until(leaderless_result, "the node to report that it has no leader")
     assert result.code == exit_codes.UNAVAILABLE
     assert result.err.count("--from-data") == 1
 
