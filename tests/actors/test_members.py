@@ -115,10 +115,10 @@ def test_a_node_joins_and_another_leaves(nodes: Callable[[int], Nodes]) -> None:
         with Node(
             NodeConfig(4, cluster.endpoints | {4: endpoint}, cluster.root / "node4", joins=True)
         ).start() as new_node:
+            cluster.endpoints[4], cluster.running[4] = endpoint, new_node  # it may be elected as soon as it is added
             incarnation = fetch_status(endpoint).joined_as
             assert change(cluster, ChangeKind.ADD, 4, endpoint, incarnation)
             until(lambda: fetch_status(endpoint).epoch == 1, "the new node knows that it is a member")
-            cluster.endpoints[4], cluster.running[4] = endpoint, new_node  # it may be elected, too
             ballot = leading_ballot(cluster.endpoints.values())
             reason = request_change(
                 cluster, ChangeMember(1, ChangeKind.REMOVE, ballot.node, "", 0, newest_epoch(cluster))
