@@ -23,12 +23,15 @@ def initial_members(endpoints: Mapping[int, str], incarnations: Mapping[int, int
 
 
 def initial_state(request: BootstrapCluster) -> StateMachine:
-    """Return the initial state of a new cluster. It counts as slot 1, so the other nodes have to fetch it."""
+    """Return the initial state of a new cluster. It counts as slot 1, so the other nodes have to fetch it.
+
+    Its version is the first that could be bootstrapped, because some of those nodes may be running that release.
+    """
     return StateMachine(
         StateHeader(
             applied_upto=1,
             last_token=request.tokens_above,
-            version=versions.LATEST,
+            version=versions.INCARNATIONS,
             cluster=request.cluster,
             members=request.members,
         )

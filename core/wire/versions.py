@@ -5,7 +5,7 @@ that the leader proposes once all members have reported support for the version.
 release behaves like the old one. Rules check `header.version`; nothing else records which release wrote an entry.
 
 Version 1 (release 0.1.0) is the baseline. Each constant below names a feature and gives the version that introduced it.
-Versions 2 and 3 shipped in release 0.2.0, and version 4 in release 0.3.0. Two changes have no constant:
+Versions 2 and 3 shipped in release 0.2.0, version 4 in 0.3.0, and version 5 in 0.4.0. Two changes have no constant:
 
 - Version 2 gives the cluster an identity.
 - Version 3 allows a record that blocks all names for a while after a restore. An older node would grant them.
@@ -59,5 +59,5 @@ INSPECTION: Final = 4
 """The log may contain the queries in `inspection`. Nodes save recent holds and waits with the state and include them in
 snapshots."""
 
-LATEST: Final = 4
+LATEST: Final = 5
 """The newest version that this release supports."""

@@ -32,15 +32,16 @@ from lessor.core.wire.messages import (
 
 from ..support.leases import StateDriver
 
-RECORDED = Path(__file__).parent / "data" / "log-version-1.bin"
-"""Sixty random histories recorded by the first release: the entries, a digest of all outputs, and the snapshot."""
+RECORDED = Path(__file__).parent / "data"
+"""Random histories recorded by earlier releases: the entries, a digest of all outputs, and the snapshot."""
 
 TERM = Ballot(1, 1)
 
 
-def test_a_log_of_the_first_release_still_gives_the_same_state_and_answers() -> None:  # P1
-    histories = loads(zlib.decompress(RECORDED.read_bytes()))
-    assert len(histories) == 60
+@pytest.mark.parametrize(("version", "count"), [(1, 60), (4, 40)])
+def test_a_log_of_an_earlier_release_still_gives_the_same_state_and_responses(version: int, count: int) -> None:  # P1
+    histories = loads(zlib.decompress((RECORDED / f"log-version-{version}.bin").read_bytes()))
+    assert len(histories) == count
     for number, (entries, sent, snapshot) in enumerate(histories):
         state = StateMachine()
         reported = hashlib.sha256()
@@ -213,3 +214,10 @@ def test_the_upgrade_keeps_the_addresses_of_members_that_have_changed_before() -
     command = encode(Command(0, 0, 0, 0, Upgrade(4, 8, (Voter(1, "", 11), Voter(2, "", 99)))))
     state.apply(4, Batch(TERM, 5, (command,)))
     assert state.header.members == Members(1, (Voter(1, "tcp://a:1", 11), Voter(2, "tcp://b:1", 99, 1)))
+
+
+def test_a_later_upgrade_keeps_the_identity_and_the_recorded_members() -> None:
+    recorded = (Voter(1, "", 11), Voter(2, "", 22))
+    upgrades = [Upgrade(versions.INCARNATIONS, 7, recorded), Upgrade(versions.LATEST, 8, (Voter(1, "", 99),))]
+    header = applied(*[encode(Command(0, 0, 0, 0, operation)) for operation in upgrades]).header
+    assert (header.version, header.cluster, header.members) == (versions.LATEST, 7, Members(0, recorded))
