@@ -1,6 +1,7 @@
 """Resource specifications: read locks, write locks and semaphore units, each identified by a name or path."""
 
 from collections.abc import Iterable, Sequence
+from datetime import date
 from typing import Any, TypeGuard, TypeVar
 
 from ..core.errors import BadRequest
@@ -10,14 +11,14 @@ from .normalization import normalize
 
 T = TypeVar("T")
 
-Name = str | Sequence[str]
-"""A single name, or a path given as a sequence of segments."""
+Name = str | Sequence[str] | tuple[Any, ...]
+"""A single name, or a path given as a sequence of segments. In a tuple, these may also be integers, UUIDs or dates."""
 
 ResourceSpec = Name | Resource | Iterable[Resource]
 """A name or path to lock exclusively, or one or more resources from `read`, `write` and `units`."""
 
 
-def write(*path: str) -> Resource:
+def write(*path: Any) -> Resource:
     """Request exclusive access to a path and everything below it.
 
     >>> write("users", "42").path
@@ -26,7 +27,7 @@ def write(*path: str) -> Resource:
     return Resource(to_path(path), Mode.WRITE)
 
 
-def read(*path: str) -> Resource:
+def read(*path: Any) -> Resource:
     """Request shared access to a path and everything below it.
 
     >>> read("users").mode.name
@@ -61,10 +62,23 @@ def to_path(name: object) -> tuple[str, ...]:
         return (normalize(name),)
     if not isinstance(name, Sequence) or isinstance(name, bytes):
         raise BadRequest(f"a name must be a string, got {type(name).__name__}; use a tuple of strings for a path")
-    for segment in name:
-        if not isinstance(segment, str):
-            raise BadRequest(f"each path segment must be a string, got {type(segment).__name__}")
-    return normalize(tuple(name))
+    # Only a tuple may hold IDs. A list or a range of them is more likely to be meant as several names.
+    return tuple([_to_segment(segment, allow_ids=isinstance(name, tuple)) for segment in name])
+
+
+def _to_segment(segment: object, *, allow_ids: bool) -> str:
+    """Convert only the types that have one spelling, so that all programs take the same lock for the same value."""
+    if isinstance(segment, str):
+        return normalize(segment)
+    if not allow_ids:
+        raise BadRequest(f"each path segment must be a string, got {type(segment).__name__}")
+    from uuid import UUID  # noqa: PLC0415 - slow to import
+
+    if isinstance(segment, int) and not isinstance(segment, bool):
+        return str(normalize(segment))
+    if isinstance(segment, UUID) or type(segment) is date:
+        return str(segment)
+    raise BadRequest(f"each path segment must be a string, an integer, a UUID or a date, got {type(segment).__name__}")
 
 
 def to_resources(spec: object) -> tuple[Resource, ...]:
@@ -82,7 +96,7 @@ def to_resources(spec: object) -> tuple[Resource, ...]:
             return normalize(tuple(items))
         if any(isinstance(item, Resource) for item in items):
             raise BadRequest("cannot mix bare names with read(), write() or units(); wrap each name in one of them")
-        path = to_path(items)
+        path = to_path(tuple(items) if isinstance(spec, tuple) else items)
         if not isinstance(spec, tuple):  # ambiguous: either a path or several names
             raise BadRequest("a path must be a tuple of strings; use `lock_all` to lock multiple names")
         return (Resource(path, Mode.WRITE),)

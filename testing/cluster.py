@@ -179,7 +179,9 @@ class Cluster:
             ValueError: the lease has no session because it is detached or has ended.
             Unavailable: clients cannot reach a leader.
         """
-        with connect(self.endpoints, request_timeout=TIMEOUT_S, description="lessor.testing", key=self.key) as client:
+        with connect(
+            self.endpoints, "default", request_timeout=TIMEOUT_S, description="lessor.testing", key=self.key
+        ) as client:
             views = client.leases(all_namespaces=True)
             if not isinstance(session, int):
                 token = session.token

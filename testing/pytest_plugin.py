@@ -1,6 +1,7 @@
 """The test kit's pytest fixtures, which pytest discovers through an entry point."""
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 import pytest
@@ -23,7 +24,10 @@ def lessor_cluster(request: pytest.FixtureRequest) -> "Iterator[Cluster]":
     from . import Cluster  # noqa: PLC0415 - loaded only by tests that use it
 
     marker = request.node.get_closest_marker("lessor")
-    with Cluster(*(marker.args if marker else ()), **(marker.kwargs if marker else {})) as cluster:
+    with (
+        Cluster(*(marker.args if marker else ()), **(marker.kwargs if marker else {})) as cluster,
+        _as_default(cluster),
+    ):
         yield cluster
 
 
@@ -32,5 +36,18 @@ def lessor_node() -> "Iterator[Cluster]":
     """A single-node cluster. It starts faster, and killing its node simulates a total outage."""
     from . import Cluster  # noqa: PLC0415 - loaded only by tests that use it
 
-    with Cluster(1) as cluster:
+    with Cluster(1) as cluster, _as_default(cluster):
         yield cluster
+
+
+@contextmanager
+def _as_default(cluster: "Cluster") -> Iterator[None]:
+    """Make `lessor.lock` and everything else that has no explicit client use the cluster."""
+    from ..client.shared.client_ref import drop_outdated_clients  # noqa: PLC0415 - loaded only by tests that use it
+    from ..client.shared.settings import use_test_cluster  # noqa: PLC0415 - see above
+
+    try:
+        with use_test_cluster(cluster.endpoints, cluster.key):
+            yield
+    finally:
+        drop_outdated_clients()

@@ -44,6 +44,7 @@ NAMES = {
     "__anext__": "__next__",
     "anext": "next",
     "asyncio": "threading",  # converted modules use only `asyncio.Event`
+    "AbstractAsyncContextManager": "AbstractContextManager",
     "AsyncConnection": "BlockingConnection",
     "AsyncExitStack": "ExitStack",
     "enter_async_context": "enter_context",

@@ -30,7 +30,7 @@ class ClientPool:
     """Opens clients on demand, replaces failed ones, and evicts the least recently used idle client when full."""
 
     def __init__(self, endpoints: str | Sequence[str] | None) -> None:
-        connect(endpoints)  # only validates the endpoints: a client opens no socket until its first request
+        connect(endpoints, "default")  # only validates the endpoints: no socket is opened until the first request
         if endpoints is None:
             endpoints = os.environ[ENDPOINTS_VARIABLE]
         self.endpoints = parse_list(endpoints if isinstance(endpoints, str) else ",".join(endpoints))

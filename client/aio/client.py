@@ -5,7 +5,7 @@ from typing import ParamSpec, TypeVar, Unpack
 
 from ..durations import Duration
 from ..resources import Name
-from ..shared.client import Options, check_option_names
+from ..shared.client import IMPLICIT_NAMESPACE, Options, check_option_names
 from ..shared.recipes import Skipped
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
@@ -72,7 +72,7 @@ class Client(LeaseClient):
 
     def singleton(
         self,
-        name: Name,
+        name: Name | Callable[..., Name],
         *,
         timeout: Duration | None = 0,
         min_hold: Duration = 0,
@@ -84,7 +84,7 @@ class Client(LeaseClient):
 
 
 def connect(
-    endpoints: str | Sequence[str] | None = None, namespace: str = "default", **options: Unpack[Options]
+    endpoints: str | Sequence[str] | None = None, namespace: str = IMPLICIT_NAMESPACE, **options: Unpack[Options]
 ) -> Client:
     """Return a client for the service at `endpoints`, which defaults to LESSOR_ENDPOINTS. See `Client` for options.
 

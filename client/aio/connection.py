@@ -10,6 +10,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ...core.wire.commands import Claim
+from ...transport import native
 from ..clock import now_ms
 from ..errors import ClientClosed, LessorError
 from ..sansio.protocol import Protocol
@@ -37,6 +38,7 @@ class AsyncConnection(BaseConnection):
         super().__init__(make_protocol=make_protocol, request_timeout_ms=request_timeout_ms)
         self._current_engine: LoopEngine | None = None
         self._callback_tasks: set[asyncio.Future[object]] = set()  # the loop holds only weak references to tasks
+        self._adoption_lock = native.allocate_rlock()
         self._close_task: asyncio.Future[None] | None = None
         self._finalizer: weakref.finalize[..., Any] | None = None
 
@@ -179,13 +181,24 @@ class AsyncConnection(BaseConnection):
             self._finalizer = finalize(self, partial(self._current_engine.retire, SHUTDOWN_TIMEOUT_MS))
             register_worker_finalizer()
         elif self._current_engine.loop is not running_loop():
-            raise ClientClosed("this client belongs to another event loop; create a new client in this one")
+            self._adopt(self._current_engine)
         return self._current_engine
+
+    def _adopt(self, engine: LoopEngine) -> None:
+        """Take the engine over from a closed event loop, such as that of a previous `asyncio.run`."""
+        with self._adoption_lock:  # loops in several threads may try at once
+            if engine.ended or not engine.loop.is_closed():
+                raise ClientClosed(
+                    "this client belongs to another event loop; create a new client in this one, or use lessor.aio.lock"
+                )
+            self._callback_tasks = set()
+            engine.move_to_running_loop()
 
     def _abandon_engine(self) -> None:
         retain_for_parent((self._engine, self.protocol, self._callback_tasks))
         self._current_engine = self._close_task = None
         self._callback_tasks = set()
+        self._adoption_lock = native.allocate_rlock()
         if self._finalizer is not None:
             self._finalizer.detach()
 

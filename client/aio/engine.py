@@ -58,6 +58,20 @@ class LoopEngine:
             self._turn_scheduled = True
             self.loop.call_soon(self._turn)
 
+    def move_to_running_loop(self) -> None:
+        """Continue in the current event loop, because the previous one has been closed.
+
+        To the protocol, the time in between is like a pause of the process: its session and leases may have ended.
+        """
+        self._readers.clear()
+        self.loop = running_loop()
+        self._readers = ReaderSet(self.loop, on_readable=self._on_readable)
+        self._timer, self._turn_scheduled = None, False
+        for descriptor in self._pump.descriptors:
+            self._watch(descriptor)
+        self._pump.signal(self._pump.descriptors)
+        self.wake()
+
     def end_session(self, timeout_ms: int, *, on_ended: Callable[[], object] = lambda: None) -> None:
         """Start ending the session. Idempotent. If the loop stops first, `retire` finishes the job."""
         if self._closing:

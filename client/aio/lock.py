@@ -2,10 +2,11 @@
 
 import functools
 import logging
+import weakref
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 from types import TracebackType
-from typing import NoReturn, ParamSpec, Protocol, TypeVar
+from typing import Any, ParamSpec, Protocol, TypeVar
 
 from ...core.wire.commands import FOREVER
 from ...core.wire.resources import Mode, Resource
@@ -14,9 +15,9 @@ from ..durations import Duration
 from ..errors import AcquireTimeout, BadRequest, ClientClosed, LockMisused, ServiceBusy, Unavailable
 from ..resources import format_resources
 from ..shared.acquire_options import AcquireOptions
+from ..shared.client_ref import ClientRef, PooledClient
 from ..shared.functions import check_decorated, ensure_finished
 from ..shared.lease import was_released
-from ..shared.process import pickling_error
 from ..shared.waiting import Wait
 from ..shared.with_statement import CallSite, WithStatement, current_statement, statement_aware
 from .connection import AsyncConnection
@@ -30,12 +31,23 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class AcquireFunction(Protocol):
-    """The client method through which a lock acquires its lease."""
+_entered: "weakref.WeakValueDictionary[tuple[int, tuple[Resource, ...]], Acquisition]" = weakref.WeakValueDictionary()
+"""The `async with` blocks on the default client, by task and name.
 
-    async def __call__(
+Each use of `lessor.lock` creates a new object, so the object's own acquisitions would not reveal a self-deadlock.
+"""
+
+
+class LockClient(PooledClient, Protocol):
+    """The members of a client that a lock uses."""
+
+    _connection: AsyncConnection
+
+    async def _acquire(
         self, options: AcquireOptions[Lease], *, on_acquired: Callable[[Lease], object], wait: Wait
     ) -> Lease: ...
+
+    async def _is_held(self, resources: Sequence[Resource]) -> bool: ...
 
 
 class Acquisition:
@@ -121,17 +133,13 @@ class Lock:
 
     def __init__(
         self,
-        connection: AsyncConnection,
+        client: ClientRef[LockClient],
         options: AcquireOptions[Lease],
         *,
-        acquire: AcquireFunction,
-        is_held: Callable[[Sequence[Resource]], Awaitable[bool]],
         wait_for_release: bool = True,
         cancel_on_loss: bool,  # asyncio only
     ) -> None:
-        self._connection = connection
-        self._acquire = acquire
-        self._is_held = is_held
+        self._client = client
         self._options = options
         self._wait_for_release = wait_for_release
         self._cancel_on_loss = cancel_on_loss  # asyncio only
@@ -141,8 +149,9 @@ class Lock:
     def __repr__(self) -> str:
         return f"<Lock {format_resources(self._options.resources)}>"
 
-    def __reduce__(self) -> NoReturn:
-        raise pickling_error(self, "connect in the other process and call client.lock(...) there")
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave the leases behind. Dask and Ray pickle a decorated function together with its lock."""
+        return vars(self) | {"_acquisitions": [], "_waits": []}
 
     def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
         """Decorate a function so that every call holds this lock.
@@ -158,14 +167,7 @@ class Lock:
         >>> run(example)
         1
         """
-        check_decorated(function, allow_async=True)
-
-        @functools.wraps(function)
-        async def wrapper(*args: P.args, **kwargs: P.kwargs) -> R:
-            async with self:
-                return ensure_finished(function, await function(*args, **kwargs))
-
-        return wrapper
+        return decorate(function, self)
 
     @property
     def lease(self) -> Lease | None:
@@ -255,7 +257,7 @@ class Lock:
         Raises:
             Unavailable: see `Client.acquire`.
         """
-        return await self._is_held(self._options.resources)
+        return await self._client.get()._is_held(self._options.resources)  # noqa: SLF001 - package-private
 
     def owned(self) -> bool:
         """Return whether a lease acquired through this object is known to be held, without contacting the service."""
@@ -275,7 +277,8 @@ class Lock:
         """
         waits = [wait for wait in list(self._waits) if not wait.done]
         for wait in waits:
-            self._connection.run_soon(wait.cancel)
+            assert wait.run_soon is not None
+            wait.run_soon(wait.cancel)
         return bool(waits)
 
     async def __aenter__(self) -> Lease:
@@ -334,9 +337,13 @@ class Lock:
     __aexit__ = statement_aware(_exit_statement)
 
     async def _acquire_lease(self, acquisition: Acquisition, wait: Wait, options: AcquireOptions[Lease]) -> Lease:
-        self._waits.append(wait)
         self._acquisitions.append(acquisition)
-        lease = await self._acquire(options, on_acquired=acquisition.set_lease, wait=wait)
+        client = self._client.get()
+        wait.run_soon = client._connection.run_soon  # noqa: SLF001 - package-private
+        self._waits.append(wait)
+        lease = await client._acquire(options, on_acquired=acquisition.set_lease, wait=wait)  # noqa: SLF001 - package-private
+        if acquisition.scoped and self._client.client is None:
+            _entered[acquisition.task_id, options.resources] = acquisition
         self._prune()
         return lease
 
@@ -389,9 +396,10 @@ class Lock:
         If `scoped`, the caller is an `async with` statement. It is allowed to wait for a block that this task
         entered but is not currently executing, because that block may be exited from elsewhere.
         """
-        own = [
-            entry for entry in list(self._acquisitions) if entry.is_releasable and entry.task_id == current_task_id()
-        ]
+        candidates = list(self._acquisitions)
+        if self._client.client is None and (other := _entered.get((current_task_id(), self._options.resources))):
+            candidates.append(other)
+        own = [entry for entry in candidates if entry.is_releasable and entry.task_id == current_task_id()]
         exclusive = Mode.WRITE in [resource.mode for resource in self._options.resources]
         for acquisition in own:
             if not acquisition.lease.held:
@@ -420,3 +428,17 @@ class Lock:
 
 def _is_released(acquisition: Acquisition) -> bool:
     return not acquisition.scoped and acquisition.is_active and not acquisition.is_releasable
+
+
+def decorate(
+    function: Callable[P, Awaitable[R]], lock: AbstractAsyncContextManager[Lease]
+) -> Callable[P, Awaitable[R]]:
+    """Wrap a function so that every call runs inside the lock."""
+    check_decorated(function, allow_async=True)
+
+    @functools.wraps(function)
+    async def wrapper(*args: P.args, **kwargs: P.kwargs) -> R:
+        async with lock:
+            return ensure_finished(function, await function(*args, **kwargs))
+
+    return wrapper

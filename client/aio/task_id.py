@@ -18,3 +18,8 @@ def current_task_id() -> int:
     if task_id is None:
         task_id = _task_ids[task] = next(task_id_counter)
     return task_id
+
+
+def client_scope() -> asyncio.AbstractEventLoop:
+    """Return what the tasks that can share a client have in common: their event loop."""
+    return running_loop()

@@ -1,15 +1,16 @@
 """Client configuration, shared by the blocking and asyncio clients and validated on construction."""
 
+import logging
 import os
 import socket
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache
 from random import random
-from typing import Final, TypedDict, TypeVar
+from typing import Any, Final, TypedDict, TypeVar
 
 from ...core import limits
 from ...core.endpoints import parse_list
-from ...core.wire.commands import Claim, OpenSession
+from ...core.wire.commands import DEFAULT_NAMESPACE, Claim, OpenSession
 from ...core.wire.labels import add_label
 from ...core.wire.resources import Resource
 from ...core.wire.validation import check_flag, check_operation
@@ -19,12 +20,25 @@ from ..normalization import normalize
 from ..sansio.protocol import Protocol
 from ..sansio.session import parse_session_ticket
 from .acquire_options import AcquireOptions
-from .credentials import KeyFile, load_credentials
+from .credentials import KeyFile, find_key_file, load_credentials
 
 L = TypeVar("L")
 
 ENDPOINTS_VARIABLE: Final = "LESSOR_ENDPOINTS"
 """The environment variable that lists the nodes' endpoints."""
+
+NAMESPACE_VARIABLE: Final = "LESSOR_NAMESPACE"
+"""The environment variable that selects the namespace of the CLI and of the default client."""
+
+log = logging.getLogger(__name__)
+
+
+class _ImplicitNamespace(str):
+    __slots__ = ()
+
+
+IMPLICIT_NAMESPACE: Final[str] = _ImplicitNamespace(DEFAULT_NAMESPACE)
+"""The default of the `namespace` argument. It equals "default", but can be told apart from an explicit "default"."""
 
 
 class Options(TypedDict, total=False):
@@ -64,6 +78,8 @@ class ClientConfig:
         auto_ping: bool,
         key: KeyFile,
     ) -> None:
+        if namespace is IMPLICIT_NAMESPACE:
+            _warn_if_ignored(os.environ.get(NAMESPACE_VARIABLE) or DEFAULT_NAMESPACE)
         self.namespace, self._holder, self._description, session = normalize((namespace, holder, description, session))
         check_flag("detect_deadlocks", detect_deadlocks)
         check_flag("auto_ping", auto_ping)
@@ -76,9 +92,10 @@ class ClientConfig:
             OpenSession(bytes(limits.SESSION_KEY_BYTES), self._session_timeout_ms, self._description, self.namespace)
         )
         check_operation(Claim(self.namespace, (Resource(("x",)),), self.holder, b"", 0, 0, detached=False))
-        self.endpoints = parse_list(_join_endpoints(endpoints))
+        self.endpoints = parse_list(join_endpoints(endpoints))
         self.request_timeout_ms = to_milliseconds(request_timeout, "request timeout", 1)
-        self._credentials = load_credentials(key)
+        self._key_file = find_key_file(key)
+        self._credentials = load_credentials(self._key_file)
         self.on_session_end: list[Callable[[str], None]] = []
         self._ticket = ticket = None if session is None else parse_session_ticket(session)
         if ticket is not None:
@@ -89,6 +106,22 @@ class ClientConfig:
     @property
     def holder(self) -> str:
         return self._holder if self._holder is not None else _default_holder(os.getpid())
+
+    def to_settings(self) -> dict[str, Any]:
+        """Return the fields of the `Settings` with which another process can create an equivalent client."""
+        options = {
+            "holder": self._holder,
+            "session_timeout": self._session_timeout_ms / 1000,
+            "request_timeout": self.request_timeout_ms / 1000,
+            "description": self._description,
+            "detect_deadlocks": self.detect_deadlocks,
+        }
+        return {
+            "endpoints": ",".join(self.endpoints),
+            "namespace": self.namespace,
+            "key": self._key_file,
+            "options": tuple(options.items()),
+        }
 
     def make_protocol(self) -> Protocol:
         """Create a protocol. Only the first one takes over the given `session`; a forked child opens its own."""
@@ -110,19 +143,41 @@ class ClientConfig:
 
     def make_claim(self, namespace: str, options: AcquireOptions[L], task_id: int = 0) -> Claim:
         """Build and validate a claim. `task_id` identifies the caller for deadlock detection; 0 disables it."""
-        claim = Claim(
+        return _make_claim(namespace, self.holder, options, task_id)
+
+
+def check_claim(options: AcquireOptions[L]) -> None:
+    """Raise BadRequest if no client could send a claim with these options."""
+    _make_claim(DEFAULT_NAMESPACE, "holder", options, 0)
+
+
+def _make_claim(namespace: str, default_holder: str, options: AcquireOptions[L], task_id: int) -> Claim:
+    claim = Claim(
+        namespace,
+        options.resources,
+        default_holder if options.holder is None else options.holder,
+        options.data,
+        options.ttl_ms,
+        options.wait_ms,
+        options.detached,
+        options.terms.max_hold_ms,
+        task_id,
+    )
+    check_operation(claim)
+    return claim
+
+
+@lru_cache(1)  # warn once, not for every client
+def _warn_if_ignored(namespace: str) -> None:
+    """Following the variable instead would move the locks of programs that have always ignored it."""
+    if namespace != DEFAULT_NAMESPACE:
+        log.warning(
+            "%s is %r, but this client uses the namespace 'default', so its locks do not exclude those of "
+            "`lessor lock` or lessor.lock(); pass namespace= to connect(), or to lessor.configure() for a singleton "
+            "without a client",
+            NAMESPACE_VARIABLE,
             namespace,
-            options.resources,
-            self.holder if options.holder is None else options.holder,
-            options.data,
-            options.ttl_ms,
-            options.wait_ms,
-            options.detached,
-            options.terms.max_hold_ms,
-            task_id,
         )
-        check_operation(claim)
-        return claim
 
 
 @lru_cache(1)  # `gethostname` releases the GIL, and reacquiring it is slow with many threads
@@ -134,7 +189,8 @@ def _generate_key() -> bytes:
     return os.urandom(limits.SESSION_KEY_BYTES)
 
 
-def _join_endpoints(endpoints: object) -> str:
+def join_endpoints(endpoints: object) -> str:
+    """Return the `endpoints` argument as a comma-separated string. None stands for LESSOR_ENDPOINTS."""
     if endpoints is None:
         endpoints = os.environ.get(ENDPOINTS_VARIABLE, "")
         if not endpoints.strip():

@@ -38,10 +38,11 @@ GROUP_SIZE_MAX: Final = limits.SEMAPHORE_LIMIT_MAX
 """A group is a semaphore, so that it can exist while empty. Each member holds one unit, and the limit is never hit."""
 
 
-class Skipped(enum.Enum):
+class Skipped(enum.StrEnum):
     """The falsy value that a singleton job returns when it is skipped, because it is running elsewhere or just ran.
 
     It is an enum so that its identity survives pickling, and so that type checkers understand `result is SKIPPED`.
+    It is a string so that task queues can store it as JSON, after which `result == SKIPPED` still holds.
     """
 
     SKIPPED = "SKIPPED"

@@ -1,5 +1,7 @@
 """A pending acquire that other threads or tasks can cancel."""
 
+from collections.abc import Callable
+
 from ...core.wire.commands import Claim
 from ..clock import now_ms
 from ..errors import AcquireCancelled, AcquireTimeout, LessorError, Unavailable
@@ -13,7 +15,7 @@ from ..sansio.requests import ignore_result
 class Wait:
     """A single acquire. Call its methods only where the protocol runs: on the client's thread or in the event loop."""
 
-    __slots__ = ("_acquire", "_on_done", "_protocol", "cancelled", "done")
+    __slots__ = ("_acquire", "_on_done", "_protocol", "cancelled", "done", "run_soon")
 
     def __init__(self) -> None:
         self._protocol: Protocol | None = None
@@ -21,6 +23,7 @@ class Wait:
         self._on_done: AcquireCallback | None = None
         self.cancelled = False
         self.done = False
+        self.run_soon: Callable[[Callable[[], object]], None] | None = None  # runs a step where the protocol runs
 
     def begin(
         self, protocol: Protocol, claim: Claim, terms: LeaseTerms, *, on_done: AcquireCallback, deadline_ms: int | None

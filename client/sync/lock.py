@@ -3,10 +3,11 @@
 
 import functools
 import logging
+import weakref
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from types import TracebackType
-from typing import NoReturn, ParamSpec, Protocol, TypeVar
+from typing import Any, ParamSpec, Protocol, TypeVar
 
 from ...core.wire.commands import FOREVER
 from ...core.wire.resources import Mode, Resource
@@ -15,9 +16,9 @@ from ..durations import Duration
 from ..errors import AcquireTimeout, ClientClosed, LockMisused, ServiceBusy, Unavailable
 from ..resources import format_resources
 from ..shared.acquire_options import AcquireOptions
+from ..shared.client_ref import ClientRef, PooledClient
 from ..shared.functions import check_decorated, ensure_finished
 from ..shared.lease import was_released
-from ..shared.process import pickling_error
 from ..shared.waiting import Wait
 from ..shared.with_statement import CallSite, WithStatement, current_statement, statement_aware
 from .connection import BlockingConnection
@@ -30,12 +31,23 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class AcquireFunction(Protocol):
-    """The client method through which a lock acquires its lease."""
+_entered: "weakref.WeakValueDictionary[tuple[int, tuple[Resource, ...]], Acquisition]" = weakref.WeakValueDictionary()
+"""The `with` blocks on the default client, by task and name.
 
-    def __call__(
+Each use of `lessor.lock` creates a new object, so the object's own acquisitions would not reveal a self-deadlock.
+"""
+
+
+class LockClient(PooledClient, Protocol):
+    """The members of a client that a lock uses."""
+
+    _connection: BlockingConnection
+
+    def _acquire(
         self, options: AcquireOptions[Lease], *, on_acquired: Callable[[Lease], object], wait: Wait
     ) -> Lease: ...
+
+    def _is_held(self, resources: Sequence[Resource]) -> bool: ...
 
 
 class Acquisition:
@@ -117,17 +129,9 @@ class Lock:
     """
 
     def __init__(
-        self,
-        connection: BlockingConnection,
-        options: AcquireOptions[Lease],
-        *,
-        acquire: AcquireFunction,
-        is_held: Callable[[Sequence[Resource]], bool],
-        wait_for_release: bool = True,
+        self, client: ClientRef[LockClient], options: AcquireOptions[Lease], *, wait_for_release: bool = True
     ) -> None:
-        self._connection = connection
-        self._acquire = acquire
-        self._is_held = is_held
+        self._client = client
         self._options = options
         self._wait_for_release = wait_for_release
         self._acquisitions: list[Acquisition] = []
@@ -136,8 +140,9 @@ class Lock:
     def __repr__(self) -> str:
         return f"<Lock {format_resources(self._options.resources)}>"
 
-    def __reduce__(self) -> NoReturn:
-        raise pickling_error(self, "connect in the other process and call client.lock(...) there")
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave the leases behind. Dask and Ray pickle a decorated function together with its lock."""
+        return vars(self) | {"_acquisitions": [], "_waits": []}
 
     def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
         """Decorate a function so that every call holds this lock.
@@ -151,14 +156,7 @@ class Lock:
         >>> print(holders())
         1
         """
-        check_decorated(function, allow_async=False)
-
-        @functools.wraps(function)
-        def wrapper(*args: P.args, **kwargs: P.kwargs) -> R:
-            with self:
-                return ensure_finished(function, function(*args, **kwargs))
-
-        return wrapper
+        return decorate(function, self)
 
     @property
     def lease(self) -> Lease | None:
@@ -244,7 +242,7 @@ class Lock:
         Raises:
             Unavailable: see `Client.acquire`.
         """
-        return self._is_held(self._options.resources)
+        return self._client.get()._is_held(self._options.resources)  # noqa: SLF001 - package-private
 
     def owned(self) -> bool:
         """Return whether a lease acquired through this object is known to be held, without contacting the service."""
@@ -262,7 +260,8 @@ class Lock:
         """
         waits = [wait for wait in list(self._waits) if not wait.done]
         for wait in waits:
-            self._connection.run_soon(wait.cancel)
+            assert wait.run_soon is not None
+            wait.run_soon(wait.cancel)
         return bool(waits)
 
     def __enter__(self) -> Lease:
@@ -316,9 +315,13 @@ class Lock:
     __exit__ = statement_aware(_exit_statement)
 
     def _acquire_lease(self, acquisition: Acquisition, wait: Wait, options: AcquireOptions[Lease]) -> Lease:
-        self._waits.append(wait)
         self._acquisitions.append(acquisition)
-        lease = self._acquire(options, on_acquired=acquisition.set_lease, wait=wait)
+        client = self._client.get()
+        wait.run_soon = client._connection.run_soon  # noqa: SLF001 - package-private
+        self._waits.append(wait)
+        lease = client._acquire(options, on_acquired=acquisition.set_lease, wait=wait)  # noqa: SLF001 - package-private
+        if acquisition.scoped and self._client.client is None:
+            _entered[acquisition.task_id, options.resources] = acquisition
         self._prune()
         return lease
 
@@ -371,9 +374,10 @@ class Lock:
         If `scoped`, the caller is a `with` statement. It is allowed to wait for a block that this thread
         entered but is not currently executing, because that block may be exited from elsewhere.
         """
-        own = [
-            entry for entry in list(self._acquisitions) if entry.is_releasable and entry.task_id == current_task_id()
-        ]
+        candidates = list(self._acquisitions)
+        if self._client.client is None and (other := _entered.get((current_task_id(), self._options.resources))):
+            candidates.append(other)
+        own = [entry for entry in candidates if entry.is_releasable and entry.task_id == current_task_id()]
         exclusive = Mode.WRITE in [resource.mode for resource in self._options.resources]
         for acquisition in own:
             if not acquisition.lease.held:
@@ -402,3 +406,15 @@ class Lock:
 
 def _is_released(acquisition: Acquisition) -> bool:
     return not acquisition.scoped and acquisition.is_active and not acquisition.is_releasable
+
+
+def decorate(function: Callable[P, R], lock: AbstractContextManager[Lease]) -> Callable[P, R]:
+    """Wrap a function so that every call runs inside the lock."""
+    check_decorated(function, allow_async=False)
+
+    @functools.wraps(function)
+    def wrapper(*args: P.args, **kwargs: P.kwargs) -> R:
+        with lock:
+            return ensure_finished(function, function(*args, **kwargs))
+
+    return wrapper

@@ -58,8 +58,10 @@ if TYPE_CHECKING:
     from .client.sansio.records import Waiting
     from .client.sansio.watch import Missed
     from .client.shared.recipes import Leader, Member, Skipped
+    from .client.shared.settings import configure
     from .client.states import LeaseState, Loss
     from .client.sync.client import Client, Lease, Lock, connect
+    from .client.sync.default_client import lock
     from .client.sync.watch import Watch
     from .client.views import Description, Lapse, LeaseView
     from .core.errors import Corrupt, ForeignDatabase
@@ -140,8 +142,10 @@ __all__ = [
     "Watch",
     "WrongKey",
     "aio",
+    "configure",
     "connect",
     "embedded",
+    "lock",
     "read",
     "recipes",
     "units",
@@ -168,6 +172,8 @@ _LAZY_IMPORTS = {
     "client.states": "LeaseState Loss",
     "client.resources": "read units write",
     "client.sync.client": "Client Lease Lock connect",
+    "client.sync.default_client": "lock",
+    "client.shared.settings": "configure",
     "client.sync.watch": "Watch",
     "core.errors": "Corrupt ForeignDatabase",
     "core.wire.events": "DATA_CHANGED DELETED OWNERS_CHANGED Event",

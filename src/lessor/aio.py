@@ -1,6 +1,7 @@
 """The asyncio client. It has the same API as the blocking client in `lessor`, with coroutines."""
 
 from .client.aio.client import Client, Lease, Lock, connect
+from .client.aio.default_client import lock
 from .client.aio.watch import Watch
 
-__all__ = ["Client", "Lease", "Lock", "Watch", "connect"]
+__all__ = ["Client", "Lease", "Lock", "Watch", "connect", "lock"]

@@ -35,14 +35,14 @@ def wait_for_waiter(client: lessor.Client) -> None:
 def test_entering_a_lock_while_another_thread_leaves_it_works(holder: lessor.Client) -> None:
     """The leaving thread discards all finished waits, and a wait is finished as soon as it is granted."""
     lock = holder.lock("x")
-    acquire = lock._acquire
+    acquire = holder._acquire
 
     def acquire_as_another_leaves(*arguments: Any, **options: Any) -> lessor.Lease:
         lease = acquire(*arguments, **options)
         lock._prune()
         return lease
 
-    lock._acquire = acquire_as_another_leaves
+    holder._acquire = acquire_as_another_leaves
     with lock as lease:
         assert lease.held
 

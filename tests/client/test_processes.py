@@ -111,11 +111,10 @@ def test_threads_that_outlive_the_childs_function_keep_their_leases(observer: le
     assert observer.leases() == []
 
 
-def test_pickling_a_client_lock_or_lease_is_refused_with_a_remedy(observer: lessor.Client) -> None:
+def test_pickling_a_client_or_lease_is_refused_with_a_remedy(observer: lessor.Client) -> None:
     lease = observer.acquire("x")
     told: list[tuple[Any, str]] = [
         (observer, "a client belongs to its process and cannot be pickled; call lessor.connect"),
-        (observer.lock("x"), "a lock belongs .* connect in the other process"),
         (lease, "a lease belongs .* pass lease.ticket"),
         (observer.semaphore("x", 1), "a client belongs"),
         (lessor.aio.connect(observer._config.endpoints), "a client belongs"),

@@ -35,7 +35,9 @@ def test_each_notation_yields_its_resources(want: Any, resources: tuple[Resource
     assert to_resources(want) == resources
 
 
-@pytest.mark.parametrize("want", [None, 7, b"x", ("x", 7), ["x", None], [X, "x"], ["x", X], {"x": 1}.items()])
+@pytest.mark.parametrize(
+    "want", [None, 7, b"x", ("x", 7.0), ["x", 7], ["x", None], [X, "x"], ["x", X], {"x": 1}.items()]
+)
 def test_an_invalid_resource_is_refused(want: Any) -> None:  # P11
     with pytest.raises(BadRequest):
         to_resources(want)

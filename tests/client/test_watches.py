@@ -329,7 +329,7 @@ def test_closing_the_client_raises_client_closed_in_a_watchs_reader(node: Embedd
     assert len(told) == 1
 
 
-@pytest.mark.parametrize(("name", "since"), [(7, None), ("x", -1), ("x", "now"), (("a", 1), None)])
+@pytest.mark.parametrize(("name", "since"), [(7, None), ("x", -1), ("x", "now"), (("a", 1.5), None)])
 def test_a_watch_with_invalid_arguments_is_refused_when_created(client: lessor.Client, name: Any, since: Any) -> None:
     with pytest.raises(lessor.BadRequest):
         client.watch(name, since=since)

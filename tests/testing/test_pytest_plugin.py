@@ -52,6 +52,32 @@ def test_the_documented_example_passes(project: Project) -> None:
     assert list(project.temporary.iterdir()) == []
 
 
+def test_the_default_client_uses_each_tests_cluster_and_loop(project: Project) -> None:
+    counts, output = project.run(
+        """
+import pytest
+import lessor
+
+lessor.configure("tcp://127.0.0.1:1", "shop", key="production.key")
+
+@lessor.aio.lock("x", timeout=60)
+async def count(cluster):
+    return len(cluster.client("shop").describe("x"))
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("run", range(2))
+async def test_asyncio(lessor_node, run):
+    assert await count(lessor_node) == 1
+
+@pytest.mark.lessor(1, secure=True)
+def test_blocking(lessor_cluster):
+    with lessor.lock("x", timeout=60):
+        assert len(lessor_cluster.client("shop").describe("x")) == 1
+"""
+    )
+    assert counts == {"passed": 3}, output
+
+
 def test_fixtures_load_nothing_before_their_use_and_leave_nothing(project: Project) -> None:
     counts, output = project.run(
         """

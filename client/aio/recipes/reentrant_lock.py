@@ -1,6 +1,8 @@
 """A reentrant lock."""
 
+from collections.abc import Awaitable, Callable
 from types import TracebackType
+from typing import Any, ParamSpec, TypeVar
 
 from ...durations import Duration
 from ...resources import Name
@@ -10,7 +12,11 @@ from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl
 from ...shared.with_statement import WithStatement, current_statement, statement_aware
 from ..lease import Lease
 from ..lease_client import LeaseClient
+from ..lock import decorate
 from ..task_id import current_task_id
+
+P = ParamSpec("P")
+R = TypeVar("R")
 
 
 class ReentrantLock:
@@ -31,9 +37,17 @@ class ReentrantLock:
 
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
         check_name_and_ttl(name, ttl)
-        self._client = client
+        self._client = client._ref()  # noqa: SLF001 - package-private
         self._name, self._ttl = name, ttl
         self._stack: LeaseStack[Lease] = LeaseStack(is_released=was_released)
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave the leases behind. Dask and Ray pickle a decorated function together with its lock."""
+        return vars(self) | {"_stack": LeaseStack(is_released=was_released)}
+
+    def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
+        """Decorate a function so that every call holds this lock. Decorated functions can call each other."""
+        return decorate(function, self)
 
     async def acquire(self, *, timeout: Duration | None = None) -> Lease:  # noqa: ASYNC109 - enforced by the service
         """Return the lease if this task already holds it. Otherwise wait for it in the queue.
@@ -101,14 +115,14 @@ class ReentrantLock:
             if statement is not None:
                 statement.entry = entries[0]
                 if outermost:
-                    self._client._connection.release_on_collect(entries[0], lease._record)  # noqa: SLF001 - package-private
+                    lease._connection.release_on_collect(entries[0], lease._record)  # noqa: SLF001 - package-private
 
         try:
             lease = self._stack.top(current_task_id())
             outermost = lease is None
             if lease is None:
                 options: AcquireOptions[Lease] = parse_acquire_options(self._name, self._ttl, timeout, allow_async=True)
-                lease = await self._client._acquire(options, on_acquired=push)  # noqa: SLF001 - package-private
+                lease = await self._client.get()._acquire(options, on_acquired=push)  # noqa: SLF001 - package-private
             else:
                 lease.check()
                 push(lease)

@@ -1,7 +1,9 @@
 # Generated from client/aio/recipes/reentrant_lock.py by tools/make_blocking.py: edit that file, then run `make format`.
 """A reentrant lock."""
 
+from collections.abc import Callable
 from types import TracebackType
+from typing import Any, ParamSpec, TypeVar
 
 from ...durations import Duration
 from ...resources import Name
@@ -11,7 +13,11 @@ from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl
 from ...shared.with_statement import WithStatement, current_statement, statement_aware
 from ..lease import Lease
 from ..lease_client import LeaseClient
+from ..lock import decorate
 from ..task_id import current_task_id
+
+P = ParamSpec("P")
+R = TypeVar("R")
 
 
 class ReentrantLock:
@@ -30,9 +36,17 @@ class ReentrantLock:
 
     def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
         check_name_and_ttl(name, ttl)
-        self._client = client
+        self._client = client._ref()  # noqa: SLF001 - package-private
         self._name, self._ttl = name, ttl
         self._stack: LeaseStack[Lease] = LeaseStack(is_released=was_released)
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave the leases behind. Dask and Ray pickle a decorated function together with its lock."""
+        return vars(self) | {"_stack": LeaseStack(is_released=was_released)}
+
+    def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
+        """Decorate a function so that every call holds this lock. Decorated functions can call each other."""
+        return decorate(function, self)
 
     def acquire(self, *, timeout: Duration | None = None) -> Lease:
         """Return the lease if this thread already holds it. Otherwise wait for it in the queue.
@@ -100,7 +114,7 @@ class ReentrantLock:
             if statement is not None:
                 statement.entry = entries[0]
                 if outermost:
-                    self._client._connection.release_on_collect(entries[0], lease._record)  # noqa: SLF001 - package-private
+                    lease._connection.release_on_collect(entries[0], lease._record)  # noqa: SLF001 - package-private
 
         try:
             lease = self._stack.top(current_task_id())
@@ -109,7 +123,7 @@ class ReentrantLock:
                 options: AcquireOptions[Lease] = parse_acquire_options(
                     self._name, self._ttl, timeout, allow_async=False
                 )
-                lease = self._client._acquire(options, on_acquired=push)  # noqa: SLF001 - package-private
+                lease = self._client.get()._acquire(options, on_acquired=push)  # noqa: SLF001 - package-private
             else:
                 lease.check()
                 push(lease)

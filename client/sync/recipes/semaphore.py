@@ -1,7 +1,9 @@
 # Generated from client/aio/recipes/semaphore.py by tools/make_blocking.py: edit that file, then run `make format`.
 """A counting semaphore."""
 
+from collections.abc import Callable
 from types import TracebackType
+from typing import ParamSpec, TypeVar
 
 from ....core.wire.resources import ALL_FREE
 from ...durations import Duration
@@ -15,6 +17,9 @@ from ...shared.with_statement import WithStatement, current_statement, statement
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from ..task_id import current_task_id
+
+P = ParamSpec("P")
+R = TypeVar("R")
 
 
 class Semaphore:
@@ -46,6 +51,10 @@ class Semaphore:
     def __repr__(self) -> str:
         limit = "" if self._limit is None else f" limit={self._limit}"
         return f"<Semaphore {'/'.join(subpath(self._name))!r}{limit}>"
+
+    def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
+        """Decorate a function so that every call holds one unit."""
+        return self._unit_lock(function)
 
     def acquire(
         self,

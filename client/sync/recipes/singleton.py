@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from contextvars import ContextVar
+from dataclasses import dataclass, replace
 from typing import Final, ParamSpec, TypeVar
 
 from ....core.endpoints import DEFAULT_ENDPOINTS
@@ -14,7 +15,9 @@ from ...durations import Duration, to_milliseconds
 from ...errors import AcquireTimeout, LockMisused
 from ...resources import Name
 from ...shared.client import ENDPOINTS_VARIABLE
+from ...shared.client_ref import ClientRef
 from ...shared.functions import check_decorated, ensure_finished
+from ...shared.name_function import NameFunction
 from ...shared.recipes import SKIPPED, Deadline, Skipped, check_job, cooldown_path, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
@@ -46,7 +49,7 @@ def job_lease() -> Lease:
 
 
 def singleton(
-    name: Name,
+    name: Name | Callable[..., Name],
     *,
     client: LeaseClient | None = None,
     timeout: Duration | None = 0,
@@ -58,8 +61,10 @@ def singleton(
 
     Args:
         name: the name of the job, and of the lease held while it runs. A second lease, with the suffix ".started",
-            records that the job has started. `lessor lock --min-hold` uses the same two leases.
-        client: the client to use. By default, each call opens its own connection to LESSOR_ENDPOINTS.
+            records that the job has started. `lessor lock --min-hold` uses the same two leases. The name may be a
+            function that takes some or all of the job's arguments.
+        client: the client to use. By default, each call opens its own connection, with the settings of
+            `lessor.configure` and the environment. LESSOR_NAMESPACE is ignored.
         timeout: how long to wait if the job is running elsewhere or has just run. After that, the call is skipped and
             returns SKIPPED. If the service is unreachable, the call raises AcquireTimeout or Unavailable instead.
         min_hold: the minimum time between two starts, even if the job finishes or dies sooner. Choose a value greater
@@ -73,40 +78,58 @@ def singleton(
     >>> print(report(), report())
     done SKIPPED
     """
-    check_job(name, ttl, timeout, min_hold, on_lost, allow_async=False)
+    check_job("job" if callable(name) else name, ttl, timeout, min_hold, on_lost, allow_async=False)
+    job = _Job(ClientRef(LeaseClient, client), timeout, min_hold, ttl, on_lost)
 
     def decorate(function: Callable[P, R]) -> Callable[P, R | Skipped]:
         check_decorated(function, allow_async=False)
+        name_of = NameFunction(name, function) if callable(name) else name
 
         @functools.wraps(function)
         def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
-            return ensure_finished(function, run_job(lambda: function(*args, **kwargs)))
+            job_name = name_of(args, kwargs) if callable(name_of) else name_of
+            return ensure_finished(function, job.run(job_name, lambda: function(*args, **kwargs)))
 
         return wrapper
 
-    def run_job(job: Callable[[], R]) -> R | Skipped:
-        if client is None:
-            with LeaseClient(os.environ.get(ENDPOINTS_VARIABLE, DEFAULT_ENDPOINTS)) as temporary_client:
-                return run_locked(temporary_client, job)
-        return run_locked(client, job)
+    return decorate
 
-    def run_locked(job_client: LeaseClient, job: Callable[[], R]) -> R | Skipped:
-        deadline = Deadline(time.monotonic, timeout)
-        lock = job_client.lock(subpath(name), ttl, timeout=timeout, on_lost=on_lost)
+
+@dataclass(frozen=True)
+class _Job:
+    """The arguments of `singleton`. Unlike a closure, this can be pickled along with the decorated function."""
+
+    client: ClientRef[LeaseClient]
+    timeout: Duration | None
+    min_hold: Duration
+    ttl: Duration
+    on_lost: OnLost | None
+
+    def run(self, name: Name, function: Callable[[], R]) -> R | Skipped:
+        if self.client.client is not None:
+            return self._run_locked(self.client.client, name, function)
+        settings = self.client.settings
+        if settings.endpoints is None:
+            settings = replace(settings, endpoints=os.environ.get(ENDPOINTS_VARIABLE, DEFAULT_ENDPOINTS))
+        with LeaseClient(**settings.to_arguments()) as temporary_client:
+            return self._run_locked(temporary_client, name, function)
+
+    def _run_locked(self, client: LeaseClient, name: Name, function: Callable[[], R]) -> R | Skipped:
+        deadline = Deadline(time.monotonic, self.timeout)
+        cooldown = cooldown_path(name)  # also rejects an empty path, which would lock the whole namespace
+        lock = client.lock(subpath(name), self.ttl, timeout=self.timeout, on_lost=self.on_lost)
         with ExitStack() as stack:
             try:
                 lease = stack.enter_context(lock)
-                if to_milliseconds(min_hold):
+                if to_milliseconds(self.min_hold):
                     # This lease ends only when its TTL expires, so it outlives the job, the client and the process.
-                    job_client.acquire(
-                        cooldown_path(name), min_hold, timeout=deadline.remaining(), detached=True, auto_renew=False
+                    client.acquire(
+                        cooldown, self.min_hold, timeout=deadline.remaining(), detached=True, auto_renew=False
                     )
             except AcquireTimeout as error:
                 if error.indefinite:  # the service is unreachable, so the job might not be running elsewhere
                     raise
                 return SKIPPED
             stack.callback(_job_lease.reset, _job_lease.set(lease))
-            return job()
+            return function()
         raise AssertionError("unreachable: the exit stack never suppresses exceptions")
-
-    return decorate

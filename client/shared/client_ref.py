@@ -1,0 +1,97 @@
+"""References to clients, which let a lock be defined at import time and be sent to another process."""
+
+from collections.abc import Callable
+from typing import Any, Generic, Protocol, TypeVar
+
+from ..errors import BadRequest
+from .client import ENDPOINTS_VARIABLE, ClientConfig
+from .connection import BaseConnection
+from .settings import Settings, current_settings
+
+
+class EventLoop(Protocol):
+    def is_closed(self) -> bool: ...
+
+
+class PooledClient(Protocol):
+    _config: ClientConfig
+
+    @property
+    def _connection(self) -> BaseConnection: ...
+
+    @staticmethod
+    def _pool_scope() -> EventLoop | None:
+        """Return the event loop that a client created now would belong to, or None if all threads can share it."""
+
+
+C_co = TypeVar("C_co", bound=PooledClient, covariant=True)
+
+_pool: dict[tuple[type, EventLoop | None, Settings], Any] = {}
+"""The default clients. Dropping one is safe: it closes itself once its last lease has been garbage collected."""
+
+_received_settings: set[Settings] = set()
+"""The settings that arrived from other processes, along with a decorated function."""
+
+
+class ClientRef(Generic[C_co]):
+    """Refers to an explicit client, or to the default client of whichever process and event loop uses it."""
+
+    def __init__(self, client_class: type[C_co], client: C_co | None = None) -> None:
+        self._class = client_class
+        self._client = client
+        self._sender_settings: Settings | None = None
+        self._explicit = client is not None
+
+    def __getstate__(self) -> tuple[type[C_co], Settings, bool]:
+        """Send settings instead of the client, so that the receiver uses the same cluster and namespace."""
+        if self._client is not None:
+            return self._class, Settings(**self._client._config.to_settings()), True  # noqa: SLF001 - package-private
+        return self._class, self.settings, self._explicit
+
+    def __setstate__(self, state: tuple[type[C_co], Settings, bool]) -> None:
+        self._class, self._sender_settings, self._explicit = state
+        self._client = None
+
+    @property
+    def client(self) -> C_co | None:
+        """The explicit client, if it is in this process."""
+        return self._client
+
+    @property
+    def settings(self) -> Settings:
+        """The settings from which a client is created if there is no explicit one."""
+        if self._explicit and self._sender_settings is not None:
+            return self._sender_settings
+        return current_settings(self._sender_settings)
+
+    def get(self) -> C_co:
+        """Return the client, creating it on first use."""
+        if self._client is not None:
+            return self._client
+        settings = self.settings.with_environment()
+        key = (self._class, self._class._pool_scope(), settings)  # noqa: SLF001 - package-private
+        client: C_co | None = _pool.get(key)
+        if client is not None and client._connection.protocol.closed:  # noqa: SLF001 - package-private
+            _pool.pop(key, None)  # it has failed for good, and the program cannot replace it
+            client = None
+        if client is None:
+            if settings.endpoints is None:
+                raise BadRequest(
+                    f"no endpoints: set {ENDPOINTS_VARIABLE} or call lessor.configure(), for example with "
+                    "tcp://127.0.0.1:7411, where `lessor serve --dev` listens"
+                )
+            if self._sender_settings is not None:
+                _received_settings.add(settings)
+            drop_outdated_clients()
+            create: Callable[..., C_co] = self._class
+            client = _pool.setdefault(key, create(**settings.to_arguments()))  # a losing thread's client never connects
+        return client
+
+
+def drop_outdated_clients() -> None:
+    """Drop the default clients whose event loop has been closed or whose settings have been replaced."""
+    wanted = {current_settings().with_environment(), *list(_received_settings)}
+    for key in list(_pool):
+        _, loop, settings = key
+        if settings not in wanted or (loop is not None and loop.is_closed()):
+            _pool.pop(key, None)

@@ -1,0 +1,111 @@
+# Generated from client/aio/default_client.py by tools/make_blocking.py: edit that file, then run `make format`.
+"""Locks that use the default client, which is created on first use."""
+
+import functools
+from collections.abc import Callable
+from typing import Final, Literal, NoReturn, ParamSpec, TypeVar, overload
+
+from ..durations import Duration
+from ..errors import BadRequest
+from ..resources import ResourceSpec
+from ..shared.acquire_options import parse_acquire_options
+from ..shared.client import check_claim
+from ..shared.client_ref import ClientRef
+from ..shared.functions import check_decorated, ensure_finished
+from ..shared.name_function import NameFunction
+from ..shared.notify import LossAction
+from .lease import Lease
+from .lease_client import LeaseClient
+from .lock import Lock
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+DEFAULT_CLIENT: Final = ClientRef(LeaseClient)
+
+
+class _NamedByArguments:
+    """A lock whose name depends on the arguments of the function that it decorates."""
+
+    def __init__(self, name: Callable[..., ResourceSpec], make_lock: Callable[[ResourceSpec], Lock]) -> None:
+        self._name = name
+        self._make_lock = make_lock
+
+    def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
+        check_decorated(function, allow_async=False)
+        name_of, make_lock = NameFunction(self._name, function), self._make_lock
+
+        @functools.wraps(function)
+        def wrapper(*args: P.args, **kwargs: P.kwargs) -> R:
+            with make_lock(name_of(args, kwargs)):
+                return ensure_finished(function, function(*args, **kwargs))
+
+        return wrapper
+
+    def __enter__(self) -> NoReturn:
+        raise BadRequest("a lock whose name is a function can only be used as a decorator; pass the name itself")
+
+    def __exit__(self, *_: object) -> None:
+        """Never called. Without it, the statement would fail with a less helpful error."""
+
+
+@overload
+def lock(
+    name: Callable[..., ResourceSpec],
+    ttl: Duration | None = ...,
+    *,
+    timeout: Duration | None = ...,
+    data: bytes = ...,
+    max_hold: Duration | None = ...,
+    on_lost: LossAction[Lease] | None = ...,
+    keeper: Literal["process"] | None = ...,
+) -> Callable[[Callable[P, R]], Callable[P, R]]: ...
+
+
+@overload
+def lock(
+    name: ResourceSpec,
+    ttl: Duration | None = ...,
+    *,
+    timeout: Duration | None = ...,
+    data: bytes = ...,
+    max_hold: Duration | None = ...,
+    on_lost: LossAction[Lease] | None = ...,
+    keeper: Literal["process"] | None = ...,
+) -> Lock: ...
+
+
+def lock(
+    name: ResourceSpec | Callable[..., ResourceSpec],
+    ttl: Duration | None = 30.0,
+    *,
+    timeout: Duration | None = None,
+    data: bytes = b"",
+    max_hold: Duration | None = None,
+    on_lost: LossAction[Lease] | None = None,
+    keeper: Literal["process"] | None = None,
+) -> Lock | Callable[[Callable[P, R]], Callable[P, R]]:
+    """Return a lock for use in `with` or as a decorator. It connects when it is first acquired.
+
+    The lock uses the default client, which `lessor.configure` or the environment configures. In a decorator, `name` may
+    be a function that takes some or all of the decorated function's arguments. See `Client.lock` for the others.
+
+    The lock is released when the block ends, even if a database transaction around it has not been committed yet. To
+    protect a transaction, use `lessor.adapters.django` or `lessor.adapters.sqlalchemy`.
+
+    Raises:
+        BadRequest: an argument is invalid.
+    """
+    client = ClientRef(LeaseClient)
+
+    def make_lock(spec: ResourceSpec) -> Lock:
+        options = parse_acquire_options(
+            spec, ttl, timeout, data=data, max_hold=max_hold, on_lost=on_lost, keeper=keeper, allow_async=False
+        )
+        check_claim(options)
+        return Lock(client, options)
+
+    if not callable(name):
+        return make_lock(name)
+    make_lock("x")  # so that invalid arguments fail here, not on the first call
+    return _NamedByArguments(name, make_lock)
