@@ -237,8 +237,10 @@ def expand_reasons(result: Result) -> Result:
     if type(result) in _RESULTS_WITHOUT_REASON:
         return result
     match result:
-        case results.Denied() | results.Declined():
+        case results.Denied():
             return downgrade_to_v1(result)
+        case results.Declined():
+            return replace(result, reason=format_reason(result))
         case results.EventPage(events):
             return replace(result, events=tuple([replace(event, why=format_reason(event)) for event in events]))
         case _:

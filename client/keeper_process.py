@@ -43,6 +43,7 @@ def main() -> int:
         if lease is not None:
             record = lease._record  # noqa: SLF001 - internal to the client
             record.detached = True  # exiting must not release the lease
+            record.session, record.attach = config["holder"]  # so that renewals fail once the parent is superseded
             wait_ms = 0  # the parent is waiting for the first deadline, so publish it immediately
             while not shared[ENDED] and not parent.wait_for_exit(wait_ms):
                 wait_ms = min(POLL_INTERVAL_MS_MAX, record.ttl_ms // POLLS_PER_TTL)

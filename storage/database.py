@@ -37,21 +37,19 @@ class Schema:
     Attributes:
         irreplaceable: whether losing a transaction would break a Paxos promise. If so, the WAL is verified too.
         exclusive: whether this process is the database's only reader while it is open.
-        deferred: the first migration that is postponed until `Database.upgrade`, so that older releases can still open
-            the database.
-        second_deferred: the first migration that is postponed until a second upgrade.
+        deferred: the first migration of each group that is postponed until a call to `Database.upgrade`, so that older
+            releases can still open the database.
     """
 
     kind: str
     migrations: Migrations
     irreplaceable: bool
     exclusive: bool = False
-    deferred: str = ""
-    second_deferred: str = ""
+    deferred: tuple[str, ...] = ()
 
     def next_deferred(self, applied: Collection[str]) -> str | None:
         """Return the first deferred migration that is not in `applied`, or None."""
-        return next((name for name in (self.deferred, self.second_deferred) if name and name not in applied), None)
+        return next((name for name in self.deferred if name not in applied), None)
 
 
 Row = tuple[Any, ...]
@@ -88,9 +86,7 @@ class Owner:
     incarnation: int
 
 
-def define_schema(
-    kind: str, *, irreplaceable: bool, exclusive: bool = False, deferred: str = "", second_deferred: str = ""
-) -> Schema:
+def define_schema(kind: str, *, irreplaceable: bool, exclusive: bool = False, deferred: tuple[str, ...] = ()) -> Schema:
     """Return a new schema whose first migration creates the `meta` table, which records the owner."""
     migrations = Migrations(f"lessor.{kind}")
 
@@ -99,7 +95,7 @@ def define_schema(
         columns = {"id": int, "kind": str, "cluster": str, "node": int, "incarnation": int, "checksum": int}
         db.table("meta").create(columns, pk="id", not_null=columns.keys() - {"id"})
 
-    return Schema(kind, migrations, irreplaceable, exclusive, deferred, second_deferred)
+    return Schema(kind, migrations, irreplaceable, exclusive, deferred)
 
 
 def checksum(*columns: object) -> int:

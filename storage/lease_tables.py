@@ -40,9 +40,14 @@ from .database import (
 from .event_table import EventTable
 from .interval_table import IntervalTable
 
-SCHEMA: Final = define_schema(
-    "leases", irreplaceable=False, deferred="m002_state_version_2", second_deferred="m006_byte_quotas"
-)
+_REQUIRED_BY_VERSION: Final = {
+    "m002_state_version_2": versions.REASON_CODES,
+    "m006_byte_quotas": versions.BYTE_QUOTAS,
+    "m008_holders": versions.HOLDER_IDENTITY,
+}
+"""The state version that requires each deferred migration. Below that version, a node can still be downgraded."""
+
+SCHEMA: Final = define_schema("leases", irreplaceable=False, deferred=tuple(_REQUIRED_BY_VERSION))
 
 ROW_BYTES: Final = 256
 """Approximate write-ahead log growth per changed row, excluding its blobs."""
@@ -78,7 +83,7 @@ _ADDED_COLUMNS: Final[dict[str, dict[str, int | str]]] = {
     "header": {"version": versions.FIRST, "cluster": 0, "members": ""},
     "lapses": {"cause": "", "owner": ""},
     "sessions": {"owner": ""},
-    "claims": {"owner": ""},
+    "claims": {"owner": "", "last_session": 0, "last_attach": 0, "unconfirmed": 0},
     "semaphores": {"owner": ""},
     "pins": {"owner": ""},
     "registers": {"owner": ""},
@@ -122,6 +127,7 @@ _CONVERTERS: Final[dict[str, tuple[Callable[[Any], Any], Callable[[Any], Any]]]]
         lambda blob: tuple(from_list(reply) for reply in loads(blob)),
     ),
     "detached": (int, bool),
+    "unconfirmed": (int, bool),
     "members": (_encode_members, _decode_members),
 }
 """(encode, decode) pairs for fields that have no native SQLite type."""
@@ -175,6 +181,13 @@ def m006_byte_quotas(db: sqlite_utils.Database) -> None:
 def m007_intervals(db: sqlite_utils.Database) -> None:
     """Add the tables of recent holds and waits. This is deferred along with the previous migration."""
     interval_table.create(db)
+
+
+@SCHEMA.migrations()
+def m008_holders(db: sqlite_utils.Database) -> None:
+    """Add the columns required by state version 5."""
+    for column in ("last_session", "last_attach", "unconfirmed"):
+        db.table("claims").add_column(column, int, not_null_default=0)
 
 
 class _HeaderCodec:
@@ -250,22 +263,27 @@ class _TableCodec:
 class _Format:
     """The codecs for all tables as of a given state version."""
 
-    def __init__(self, added: dict[str, dict[str, int | str]]) -> None:
+    def __init__(self, added: dict[str, dict[str, int | str]], *, has_intervals: bool) -> None:
+        self.has_intervals = has_intervals
         self.header = _HeaderCodec(added.get("header", {}))
         self.records = [_TableCodec(name, added.get(name, {})) for name in RECORD_KINDS]
 
 
 _FORMATS: Final = {
-    SCHEMA.deferred: _Format({}),
-    SCHEMA.second_deferred: _Format(
-        {name: _ADDED_COLUMNS[name] for name in ("header", "sessions", "claims")} | {"lapses": {"cause": ""}}
+    "m002_state_version_2": _Format({}, has_intervals=False),
+    "m006_byte_quotas": _Format(
+        {
+            "header": _ADDED_COLUMNS["header"],
+            "sessions": {"owner": ""},
+            "claims": {"owner": ""},
+            "lapses": {"cause": ""},
+        },
+        has_intervals=False,
     ),
-    None: _Format(_ADDED_COLUMNS),
+    "m008_holders": _Format(_ADDED_COLUMNS | {"claims": {"owner": ""}}, has_intervals=True),
+    None: _Format(_ADDED_COLUMNS, has_intervals=True),
 }
 """The format to use, keyed by the database's pending migration."""
-
-_REQUIRED_BY_VERSION: Final = {SCHEMA.deferred: versions.REASON_CODES, SCHEMA.second_deferred: versions.BYTE_QUOTAS}
-"""The state version that requires each deferred migration. Below that version, a node can still be downgraded."""
 
 
 class LeaseTables(DatabaseClient):
@@ -325,7 +343,7 @@ class LeaseTables(DatabaseClient):
         if database.upgraded:
             with database.reading():
                 self._events.load(database, self._state.history, header.revision)
-                if database.pending_migration is None:
+                if self._format.has_intervals:
                     self._intervals.load(database, self._state.intervals)
         return self._state
 
@@ -344,7 +362,7 @@ class LeaseTables(DatabaseClient):
             self._write_changes(state, state.count_changes())
             if self._database.upgraded:
                 self._uncommitted_bytes += self._events.write(self._database, state.history)
-            if self._database.pending_migration is None:
+            if self._format.has_intervals:
                 self._uncommitted_bytes += self._intervals.write(self._database, state.intervals)
             self._format.header.write(self._database, state, self.snapshot_upto, self._rows_sum)
         bytes_committed = self._uncommitted_bytes + 4 * PAGE_BYTES
@@ -365,7 +383,7 @@ class LeaseTables(DatabaseClient):
             self._uncommitted.append(self._write_changes(state, count))
             if self._database.upgraded:
                 self._uncommitted_bytes += self._events.write(self._database, state.history, count)
-            if self._database.pending_migration is None:
+            if self._format.has_intervals:
                 self._uncommitted_bytes += self._intervals.write(self._database, state.intervals, count)
 
     def replace(self, state: StateMachine) -> None:
@@ -380,7 +398,7 @@ class LeaseTables(DatabaseClient):
                 self._database.put_many(codec.table, self._encode_rows(codec, state_tables[codec.name].records()))
             if self._database.upgraded:
                 self._events.replace(self._database, state.history)
-            if self._database.pending_migration is None:
+            if self._format.has_intervals:
                 self._intervals.replace(self._database, state.intervals)
             self._format.header.write(self._database, state, state.applied_upto, self._rows_sum)
         self._events.on_commit()

@@ -30,7 +30,7 @@ def is_upgraded(schema: Schema, applied: AbstractSet[str], name: str, node: int)
         )
     if applied - known:
         raise corruption_error(name, node, "its list of migrations is invalid")
-    return not schema.deferred or schema.deferred in applied
+    return not schema.deferred or schema.deferred[0] in applied
 
 
 @cache

@@ -4,6 +4,7 @@ Invariants:
 - An abandoned claim is withdrawn, and released if it was granted in the meantime.
 - An acquire's failure is reported as definite only if none of its claims can still be granted (P9).
 - A queue position is given up only if the grant definitely arrived too late to be used (P7).
+- A grant that may still end with its session is not returned until its confirmation has been chosen (P3, P4).
 
 An *observer* is a claim that only waits for a name to become free. An *orphan* is a grant from an earlier attempt that
 may still exist in the service, although the client no longer tracks it.
@@ -14,16 +15,16 @@ from dataclasses import replace
 
 from ...core import limits
 from ...core.errors import LessorError
-from ...core.wire.commands import FOREVER, Cancel, Claim, Ping
+from ...core.wire.commands import FOREVER, Cancel, Claim, Ping, Release
 from ...core.wire.reasons import format_reason
 from ...core.wire.resources import OBSERVE
-from ...core.wire.results import FREE_REASON, GONE, HELD, Cancelled, ClaimStatus, Pong
+from ...core.wire.results import FREE_REASON, GONE, HELD, Cancelled, ClaimStatus, NotHeld, Pong, Renewed
 from ..errors import AcquireTimeout, ClientClosed, Unavailable, to_error
 from ..states import LeaseState, Loss
 from .held_leases import HeldLeases
-from .records import Acquire, AcquireCallback, AcquireResult, LeaseTerms, Waiting, record_from_grant
+from .records import Acquire, AcquireCallback, AcquireResult, LeaseRecord, LeaseTerms, Waiting, record_from_grant
 from .requests import Callback, RequestTable, ResultOrError, ignore_result
-from .session import CLOSED, SessionManager
+from .session import CLOSED, RETRYABLE, SessionManager
 
 WITHDRAW_GRACE_MS = 500
 """How long a timed-out acquire waits for its withdrawal to be confirmed, so that its error can be definite."""
@@ -53,6 +54,9 @@ class AcquireTable:
         if operation.wait_ms and operation.resources[0].mode == OBSERVE:
             # Without a server-side timeout, the claim can end only because the name became free.
             operation = replace(operation, wait_ms=FOREVER)
+        elif operation.wait_ms and not 0 < operation.ttl_ms <= limits.UNCONFIRMED_TTL_MS_MAX:
+            # Without a TTL, the claim gets the namespace's default, which only the service knows.
+            operation = replace(operation, confirm_above_ms=limits.UNCONFIRMED_TTL_MS_MAX)
         acquire = Acquire(operation, on_done, deadline_ms, terms)
         self._pending[id(acquire)] = acquire
         self._requests.wake_by(deadline_ms)
@@ -131,7 +135,7 @@ class AcquireTable:
                 acquire.may_have_orphan = True  # a TTL (its own or the namespace's) or a pin keeps a grant alive
             if acquire.token:
                 # The grant outlived the session and would block the new claim.
-                self._session.release_in_background(acquire.token)
+                self._session.release_in_background(Release(acquire.token))
                 acquire.token = 0
 
     def on_cluster_replaced(self) -> None:
@@ -156,7 +160,8 @@ class AcquireTable:
     # --- claims -------------------------------------------------------------------------------------------------------
 
     def _enqueue(self, acquire: Acquire) -> None:
-        acquire.claim = 0
+        self._stop_confirming(acquire)
+        acquire.claim, acquire.token, acquire.unconfirmed = 0, 0, False
         acquire.call = self._session.call(
             acquire.operation, on_done=lambda result: self._on_claim_response(acquire, result)
         )
@@ -174,9 +179,10 @@ class AcquireTable:
                 acquire.claim = result.claim
                 acquire.waiters_ahead = result.waiters_ahead
                 self.waiting[result.claim] = acquire
-                if result.claim <= self._max_unknown_claim or (
-                    acquire.call is not None and acquire.call.copies_sent > 1
-                ):
+                call = acquire.call
+                assert call is not None
+                acquire.unconfirmed = call.v5_copies > 0 and result.ttl_ms > acquire.operation.confirm_above_ms
+                if result.claim <= self._max_unknown_claim or call.copies_sent > 1:
                     # The claim may have been granted since this response was produced: either the notice overtook the
                     # response, or the notice was lost with the old leader and a retry got the cached response.
                     self._on_stale(result.claim)
@@ -225,8 +231,12 @@ class AcquireTable:
         if acquire.finished or acquire.withdrawing:
             self._withdraw_claim(acquire, status.claim)
             return
-        lease = record_from_grant(acquire, status, self._requests.session)
-        if self._requests.now_ms < self._leases.safe_until_ms(lease):
+        lease = record_from_grant(acquire, status, self._requests.session, self._requests.attach)
+        if acquire.unconfirmed:
+            acquire.token = status.token
+            self.waiting[status.claim] = acquire
+            self._confirm(acquire, lease, status)
+        elif self._requests.now_ms < self._leases.safe_until_ms(lease):
             self._leases.add(lease, acquire.terms.max_hold_ms, acquire.terms.progress_ms)
             acquire.lease = lease
             self._finish(acquire, lease)
@@ -242,8 +252,32 @@ class AcquireTable:
             # The grant arrived too late to be used: release it and queue again.
             self._leases.end(lease, LeaseState.LOST, "it expired before the client learned of the grant", Loss.EXPIRED)
             acquire.may_have_orphan = True
-            self._session.release_in_background(lease.token)
+            self._session.release_in_background(Release(lease.token))
             self._enqueue(acquire)
+
+    def _confirm(self, acquire: Acquire, lease: LeaseRecord, status: ClaimStatus) -> None:
+        """Renew a grant from the queue, which tells the service that its waiter is still there."""
+
+        def done(result: ResultOrError) -> None:
+            acquire.confirmation = None
+            if isinstance(result, Renewed):
+                acquire.unconfirmed = False
+                self.update(replace(status, expires_at_ms=result.expires_at_ms))
+            elif isinstance(result, NotHeld | ClaimStatus):
+                self.update(ClaimStatus(status.claim, GONE, 0, 0, 0))
+            elif not isinstance(result, RETRYABLE):  # otherwise the next ping reports the grant again
+                error = to_error(result)
+                error.indefinite = True  # until the withdrawal is confirmed
+                self._finish(acquire, error)
+                self._withdraw(acquire)
+
+        if acquire.confirmation is None:
+            acquire.confirmation = self._session.call(lease.make_renewal(0), on_done=done)
+
+    def _stop_confirming(self, acquire: Acquire) -> None:
+        if acquire.confirmation is not None:
+            self._session.forget(acquire.confirmation)
+            acquire.confirmation = None
 
     def _time_out(self, acquire: Acquire) -> None:
         if acquire.withdrawing:
@@ -264,6 +298,7 @@ class AcquireTable:
 
     def _withdraw(self, acquire: Acquire) -> None:
         acquire.withdrawing = True
+        self._stop_confirming(acquire)
         if acquire.claim:
             self._withdraw_claim(acquire, acquire.claim)
         elif acquire.call is not None and not acquire.call.indefinite:
@@ -275,13 +310,17 @@ class AcquireTable:
         def done(result: ResultOrError) -> None:
             self.waiting.pop(claim, None)
             if isinstance(result, Cancelled):
+                if acquire.token and self._requests.session != session:  # the grant may have outlived the session
+                    self._session.release_in_background(Release(acquire.token))
                 self._finish(acquire, _timeout_error(acquire, indefinite=False))
 
+        session = self._requests.session
         self.waiting.pop(claim, None)
         self._session.cancel_claim(claim, on_done=done)
 
     def _finish(self, acquire: Acquire, outcome: AcquireResult | LessorError) -> None:
         self._pending.pop(id(acquire), None)
+        self._stop_confirming(acquire)
         if not acquire.finished:
             acquire.finished = True
             acquire.on_done(outcome)

@@ -3,9 +3,13 @@
 Invariant: a lease stops counting as held as soon as a request that may end it is sent. It counts as held again only
 once it is certain that the request did not end it (P3). The service does not notify a session of its own releases, and
 any notice may arrive late.
+
+A renewal by token also extends this client's deadline if it holds that lease, so it is sent in the holder's name. If
+that reveals a takeover, the lease is lost, and the request is sent again with the token alone.
 """
 
 from ...core.errors import LessorError
+from ...core.wire.causes import TAKEN_OVER
 from ...core.wire.commands import (
     Break,
     DeleteSemaphore,
@@ -17,7 +21,7 @@ from ...core.wire.commands import (
     Transact,
     Validate,
 )
-from ...core.wire.results import Declined, Done, NotHeld, Released, Transacted
+from ...core.wire.results import ClaimStatus, Declined, Done, NotHeld, Released, Transacted
 from ..errors import Unavailable
 from ..states import Loss
 from .held_leases import HeldLeases
@@ -36,8 +40,9 @@ class Dispatcher:
             case Release() | Renew() | Validate():
                 self._send_by_token(operation, on_done=on_done, deadline_ms=deadline_ms)
                 return
-            case Transact(steps=steps):
-                tokens, reason = [step.token for step in steps if isinstance(step, Release)], ""
+            case Transact():
+                self._send_transaction(operation, on_done=on_done, deadline_ms=deadline_ms)
+                return
             case Break(token, reason):
                 tokens = [token]
             case DeleteSemaphore(namespace, path, force=True):
@@ -55,9 +60,10 @@ class Dispatcher:
         """Send a request that refers to a single token, which may belong to one of this client's leases."""
 
         def done(result: ResultOrError) -> None:
-            if isinstance(operation, Renew):
-                self._record_renewal(operation.token, result)
-            on_done(result)
+            if isinstance(result, ClaimStatus):  # taken over
+                self._send_by_token(operation, on_done=on_done, deadline_ms=deadline_ms)
+            else:
+                on_done(result)
 
         lease = self._leases.find(operation.token)
         if (
@@ -67,9 +73,32 @@ class Dispatcher:
         ):
             on_done(Unavailable(conflict, indefinite=False))  # the token may be from either cluster
         elif lease is not None and isinstance(operation, Release):
-            self._leases.release(lease, on_done=on_done, deadline_ms=deadline_ms)
+            self._leases.release(lease, on_done=on_done, deadline_ms=deadline_ms, by_token=True)
+        elif lease is not None and isinstance(operation, Renew):
+            self._leases.renew(lease, operation.ttl_ms, on_done=done, deadline_ms=deadline_ms)
         else:
-            self._session.call(operation, on_done=done, deadline_ms=deadline_ms).uses_external_token = lease is None
+            self._session.call(operation, on_done=on_done, deadline_ms=deadline_ms).uses_external_token = lease is None
+
+    def _send_transaction(self, operation: Transact, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
+        def done(result: ResultOrError) -> None:
+            match result:
+                case Transacted(results):
+                    for index, lease in renewed.items():
+                        self._leases.on_renew_result(lease, results[index])
+                case Declined(_, index, _, (details,)) if details.kind == TAKEN_OVER and index in renewed:
+                    self._leases.on_taken_over(renewed[index], details.numbers[0])
+                    self._send_transaction(operation, on_done=on_done, deadline_ms=deadline_ms)
+                    return
+            on_done(result)
+
+        steps, renewed = list(operation.steps), {}
+        for index, step in enumerate(operation.steps):
+            if isinstance(step, Renew) and (lease := self._leases.find(step.token)) is not None:
+                steps[index], renewed[index] = lease.make_renewal(step.ttl_ms), lease
+        released = [step.token for step in steps if isinstance(step, Release)]
+        self._send_destructive(
+            Transact(operation.checks, tuple(steps)), released, "", on_done=done, deadline_ms=deadline_ms
+        )
 
     def _send_destructive(
         self, operation: Operation, tokens: list[int], reason: str, *, on_done: ResultCallback, deadline_ms: int | None
@@ -84,20 +113,11 @@ class Dispatcher:
             if not no_effect and not isinstance(result, Transacted | Released | Done):
                 for lease in leases:
                     if lease.loss is not Loss.REPLACED:
-                        self._session.release_in_background(lease.token)
-            if isinstance(operation, Transact) and isinstance(result, Transacted):
-                for step, step_result in zip(operation.steps, result.results, strict=False):
-                    if isinstance(step, Renew):
-                        self._record_renewal(step.token, step_result)
+                        self._session.release_in_background(Release(lease.token))
             on_done(result)
 
         leases = self._leases.mark_in_doubt(tokens)
         self._session.call(operation, on_done=done, deadline_ms=deadline_ms)
-
-    def _record_renewal(self, token: int, result: ResultOrError) -> None:
-        lease = self._leases.find(token)
-        if lease is not None:
-            self._leases.on_renew_result(lease, result)
 
 
 def _find_missing_token(operation: Operation, result: ResultOrError) -> int:

@@ -3,6 +3,7 @@
 Invariants:
 - A lease is reported lost no later than its deadline on the client's own clock, whatever the network does (P8).
 - Every loss has a reason. If a suspend or stall lasts past the deadline, the loss is the first thing reported.
+- Only a renewal that identifies its holder extends a deadline, so a takeover is noticed by the deadline at the latest.
 - A lease is *in doubt* while this client has a pending request that may end it, such as a transaction. While in
   doubt, it does not count as held (P3), but it can still expire or be lost.
 """
@@ -11,7 +12,7 @@ from collections.abc import Callable, Iterable
 from typing import Final
 
 from ...core.wire import causes
-from ...core.wire.commands import Cancel, Release, Renew
+from ...core.wire.commands import Cancel, Release, Validate
 from ...core.wire.events import KINDS
 from ...core.wire.reasons import format_reason
 from ...core.wire.results import (
@@ -23,6 +24,7 @@ from ...core.wire.results import (
     ClaimStatus,
     NotHeld,
     Renewed,
+    Valid,
 )
 from ..states import LeaseState, Loss
 from .records import LeaseRecord
@@ -170,6 +172,10 @@ class HeldLeases:
     def handle_suspend(self) -> None:
         """Handle the machine waking from suspend: renew the surviving leases immediately."""
         self._suspended_at_ms = self._requests.now_ms
+        self.renew_soon()
+
+    def renew_soon(self) -> None:
+        """Bring the next background renewal of every lease forward to the next tick."""
         for lease in self.held.values():
             lease.renew_at_ms = min(lease.renew_at_ms, self._requests.now_ms)
         self._requests.wake_by(self._requests.now_ms)
@@ -184,6 +190,12 @@ class HeldLeases:
         lease = self.find(status.token)
         if lease is not None:
             self._handle_gone(lease, status)
+
+    def on_taken_over(self, lease: LeaseRecord, session: int) -> None:
+        status = ClaimStatus(
+            lease.claim, ClaimPhase.GONE, lease.token, 0, 0, cause=causes.TAKEN_OVER, taken_over_by=session
+        )
+        self._handle_gone(lease, status)
 
     def apply_polled(self, polled: Iterable[LeaseRecord], statuses: Iterable[ClaimStatus]) -> None:
         """Apply the states of the leases that a ping polled. Some may no longer belong to this session."""
@@ -305,8 +317,13 @@ class HeldLeases:
 
     # --- release -----------------------------------------------------------------------------------------------------
 
-    def release(self, lease: LeaseRecord, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
-        """Release a lease. It counts as released at once; a failed request is retried in the background."""
+    def release(
+        self, lease: LeaseRecord, *, on_done: ResultCallback, deadline_ms: int | None, by_token: bool = False
+    ) -> None:
+        """Release a lease. It counts as released at once; a failed request is retried in the background.
+
+        With `by_token`, the grant ends even if another client has taken it over.
+        """
         if lease.has_ended:
             self._release_ended(lease, on_done=on_done, deadline_ms=deadline_ms)
             return
@@ -314,15 +331,16 @@ class HeldLeases:
         def done(result: ResultOrError) -> None:
             if isinstance(result, RETRYABLE):
                 result.indefinite = True  # because of the retry
-                self._session.release_in_background(lease.token)
+                self._session.release_in_background(release)
             else:
                 self._session.confirm_release(lease.token)
-            on_done(result)
+            on_done(NotHeld() if isinstance(result, ClaimStatus) else result)
 
+        release = Release(lease.token) if by_token else lease.make_release()
         if lease.detached:
             self._session.expect_release(lease.token)
         self.mark_released(lease, "released")
-        self._session.call(Release(lease.token), on_done=done, deadline_ms=deadline_ms)
+        self._session.call(release, on_done=done, deadline_ms=deadline_ms)
 
     def _release_ended(self, lease: LeaseRecord, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
         """Cancel the claim rather than release the token, since another client may have resumed the lease."""
@@ -340,7 +358,7 @@ class HeldLeases:
         if self._session.owns(lease):
             self._session.cancel_claim(lease.claim)
         elif lease.loss is Loss.MAX_HOLD:
-            self._session.release_in_background(lease.token)
+            self._session.release_in_background(lease.make_release())
 
     def close(self, deadline_ms: int) -> None:
         """Release all but the detached leases. Only those from an earlier session need a separate request."""
@@ -348,15 +366,35 @@ class HeldLeases:
             if not lease.detached:
                 self.mark_released(lease, "the client was closed")
                 if not self._session.owns(lease):
-                    self._session.call(Release(lease.token), on_done=ignore_result, deadline_ms=deadline_ms)
+                    self._session.call(lease.make_release(), on_done=ignore_result, deadline_ms=deadline_ms)
 
     # --- renewal -----------------------------------------------------------------------------------------------------
+
+    def renew(self, lease: LeaseRecord, ttl_ms: int, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
+        """Renew a lease as its holder. The result is a `ClaimStatus` if the lease has been taken over."""
+
+        def done(result: ResultOrError) -> None:
+            self.on_renew_result(lease, result)
+            if isinstance(result, Renewed) and call.was_downgraded and not self._session.owns(lease):
+                self._check_for_takeover(lease)
+            on_done(result)
+
+        call = self._session.call(lease.make_renewal(ttl_ms), on_done=done, deadline_ms=deadline_ms)
 
     def on_renew_result(self, lease: LeaseRecord, result: ResultOrError) -> None:
         if isinstance(result, Renewed):
             self._extend(lease, result.expires_at_ms)
-        elif isinstance(result, NotHeld):
+        elif isinstance(result, NotHeld | ClaimStatus):
             self._handle_gone(lease, result)
+
+    def _check_for_takeover(self, lease: LeaseRecord) -> None:
+        """Look up who has a lease that gets no notices, because before state version 5 any renewal succeeds."""
+
+        def done(result: ResultOrError) -> None:
+            if isinstance(result, Valid) and result.claim.session not in (0, lease.session):
+                self.on_taken_over(lease, result.claim.session)
+
+        self._session.call(Validate(lease.token), on_done=done, deadline_ms=self.safe_until_ms(lease))
 
     def _extend(self, lease: LeaseRecord, expires_at_ms: int) -> None:
         lease.expires_at_ms = max(lease.expires_at_ms, expires_at_ms)
@@ -384,13 +422,12 @@ class HeldLeases:
             if not isinstance(result, Renewed):
                 retry_ms = self._requests.now_ms + max(1, lease.ttl_ms // RENEWAL_RETRY_DIVISOR)
                 lease.renew_at_ms = min(lease.renew_at_ms, retry_ms)
-            self.on_renew_result(lease, result)
             if not lease.has_ended:
                 self.schedule_wake(lease)
 
         lease.renewing = True
         lease.lateness_ms = self._requests.now_ms - lease.renew_at_ms
-        self._session.call(Renew(lease.token, 0), on_done=done, deadline_ms=self.safe_until_ms(lease))
+        self.renew(lease, 0, on_done=done, deadline_ms=self.safe_until_ms(lease))
 
     def _schedule_renewal(self, lease: LeaseRecord) -> None:
         # Renewing after a third of the TTL leaves time for two more attempts. The jitter spreads the load.

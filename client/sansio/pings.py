@@ -11,9 +11,8 @@ from collections.abc import Sequence
 from typing import Final, TypeVar
 
 from ...core import limits
-from ...core.wire.causes import TAKEN_OVER
-from ...core.wire.commands import Ping, Validate
-from ...core.wire.results import ClaimPhase, ClaimStatus, Pong, Valid
+from ...core.wire.commands import Ping
+from ...core.wire.results import Pong
 from .acquire import AcquireTable
 from .held_leases import HeldLeases
 from .records import LeaseRecord
@@ -25,9 +24,6 @@ T = TypeVar("T")
 FULL_PING_INTERVAL: Final = 10
 """One ping in this many also polls held leases. Doing so every time would be costly: empty pings are batched across
 clients, but pings that poll claims are not."""
-
-HELD_PER_PING: Final = limits.CLAIMS_PER_PING_MAX // 2
-"""The most held leases that one ping polls, which leaves room for waiting claims."""
 
 
 class PingScheduler:
@@ -88,13 +84,12 @@ class PingScheduler:
         is_full = self._ping_count % FULL_PING_INTERVAL == 0
         if is_full and self._requests.tracker.cluster:
             self._requests.tracker.reannounce(self._requests.target)  # a node remembers only so many clients
-        if self._should_poll_held or is_full:
-            self._validate_survivors()
         if self._should_poll_held:
             self._stale_held, self._should_poll_held = self._session_leases(), False
         held = self._take_stale_held() or (self._next_held_batch() if is_full else [])
         # Waiting claims that do not fit into one ping are polled round-robin.
         capacity = limits.CLAIMS_PER_PING_MAX - len(held)
+        assert capacity >= 0
         claims = stale[:capacity] or self._round_robin("waiting", list(waiting), capacity)
         self._stale = dict.fromkeys(stale[capacity:])
 
@@ -131,25 +126,14 @@ class PingScheduler:
 
         The service reports another session's claims as gone, even if they are still held.
         """
-        batch, self._stale_held = self._stale_held[:HELD_PER_PING], self._stale_held[HELD_PER_PING:]
+        batch, self._stale_held = (
+            self._stale_held[: limits.HELD_PER_PING_MAX],
+            self._stale_held[limits.HELD_PER_PING_MAX :],
+        )
         return [lease for lease in batch if lease.session == self._requests.session]
 
     def _next_held_batch(self) -> list[LeaseRecord]:
-        return self._round_robin("held", self._session_leases(), HELD_PER_PING)
-
-    def _validate_survivors(self) -> None:
-        """Validate the leases that outlived their session: the service sends no notices about them."""
-        survivors = [lease for lease in self._leases.list_all() if lease.session not in (0, self._requests.session)]
-        for lease in survivors[:HELD_PER_PING]:
-            self._requests.begin(Call(Validate(lease.token), on_done=self._on_validated))
-
-    def _on_validated(self, result: ResultOrError) -> None:
-        if isinstance(result, Valid) and result.claim.session not in (0, self._requests.session):
-            info = result.claim
-            status = ClaimStatus(
-                info.claim, ClaimPhase.GONE, info.token, 0, 0, cause=TAKEN_OVER, taken_over_by=info.session
-            )
-            self._leases.on_gone(status)
+        return self._round_robin("held", self._session_leases(), limits.HELD_PER_PING_MAX)
 
     def _round_robin(self, cursor: str, items: Sequence[T], limit: int) -> list[T]:
         start = self._cursors[cursor] % len(items) if items else 0

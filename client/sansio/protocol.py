@@ -14,7 +14,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from ...core.errors import LessorError
-from ...core.wire.commands import DEFAULT_NAMESPACE, Claim, Operation, Ping, Renew
+from ...core.wire.commands import DEFAULT_NAMESPACE, Claim, Operation, Ping
 from ...core.wire.requests import Notice
 from ...core.wire.results import ClaimPhase, Pong, SessionClosed
 from ...transport.security.keys import Credentials
@@ -128,6 +128,11 @@ class Protocol:
         return self._requests.session
 
     @property
+    def attach_number(self) -> int:
+        """How often the session has been taken over with a ticket."""
+        return self._requests.attach
+
+    @property
     def endpoints(self) -> list[str]:
         """The known endpoints of the nodes."""
         return self._requests.endpoints
@@ -180,12 +185,7 @@ class Protocol:
         self, lease: LeaseRecord, ttl_ms: int, *, on_done: ResultCallback, deadline_ms: int | None = None
     ) -> None:
         """Extend a lease to at least `ttl_ms` from now. If `ttl_ms` is 0, use the lease's own TTL."""
-
-        def done(result: ResultOrError) -> None:
-            self._leases.on_renew_result(lease, result)
-            on_done(result)
-
-        self.call(Renew(lease.token, ttl_ms), on_done=done, deadline_ms=deadline_ms)
+        self._leases.renew(lease, ttl_ms, on_done=on_done, deadline_ms=deadline_ms)
 
     def renew_all(
         self, leases: Sequence[LeaseRecord], ttl_ms: int, *, on_done: Callback[None], deadline_ms: int | None = None
@@ -354,6 +354,7 @@ class Protocol:
         for lease in self._leases.list_all():
             if not lease.ttl_ms and expired is not None and lease.session == expired.number:
                 self._leases.end(lease, LeaseState.LOST, "the session ended", Loss.SESSION_ENDED)
+        self._leases.renew_soon()  # one may have been taken over meanwhile, and no notice would say so
         self._acquires.on_session_ended()
         self._session.restart_after_expiry(calls)
         self._acquires.requeue(self._acquires.take_waiting())

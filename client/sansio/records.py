@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Final, TypeAlias
 
 from ...core.value import value
-from ...core.wire.commands import Claim
+from ...core.wire.commands import Claim, Release, Renew
 from ...core.wire.resources import Mode, Resource
 from ...core.wire.results import ClaimInfo, ClaimStatus, Result
 from ..states import LeaseState, Loss
@@ -36,7 +36,8 @@ DEFAULT_TERMS: Final = LeaseTerms()
 class LeaseRecord:
     """One of this client's leases. A lease without a TTL ends with its session.
 
-    `expires_at_ms` is on the lease clock.
+    `expires_at_ms` is on the lease clock. `session` and `attach` say where this client obtained the lease, which
+    distinguishes it from earlier and later holders of the same token.
     """
 
     namespace: str
@@ -50,6 +51,7 @@ class LeaseRecord:
     auto_renew: bool
     detached: bool
     session: int
+    attach: int = 0
     state: LeaseState = LeaseState.HELD
     reason: str = ""
     loss: Loss | None = None
@@ -73,6 +75,14 @@ class LeaseRecord:
     def has_ended(self) -> bool:
         """Whether the lease has been lost or released."""
         return self.state in _ENDED_STATES
+
+    def make_renewal(self, ttl_ms: int) -> Renew:
+        """Return a renewal that fails if another client has taken the lease over."""
+        return Renew(self.token, ttl_ms, self.session, self.attach)
+
+    def make_release(self) -> Release:
+        """Return a release that fails if another client has taken the lease over."""
+        return Release(self.token, self.session, self.attach)
 
     @property
     def is_kept_alive(self) -> bool:
@@ -101,6 +111,8 @@ class Acquire:
     withdrawing: bool = False
     lease: LeaseRecord | None = None
     token: int = 0  # set while it is unclear whether a grant arrived in time to be used
+    unconfirmed: bool = False  # the grant may end with the session, so it is unusable until it has been renewed
+    confirmation: Call | None = None  # that renewal, while it is pending
     may_have_orphan: bool = False  # an earlier claim may have left a grant that lasts until its TTL runs out
 
     @property
@@ -137,7 +149,7 @@ class Waiting:
         return self.waiters_ahead + 1
 
 
-def record_from_grant(acquire: Acquire, status: ClaimStatus, session: int) -> LeaseRecord:
+def record_from_grant(acquire: Acquire, status: ClaimStatus, session: int, attach: int) -> LeaseRecord:
     """Build the record of a lease that was granted to this client."""
     claim = acquire.operation
     lease = LeaseRecord(  # positional arguments are twice as fast
@@ -152,13 +164,14 @@ def record_from_grant(acquire: Acquire, status: ClaimStatus, session: int) -> Le
         acquire.terms.auto_renew,
         claim.detached,
         session,
+        attach,
     )
     lease.resources = (replace(claim.resources[0], count=status.units),) if status.units else claim.resources
     lease.hold_limit_ms, lease.pinned = status.hold_until_ms, status.pinned
     return lease
 
 
-def record_from_claim(info: ClaimInfo, session: int) -> LeaseRecord:
+def record_from_claim(info: ClaimInfo, session: int, attach: int) -> LeaseRecord:
     """Build the record of a lease that was granted to another client."""
     return LeaseRecord(
         namespace=info.namespace,
@@ -174,4 +187,5 @@ def record_from_claim(info: ClaimInfo, session: int) -> LeaseRecord:
         auto_renew=True,
         detached=info.detached,
         session=session,
+        attach=attach,
     )

@@ -54,7 +54,7 @@ class LeaseResumer:
             self._info = result.claim
             self._send_adopt()
         else:
-            self._hold(record_from_claim(result.claim, 0))
+            self._hold(record_from_claim(result.claim, 0, 0))
 
     def _send_adopt(self) -> None:
         call = self._protocol.call(Adopt(self._ticket.token), on_done=self._on_adopted, deadline_ms=self._deadline_ms)
@@ -64,7 +64,7 @@ class LeaseResumer:
         if not isinstance(result, ClaimStatus) or result.phase != ClaimPhase.HELD:
             self._fail(result)
             return
-        lease = record_from_claim(self._info, self._protocol.session_number)
+        lease = record_from_claim(self._info, self._protocol.session_number, self._protocol.attach_number)
         lease.expires_at_ms, lease.pinned = result.expires_at_ms, result.pinned
         protocol = self._protocol
         looks_expired = protocol.now_ms >= protocol.safe_until_ms(lease)

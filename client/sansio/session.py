@@ -148,16 +148,16 @@ class SessionManager:
         else:
             self._requests.begin(call)
 
-    def release_in_background(self, token: int) -> None:
+    def release_in_background(self, release: Release) -> None:
         """Release an unwanted grant in the background, retrying while the service is busy or unavailable."""
 
         def done(result: ResultOrError) -> None:
             if isinstance(result, RETRYABLE):
-                self._retry_later(Release(token), on_done=done)
+                self._retry_later(release, on_done=done)
             else:
-                self.confirm_release(token)
+                self.confirm_release(release.token)
 
-        self.call(Release(token), on_done=done)
+        self.call(release, on_done=done)
 
     def cancel_claim(self, claim: int, *, on_done: ResultCallback = ignore_result) -> None:
         """Withdraw a claim, retrying while the service is busy or unavailable."""
@@ -386,7 +386,8 @@ class AttachResult:
 
     def split_claims(self) -> tuple[list[LeaseRecord], list[int]]:
         """Return the held leases, and the numbers of the waiting claims."""
-        held = [record_from_claim(info, self.opened.session) for info in self.claims if info.phase == ClaimPhase.HELD]
+        session, attach = self.opened.session, self.opened.attach
+        held = [record_from_claim(info, session, attach) for info in self.claims if info.phase == ClaimPhase.HELD]
         return held, [info.claim for info in self.claims if info.phase == ClaimPhase.WAITING]
 
 

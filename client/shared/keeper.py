@@ -70,7 +70,9 @@ class Keeper:
                     pass_fds=(file.fileno(),),
                     start_new_session=True,
                 )
-                self._stdin.write(json.dumps(config | {"key": key}).encode() + b"\n")
+                self._stdin.write(
+                    json.dumps(config | {"key": key, "holder": [record.session, record.attach]}).encode() + b"\n"
+                )
             except BaseException:
                 self._stdin.close()
                 raise

@@ -11,8 +11,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from .. import limits
-from ..wire import causes
-from ..wire.commands import FOREVER, KEEP, Amend, Claim, NamespaceConfig
+from ..wire import causes, versions
+from ..wire.commands import FOREVER, KEEP, Amend, Claim, NamespaceConfig, Release, Renew
 from ..wire.resources import ALL_FREE, ALL_UNITS, COUNT, OBSERVE, WRITE, Mode, Resource, drop_covered
 from ..wire.results import (
     CANNOT_GROW,
@@ -134,6 +134,7 @@ class Claims:
             context.owner,
         )
         if not ready:
+            claim.unconfirmed = 0 < operation.confirm_above_ms < claim.ttl_ms
             return self._enqueue(claim, operation.wait_ms)
         header.last_claim = number
         self._add_record(claim)
@@ -216,17 +217,18 @@ class Claims:
         self.end(claim, "released" if claim.token else "cancelled")
         return Cancelled(phase)
 
-    def renew(self, token: int, ttl_ms: int, session: int) -> Result:
+    def renew(self, operation: Renew, session: int) -> Result:
         """Extend a grant, up to its maximum hold time.
 
         Notify the holder unless it is `session`, which gets the response instead. Pass 0 to always notify the holder.
         """
-        claim = self.find_grant(token)
-        if claim is None:
-            return NotHeld()
+        claim, ttl_ms = self.find_for_holder(operation), operation.ttl_ms
+        if not isinstance(claim, ClaimRecord):
+            return claim
         refusal = self.check_renewal(claim, ttl_ms)
         if refusal is not None:
             return refusal
+        self._confirm(claim)
         ends_at_ms = self._context.clock_ms + (ttl_ms or claim.ttl_ms)
         if claim.hold_until_ms:
             ends_at_ms = min(ends_at_ms, claim.hold_until_ms)
@@ -241,6 +243,17 @@ class Claims:
             self.notify_holder(claim, session)
         return Renewed(claim.ends_at_ms)
 
+    def _confirm(self, claim: ClaimRecord) -> None:
+        """Let a grant outlive its session, because a client is about to be promised its TTL (P4)."""
+        if claim.unconfirmed:
+            claim.unconfirmed = False
+            self.changed[claim.claim] = None
+
+    def confirm_all(self, session: Session) -> None:
+        """Confirm the claims of a session that a new client has attached to, since it relies on their TTLs."""
+        for number in session.claims:
+            self._confirm(self.by_number[number])
+
     def check_renewal(self, claim: ClaimRecord, ttl_ms: int) -> Failed | None:
         """Return a refusal if the grant cannot be renewed with this TTL."""
         if claim.ttl_ms == 0:
@@ -254,14 +267,12 @@ class Claims:
         if claim is None:
             return NotHeld()
         adopter = session.record.session
+        self._confirm(claim)
         if claim.session != adopter:
-            status = ClaimStatus(
-                claim.claim, ClaimPhase.GONE, token, 0, 0, cause=causes.TAKEN_OVER, taken_over_by=adopter
-            )
             if claim.session:
                 self._context.stats.losses[causes.TAKEN_OVER] += 1
-            self._remove_from_session(claim, status)
-            claim.session = adopter
+            self._remove_from_session(claim, _taken_over(claim, adopter))
+            claim.session, claim.last_session, claim.last_attach = adopter, 0, 0
             session.claims[claim.claim] = None
             claim.chain = 0  # we do not know which task in the new session will use the lease
             if not claim.ttl_ms:  # bind it to the new session, even if only a pin was keeping it alive
@@ -525,8 +536,8 @@ class Claims:
         """End or detach the claims of a session that is ending, and return the number of grants ended.
 
         If the session *expired*, a grant with a TTL lives on as a detached lease, because its holder was promised the
-        full TTL (P4). So does a pinned grant, until its last pin is removed. `broken` means that an operator ended the
-        session, so its client may still be running.
+        full TTL (P4), unless it is unconfirmed. So does a pinned grant, until its last pin is removed. `broken` means
+        that an operator ended the session, so its client may still be running.
         """
         ended_count = 0
         expired = kind == "session_expired"
@@ -538,11 +549,14 @@ class Claims:
         for claim in claims:
             if claim.token == 0:
                 continue
-            if claim.detached or (expired and (claim.ttl_ms or self._pins.is_pinned(claim))):
+            is_promised = not claim.unconfirmed and (claim.detached or (expired and claim.ttl_ms))
+            if is_promised or (expired and self._pins.is_pinned(claim)):
                 self._remove_from_session(claim, None)
                 if not claim.ttl_ms:  # mark it overdue, since only the pin is keeping it alive now
                     claim.ends_at_ms = min(claim.ends_at_ms or self._context.clock_ms, self._context.clock_ms)
-                claim.detached, claim.session = True, 0
+                claim.detached, claim.session, claim.unconfirmed = True, 0, False
+                if self._context.header.version >= versions.HOLDER_IDENTITY:
+                    claim.last_session, claim.last_attach = session.record.session, session.record.attach
                 self.changed[claim.claim] = None
             else:
                 ended_count += 1
@@ -560,6 +574,18 @@ class Claims:
         """Return the claim that currently holds this token, if any."""
         number = self.by_token.get(token)
         return None if number is None else self.by_number[number]
+
+    def find_for_holder(self, operation: Renew | Release) -> ClaimRecord | ClaimStatus | NotHeld:
+        """Return the grant that a request refers to, or a refusal if it has ended or its sender was superseded (P3)."""
+        claim = self.find_grant(operation.token)
+        if claim is None:
+            return NotHeld()
+        if operation.session:
+            session = claim.session or claim.last_session
+            attach = self._sessions[session].record.attach if claim.session else claim.last_attach
+            if session and (session, attach) != (operation.session, operation.attach):
+                return _taken_over(claim, session)
+        return claim
 
     def is_held(self, namespace: str, path: tuple[str, ...]) -> bool:
         """Return whether any overlapping path is held, or blocked by a tombstone."""
@@ -635,6 +661,10 @@ class Claims:
         self.by_number = {number: self.by_number[number] for number in self.numbers}
         self.by_token = {token: self.by_token[token] for token in sorted(self.by_token)}
         self.by_task = {task: dict.fromkeys(sorted(numbers)) for task, numbers in self.by_task.items()}
+
+
+def _taken_over(claim: ClaimRecord, session: int) -> ClaimStatus:
+    return ClaimStatus(claim.claim, ClaimPhase.GONE, claim.token, 0, 0, cause=causes.TAKEN_OVER, taken_over_by=session)
 
 
 def _ttl_too_long(ttl_ms: int, ttl_max_ms: int) -> Failed:

@@ -5,7 +5,8 @@ docs/guarantees.md. Invariants:
 - A batch is ignored unless its term is the highest ballot of any preceding `Lead`. A `Lead` with a lower ballot is
   ignored too.
 - Deadlines at or before a batch's timestamp fire, in order, before the batch's commands run.
-- Only the holder or an operator can end a grant early. A grant without a TTL also ends with its session (P4).
+- Only the holder or an operator can end a grant early. A grant also ends with its session if it has no TTL or is
+  unconfirmed (P4).
 - Tokens are unique and strictly increasing (P5).
 - Overlapping claims are granted in log order (P7), and a claim that ends is removed from every queue (P10).
 
@@ -140,7 +141,7 @@ class StateMachine:
             Claim: lambda op, session: self.claims.claim(op, session, strict=self._strict),
             Cancel: lambda op, session: self.claims.cancel(op.claim, session),
             Amend: self.claims.amend,
-            Renew: lambda op, session: self.claims.renew(op.token, op.ttl_ms, session.record.session),
+            Renew: lambda op, session: self.claims.renew(op, session.record.session),
             Release: self._release,
             Break: self._break,
             Adopt: lambda op, session: self.claims.adopt(op.token, session),
@@ -352,7 +353,10 @@ class StateMachine:
                 return self.open_sessions.open(operation)
             case AttachSession() as operation:
                 result = self.open_sessions.attach(operation)
-                return self.queries.with_claims(result) if responding and isinstance(result, SessionOpened) else result
+                if not isinstance(result, SessionOpened):
+                    return result
+                self.claims.confirm_all(self.open_sessions[result.session])
+                return self.queries.with_claims(result) if responding else result
             case KeepAlive(pings):
                 return self._keep_alive(pings)
             case EndSession(number):
@@ -444,9 +448,9 @@ class StateMachine:
 
     def _release(self, operation: Release, session: Session) -> Result:
         # Tokens are never reused, so a delayed release cannot end a later grant on the same path (P6).
-        claim = self.claims.find_grant(operation.token)
-        if claim is None:
-            return NotHeld()
+        claim = self.claims.find_for_holder(operation)
+        if not isinstance(claim, ClaimRecord):
+            return claim
         self.claims.end(claim, "released", notify=claim.session != session.record.session)
         return _RELEASED
 
@@ -478,7 +482,7 @@ class StateMachine:
 
     def _run_step(self, step: Step, session: Session) -> Result:
         if isinstance(step, Renew):  # the response may go to another session, so always notify the holder
-            return self.claims.renew(step.token, step.ttl_ms, 0)
+            return self.claims.renew(step, 0)
         return self._run(step, session)
 
     def _drop_namespace(self, operation: DropNamespace, session: Session) -> Result:

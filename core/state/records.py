@@ -90,7 +90,7 @@ class SessionRecord:
     owner: KeyName = ""
 
 
-@wire(123, added=1)
+@wire(123, added=4)
 @dataclass(slots=True)
 class ClaimRecord:
     """A request for a lease. Its fencing token is 0 while it is waiting, and nonzero once it has been granted.
@@ -103,6 +103,10 @@ class ClaimRecord:
         watermark: for an observer (a claim that waits for a path to become free without acquiring it), the last token
             issued before it arrived; otherwise 0.
         owner: the key that made the claim, even after another session adopts it.
+        last_session: the session that the lease has outlived; otherwise 0, as it is if that ended before state
+            version 5.
+        last_attach: the attachment number of that session when it ended.
+        unconfirmed: whether the grant ends with its session despite its TTL; see `Claim.confirm_above_ms`.
     """
 
     claim: int
@@ -121,6 +125,9 @@ class ClaimRecord:
     chain: int = 0
     watermark: int = 0
     owner: KeyName = ""
+    last_session: int = 0
+    last_attach: int = 0
+    unconfirmed: bool = False
 
 
 @wire(124, added=2)

@@ -24,10 +24,11 @@ from ..wire.commands import (
     UpdateSemaphore,
 )
 from ..wire.resources import Mode
-from ..wire.results import Declined, Details, Failed, NotHeld, Result, Transacted, VersionMismatch
+from ..wire.results import ClaimStatus, Declined, Details, Failed, NotHeld, Result, Transacted, VersionMismatch
 from .claims import Claims
 from .pins import Pins
 from .queues import Queues
+from .records import ClaimRecord
 from .registers import Registers
 from .semaphores import Semaphores
 
@@ -94,11 +95,11 @@ class Transactions:
         match step:
             case PutRegister() | EraseRegister():
                 return self._registers.check_write(step, sum(isinstance(other, PutRegister) for other in earlier_steps))
-            case Release(token):
-                return None if self._claims.find_grant(token) is not None else NotHeld()
-            case Renew(token, ttl_ms):
-                claim = self._claims.find_grant(token)
-                return NotHeld() if claim is None else self._claims.check_renewal(claim, ttl_ms)
+            case Release() | Renew():
+                claim = self._claims.find_for_holder(step)
+                if not isinstance(claim, ClaimRecord):
+                    return claim
+                return self._claims.check_renewal(claim, step.ttl_ms) if isinstance(step, Renew) else None
             case Pin(namespace, path):
                 pins = [other for other in earlier_steps if isinstance(other, Pin)]
                 on_path = sum((pin.namespace, pin.path) == (namespace, path) for pin in pins)
@@ -117,6 +118,8 @@ def _refusal_details(refusal: Result) -> Details:
     match refusal:
         case VersionMismatch(version):
             return Details("version", (), (version,))
+        case ClaimStatus(cause=cause, taken_over_by=session):
+            return Details(cause, (), (session,))
         case Failed(code, details=details):
             return details[0] if details else Details(code)
         case _:

@@ -1,6 +1,7 @@
 """The commands that clients submit to the log."""
 
-from typing import Annotated, Final
+from dataclasses import replace
+from typing import Annotated, Any, Final
 
 from .. import limits
 from ..value import value
@@ -111,7 +112,7 @@ class KeepAlive:
 # --- claims ----------------------------------------------------------------------------------------------------------
 
 
-@wire(44)
+@wire(44, added=1)
 @value
 class Claim:
     """Request all `resources` atomically. The claim is granted once no conflicting claim is ahead of it in any queue.
@@ -120,6 +121,9 @@ class Claim:
     `max_hold_ms` is 0, there is no maximum hold time. A `detached` lease is not owned by the session. `chain`
     identifies the thread or task that will block until the claim is granted; if it is 0, the claim is exempt from
     deadlock detection.
+
+    If `confirm_above_ms` is nonzero and the claim has to wait for a longer TTL than that, its grant is unconfirmed: it
+    ends with its session, until it is renewed or taken over. The client must not rely on it before then.
     """
 
     namespace: Namespace
@@ -131,6 +135,7 @@ class Claim:
     detached: bool
     max_hold_ms: int = 0
     chain: int = 0
+    confirm_above_ms: int = 0
 
 
 @wire(45)
@@ -158,21 +163,32 @@ class Amend:
     data: Data = b""
 
 
-@wire(46)
+@wire(46, added=2)
 @value
 class Renew:
-    """Extend the grant with this token to `ttl_ms` from now (0 means its own TTL). A grant is never shortened."""
+    """Extend the grant with this token to `ttl_ms` from now (0 means its own TTL). A grant is never shortened.
+
+    A holder identifies itself by the `session` and `attach` number in which it obtained the lease, even if that session
+    has ended. The request then fails if another client has taken the lease over. If `session` is 0, the token suffices.
+    """
 
     token: int
     ttl_ms: int
+    session: int = 0
+    attach: int = 0
 
 
-@wire(47)
+@wire(47, added=2)
 @value
 class Release:
-    """Release the grant with this token. A later grant on the same name is never affected (P6)."""
+    """Release the grant with this token. A later grant on the same name is never affected (P6).
+
+    `session` and `attach` are as in `Renew`.
+    """
 
     token: int
+    session: int = 0
+    attach: int = 0
 
 
 @wire(54)
@@ -584,9 +600,25 @@ class Command:
     address: PeerAddress = ""
 
 
+def downgrade_to_v4(operation: Any) -> Any:
+    """Return an operation without its optional fields from state version 5, or the same object if it uses none."""
+    kind = type(operation)
+    if kind is Renew and (operation.session or operation.attach):
+        return Renew(operation.token, operation.ttl_ms)
+    if kind is Release and (operation.session or operation.attach):
+        return Release(operation.token)
+    if kind is Claim and operation.confirm_above_ms:
+        return replace(operation, confirm_above_ms=0)
+    if kind is Transact and (steps := tuple(map(downgrade_to_v4, operation.steps))) != operation.steps:
+        return Transact(operation.checks, steps)
+    return operation
+
+
 def required_version(operation: Operation, *, restricted: bool) -> int:
     """Return the lowest state version whose log may contain this operation. `restricted` is as in `Command`."""
     match operation:
+        case _ if downgrade_to_v4(operation) is not operation:
+            return versions.CONFIRMED_GRANTS if isinstance(operation, Claim) else versions.HOLDER_IDENTITY
         case PurgeRegisters():
             return versions.SPACE_RECLAMATION
         case _ if isinstance(operation, INSPECTIONS):

@@ -72,6 +72,7 @@ _TEMPLATES: Final = {
     "not_covered": "the grant of token {a} does not cover {name}",
     "token": "no grant of token {a} is held",
     "not_held": "the grant is not held",
+    "taken_over": "the grant was taken over by session {a}",
     "holder": "{name} does not hold it",
     "held": "it is held",
     "version": "the register has version {a}",

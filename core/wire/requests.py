@@ -42,20 +42,21 @@ class Announce:
     version: int
 
 
-@wire(111, added=1)
+@wire(111, added=2)
 @value
 class Response:
     """The result of request `number`.
 
     `clock_ms` is the lease clock as of the request's batch. The client computes its deadlines from it. `cluster`
     identifies the cluster that the clock belongs to. It is 0 if the cluster has no identity yet or the client has not
-    sent `Announce`.
+    sent `Announce`. `version` is the state version in effect; clients that announce less than 5 are sent 0.
     """
 
     number: int
     clock_ms: int
     result: Result
     cluster: int = 0
+    version: int = 0
 
 
 @wire(112, added=2)

@@ -59,5 +59,12 @@ INSPECTION: Final = 4
 """The log may contain the queries in `inspection`. Nodes save recent holds and waits with the state and include them in
 snapshots."""
 
+HOLDER_IDENTITY: Final = 5
+"""A renewal or release may name the client that it comes from, and then fails if the lease has been taken over. A lease
+that outlives its session remembers that session."""
+
+CONFIRMED_GRANTS: Final = 5
+"""A claim may ask that a grant from the queue end with its session, unless it has been renewed or taken over."""
+
 LATEST: Final = 5
 """The newest version that this release supports."""

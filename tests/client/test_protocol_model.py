@@ -12,7 +12,7 @@ from lessor.client.ticket import Ticket
 from lessor.core.wire.commands import FOREVER, Break, Claim, PathIsFree, PutRegister, Release, TokenHeld, Transact
 from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.results import FREE_REASON, Declined, Released, Transacted
+from lessor.core.wire.results import FREE_REASON, Declined, Details, Released, Transacted
 
 from ..support.fake_service import FakeClient, Outcome, World
 
@@ -72,7 +72,7 @@ def test_a_declined_transaction_leaves_its_lease_held_and_renewed() -> None:
     lease = acquired(client, ttl_ms=3_000)
     done = transact(client, Release(lease.token), checks=(PathIsFree("default", ("x",)),))
     world.finish(done)
-    assert done.value == Declined("check", 0, "it is held")
+    assert done.value == Declined("check", 0, "it is held", (Details("held"),))
     assert client.held_leases() == [lease]
     world.run(10_000)
     assert client.held_leases() == [lease]
@@ -486,8 +486,8 @@ def test_a_former_owner_whose_session_ended_also_learns_of_the_move() -> None:  
     assert lease.state is LeaseState.HELD
     taken = resume(heir, lease)
     world.finish(taken)
-    world.run(15_000)
-    assert lease.loss is Loss.TAKEN_OVER
+    world.run(20_000)
+    assert lease.loss is Loss.TAKEN_OVER, "by its next renewal"
     assert heir.held_leases() == [taken.lease]
 
 

@@ -361,7 +361,7 @@ def test_a_timeout_is_indefinite_when_a_push_was_lost_with_the_session() -> None
     world = World()
     first, second = world.client(), world.client(session_timeout_ms=SESSION_MS)
     lease = acquired(first).lease
-    waiting = second.acquire(ttl_ms=60_000, timeout_ms=9_000)
+    waiting = second.acquire(ttl_ms=30_000, timeout_ms=9_000)
     world.run(50)
     world.fate = cut_off(world, second)
     first.release(lease)

@@ -89,10 +89,10 @@ PINNED = """
 41 CloseSession
 42 Ping claims
 43 Resource path mode count limit
-44 Claim namespace resources holder data ttl_ms wait_ms detached max_hold_ms chain
+44 Claim namespace resources holder data ttl_ms wait_ms detached max_hold_ms chain confirm_above_ms
 45 Cancel claim
-46 Renew token ttl_ms
-47 Release token
+46 Renew token ttl_ms session attach
+47 Release token session attach
 48 Describe namespace path
 49 ListClaims namespace after limit
 50 Command tag session number acked_below operation strict proof key_name restricted address
@@ -122,7 +122,7 @@ hold_until_ms
 90 Event revision slot clock_ms kind namespace path claim token session holder expires_at_ms others why wall_ms \
 cause who address
 110 Request session number acked_below operation proof
-111 Response number clock_ms result cluster
+111 Response number clock_ms result cluster version
 112 Redirect number leader endpoint indefinite epoch members
 113 Busy number
 114 Rejected number reason
@@ -139,7 +139,7 @@ cluster members
 122 SessionRecord session key timeout_ms description expires_at_ms acked_below refused_below replies namespace \
 attach owner
 123 ClaimRecord claim namespace resources holder data session detached ttl_ms since_ms token ends_at_ms max_hold_ms \
-hold_until_ms chain watermark owner
+hold_until_ms chain watermark owner last_session last_attach unconfirmed
 124 TombstoneRecord number claim namespace resources holder token since_ms ended_at_ms closed_until_ms why cause owner
 125 SemaphoreRecord number namespace path limit data owner
 126 PinRecord number namespace path entities owner
@@ -279,7 +279,7 @@ def test_trusted_values_are_decoded_like_checked_ones(cls: type) -> None:  # P1
     assert repr(decode_trusted(encoded)) == repr(list(map(decode, encoded)))
 
 
-@pytest.mark.parametrize("items", [7, [], [[]], [60_000], [47], [47, 1, 2], [50, 1, 1, 1, 1, [60_000], False, 0]])
+@pytest.mark.parametrize("items", [7, [], [[]], [60_000], [47], [45, 1, 2], [50, 1, 1, 1, 1, [60_000], False, 0]])
 def test_a_trusted_value_that_this_release_does_not_know_is_refused(items: Any) -> None:
     with pytest.raises(Malformed):
         decode_trusted([dumps(items)])

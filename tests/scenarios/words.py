@@ -22,6 +22,7 @@ NAMESPACE: Final = "default"
 DEFAULTS: Final = {"namespace": NAMESPACE}
 NOISE: Final = frozenset({"tag", "acked_below", "node", "revision", "incarnation", "message", "proof"})
 TYPE_NOISE: Final[dict[type, frozenset[str]]] = {
+    Response: frozenset({"version"}),
     Event: frozenset({"slot", "clock_ms", "claim"}),
     SnapshotChunk: frozenset({"total", "data"}),  # the size of a snapshot is of no interest in a scenario
     ClaimInfo: frozenset({"since_ms", "session", "claim"}),

@@ -29,6 +29,7 @@ class ClaimHistory:
     granted_us: int = 0
     ended_us: int | None = None
     ending: str = ""
+    taken_over: bool = False  # with its ticket, or with its session
 
 
 class Ledger(Checker):
@@ -50,6 +51,9 @@ class Ledger(Checker):
             self._record(event)
 
     def _record(self, event: Event) -> None:
+        if event.kind == "session_attached":
+            for other in self.claims.values():
+                other.taken_over |= other.session == event.session
         if not event.claim:
             return
         claim = self.claims.get(event.claim)
@@ -61,6 +65,8 @@ class Ledger(Checker):
             claim.token, claim.granted_us = event.token, self.world.now_us
             self.grants[event.token] = claim
             self.live.setdefault(claim.name, {})[event.token] = claim
+        elif event.kind == "adopted":
+            claim.taken_over = True
         elif event.kind in ENDINGS:
             claim.ended_us, claim.ending = self.world.now_us, event.kind
             if claim.token:

@@ -13,7 +13,7 @@ import pytest
 from lessor.core.ballot import Ballot
 from lessor.core.errors import Corrupt, InvariantBroken
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.records import RECORD_KINDS, StateHeader
+from lessor.core.state.records import RECORD_KINDS, ClaimRecord, SessionRecord, StateHeader
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Claim, Command, OpenSession, Release
 from lessor.core.wire.entries import Batch, Entry, Lead, Members, Voter
@@ -74,7 +74,7 @@ def test_a_snapshot_of_a_newer_state_version_upgrades_the_tables(directory: Data
 
 
 @on_each_store
-def test_version_3_tables_are_not_migrated_until_byte_quotas_are_enabled(directory: DataDirectory) -> None:
+def test_each_migration_waits_for_its_state_version(directory: DataDirectory) -> None:
     with directory.open_lease_tables() as tables:
         state = tables.load()
         replay(state, HistoryGenerator(3).generate(40))
@@ -85,8 +85,26 @@ def test_version_3_tables_are_not_migrated_until_byte_quotas_are_enabled(directo
         assert tables._database.pending_migration == "m006_byte_quotas"
         state.header.version = 4
         tables.save(state)
+    with directory.open_lease_tables() as tables:
+        state = tables.load()
+        assert tables._database.pending_migration == "m008_holders"
+        state.header.version = 5
+        tables.save(state)
         assert tables._database.pending_migration is None
     assert load(directory).snapshot() == state.snapshot()
+
+
+@on_each_store
+def test_former_holders_and_unconfirmed_claims_are_saved(directory: DataDirectory) -> None:
+    resources = (Resource(("x",)),)
+    survivor = ClaimRecord(1, "n", resources, "a", b"", 0, True, 900, 0, 1, 900, last_session=1, last_attach=3)
+    waiter = ClaimRecord(2, "n", resources, "b", b"", 2, False, 60_000, 0, 0, 0, unconfirmed=True)
+    session = SessionRecord(2, bytes(16), 500, "", 500, 0, 0, ())
+    header = StateHeader(last_token=1, last_claim=2, last_session=2, version=5, cluster=5)
+    with directory.open_lease_tables() as tables:
+        tables.load()
+        tables.replace(StateMachine.from_records(header, [session], [survivor, waiter]))
+    assert load(directory).claims.records() == [survivor, waiter]
 
 
 # --- P1: the same bytes ----------------------------------------------------------------------------------------------

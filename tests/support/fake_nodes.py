@@ -24,8 +24,8 @@ IDENTITY = 7
 class Service:
     """One gateway per node and a shared log. The lease clock runs only while there is a leader."""
 
-    def __init__(self, nodes: int, rate: float) -> None:
-        self.header = StateHeader(version=versions.LATEST, cluster=IDENTITY)  # at the start of the log
+    def __init__(self, nodes: int, rate: float, version: int = versions.LATEST) -> None:
+        self.header = StateHeader(version=version, cluster=IDENTITY)  # at the start of the log
         self.state = State(replace(self.header))
         self.rate = rate
         self.endpoints = {node: f"tcp://node{node}:7411" for node in range(1, nodes + 1)}
@@ -45,7 +45,8 @@ class Service:
             self.restart(node)
 
     def restart(self, node: int) -> None:
-        self.gateways[node] = Gateway(NodeSettings(node, "fake", "0", self.endpoints))
+        self.gateways[node] = gateway = Gateway(NodeSettings(node, "fake", "0", self.endpoints))
+        gateway.summary = replace(gateway.summary, version=self.header.version)
         if self.leader and self.leader != node:
             self.announce_leader(node, self.leader)
 
@@ -84,7 +85,7 @@ class Service:
 
     def replace(self, clock_ms: int, identity: int) -> None:
         """Turn into a different, empty cluster whose lease clock starts at `clock_ms`."""
-        self.log, self.header = [], StateHeader(clock_ms=clock_ms, version=versions.LATEST, cluster=identity)
+        self.log, self.header = [], StateHeader(clock_ms=clock_ms, version=self.header.version, cluster=identity)
         self.restore(0)
 
     def restore(self, entries: int) -> None:

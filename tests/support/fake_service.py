@@ -23,6 +23,7 @@ from lessor.core.wire.commands import FOREVER, Claim, Operation
 from lessor.core.wire.requests import Announce
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Denied
+from lessor.core.wire.versions import LATEST
 from lessor.transport.packets import decode_packet, encode_packet
 
 from .fake_nodes import Service
@@ -301,10 +302,12 @@ class FakeClient:
 class World:
     """Runs all events in virtual milliseconds."""
 
-    def __init__(self, nodes: int = 3, fate: Fate = delivered, *, rate: float = 1.0, leader: int = 1) -> None:
+    def __init__(
+        self, nodes: int = 3, fate: Fate = delivered, *, rate: float = 1.0, leader: int = 1, version: int = LATEST
+    ) -> None:
         self.now = 0.0
         self.fate = fate
-        self.service = Service(nodes, rate)
+        self.service = Service(nodes, rate, version)
         self.up = set(self.service.endpoints)
         self.silent: set[int] = set()  # connected nodes that receive and send nothing
         self.clients: list[FakeClient] = []

@@ -20,7 +20,14 @@ from lessor.core.state.registers import Registers
 from lessor.core.state.sessions import Session, Sessions
 from lessor.core.state.tombstones import Tombstones
 from lessor.core.state.transactions import Transactions, _refusal_details
-from lessor.core.wire.commands import REQUEST_NUMBERS_PER_ATTACH, AttachSession, Operation, Transact, derive_proof
+from lessor.core.wire.commands import (
+    REQUEST_NUMBERS_PER_ATTACH,
+    AttachSession,
+    Operation,
+    Renew,
+    Transact,
+    derive_proof,
+)
 from lessor.core.wire.resources import ALL_UNITS, Mode, Resource
 from lessor.core.wire.results import (
     NOT_COVERED,
@@ -483,12 +490,12 @@ def _claim_that_grows() -> Iterator[None]:
 @_mutant("renewals extend a lease beyond the longest hold", NamespaceSettings, 150)
 def _hold_without_end() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def renew(self: Claims, token: int, ttl_ms: int, session: int) -> Any:
-            claim = self.find_grant(token)
+        def renew(self: Claims, operation: Renew, session: int) -> Any:
+            claim = self.find_grant(operation.token)
             until_ms = claim.hold_until_ms if claim is not None else 0
             if claim is not None:
                 claim.hold_until_ms = 0
-            result = original(self, token, ttl_ms, session)
+            result = original(self, operation, session)
             if claim is not None:
                 claim.hold_until_ms = until_ms
             return result
@@ -502,11 +509,11 @@ def _hold_without_end() -> Iterator[None]:
 @_mutant("a renewal makes a lease shorter", NamespaceSettings, 150, PinnedLeases)
 def _renewal_that_shortens() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def renew(self: Claims, token: int, ttl_ms: int, session: int) -> Any:
-            claim = self.find_grant(token)
+        def renew(self: Claims, operation: Renew, session: int) -> Any:
+            claim = self.find_grant(operation.token)
             if claim is not None and claim.ends_at_ms > self._context.clock_ms + 2:
                 claim.ends_at_ms = self._context.clock_ms + 1
-            return original(self, token, ttl_ms // 2, session)
+            return original(self, Renew(operation.token, operation.ttl_ms // 2), session)
 
         return renew
 

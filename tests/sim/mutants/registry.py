@@ -586,11 +586,11 @@ def _refusals_counted() -> Iterator[None]:
 
 @_mutant("a release that continues in the background is reported as definite", DefiniteOutcomes, 300)
 def _release_forgotten() -> Iterator[None]:
-    def release(self: HeldLeases, lease: Any, *, on_done: Any, deadline_ms: int | None) -> None:
+    def release(self: HeldLeases, lease: Any, *, on_done: Any, deadline_ms: int | None, **_: bool) -> None:
         def done(result: Any) -> None:
             if isinstance(result, Unavailable):
                 result.indefinite = False
-                self._session.release_in_background(lease.token)
+                self._session.release_in_background(Release(lease.token))
             on_done(result)
 
         self.mark_released(lease, "released")
