@@ -4,16 +4,19 @@ This module does no I/O. Each call is a generator that yields operations, receiv
 outcome. The service identifies a lease only by its token, so each call first looks up the holder's token. Because the
 operation that follows uses that token, it can never affect another holder's lease. If the lease changes between the
 lookup and the operation on every attempt, the call raises ServiceBusy.
+
+`clock_ms` returns the lease clock as of the latest response.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from ..core.value import frozen
-from ..core.wire.commands import Claim, Describe, Release, Renew
+from ..core.wire.commands import Amend, Claim, Describe, Release, Renew
 from ..core.wire.resources import Mode, Resource
 from ..core.wire.results import ClaimInfo, ClaimPage, ClaimStatus, Denied, NotHeld, Renewed
-from ..core.wire.validation import check_holder
-from .errors import NotHeldError, Refused, ServiceBusy, expect
+from ..core.wire.validation import check_holder, check_operation
+from .errors import LessorError, NotHeldError, Refused, ServiceBusy, expect
 from .operations import Steps
 
 ATTEMPTS_MAX: Final = 5
@@ -24,11 +27,12 @@ class ClaimDenied(Refused):
     """The claim was definitely not granted (Juju's ErrClaimDenied).
 
     `holder` is the current holder. It is empty if the lease is unavailable for some other reason, given in the message.
+    It is the requested holder if that holder's lease cannot be made to last for the duration.
     """
 
     def __init__(self, holder: str, why: str = "") -> None:
         detail = f": {why}" if why else ""
-        super().__init__(f"the lease is held by {holder!r}" if holder else f"the lease is unavailable{detail}")
+        super().__init__(f"the lease is held by {holder!r}{detail}" if holder else f"the lease is unavailable{detail}")
         self.holder = holder
 
 
@@ -53,21 +57,44 @@ def _contention_error(path: tuple[str, ...]) -> ServiceBusy:
     return ServiceBusy(f"the lease on {'/'.join(path)!r} is changing too quickly; try again shortly")
 
 
-def claim(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int, data: bytes = b"") -> Steps[HeldLease]:
-    """Acquire the lease, or extend it to at least `ttl_ms` from now. Raise ClaimDenied if it has another holder."""
+def _renew(lease: ClaimInfo, ttl_ms: int, clock_ms: int) -> Steps[HeldLease | None]:
+    """Extend a lease by the full `ttl_ms` or not at all (P4). Return None if it has ended since the lookup."""
+    if 0 < lease.hold_until_ms < clock_ms + ttl_ms:
+        raise ClaimDenied(lease.holder, "its max_hold would end it before the duration has passed; revoke it first")
+    renewed = yield Renew(lease.token, ttl_ms)
+    return None if isinstance(renewed, NotHeld) else HeldLease(lease.token, expect(renewed, Renewed).expires_at_ms)
+
+
+def _replace_data(lease: ClaimInfo, data: bytes) -> Steps[bool]:
+    """Replace the data of a lease that was just extended. Return False if it has ended."""
+    try:
+        amended = yield Amend(lease.claim, replace_data=True, data=data)
+    except LessorError as error:
+        error.indefinite = True  # the extension has taken effect (P9)
+        raise
+    return isinstance(amended, ClaimStatus)
+
+
+def claim(
+    namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int, data: bytes = b"", *, clock_ms: Callable[[], int]
+) -> Steps[HeldLease]:
+    """Acquire the lease, or extend it to at least `ttl_ms` from now and store any new `data`, or raise ClaimDenied."""
     check_holder(holder)
+    operation = Claim(namespace, (Resource(path, Mode.WRITE),), holder, data, ttl_ms, wait_ms=0, detached=True)
+    check_operation(operation)
     denied: Denied | None = None
     for _ in range(ATTEMPTS_MAX):
         page = expect((yield Describe(namespace, path)), ClaimPage)
         lease = _find_lease(page, path, holder)
         if lease is not None:
-            renewed = yield Renew(lease.token, ttl_ms)
-            if not isinstance(renewed, NotHeld):
-                return HeldLease(lease.token, expect(renewed, Renewed).expires_at_ms)
+            if lease.ttl_ms and not lease.detached:
+                raise ClaimDenied(holder, "it ends when its client closes; use extend(), or acquire it as detached")
+            held = yield from _renew(lease, ttl_ms, clock_ms())
+            if held is not None and (data in (b"", lease.data) or (yield from _replace_data(lease, data))):
+                return held
             denied = None
             continue  # the lease ended after the lookup
-        resources = (Resource(path, Mode.WRITE),)
-        result = yield Claim(namespace, resources, holder, data, ttl_ms, wait_ms=0, detached=True)
+        result = yield operation
         if isinstance(result, ClaimStatus):
             return HeldLease(result.token, result.expires_at_ms)
         denied = expect(result, Denied)
@@ -78,14 +105,15 @@ def claim(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int, data:
     raise ClaimDenied(denied.holder, denied.reason)
 
 
-def extend(namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int) -> Steps[HeldLease]:
-    """Extend the holder's lease to at least `ttl_ms` from now. Raise NotHeldError if it has none."""
+def extend(
+    namespace: str, path: tuple[str, ...], holder: str, ttl_ms: int, *, clock_ms: Callable[[], int]
+) -> Steps[HeldLease]:
+    """Extend the holder's lease to at least `ttl_ms` from now. Raise NotHeldError or ClaimDenied otherwise."""
     check_holder(holder)
     for _ in range(ATTEMPTS_MAX):
         lease = yield from check(namespace, path, holder)
-        renewed = yield Renew(lease.token, ttl_ms)
-        if not isinstance(renewed, NotHeld):
-            return HeldLease(lease.token, expect(renewed, Renewed).expires_at_ms)
+        if (held := (yield from _renew(lease, ttl_ms, clock_ms()))) is not None:
+            return held
     raise _contention_error(path)
 
 

@@ -407,7 +407,7 @@ class Transaction:
         return self._add_step(Release(token))
 
     def renew(self, token: int, ttl: Duration | None = None) -> "Transaction":
-        """Renew the lease with this token."""
+        """Renew the lease with this token, but not beyond its `max_hold`."""
         return self._add_step(Renew(token, 0 if ttl is None else ttl_to_milliseconds(ttl)))
 
     def pin(self, name: Name, entity: str) -> "Transaction":

@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from ...core.errors import BadRequest
+from ...core.errors import BadRequest, LessorError
 from ...core.wire.commands import KEEP, Operation
 from ...core.wire.results import NamespaceInfo, PinInfo, RegisterInfo, Result, SemaphoreInfo, SessionInfo
 from ...core.wire.validation import check_operation
@@ -122,10 +122,11 @@ class AdminClient:
         """Acquire or extend a lease on behalf of `holder` so that it lasts for `duration`, and return its token.
 
         As in Juju, the lease is not tied to a session. Any client that knows the holder's name can extend it, and it
-        expires if none does.
+        expires if none does. Unless `data` is empty, it replaces the data of an existing lease.
 
         Raises:
-            ClaimDenied: the name is held by someone else. The denial is definite: nothing was acquired.
+            ClaimDenied: the name is held by someone else, or `holder` has a lease from `acquire` that could end sooner,
+                because it is not detached or has a `max_hold`. The denial is definite: nothing was changed.
 
         >>> async def example(client):
         ...     token = await client.claim("redis", "redis/0", 60)
@@ -137,21 +138,31 @@ class AdminClient:
         True
         True
         """
+        path, ttl_ms = to_path(name), ttl_to_milliseconds(duration)
         lease = await self._run_steps(
-            holders.claim(self.namespace, to_path(name), normalize(holder), ttl_to_milliseconds(duration), data)
+            holders.claim(
+                self.namespace, path, normalize(holder), ttl_ms, normalize(data), clock_ms=self._lease_clock_ms
+            )
         )
         return lease.token
 
     async def extend(self, name: Name, holder: str, duration: Duration) -> int:
         """Extend `holder`'s lease so that it lasts for `duration` from now, and return its token.
 
-        As in Juju, this never shortens the lease.
+        As in Juju, this never shortens the lease. A lease from `acquire` can still be released by its client.
 
         Raises:
             NotHeldError: `holder` does not hold the lease.
+            ClaimDenied: the lease would reach its `max_hold` sooner. It was not extended.
         """
         lease = await self._run_steps(
-            holders.extend(self.namespace, to_path(name), normalize(holder), ttl_to_milliseconds(duration))
+            holders.extend(
+                self.namespace,
+                to_path(name),
+                normalize(holder),
+                ttl_to_milliseconds(duration),
+                clock_ms=self._lease_clock_ms,
+            )
         )
         return lease.token
 
@@ -490,12 +501,19 @@ class AdminClient:
     async def _run(self, request: PreparedRequest[T]) -> T:
         return request.parse(await self._execute(request.operation))
 
+    def _lease_clock_ms(self) -> int:
+        return self._connection.protocol.anchor.clock_ms
+
     async def _run_steps(self, steps: Steps[T]) -> T:
         operation = next(steps)
         while True:
-            result = await self._execute(operation)
             try:
-                operation = steps.send(result)
+                try:
+                    result = await self._execute(operation)
+                except LessorError as error:
+                    operation = steps.throw(error)
+                else:
+                    operation = steps.send(result)
             except StopIteration as stop:
                 outcome: T = stop.value
                 return outcome

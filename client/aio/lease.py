@@ -76,6 +76,8 @@ class Lease(BaseLease):
     async def renew(self, ttl: Duration | None = None) -> None:
         """Extend the lease to last for `ttl` from now (by default, its own TTL). This never shortens the lease.
 
+        A lease with a `max_hold` is only extended as far as that allows; `remaining` shows the result.
+
         Raises:
             LeaseLost: the lease is no longer held.
             Unavailable: there was no response. The outcome is indefinite, but the lease was not shortened.

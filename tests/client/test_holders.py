@@ -1,12 +1,14 @@
 """Leases by holder name in both clients (Juju's Claimer, Checker and Revoker)."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
+from typing import Any
 
 import pytest
 
 import lessor
 from lessor.client.sync.client import Client
+from lessor.core.wire.commands import Amend
 
 from ..support.waiting import until
 
@@ -38,12 +40,57 @@ def test_a_claim_extends_for_the_same_holder_and_is_denied_to_others(client: Cli
 @pytest.mark.parametrize("detached", [False, True])
 @pytest.mark.parametrize("by", ["its own client", "another client"])
 def test_a_claim_that_extends_a_lease_reaches_its_client(client: Client, by: str, *, detached: bool) -> None:  # P4
-    """Two programs with the same holder name count as one holder, and each may claim again."""
+    """Two programs with the same holder name count as one holder, and each may claim or extend."""
     lease = client.acquire("x", ttl=60, auto_renew=False, detached=detached)
     with lessor.connect(client._config.endpoints, client.namespace) as other:
         claimer = client if by == "its own client" else other
-        assert claimer.claim("x", lease.holder, 600) == lease.token
+        assert (claimer.claim if detached else claimer.extend)("x", lease.holder, 600) == lease.token
         until(lambda: lease.remaining() > 300, "the holder to know")
+    assert lease.release()
+
+
+def test_a_repeated_claim_replaces_the_data(client: Client) -> None:
+    token = client.claim("member", "a", 60, b"replica")
+    with lessor.connect(client._config.endpoints) as other:
+        assert other.claim("member", "a", 60, b"primary") == token
+    assert client.describe("member")[0].data == b"primary"
+
+
+def test_invalid_data_does_not_extend_the_lease(client: Client) -> None:  # P9
+    client.claim("large", "a", 60)
+    with pytest.raises(lessor.BadRequest, match="data"):
+        client.claim("large", "a", 6_000, bytes(100_000))
+    assert client.describe("large")[0].expires_in < 100
+
+
+def test_a_claim_that_extends_but_cannot_store_its_data_is_indefinite(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:  # P9
+    def refuse_data(operation: Any) -> Any:
+        if isinstance(operation, Amend):
+            raise lessor.ServiceBusy("over quota")
+        return execute(operation)
+
+    execute = client._execute
+    monkeypatch.setattr(client, "_execute", refuse_data)
+    client.claim("quota", "a", 60)
+    with pytest.raises(lessor.ServiceBusy) as refused:
+        client.claim("quota", "a", 6_000, b"more")
+    assert refused.value.indefinite
+
+
+def test_a_lease_that_ends_with_its_client_cannot_be_claimed(client: Client) -> None:  # P4
+    with client.lock("attached", holder="a"), pytest.raises(lessor.ClaimDenied, match="when its client closes"):
+        client.claim("attached", "a", 600)
+
+
+@pytest.mark.parametrize("call", [Client.claim, Client.extend])
+def test_a_lease_is_extended_only_within_its_max_hold(client: Client, call: Callable[..., int]) -> None:  # P4
+    lease = client.acquire("capped", ttl=60, holder="a", max_hold=6_000, detached=True, auto_renew=False)
+    with pytest.raises(lessor.ClaimDenied, match="max_hold"):
+        call(client, "capped", "a", 6_001)
+    assert client.describe("capped")[0].expires_in < 100
+    assert call(client, "capped", "a", 3_000) == lease.token
     assert lease.release()
 
 

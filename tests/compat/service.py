@@ -154,6 +154,9 @@ class User:
     def execute(self, operation: Operation, number: int = 0) -> Any:
         return self.service.execute(self.session, operation, number or self.number())
 
+    def clock_ms(self) -> int:
+        return self.service.state.clock_ms
+
     def run(self, steps: Generator[Operation, Any, T]) -> T:
         """Run a client call that consists of several operations."""
         try:

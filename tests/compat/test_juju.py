@@ -37,11 +37,11 @@ def juju(service: Service) -> User:
 
 
 def claim(user: User, name: str, holder: str, seconds: float, namespace: str = "default") -> HeldLease:
-    return user.run(holders.claim(namespace, (name,), holder, round(seconds * 1000)))
+    return user.run(holders.claim(namespace, (name,), holder, round(seconds * 1000), clock_ms=user.clock_ms))
 
 
 def extend(user: User, name: str, holder: str, seconds: float) -> HeldLease:
-    return user.run(holders.extend("default", (name,), holder, round(seconds * 1000)))
+    return user.run(holders.extend("default", (name,), holder, round(seconds * 1000), clock_ms=user.clock_ms))
 
 
 def revoke(user: User, name: str, holder: str) -> bool:
@@ -140,7 +140,7 @@ class Interrupted:
 
 
 def test_claim_lease_blocked_by_the_claim_of_another_holder(juju: User, service: Service) -> None:
-    one = Interrupted(juju, holders.claim("default", ("redis",), "redis/0", 60_000))
+    one = Interrupted(juju, holders.claim("default", ("redis",), "redis/0", 60_000, clock_ms=juju.clock_ms))
     one.step()
     claim(service.user(), "redis", "redis/1", 60)
     with pytest.raises(ClaimDenied, match="redis/1"):
@@ -148,7 +148,7 @@ def test_claim_lease_blocked_by_the_claim_of_another_holder(juju: User, service:
 
 
 def test_claim_lease_raced_by_the_same_holder_extends(juju: User, service: Service) -> None:
-    one = Interrupted(juju, holders.claim("default", ("redis",), "redis/0", 60_000))
+    one = Interrupted(juju, holders.claim("default", ("redis",), "redis/0", 60_000, clock_ms=juju.clock_ms))
     one.step()
     other = claim(service.user(), "redis", "redis/0", 60)
     assert one.end().token == other.token
@@ -156,7 +156,7 @@ def test_claim_lease_raced_by_the_same_holder_extends(juju: User, service: Servi
 
 def test_claim_lease_that_expires_during_its_extension_is_claimed_again(juju: User, service: Service) -> None:
     old = claim(juju, "redis", "redis/0", 1)
-    one = Interrupted(juju, holders.claim("default", ("redis",), "redis/0", 60_000))
+    one = Interrupted(juju, holders.claim("default", ("redis",), "redis/0", 60_000, clock_ms=juju.clock_ms))
     one.step()
     service.wait(2)
     assert one.end().token > old.token
@@ -165,13 +165,13 @@ def test_claim_lease_that_expires_during_its_extension_is_claimed_again(juju: Us
 def test_a_claim_below_a_path_that_the_holder_has_is_denied_without_endless_retries(juju: User) -> None:
     juju.lock(("models",), holder="redis/0")
     with pytest.raises(ClaimDenied, match="redis/0"):
-        juju.run(holders.claim("default", ("models", "redis"), "redis/0", 60_000))
+        juju.run(holders.claim("default", ("models", "redis"), "redis/0", 60_000, clock_ms=juju.clock_ms))
 
 
 def test_a_claim_above_a_held_path_is_denied_without_naming_a_holder(juju: User) -> None:
     juju.lock(("models", "redis"), holder="redis/0")
     with pytest.raises(ClaimDenied, match="the lease is unavailable") as caught:
-        juju.run(holders.claim("default", ("models",), "redis/0", 60_000))
+        juju.run(holders.claim("default", ("models",), "redis/0", 60_000, clock_ms=juju.clock_ms))
     assert caught.value.holder == ""
 
 
@@ -217,7 +217,7 @@ def test_a_stale_lease_can_be_extended_only_while_pinned(service: Service, juju:
 
 def test_extend_lease_works_despite_a_concurrent_extension(juju: User, service: Service) -> None:
     claim(juju, "redis", "redis/0", 10)
-    one = Interrupted(juju, holders.extend("default", ("redis",), "redis/0", 30_000))
+    one = Interrupted(juju, holders.extend("default", ("redis",), "redis/0", 30_000, clock_ms=juju.clock_ms))
     one.step()
     longer = extend(service.user(), "redis", "redis/0", 60)
     assert one.end() == longer
@@ -225,7 +225,7 @@ def test_extend_lease_works_despite_a_concurrent_extension(juju: User, service: 
 
 def test_extend_lease_works_despite_an_expiry_and_reclaim_by_the_same_holder(juju: User, service: Service) -> None:
     claim(juju, "redis", "redis/0", 1)
-    one = Interrupted(juju, holders.extend("default", ("redis",), "redis/0", 60_000))
+    one = Interrupted(juju, holders.extend("default", ("redis",), "redis/0", 60_000, clock_ms=juju.clock_ms))
     one.step()
     service.wait(1)
     anew = claim(juju, "redis", "redis/0", 1)
@@ -234,7 +234,7 @@ def test_extend_lease_works_despite_an_expiry_and_reclaim_by_the_same_holder(juj
 
 def test_extend_lease_blocked_by_an_expiry_and_reclaim_by_another_holder(juju: User, service: Service) -> None:
     claim(juju, "redis", "redis/0", 1)
-    one = Interrupted(juju, holders.extend("default", ("redis",), "redis/0", 60_000))
+    one = Interrupted(juju, holders.extend("default", ("redis",), "redis/0", 60_000, clock_ms=juju.clock_ms))
     one.step()
     service.wait(1)
     claim(juju, "redis", "redis/1", 1)
@@ -245,7 +245,7 @@ def test_extend_lease_blocked_by_an_expiry_and_reclaim_by_another_holder(juju: U
 
 def test_extend_lease_gives_up_when_the_state_changes_too_quickly(juju: User) -> None:
     claim(juju, "redis", "redis/0", 60)
-    one = Interrupted(juju, holders.extend("default", ("redis",), "redis/0", 60_000))
+    one = Interrupted(juju, holders.extend("default", ("redis",), "redis/0", 60_000, clock_ms=juju.clock_ms))
 
     def never_ends() -> None:
         while True:
@@ -562,7 +562,7 @@ def test_invalid_arguments_are_refused_with_the_limit_and_change_nothing(
     service: Service, juju: User, name: str, holder: str, ttl_ms: int, text: str
 ) -> None:
     with pytest.raises(BadRequest, match=text):
-        juju.run(holders.claim("default", (name,), holder, ttl_ms))
+        juju.run(holders.claim("default", (name,), holder, ttl_ms, clock_ms=juju.clock_ms))
     assert service.count_rows == 0
 
 

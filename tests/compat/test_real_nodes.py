@@ -252,14 +252,17 @@ def test_pins_registers_and_namespaces_survive_a_restart(tmp_path: Path) -> None
 def test_leases_by_holder_name_survive_the_death_of_the_leader(cluster: Cluster) -> None:
     """As in Juju: a claim is extended by its holder and denied to others; any client may revoke it."""
     client = cluster.client()
-    first = run(client, holders.claim("default", ("redis",), "redis/0", 30_000))
+    first = run(client, holders.claim("default", ("redis",), "redis/0", 30_000, clock_ms=client._lease_clock_ms))
     cluster.kill_leader()
-    again = run(client, holders.claim("default", ("redis",), "redis/0", 60_000))
+    again = run(client, holders.claim("default", ("redis",), "redis/0", 60_000, clock_ms=client._lease_clock_ms))
     assert (again.token, again.expires_at_ms > first.expires_at_ms) == (first.token, True)
     with pytest.raises(ClaimDenied, match="redis/0"):
-        run(client, holders.claim("default", ("redis",), "redis/1", 30_000))
+        run(client, holders.claim("default", ("redis",), "redis/1", 30_000, clock_ms=client._lease_clock_ms))
     assert run(client, holders.revoke("default", ("redis",), "redis/0"))
-    assert run(client, holders.claim("default", ("redis",), "redis/1", 30_000)).token > first.token
+    assert (
+        run(client, holders.claim("default", ("redis",), "redis/1", 30_000, clock_ms=client._lease_clock_ms)).token
+        > first.token
+    )
 
 
 def test_a_register_refuses_a_holder_that_lost_its_lease(cluster: Cluster) -> None:

@@ -347,7 +347,7 @@ def build_spec() -> Schema:
             "/api/leases/{token}/renew": {
                 "parameters": [token],
                 "post": _operation(
-                    "Renew a lease, optionally with a new TTL.",
+                    "Renew a lease, optionally with a new TTL. Its maximum hold time, if any, caps `expires_in`.",
                     "Lease",
                     body={"type": "object", "properties": {"ttl": TTL}, "additionalProperties": False},
                 ),
