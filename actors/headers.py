@@ -28,10 +28,11 @@ class Headers(PeerJournals):
         self._lock = threading.RLock()
         super().__init__()
 
-    def encode_outgoing(self) -> bytes:
+    def encode_outgoing(self, addresses: tuple[str, ...] = ()) -> bytes:
         """Return the header frame for an outgoing packet."""
+        admission, position = self.admission, self.get_journal_position()
         return encode_header(
-            Header(self.admission.cluster, self.get_journal_position(), self.admission.settings.joined)
+            Header(admission.cluster, position, admission.settings.joined, admission.membership.epoch, addresses)
         )
 
     def observe(self, peer: Peer, position: JournalPosition) -> bool:

@@ -1,4 +1,4 @@
-"""The header frame of a peer packet, which carries the sender's cluster ID and journal position.
+"""The header frame of a peer packet, which carries the sender's cluster ID, epoch and journal position.
 
 The packet itself only identifies the cluster configuration that the sender was started with. That is all a new node
 knows, and all that version 0.1.0 sends. That version reads only the last frame of a message, so a separate header
@@ -19,6 +19,13 @@ _FIELDS: Final = Struct(">QQQ")
 _JOINED: Final = b"\1"
 """The flag byte that follows the fixed fields. It is optional on the wire."""
 
+_EPOCH_FIELDS: Final = Struct(">HH")
+"""The epoch and the size of the addresses, which follow it, separated by spaces. Older releases send none of these."""
+
+_EPOCH_OFFSET: Final = _FIELDS.size + len(_JOINED)
+_ADDRESSES_OFFSET: Final = _EPOCH_OFFSET + _EPOCH_FIELDS.size
+_ADDRESSES_MAX: Final = 2
+
 
 @value
 class Header:
@@ -27,11 +34,16 @@ class Header:
     journal: JournalPosition = UNKNOWN_POSITION
     joined: bool = False
     """Whether the sender was started to join a running cluster. If so, it is a member only if the log says so."""
+    epoch: int = 0
+    """The sender's membership epoch."""
+    addresses: tuple[str, ...] = ()
+    """Where the sender can be reached. Only a hello includes them."""
 
 
 def encode_header(header: Header) -> bytes:
     fields = _FIELDS.pack(header.cluster, header.journal.boot, header.journal.commits)
-    return fields + (_JOINED if header.joined else b"\0")
+    addresses = " ".join(header.addresses).encode()
+    return fields + (_JOINED if header.joined else b"\0") + _EPOCH_FIELDS.pack(header.epoch, len(addresses)) + addresses
 
 
 def decode_header(frames: Sequence[bytes]) -> Header:
@@ -46,7 +58,15 @@ def decode_header(frames: Sequence[bytes]) -> Header:
     cluster, boot_id, commits = _FIELDS.unpack_from(frames[-2])
     if cluster | boot_id | commits > INT_MAX:
         raise Malformed(f"packet header fields must be at most {INT_MAX}")
-    return Header(cluster, JournalPosition(boot_id, commits), frames[-2].startswith(_JOINED, _FIELDS.size))
+    frame = frames[-2]
+    epoch, size = _EPOCH_FIELDS.unpack_from(frame, _EPOCH_OFFSET) if len(frame) >= _ADDRESSES_OFFSET else (0, 0)
+    addresses = _decode_addresses(frame[_ADDRESSES_OFFSET : _ADDRESSES_OFFSET + size]) if size else ()
+    return Header(cluster, JournalPosition(boot_id, commits), frame.startswith(_JOINED, _FIELDS.size), epoch, addresses)
+
+
+def _decode_addresses(data: bytes) -> tuple[str, ...]:
+    """Return the addresses unchecked. `Admission` never uses an invalid one."""
+    return tuple(data.decode(errors="replace").split()[:_ADDRESSES_MAX])
 
 
 def decode_hello(frames: Sequence[bytes]) -> PeerHello | None:

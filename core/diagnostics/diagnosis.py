@@ -166,7 +166,12 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
     if all(map(_is_empty, statuses)):
         conditions += _diagnose_uninitialized(statuses)
     else:
-        conditions += [_diagnose_non_member(status, newest) for status in statuses if status not in members]
+        members_epoch = max((status.epoch for status in members), default=newest.epoch)
+        conditions += [
+            _diagnose_non_member(status, newest, is_needed=status.epoch > members_epoch)
+            for status in statuses
+            if status not in members
+        ]
         reported = [condition for status in members for condition in status.conditions]
         hung = [condition.node for condition in reported if condition.name == ConditionKind.ROLE_UNRESPONSIVE]
         unreachable = [endpoint for endpoint, status in responses.items() if status is None]
@@ -238,8 +243,12 @@ def _latest_leader(statuses: Iterable[StatusResponse]) -> int:
     return max(known)[1] if known else 0
 
 
-def _diagnose_non_member(status: StatusResponse, newest: StatusResponse) -> Condition:
+def _diagnose_non_member(status: StatusResponse, newest: StatusResponse, *, is_needed: bool = False) -> Condition:
+    """`is_needed` means that the node has applied a membership change that the responding members have not."""
     node = status.node
+    if is_needed:
+        cause = f"node {node} is no longer a member, but no responding member has applied that change yet"
+        return ConditionKind.REMOVED.create(node, cause, "keep it running until they have copied the change from it")
     is_listed = any(member.node == node for member in newest.members)
     admit_command = f"lessor member replace {node}" if is_listed else f"lessor member add {node} ENDPOINT"
     if _is_empty(status):

@@ -3,6 +3,10 @@
 A member is identified by its node ID and the incarnation of its data directory, both recorded in the log. An address
 proves nothing, so a node is free to try several addresses for a peer. Before state version 4, each peer instead trusts
 the first incarnation that it sees for each initial member.
+
+Only members may vote, but a chosen entry is the same wherever it comes from (P1). A node therefore learns chosen
+entries from any node of its cluster, member or not. Otherwise, a node that has missed a membership change might reject
+the only nodes that know of it (P12).
 """
 
 import enum
@@ -15,7 +19,18 @@ from ..value import value
 from ..wire import versions
 from ..wire.codec import INT_MAX
 from ..wire.entries import Members
-from ..wire.messages import ChangeCheck, ChangeReport, Fetch, Fetched, FetchSnapshot, Membership, Probe, SnapshotChunk
+from ..wire.messages import (
+    ChangeCheck,
+    ChangeReport,
+    Fetch,
+    Fetched,
+    FetchSnapshot,
+    LaterEpoch,
+    Membership,
+    PeerHello,
+    Probe,
+    SnapshotChunk,
+)
 from .membership import resolve_voters
 
 ESTABLISHED: Final = INT_MAX
@@ -24,9 +39,9 @@ ESTABLISHED: Final = INT_MAX
 JOINING: Final = 0
 """A reserved roster key (not a node ID) under which a joining node records which cluster it has started copying."""
 
-_COPY_REQUESTS: Final = (Fetch, FetchSnapshot)
-_NON_VOTER_MESSAGES: Final = (*_COPY_REQUESTS, ChangeReport, Probe)
-_REQUIRES_BINDING: Final = (ChangeCheck, Fetched, SnapshotChunk)
+_CHOSEN_ENTRIES: Final = (Fetched, SnapshotChunk)
+_NON_VOTER_MESSAGES: Final = (*_CHOSEN_ENTRIES, Fetch, FetchSnapshot, ChangeReport, Probe)
+_REQUIRES_BINDING: Final = (*_CHOSEN_ENTRIES, ChangeCheck)
 
 
 @value
@@ -51,22 +66,27 @@ class Origin:
     cluster: int = 0
     joined: bool = False
     same_config: bool = True
+    epoch: int = 0  # always 0 from older releases
+    addresses: tuple[str, ...] = ()  # where the sender can be reached; only in a hello
 
 
 class SenderKind(enum.Enum):
     MEMBER = enum.auto()
     FIRST_CONTACT = enum.auto()  # an initial member not seen before: store its incarnation, then classify it again
     NON_VOTER = enum.auto()  # may only copy the log: a new node, or one that must learn that it was removed
-    CATCH_UP_SOURCE = enum.auto()  # any node in the cluster that this non-voting node is catching up from
+    AHEAD = enum.auto()  # unknown to this node, but in a later epoch of its cluster: it may supply chosen entries
+    CATCH_UP_SOURCE = enum.auto()  # any node in the cluster, as long as this node has joined and has no vote
     UNINITIALIZED = enum.auto()  # like this node, it belongs to no cluster yet
     UNKNOWN_INCARNATION = enum.auto()  # it has a member's ID, but a different data directory
     FOREIGN = enum.auto()
 
     def allows(self, message: object) -> bool:
         """Return whether to deliver a message from this kind of sender. Only members' messages can count as votes."""
-        if self is SenderKind.CATCH_UP_SOURCE:
-            return not isinstance(message, _COPY_REQUESTS)
-        return self is SenderKind.MEMBER or (self is SenderKind.NON_VOTER and isinstance(message, _NON_VOTER_MESSAGES))
+        if self is SenderKind.AHEAD:
+            return isinstance(message, _CHOSEN_ENTRIES)
+        if self is SenderKind.NON_VOTER:
+            return isinstance(message, _NON_VOTER_MESSAGES)
+        return self in (SenderKind.MEMBER, SenderKind.CATCH_UP_SOURCE)
 
     def requires_cluster_binding(self, message: object) -> bool:
         """Return whether a non-voting node must store the sender's cluster before it handles this message.
@@ -96,7 +116,8 @@ class Admission:
         self._planned = Members()
         self._former_incarnations: dict[int, int] = {}  # the incarnations of the members before the last change
         self._view: tuple[Membership, dict[int, int]] = (Membership(0, (), is_voter=False), {})
-        self._routes: tuple[object, object, dict[int, tuple[str, ...]]] = (None, None, {})
+        self._ahead: tuple[Origin, ...] = ()  # the last nodes that said hello from a later epoch
+        self._routes: tuple[object, object, object, dict[int, tuple[str, ...]]] = (None, None, None, {})
         self.change_members(Membership(0, tuple(sorted(settings.endpoints)), is_voter=not settings.joined))
 
     def update_cluster(self, header: StateHeader) -> None:
@@ -142,6 +163,26 @@ class Admission:
     # --- receiving ---------------------------------------------------------------------------------------------------
 
     def classify(self, origin: Origin) -> SenderKind:
+        kind = self._classify_by_membership(origin)
+        is_rejected = kind is SenderKind.FOREIGN or kind is SenderKind.UNKNOWN_INCARNATION
+        return SenderKind.AHEAD if is_rejected and self._is_ahead(origin) else kind
+
+    def receive_hello(self, origin: Origin, hello: PeerHello) -> LaterEpoch | None:
+        """If the sender is in a later epoch, record its addresses and return the news for the proposer."""
+        if origin.cluster and hello.to_incarnation == self.settings.incarnation != 0:
+            self.bind(origin.cluster)  # an initial member may have missed the slot that assigned the identity
+        if not self._is_ahead(origin):
+            return None
+        if origin not in self._ahead:
+            others = [other for other in self._ahead if other.incarnation != origin.incarnation]
+            self._ahead = (origin, *others)[: limits.NODES_MAX]
+        return LaterEpoch(origin.node, origin.epoch)
+
+    def _is_ahead(self, origin: Origin) -> bool:
+        is_peer = origin.node != self.settings.node and origin.cluster == self.bound_cluster != 0
+        return is_peer and origin.epoch > self.membership.epoch
+
+    def _classify_by_membership(self, origin: Origin) -> SenderKind:
         membership, recorded = self._view
         node, own = origin.node, self.cluster
         if node == self.settings.node or (own and origin.cluster not in (0, own)):
@@ -193,9 +234,14 @@ class Admission:
         deliberate = self.is_joining or self._inherited or changed or len(membership.voters) >= 3
         return ESTABLISHED if deliberate or self.clock_ms >= limits.PROVISIONAL_MS else self.clock_ms
 
-    def is_incarnation_mismatch(self, cluster_name: str, node: int, incarnation: int) -> bool:
-        """Return whether a peer's record of a member has this node's ID but a different data directory."""
+    def is_incarnation_mismatch(self, origin: Origin, cluster_name: str, node: int, incarnation: int) -> bool:
+        """Return whether a peer's record of a member has this node's ID but a different data directory.
+
+        The record of a peer that has missed a membership change proves nothing: it may name this node's predecessor.
+        """
         own = self.settings
+        if origin.cluster == self.cluster and origin.epoch < self.membership.epoch:
+            return False
         return (cluster_name, node) == (own.cluster, own.node) and incarnation not in (0, own.incarnation)
 
     def must_yield(self, age_ms: int) -> bool:
@@ -206,22 +252,35 @@ class Admission:
     # --- sending -----------------------------------------------------------------------------------------------------
 
     @property
+    def addresses(self) -> tuple[str, ...]:
+        """This node's configured and stored addresses, which it announces in its hellos."""
+        node = self.settings.node
+        stored = [voter.endpoint for voter in self.membership.voters if voter.node == node and self.membership.is_voter]
+        return tuple(filter(endpoints.is_valid, dict.fromkeys((self.settings.endpoints[node], *stored))))
+
+    @property
     def routes(self) -> dict[int, tuple[str, ...]]:
         """Each peer's stored, planned and configured (`--cluster`) addresses. Packets are sent to all of them.
 
-        The same dict is returned until the addresses change.
+        A node in a later epoch is also tried at the addresses that it has announced, until this node has caught up. The
+        same dict is returned until the addresses change.
         """
-        membership, planned = self.membership, self._planned
-        cached_membership, cached_plan, routes = self._routes
-        if cached_membership is not membership or cached_plan is not planned:
-            routes = self._find_routes(membership, planned)
-            self._routes = membership, planned, routes
+        membership, planned, ahead = self.membership, self._planned, self._ahead
+        cached_membership, cached_plan, cached_ahead, routes = self._routes
+        if cached_membership is not membership or cached_plan is not planned or cached_ahead is not ahead:
+            routes = self._find_routes(membership, planned, ahead)
+            self._routes = membership, planned, ahead, routes
         return routes
 
-    def _find_routes(self, membership: Membership, planned: Members) -> dict[int, tuple[str, ...]]:
+    def _find_routes(
+        self, membership: Membership, planned: Members, ahead: tuple[Origin, ...]
+    ) -> dict[int, tuple[str, ...]]:
         candidates: dict[int, dict[str, None]] = {}
         for voter in (*resolve_voters(membership, {}), *planned.voters):
             candidates.setdefault(voter.node, {})[voter.endpoint] = None
+        for origin in ahead:
+            if origin.epoch > membership.epoch:
+                candidates.setdefault(origin.node, {}).update(dict.fromkeys(origin.addresses))
         for node, endpoint in self.settings.endpoints.items():
             if node in candidates or (self.settings.joined and not membership.is_voter):
                 candidates.setdefault(node, {})[endpoint] = None

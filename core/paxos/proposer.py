@@ -30,6 +30,7 @@ from ..wire.messages import (
     Heartbeat,
     HeartbeatResponse,
     Installed,
+    LaterEpoch,
     Leadership,
     LivenessCheck,
     Membership,
@@ -62,6 +63,7 @@ Message = (
     | Tick
     | ExpiryDue
     | PeerLost
+    | LaterEpoch
     | Promise
     | Nack
     | PreVote
@@ -142,7 +144,7 @@ class Proposer:
         self._learner = Address(node, Role.LEARNER)
         self.candidacy: Candidacy | None = None
         self.term: LeaderTerm | None = None
-        self.highest_ballot = promised  # the highest ballot seen in any message
+        self.highest_ballot = promised  # the highest ballot seen, apart from those of later epochs
         self.applied_upto = applied_upto
         self.version = version  # the state version as of `applied_upto`
         self.now_ms = 0
@@ -219,6 +221,8 @@ class Proposer:
                 self._on_pre_vote_response(message, effects)
             case PeerLost(node):
                 self._on_peer_lost(node)
+            case LaterEpoch(node, epoch):
+                self._catch_up_to_epoch(epoch, node, effects)
             case Alive(role):
                 self._roles.record_response(role)
             case Membership():
@@ -258,7 +262,10 @@ class Proposer:
             self.term.complete(self.applied_upto, progress.voters, self.now_ms, effects)
 
     def _observe_ballot(self, ballot: Ballot) -> None:
-        self.highest_ballot = max(self.highest_ballot, ballot)
+        # A later epoch must not keep this node from campaigning in its own. All nodes that know of the change may be
+        # gone, and then the old members have to choose it again (P12).
+        if ballot.epoch <= self.epoch:
+            self.highest_ballot = max(self.highest_ballot, ballot)
 
     def _announce_stage(self, effects: Effects) -> None:
         if self.candidacy is not None:
@@ -287,10 +294,10 @@ class Proposer:
         if self.stage is not Stage.FOLLOWER or self.leader.epoch < new.epoch:
             self._become_follower(NO_BALLOT, effects)
 
-    def _catch_up_to_epoch(self, ballot: Ballot, node: int, effects: Effects) -> None:
-        """Catch up from `node` if `ballot` belongs to the latest known epoch, and this node has not reached it."""
-        if max(self.highest_ballot, self._highest_pre_vote, first_ballot(self.epoch + 1)).epoch <= ballot.epoch:
-            effects.send(self._learner, CatchUpFrom(node, INT_MAX, ballot.epoch))
+    def _catch_up_to_epoch(self, epoch: int, node: int, effects: Effects) -> None:
+        """Catch up from `node` if it is in a later epoch."""
+        if epoch > self.epoch:
+            effects.send(self._learner, CatchUpFrom(node, INT_MAX, epoch))
 
     # --- follower ----------------------------------------------------------------------------------------------------
 
@@ -304,7 +311,7 @@ class Proposer:
     def _on_heartbeat(self, heartbeat: Heartbeat, effects: Effects) -> None:
         ballot = heartbeat.ballot
         if ballot.node not in self.peers:
-            self._catch_up_to_epoch(ballot, ballot.node, effects)
+            self._catch_up_to_epoch(ballot.epoch, ballot.node, effects)
             return
         if heartbeat.stepping_down:
             if ballot == self.leader:
@@ -334,7 +341,7 @@ class Proposer:
 
     def _on_pre_vote(self, request: PreVote, effects: Effects) -> None:
         """Grant a pre-vote unless a leader is alive, so that a node returning from a partition cannot depose one."""
-        self._catch_up_to_epoch(request.ballot, request.node, effects)  # a joining node may know only old members
+        self._catch_up_to_epoch(request.ballot.epoch, request.node, effects)  # it may not be a member in this epoch
         if request.node not in self.peers:
             return
         match self.stage:
@@ -399,7 +406,7 @@ class Proposer:
 
     def _on_pre_vote_response(self, response: PreVoteResponse, effects: Effects) -> None:
         self._observe_ballot(response.highest_ballot)
-        self._catch_up_to_epoch(response.highest_ballot, response.node, effects)
+        self._catch_up_to_epoch(response.highest_ballot.epoch, response.node, effects)
         candidacy = self.candidacy
         if candidacy is None or candidacy.phase_one is not None or response.ballot != candidacy.ballot:
             return
@@ -408,7 +415,8 @@ class Proposer:
             self._count_pre_votes(candidacy, effects)
 
     def _count_pre_votes(self, candidacy: Candidacy, effects: Effects) -> None:
-        """Start phase 1 once a majority of the members have granted pre-votes, unless a later epoch is known."""
+        """Start phase 1 once a majority of the members have granted pre-votes."""
+        # The local acceptor is in a later epoch if the lease state has lost its last save. It would refuse to promise.
         if len(candidacy.pre_votes) < self.quorum or self.highest_ballot.epoch > self.epoch:
             return
         # Pick the ballot again, because the responses may have reported a higher one.
@@ -456,7 +464,7 @@ class Proposer:
 
     def _on_nack(self, nack: Nack, effects: Effects) -> None:
         self._observe_ballot(nack.promised)
-        self._catch_up_to_epoch(nack.promised, nack.node, effects)
+        self._catch_up_to_epoch(nack.promised.epoch, nack.node, effects)
         if nack.ballot == self.ballot and self._has_prepared:
             if nack.node == self.node and self.candidacy is not None and self.candidacy.phase_one is not None:
                 self._promise_latency_ms = self.now_ms - self.candidacy.phase_one.started_at_ms

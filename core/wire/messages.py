@@ -348,6 +348,14 @@ class PeerLost:
 
 
 @value
+class LaterEpoch:
+    """To the proposer: `node`, which need not be a member, has said hello from a later membership epoch."""
+
+    node: int
+    epoch: int
+
+
+@value
 class Submit:
     """Gateway to proposer: encoded commands to propose if this node is still leading under `ballot`."""
 

@@ -73,7 +73,7 @@ def test_joining_node_hides_its_incarnation_until_a_member_contacts_it(node1: No
     node1.links.close()
 
 
-def test_a_new_node_stores_its_cluster_before_it_copies_anything_and_serves_nobody(node1: NodeLinks) -> None:
+def test_a_new_node_stores_its_cluster_before_it_copies_anything(node1: NodeLinks) -> None:
     node1.links = make_links(node1.context, node1.endpoints, [], joined=True)
     assert node1.links.admission.bind(5)
 
@@ -83,7 +83,8 @@ def test_a_new_node_stores_its_cluster_before_it_copies_anything_and_serves_nobo
 
     chunk = SnapshotChunk(OTHER, 7, 0, 3, b"abc")
     assert is_accepted(Accepted(Ballot(1, PEER), OTHER, 1))
-    assert not is_accepted(FetchSnapshot(OTHER, 0, 0))
+    assert is_accepted(FetchSnapshot(OTHER, 0, 0)), "once removed, it may be the only node that knows of the change"
+    assert not is_accepted(FetchSnapshot(OTHER, 0, 0), cluster=6)
     assert not is_accepted(chunk, 6)
     assert node1.links.roster == {}
     assert is_accepted(chunk)

@@ -80,6 +80,32 @@ def test_node_with_an_empty_disk_replaces_a_lost_one(nodes: Callable[[int], Node
         lease.release()
 
 
+def test_a_member_that_missed_a_replacement_learns_of_it_from_the_new_node(nodes: Callable[[int], Nodes]) -> None:
+    """P12. The new node has another address, so the member knows neither who nor where it is."""
+    cluster = nodes(5)
+    cluster.start()
+    wait_for_upgrade(cluster.endpoints.values())
+    until(lambda: all(fetch_status(each).identity for each in cluster.endpoints.values()), "all know the cluster")
+    leader = cluster.leader()
+    lost, *survivors = [node for node in cluster.endpoints if node != leader][:3]
+    cluster.stop(survivors[0])
+    cluster.stop(lost)
+    (endpoint,) = free_endpoints(1).values()
+    with Node(NodeConfig(lost, cluster.endpoints | {lost: endpoint}, cluster.root / "new", joins=True)).start() as new:
+        original = cluster.endpoints
+        cluster.endpoints, cluster.running[lost] = original | {lost: endpoint}, new
+        assert change(cluster, ChangeKind.REPLACE, lost, endpoint, fetch_status(endpoint).joined_as)
+        until(lambda: fetch_status(endpoint).epoch == 1, "the new node knows that it is a member")
+        cluster.stop(*[node for node in cluster.running if node != lost])
+        cluster.endpoints = original
+        cluster.start(survivors[0])
+        until(lambda: fetch_status(original[survivors[0]]).epoch == 1, "the member has copied the change")
+        assert "called_a_stranger" not in new.counters.counts
+        cluster.start(survivors[1])
+        with lessor.connect(endpoint) as client, client.acquire("job", timeout=60):
+            pass
+
+
 @pytest.mark.deep
 def test_the_old_disk_of_a_replaced_node_is_ignored(nodes: Callable[[int], Nodes]) -> None:
     cluster = nodes(3)

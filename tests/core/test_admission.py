@@ -5,12 +5,22 @@ from itertools import product
 import pytest
 
 from lessor.core import limits
-from lessor.core.ballot import Ballot
+from lessor.core.ballot import Ballot, first_ballot
 from lessor.core.paxos.admission import ESTABLISHED, JOINING, Admission, NodeSettings, Origin, SenderKind
 from lessor.core.paxos.membership import resolve_membership
 from lessor.core.state.records import StateHeader
 from lessor.core.wire.entries import Members, Voter
-from lessor.core.wire.messages import Accepted, Fetch, FetchSnapshot, HeartbeatResponse, Promise
+from lessor.core.wire.messages import (
+    Accepted,
+    Fetch,
+    Fetched,
+    FetchSnapshot,
+    HeartbeatResponse,
+    LaterEpoch,
+    PeerHello,
+    Promise,
+    SnapshotChunk,
+)
 
 ENDPOINTS = {1: "tcp://a:1", 2: "tcp://b:1", 3: "tcp://c:1"}
 RECORDED = Members(0, tuple(Voter(node, "", 11 * node) for node in ENDPOINTS))
@@ -135,3 +145,41 @@ def test_a_founder_without_an_identity_accepts_a_known_peer_whose_membership_has
         Origin(3, 33, OURS, same_config=False),
     ):
         assert admission.classify(other) is SenderKind.FOREIGN
+
+
+@pytest.mark.parametrize("node", [3, 4], ids=["a replacement", "an added node"])
+def test_chosen_entries_but_no_votes_are_accepted_from_an_unknown_node_in_a_later_epoch(node):
+    """P12: it may be the only running node that knows of the change."""
+    admission, ballot = node1(RECORDED), first_ballot(1)
+    kind = admission.classify(Origin(node, 77, OURS, joined=True, epoch=1))
+    assert all(map(kind.allows, (Fetched(node, (), 0), SnapshotChunk(node, 5, 0, 1, b"x"))))
+    assert not any(map(kind.allows, (Accepted(ballot, node, 1), Promise(ballot, node, 1, (), 0, 0), Fetch(node, 1))))
+    for cluster in (0, 6):
+        assert not admission.classify(Origin(node, 77, cluster, joined=True, epoch=1)).allows(Fetched(node, (), 0))
+
+
+def test_a_node_in_a_later_epoch_is_tried_at_its_announced_address_until_that_epoch_is_reached():
+    admission, hello = node1(RECORDED), PeerHello("test", 1)
+    for cluster, epoch in ((6, 1), (OURS, 0)):
+        assert admission.receive_hello(Origin(4, 44, cluster, epoch=epoch, addresses=("tcp://d:1",)), hello) is None
+    assert 4 not in admission.routes
+    origin = Origin(4, 44, OURS, epoch=1, addresses=("tcp://d:1", "invalid"))
+    assert admission.receive_hello(origin, hello) == LaterEpoch(4, 1)
+    assert admission.routes[4] == ("tcp://d:1",)
+    admission.change_members(resolve_membership(Members(1, RECORDED.voters), (), 1, 11, joined=False))
+    assert 4 not in admission.routes
+
+
+def test_a_founder_without_an_identity_learns_from_a_cluster_that_knows_its_data_directory():
+    admission, origin = node1(cluster=0), Origin(4, 44, OURS, joined=True, same_config=False, epoch=1)
+    for incarnation in (0, 12):
+        assert admission.receive_hello(origin, PeerHello("test", 1, incarnation)) is None
+        assert admission.classify(origin) is SenderKind.FOREIGN
+    assert admission.receive_hello(origin, PeerHello("test", 1, 11)) == LaterEpoch(4, 1)
+    assert admission.classify(origin) is SenderKind.AHEAD
+
+
+def test_a_peer_that_has_missed_a_replacement_does_not_make_the_new_node_look_replaced():
+    admission = node1(Members(2, RECORDED.voters))
+    origins = [Origin(2, 22, cluster, epoch=epoch) for cluster, epoch in ((OURS, 1), (OURS, 2), (OURS, 3), (6, 1))]
+    assert [admission.is_incarnation_mismatch(origin, "test", 1, 10) for origin in origins] == [False, True, True, True]

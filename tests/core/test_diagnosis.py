@@ -83,6 +83,13 @@ def test_healthy_nodes_have_no_conditions() -> None:
     assert cluster_conditions(status(size=1)) == []
 
 
+@pytest.mark.parametrize(("epoch", "remedy"), [(1, "keep it running"), (2, "stop it")])
+def test_a_removed_node_may_be_stopped_only_once_a_member_knows_of_the_change(epoch: int, remedy: str) -> None:
+    responses = {"tcp://h1:1": status(1, size=3 - epoch, epoch=epoch), "tcp://h2:1": status(2, size=1, epoch=2)}
+    (removed,) = [condition for condition in diagnose_cluster(responses) if condition.name == "removed"]
+    assert removed.remedy.startswith(remedy)
+
+
 def test_peers_are_not_reported_missing_before_they_have_had_time_to_connect() -> None:
     new = status(unheard=(2, 3), uptime_us=500_000)
     assert cluster_conditions(new) == []

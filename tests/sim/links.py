@@ -68,13 +68,14 @@ class SimLinks:
         """Send a packet to whichever node listens at `endpoint`."""
         node, admission, world = self.node, self.admission, self.node.world
         other = world.hosts.get(endpoint)
-        if other is None or role in node.blocked_outbound:
+        if other is None or role in node.blocked_outbound or node.isolated or other.isolated:
             return
         if node.downgraded_since_us is not None:
             messages = [message for message in messages if type(message) is not SupportedVersion]
         incarnation = 0 if node.joined and not admission.bound_cluster else node.incarnation
         same_members = node.endpoints.keys() == other.endpoints.keys()
-        origin = Origin(node.number, incarnation, admission.cluster, node.joined, same_members)
+        epoch, addresses = admission.membership.epoch, admission.addresses if greeting else ()
+        origin = Origin(node.number, incarnation, admission.cluster, node.joined, same_members, epoch, addresses)
         remembered = node.disk.life and node.acceptor.publishes_position
         position = JournalPosition(node.disk.life, node.disk.position) if remembered else UNKNOWN_POSITION
         header = Header(node, origin, position, greeting)
@@ -96,6 +97,7 @@ class SimLinks:
         node, origin = self.node, header.origin
         if node.downgraded_since_us is not None:
             messages = [message for message in messages if type(message) is not VersionQuery]
+        later_epoch = header.greeting and self.admission.receive_hello(origin, header.greeting)
         verdict = self.admission.classify(origin)
         if verdict is SenderKind.FIRST_CONTACT:
             node.roster[origin.node] = origin.incarnation
@@ -113,12 +115,14 @@ class SimLinks:
             InboundPositionQuery(origin.node, origin.incarnation, message.boot)
             if type(message) is PositionQuery
             else message
-            for message in messages
+            for message in ([later_epoch] if later_epoch else messages)
         ]
 
-    def must_yield(self, peer: int, greeting: PeerHello) -> bool:
+    def must_yield(self, origin: Origin, greeting: PeerHello) -> bool:
         """Process a greeting, and return whether the node must stop permanently."""
         node, admission = self.node, self.admission
-        self.founding.receive(peer, greeting, node.clock.now_ms(node.world.now_us))
-        disowned = admission.is_incarnation_mismatch(greeting.cluster_name, greeting.to_node, greeting.to_incarnation)
+        self.founding.receive(origin.node, greeting, node.clock.now_ms(node.world.now_us))
+        disowned = admission.is_incarnation_mismatch(
+            origin, greeting.cluster_name, greeting.to_node, greeting.to_incarnation
+        )
         return disowned and admission.must_yield(greeting.age_ms)

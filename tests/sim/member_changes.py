@@ -169,8 +169,14 @@ class MemberChanges:
         elif displaced is not None:
             world.mark("an endpoint taken over by a new node")
 
+    def interrupt(self) -> None:
+        """Interrupt all commands, and clean up after them at once."""
+        for command in self.running.values():
+            command.until_us = 0
+            self._clean_up(command)
+
     def finish(self) -> None:
-        """Interrupt all commands."""
+        """Interrupt all commands, and wait for them to end."""
         for command in self.running.values():
             command.until_us = 0
         self.world.wait_until("every command has ended", lambda: not self.running, 2 * POLL_MS)

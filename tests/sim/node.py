@@ -99,6 +99,9 @@ class Node:
         self.past_endpoints: dict[str, None] = {}
         self.downgraded_since_us: int | None = None  # set while it runs an older release
         self.retired = False  # has yielded to an older cluster and refuses to start
+        self.isolated = False  # exchanges no packets with other nodes
+        self.lost_types: tuple[type, ...] = ()  # messages from peers that never arrive
+        self.kept_down = False  # is not restarted
         self.limits = world.options.node_limits(number)
         self.disk = Disk()
         self.up = False
@@ -260,8 +263,10 @@ class Node:
         """Receive a packet that a peer sent to `address`."""
         if not self.up or address != self.endpoint or role in self.blocked_inbound:
             return
+        if self.lost_types:
+            messages = [message for message in messages if type(message) not in self.lost_types]
         accepted = self.links.read(header, messages)
-        if header.greeting is not None and self.links.must_yield(header.origin.node, header.greeting):
+        if header.greeting is not None and self.links.must_yield(header.origin, header.greeting):
             self.world.on_yield(self)
         elif accepted:
             self.arrive(role, accepted)

@@ -43,7 +43,7 @@ PER_NODE_LIMITS = (
 """Limits that do not affect the meaning of the log, so they may differ between nodes."""
 
 
-NOT_WITH_CARELESS = ("members", "one_faulty", "older_copy", "replaced", "slewed", "any_order", "damage")
+NOT_WITH_CARELESS = ("members", "one_faulty", "older_copy", "replaced", "slewed", "any_order", "damage", "majority")
 """Options that are off in the worlds of a careless operator."""
 
 BOUNDS: dict[str, tuple[int, int]] = {
@@ -124,6 +124,7 @@ class Options:
     slewed: int = 0  # 1: at the end, clocks run wrong by far more than assumed
     uneven: int = 0  # not 0: nodes differ in their limits, and this number selects how
     any_order: int = 0  # 1: at the end, messages arrive in any order, and any node may start an election
+    majority: int = 0  # 1: at the end, only a majority heals at first
     members: int = 0  # not 0: members change, about every so many milliseconds
     careless: int = 0  # not 0: an operator makes a mistake about every so many milliseconds
     founding: int = 0  # by a careless operator: 0 implicitly, 1 with `lessor init`, 2 by a restore
@@ -236,6 +237,7 @@ class Options:
             later |= {"careless": rng.choice((60, 150, 400)), "founding": rng.choice((0, 0, 1, 2))}
         if members or "careless" in later:
             later |= {"hurried": int(rng.random() < 0.8), "longer_ms": max(0, 1500 - self.duration_ms)}
+        later["majority"] = int(rng.random() < (0.8 if members else 0.5))
         return self.replace(**later).consistent()
 
     def consistent(self) -> "Options":
@@ -248,7 +250,14 @@ class Options:
         any_order = self.any_order * (not (self.one_faulty or self.older_copy or replaced or slewed))
         members = self.members * (not (self.one_faulty or replaced))
         damage = self.damage * (not members)
-        phases = {"replaced": replaced, "slewed": slewed, "uneven": uneven, "any_order": any_order}
+        majority = self.majority * (not (self.wide or self.one_faulty or replaced or slewed or any_order))
+        phases = {
+            "replaced": replaced,
+            "slewed": slewed,
+            "uneven": uneven,
+            "any_order": any_order,
+            "majority": majority,
+        }
         calm = {"held_up": 0, "hurried": 0} if self.one_faulty else {}
         return self.replace(**phases, **calm, members=members, damage=damage, founding=0)
 

@@ -101,6 +101,17 @@ class Prober(Application):
             self.world.call_at(self.world.now_us + REQUEST_EVERY_MS * MS, self.request_lease)
 
 
+def start_prober(world: "World") -> Prober:
+    """Add a client that keeps requesting leases."""
+    program, world.program = world.program, Prober
+    client = ProbeClient(world, world.clients[-1].number + 1)
+    world.program = program
+    world.clients.append(client)
+    assert isinstance(client.app, Prober)
+    client.app.request_lease()
+    return client.app
+
+
 def is_settled(world: "World") -> bool:
     """Return whether there is one leader, and all others follow it closely."""
     nodes = list(world.nodes.values())
@@ -123,13 +134,7 @@ class SingleFaultPhase:
         for client in world.clients:
             client.app.wind_down()
         world.wait_until("there is one leader and all logs are equal", lambda: is_settled(world), TIMEOUT_MS)
-        program, world.program = world.program, Prober
-        self.client = ProbeClient(world, world.clients[-1].number + 1)
-        world.program = program
-        world.clients.append(self.client)
-        assert isinstance(self.client.app, Prober)
-        self.prober = self.client.app
-        self.prober.request_lease()
+        self.prober = start_prober(world)
         world.wait_until("a lease is granted", lambda: self.prober.granted_us > 0, TIMEOUT_MS)
 
     def run(self, fault: MachineFault | None = None) -> int:

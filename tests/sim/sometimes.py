@@ -60,6 +60,7 @@ SOMETIMES: Final = (
     "a lease believed in too long by a slewed clock",
     "a change of members",
     "a change of members refused",
+    "a majority in which a node has missed a change",
     "an endpoint taken over by a new node",
     "a second cluster that gave way",
     "an address repaired",

@@ -35,6 +35,7 @@ from .full_model.sometimes import FullModelCoverage
 from .fuzzer import PacketFuzzer
 from .history import History
 from .ledger import Ledger
+from .majority import MajorityPhase
 from .member_changes import SHORT_TIMEOUTS, MemberChanges
 from .network import Network
 from .node import HOSTS, Node, endpoint
@@ -164,6 +165,9 @@ class World:
             overrides.pop("SESSIONS_MAX", None)  # the operator needs one when the world heals
         if self.options.replaced == ANOTHER:
             overrides.pop("CONNECTIONS_TRACKED_MAX", None)  # each client must have learned the identity of its cluster
+        if self.options.majority:  # the client that probes must not be refused
+            overrides.pop("SESSIONS_MAX", None)
+            overrides.pop("CLAIMS_MAX", None)
         if self.options.hurried:
             overrides |= SHORT_TIMEOUTS
         with override_limits(overrides), decode_cache():
@@ -182,6 +186,8 @@ class World:
                 SingleFaultPhase(self).run(self.machine_fault)
                 self.stop_faults()
                 kill_leader_with_waiters(self)
+            if self.options.majority:
+                MajorityPhase(self).run()
             if self.options.replaced:
                 self.replacement.run()
             if self.options.slewed:
@@ -247,7 +253,7 @@ class World:
             client.wake()
         options = self.options
         sweeper = Sweeper(self, FIRST_CLIENT + len(self.clients)) if options.wide else None
-        probe_ttl_ms = TIMEOUT_MS if options.one_faulty else 0  # a grant whose notice was lost
+        probe_ttl_ms = TIMEOUT_MS if options.one_faulty or options.majority else 0  # a grant whose notice was lost
         timeout_ms = HEAL_MS + 2 * max(*options.ttls_ms, *options.waits_ms, options.session_timeout_ms, probe_ttl_ms)
         self.wait_until("every call is answered", self._all_calls_ended, timeout_ms)
         for client in self.clients:
@@ -362,7 +368,8 @@ class World:
         self.call_at(self.now_us + after_us, self._start_if_down, node, node.boot)
 
     def _start_if_down(self, node: Node, boot: int) -> None:
-        if not node.up and node.boot == boot and not node.retired and self.hosts.get(node.endpoint) is node:
+        may_start = not (node.up or node.retired or node.kept_down)
+        if may_start and node.boot == boot and self.hosts.get(node.endpoint) is node:
             node.start()
 
     def on_role_failed(self, node: Node, role: Role, error: Exception) -> None:

@@ -100,6 +100,9 @@ class Checker:
     def unavailable(self, for_us: int, fault: str) -> None:
         """Nothing has been granted for `for_us`, although only one machine is faulty."""
 
+    def majority_waits(self, for_us: int, healed: Sequence["Node"]) -> None:
+        """Nothing has been granted in the `for_us` since a majority was healed."""
+
     def finished(self) -> None:
         """The world has converged, and every client has closed."""
 
@@ -130,6 +133,7 @@ class Hooks:
     yielded: list[Checker]
     second_cluster_survived: list[Checker]
     unavailable: list[Checker]
+    majority_waits: list[Checker]
     finished: list[Checker]
 
     def __init__(self, checkers: Sequence[Checker]) -> None:

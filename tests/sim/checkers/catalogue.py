@@ -28,6 +28,7 @@ from .p8_loss_reported import LossReported
 from .p9_definite import DefiniteOutcomes
 from .p10_bounds import ResourceBounds
 from .p11_hostile_input import HostileInput
+from .p12_progress import MajorityProgress
 
 FULL_MODEL: tuple[type[Checker], ...] = (
     RestoreEquivalence,
@@ -61,6 +62,7 @@ ALL: tuple[type[Checker], ...] = (
     DefiniteOutcomes,
     ResourceBounds,
     HostileInput,
+    MajorityProgress,
     Linearizable,
     NoInternalErrors,
     Availability,
