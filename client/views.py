@@ -1,11 +1,12 @@
 """Read-only views of a name: its holders, its waiters, and anything else that keeps it from being granted."""
 
 import datetime as dt
+from operator import itemgetter
 from typing import Final
 
 from ..core.value import frozen
 from ..core.wire.reasons import format_reason
-from ..core.wire.resources import Mode, Resource
+from ..core.wire.resources import Mode, Resource, overlaps
 from ..core.wire.results import ClaimInfo, ClaimPhase, PathInfo, Tombstone
 from . import clock
 from .durations import validate_gap
@@ -93,6 +94,17 @@ class Description:
     def closed_for(self) -> float:
         """The remaining lock delay in seconds, if the last lease on the name ended without being released."""
         return self.lapse.closed_for if self.lapse is not None else 0.0
+
+
+def select_overlapping(views: list[LeaseView], path: tuple[str, ...]) -> list[LeaseView]:
+    """Return the claims that `Describe` reports: those on the path in queue order, then those above or below it."""
+    ranked = []
+    for view in views:
+        is_observer = view.resources[0].mode == Mode.OBSERVE
+        paths = [resource.path for resource in view.resources]
+        if path in paths or (not is_observer and any(overlaps(path, other) for other in paths)):
+            ranked.append(((path not in paths, is_observer, view.waiting, view.token, view.claim), view))
+    return [view for _, view in sorted(ranked, key=itemgetter(0))]
 
 
 def to_lease_view(info: ClaimInfo, anchor: clock.Anchor) -> LeaseView:

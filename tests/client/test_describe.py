@@ -27,3 +27,14 @@ def test_describe_returns_a_queue_larger_than_one_answer() -> None:
         assert [view.claim for view in found] == sorted(view.claim for view in found)
         assert {view.name for view in found} == {"x"}
         assert other.held
+
+
+def test_describe_returns_overlapping_claims_beyond_the_first_response() -> None:
+    with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+        above = client.acquire(lessor.read("x"), data=DATA)
+        below = [client.acquire(lessor.read("x", "1", str(index)), data=DATA) for index in range(6)]
+        on_path = [client.acquire(lessor.read("x", "1"), data=DATA) for _ in range(6)]
+        with client.lock_all(["other", lessor.read("x", "1")]) as both, client.lock(lessor.read("x", "2")):
+            expected = [lease.token for lease in (*on_path, both, above, *below)]
+            assert [view.token for view in client.describe(("x", "1"))] == expected
+            assert [view.token for view in client.about(("x", "1")).leases] == expected
