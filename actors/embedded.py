@@ -22,7 +22,7 @@ from ..core.endpoints import LOOPBACK
 from ..core.errors import BadRequest
 from ..core.wire.requests import Condition
 from ..transport.internal_threads import is_internal_thread
-from ..transport.native import is_threading_patched
+from ..transport.native import can_start_threads, is_threading_patched
 from ..transport.ports import AddressInUse, reserve_base_port
 from ..transport.security.keys import make_keys
 from . import arguments
@@ -269,7 +269,7 @@ class Embedded:
 
 
 def _require_native_threads() -> None:
-    if is_threading_patched() or (sys.platform == "linux" and not hasattr(select, "epoll")):
+    if is_threading_patched() or not can_start_threads() or (sys.platform == "linux" and not hasattr(select, "epoll")):
         raise BadRequest(
             "a node cannot run in a process that gevent or eventlet has monkey-patched; "
             "start it in an unpatched process, such as the server's master process"

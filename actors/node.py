@@ -239,7 +239,7 @@ class Node:
 
     def detach_after_fork(self) -> None:
         """In a forked child, close the inherited ports and mark the node as stopped. The parent still owns it."""
-        close_ports(self._get_port_number(role) for role in Role if role != Role.EXPIRY_TIMER)
+        close_ports([address for port in self._ports.values() for address in port.addresses])
         self._lifecycle_lock, self._stopped = threading.Lock(), threading.Event()
         self._stopped.set()
 
@@ -347,7 +347,7 @@ class Node:
             if not port.closed:
                 number = self._get_port_number(role)
                 AdmissionControl(number, port.listeners, peers_only=port.peers_only).hold()
-                for _, connection in iter_connections(number):
+                for _, connection in iter_connections(port.addresses):
                     with suppress(OSError):  # already disconnected
                         connection.shutdown(socket.SHUT_RDWR)
 

@@ -8,6 +8,7 @@ import _thread
 import select
 import sys
 import threading
+import types
 from collections.abc import Callable
 from importlib import import_module
 from typing import Any, Final, Protocol
@@ -53,8 +54,8 @@ def get_gevent_hub() -> Any:
     return None if hub_local is None else hub_local.get_hub_if_exists()
 
 
-def start_thread(target: Callable[[], object], name: str) -> Thread:
-    """Run `target` on a native daemon thread.
+def start_thread(target: Callable[[], object], name: str, *, runs_user_code: bool = False) -> Thread:
+    """Run `target` on a native daemon thread. Unless it `runs_user_code`, it keeps running at a breakpoint.
 
     Raises:
         RuntimeError: the process cannot start another thread.
@@ -62,6 +63,8 @@ def start_thread(target: Callable[[], object], name: str) -> Thread:
     if is_threading_patched():
         return _BareThread(target)
     thread = threading.Thread(target=_run, args=(target,), name=name, daemon=True)
+    # The debuggers of VS Code and PyCharm suspend every thread without this mark, which would stop renewals.
+    vars(thread)["pydev_do_not_trace"] = not runs_user_code
     thread.start()
     return thread
 
@@ -69,6 +72,25 @@ def start_thread(target: Callable[[], object], name: str) -> Thread:
 def start_bare_thread(target: Callable[[], object]) -> None:
     """Run `target` on a native daemon thread, bypassing `threading`, whose locks the interrupted code may hold."""
     get_original("_thread", "start_new_thread")(_run, (target,))
+
+
+def can_start_threads() -> bool:
+    """Return whether `start_thread` starts native threads, which it cannot under green threads other than gevent's.
+
+    Debuggers and profilers wrap the same functions as green threads do, so this starts a thread and sees where it runs.
+    """
+    if isinstance(get_original("_thread", "start_new_thread"), types.BuiltinFunctionType):
+        return True
+    import ctypes  # noqa: PLC0415 - slow to import, and rarely needed
+
+    # Green threads replace `threading.get_ident`, but not the C function behind it.
+    get_ident = ctypes.PYFUNCTYPE(ctypes.c_ulong)(("PyThread_get_thread_ident", ctypes.pythonapi))
+    seen: list[int] = []
+    try:
+        start_thread(lambda: seen.append(get_ident()), "lessor-trial").join()
+    except RuntimeError:
+        return True  # only native threads run out, and the caller will report that when it starts one
+    return seen != [get_ident()]
 
 
 def _run(target: Callable[[], object]) -> None:

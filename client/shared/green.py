@@ -10,7 +10,6 @@ import math
 import sys
 import threading
 import time
-import types
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
@@ -32,11 +31,11 @@ WAIT_SLICE_S: Final = 60.0
 
 
 def check_threads() -> None:
-    """Raise LessorError if a library other than gevent has monkey-patched threading.
+    """Raise LessorError if a library other than gevent has replaced threads with green threads.
 
     Patched locks, such as those in `logging`, would deadlock between a native thread and greenlets.
     """
-    if isinstance(native.get_original("_thread", "start_new_thread"), types.BuiltinFunctionType):
+    if native.can_start_threads():
         return
     culprit, remedy = "a library", "unpatched threads"
     if "eventlet" in sys.modules:

@@ -200,7 +200,7 @@ class BlockingConnection(BaseConnection):
         if self._hub is not None and green.spawn(self._hub, partial(run_callbacks, callbacks)):
             return True
         try:
-            native.start_thread(partial(run_callbacks, callbacks), "lessor-tell")
+            native.start_thread(partial(run_callbacks, callbacks), "lessor-tell", runs_user_code=True)
         except RuntimeError:
             log.exception("cannot start a thread to run lease callbacks")
             return False

@@ -1,6 +1,7 @@
 """An embedded node in a host program that forks or runs its own actors."""
 
 import fcntl
+import os
 import subprocess
 import sys
 import textwrap
@@ -220,7 +221,7 @@ def test_searching_for_connections_keeps_the_programs_file_locks(tmp_path: Path)
     probe = "import fcntl, sys; fcntl.lockf(open(sys.argv[1], 'w'), fcntl.LOCK_EX | fcntl.LOCK_NB)"
     with (tmp_path / "lock").open("w") as file:
         fcntl.lockf(file, fcntl.LOCK_EX)
-        assert list(iter_connections(free_port())) == []
+        assert list(iter_connections([(HOST, free_port())])) == []
         result = subprocess.run([sys.executable, "-c", probe, file.name], capture_output=True, text=True, check=False)
     assert "BlockingIOError" in result.stderr
 
@@ -258,7 +259,7 @@ def test_close_ports_closes_only_tcp_sockets_bound_to_the_port() -> None:
         datagrams = socket.socket(type=socket.SOCK_DGRAM)
         datagrams.bind((host, port))
         with open(__import__("os").devnull) as file:
-            close_ports([port])
+            close_ports([(host, port)])
             file.read()
         assert outgoing.recv(1) == b"", "the other end is closed"
         assert datagrams.getsockname()[1] == port
@@ -267,3 +268,38 @@ def test_close_ports_closes_only_tcp_sockets_bound_to_the_port() -> None:
         """
     assert run(program, HOST, str(free_port())) == ""
     close_ports([])
+
+
+@pytest.mark.parametrize("platform", ["linux", "macos"])
+def test_node_leaves_the_programs_sockets_alone(platform: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After `setdefaulttimeout`, merely wrapping a descriptor in a socket object makes it non-blocking."""
+    if platform == "macos":
+        monkeypatch.setenv("PYTHONPATH", str(ROOT / "tests/cli/macos"), prepend=os.pathsep)
+    program = """
+        import os, socket, warnings
+        import lessor
+        from lessor.transport.ingress import inspection
+        inspection.FD_DIRECTORIES = inspection.FD_DIRECTORIES[1:]  # the simulated macOS cannot list /proc
+        warnings.simplefilter("ignore", DeprecationWarning)  # a fork with threads
+        pair = socket.socketpair()
+        socket.setdefaulttimeout(30)
+        with lessor.embedded() as node:
+            port = int(node.endpoints.rpartition(":")[2])
+            listener = socket.create_server(("127.0.0.2", port))  # the node's port, at another address
+            outgoing = socket.create_connection(("127.0.0.2", port))
+            own = [*pair, listener, outgoing, listener.accept()[0]]
+            for each in own[:-1]:
+                each.setblocking(True)
+            assert list(inspection.iter_connections([("127.0.0.1", port)])) == []
+            if (child := os.fork()) == 0:
+                try:
+                    for each in own:
+                        each.getsockname()
+                    os._exit(0)
+                finally:
+                    os._exit(1)
+            print(os.waitpid(child, 0)[1], *[os.get_blocking(each.fileno()) for each in own])
+        for each in own:
+            each.close()
+        """
+    assert run(program) == "0 True True True True False"

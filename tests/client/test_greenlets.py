@@ -1,8 +1,10 @@
 """Under gevent and eventlet, waits yield, locks belong to greenlets, and renewal stays on a real thread (P3, P8)."""
 
+import _thread
 import os
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -53,7 +55,17 @@ def test_threads_patched_by_eventlet_are_refused_with_a_remedy(node: Embedded) -
     assert "Use eventlet.monkey_patch(thread=False)" in done.stderr
 
 
-def test_threads_patched_by_an_unknown_library_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_green_threads_of_an_unknown_library_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("_thread.start_new_thread", lambda *_: 1 / 0)
+    monkeypatch.setattr("threading.Thread.start", lambda thread: thread.run())  # on the caller's own thread
+    monkeypatch.setattr("threading.Thread.join", lambda _: None)
     with pytest.raises(lessor.LessorError, match="a library has monkey-patched threading"):
         lessor.connect("tcp://127.0.0.1:7411")
+    with pytest.raises(lessor.BadRequest, match="monkey-patched"):
+        lessor.embedded()
+
+
+def test_wrapped_native_threads_are_accepted(node: Embedded, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("_thread.start_new_thread", partial(_thread.start_new_thread))
+    with lessor.connect(node.endpoints) as client, client.lock("wrapped") as lease:
+        assert lease.held

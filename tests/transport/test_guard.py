@@ -445,7 +445,10 @@ def test_port_is_shut_even_if_a_connection_closes_concurrently(
 ) -> None:  # P10
     """An exception in the gateway's thread would stop the node."""
     with port.peer() as peer, socketlib.socket() as ended:
-        [(number, accepted)] = [(descriptor, other.dup()) for descriptor, other in iter_connections(port.number)]
+        [(number, accepted)] = [
+            (descriptor, socketlib.socket(fileno=os.dup(other.fileno())))
+            for descriptor, other in iter_connections(port.guard.socket.addresses)
+        ]
         monkeypatch.setattr(guard_module, "iter_connections", lambda _: [(0, ended), (number, accepted)])
         port.guard.block_port()
         assert peer.is_closed()

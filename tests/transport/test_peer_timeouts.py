@@ -42,7 +42,7 @@ def test_peer_connections_have_a_shorter_tcp_timeout_than_clients(
         def user_timeouts() -> list[int]:
             return [
                 connection.getsockopt(socketlib.IPPROTO_TCP, socketlib.TCP_USER_TIMEOUT)
-                for _, connection in iter_connections(port)
+                for _, connection in iter_connections([("::", port)])
             ]
 
         until(lambda: user_timeouts() == [timeout_ms], "the option to be set")

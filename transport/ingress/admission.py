@@ -11,11 +11,11 @@ import logging
 import struct
 import sys
 import time
-from socket import AF_INET, SOCK_STREAM, SOL_SOCKET
-from socket import socket as KernelSocket  # noqa: N812 - it is a class, and `Socket` is ZeroMQ's
+from socket import SOL_SOCKET
 from typing import Final
 
 from ...core import limits
+from ..descriptors import BorrowedSocket
 from ..fd_limits import get_fd_limit, get_lowest_free_fd
 
 TEMPORARY_LIFETIME_S: Final = 0.5
@@ -114,7 +114,7 @@ class AdmissionControl:
             return
         program = ctypes.create_string_buffer(DROP_ALL)
         for fd in self._listeners:
-            listener = KernelSocket(AF_INET, SOCK_STREAM, 0, fileno=fd)
+            listener = BorrowedSocket(fd)
             try:
                 if drop:
                     listener.setsockopt(SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HL", 1, ctypes.addressof(program)))
@@ -122,6 +122,4 @@ class AdmissionControl:
                     listener.setsockopt(SOL_SOCKET, SO_DETACH_FILTER, 0)
             except OSError as error:  # some sandboxes do not support socket filters
                 log.debug("port %d: cannot change the socket filter: %s", self._port, error)
-            finally:
-                listener.detach()  # ZeroMQ owns the descriptor
         self.is_blocking = drop

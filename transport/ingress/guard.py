@@ -20,18 +20,18 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from socket import AF_INET, IPPROTO_TCP, SHUT_RDWR, SO_LINGER, SOCK_STREAM, SOL_SOCKET
-from socket import socket as KernelSocket  # noqa: N812 - it is a class, and `Socket` is ZeroMQ's
+from socket import IPPROTO_TCP, SHUT_RDWR, SO_LINGER, SOL_SOCKET
 from typing import Any, Protocol, cast
 
 import zmq
 
 from ...core import limits
+from ..descriptors import BorrowedSocket
 from ..security.handshakes import CRYPTOGRAPHIC_ERROR, MECHANISM_MISMATCH
 from ..security.keys import Identity
 from ..sockets import Port, Socket, close_monitor, is_readable, iter_messages, monitor_port, read_events, read_frames
 from .admission import AdmissionControl
-from .inspection import iter_connections
+from .inspection import is_bound_to, iter_connections
 
 if sys.platform == "linux":
     import fcntl
@@ -211,7 +211,7 @@ class Guard:
         Called from another thread while the owner is stalled.
         """
         self._admission.hold()
-        for _, sock in iter_connections(self.port):
+        for _, sock in iter_connections(self.socket.addresses):
             with suppress(OSError):  # already disconnected
                 _reset(sock)
         self._counters.warn(
@@ -316,7 +316,7 @@ class Guard:
             return False
         previous = stats.received
         try:
-            stats.received = _get_fd_bytes_received(fd)
+            stats.received = get_bytes_received(BorrowedSocket(fd))
         except OSError:
             self._untrack(fd)  # ZeroMQ has closed it, possibly without a monitor event
             return False
@@ -393,9 +393,12 @@ class Guard:
 
     def _disconnect(self, fd: int, stats: ConnectionStats) -> str | None:
         """Reset a connection. Return the peer's address for logging, or None if the connection was already gone."""
+        if not is_bound_to(fd, self.socket.addresses):
+            self._untrack(fd)  # closed, and possibly reused for a file, which must not be duplicated
+            return None
         try:
             with self._duplicate(fd) as sock:
-                if sock.getsockname()[1] != self.port or get_bytes_received(sock) < stats.received:
+                if not is_bound_to(sock.fileno(), self.socket.addresses) or get_bytes_received(sock) < stats.received:
                     self._untrack(fd)  # the descriptor has been reused
                     return None
                 host, port = sock.getpeername()[:2]
@@ -408,18 +411,14 @@ class Guard:
         return f"{host.removeprefix('::ffff:')} port {port}"
 
     @contextmanager
-    def _duplicate(self, fd: int) -> Iterator[KernelSocket]:
+    def _duplicate(self, fd: int) -> Iterator[BorrowedSocket]:
         """Yield a duplicate of `fd`, because ZeroMQ may close the original at any time and its number may be reused.
 
         The duplicate takes the place of our spare descriptor, in case no other is free.
         """
         os.dup2(fd, self._spare_fd, inheritable=False)
         try:
-            sock = KernelSocket(fileno=self._spare_fd)
-            try:
-                yield sock
-            finally:
-                sock.detach()
+            yield BorrowedSocket(self._spare_fd)
         finally:
             os.dup2(self._epoll.fileno(), self._spare_fd, inheritable=False)
 
@@ -453,7 +452,7 @@ def _get_bound_port(socket: Socket) -> int:
     return int(endpoint.rstrip(b"\0").rpartition(b":")[2])
 
 
-def _reset(sock: KernelSocket) -> None:
+def _reset(sock: BorrowedSocket) -> None:
     sock.setsockopt(SOL_SOCKET, SO_LINGER, struct.pack("ii", 1, 0))  # force an RST, or the peer would keep sending
     sock.shutdown(SHUT_RDWR)
 
@@ -466,17 +465,9 @@ def _get_source_fd(frame: zmq.Frame) -> int:
         return -1
 
 
-def get_bytes_received(sock: KernelSocket) -> int:
+def get_bytes_received(sock: BorrowedSocket) -> int:
     """Return the total number of bytes received on a connection, whether read or not."""
     return int.from_bytes(sock.getsockopt(IPPROTO_TCP, TCP_INFO, TCP_INFO_BYTES)[BYTES_RECEIVED], sys.byteorder)
-
-
-def _get_fd_bytes_received(fd: int) -> int:
-    sock = KernelSocket(AF_INET, SOCK_STREAM, 0, fileno=fd)
-    try:
-        return get_bytes_received(sock)
-    finally:
-        sock.detach()  # ZeroMQ owns the descriptor
 
 
 def _get_kernel_backlog(fd: int) -> int:

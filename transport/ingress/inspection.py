@@ -1,53 +1,64 @@
-"""Finds this process's TCP sockets by local port, since ZeroMQ does not expose them."""
+"""Finds a node's TCP sockets among the descriptors of its process, since ZeroMQ does not expose them.
+
+The other descriptors may belong to an application that embeds the node, and must not be changed. Even a duplicate does
+harm: closing one releases the process's POSIX locks on that file.
+"""
 
 import os
 import socket
-import stat
-from collections.abc import Iterable, Iterator
-from contextlib import closing
+from collections.abc import Collection, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Final
+
+from ..descriptors import BorrowedSocket
 
 FD_DIRECTORIES: Final = Path("/proc/self/fd"), Path("/dev/fd")
 """Where Linux and other systems, respectively, list a process's open descriptors."""
 
+WILDCARDS: Final = frozenset({"0.0.0.0", "::"})  # noqa: S104 - only compared
 
-def close_ports(ports: Iterable[int]) -> None:
-    """Close every TCP socket, listening or connected, that is bound to one of these local ports.
+Addresses = Collection[tuple[str, int]]
+"""The IP addresses and ports that a node listens on. The same port at another address may be someone else's."""
+
+
+def close_ports(addresses: Addresses) -> None:
+    """Close every TCP socket, listening or connected, that is bound to one of these addresses.
 
     This is safe only in a forked child, where ZeroMQ's threads are not running.
     """
-    port_set = set(ports)
     for fd in _list_open_fds():
-        try:
-            sock = socket.socket(fileno=fd)
-        except OSError:
-            continue  # not a socket, or already closed
-        with closing(sock):
-            if not _is_bound_to(sock, port_set):
-                sock.detach()
+        if is_bound_to(fd, addresses):
+            os.close(fd)
 
 
-def iter_connections(port: int) -> Iterator[tuple[int, socket.socket]]:
-    """Yield the descriptor and a duplicate socket for each connection accepted on `port`.
+def iter_connections(addresses: Addresses) -> Iterator[tuple[int, BorrowedSocket]]:
+    """Yield the descriptor and a duplicate socket for each connection accepted at one of these addresses.
 
     Each duplicate is closed when the iteration advances.
     """
     for fd in _list_open_fds():
+        if not is_bound_to(fd, addresses):
+            continue
         try:
-            if not stat.S_ISSOCK(os.fstat(fd).st_mode):
-                continue  # closing a duplicate of a file would release the process's POSIX locks on it
-            duplicate = os.dup(fd)  # ZeroMQ may close the original at any time
+            duplicate = os.dup(fd)  # ZeroMQ may close the original at any time, and its number may be reused
         except OSError:
             continue
         try:
-            sock = socket.socket(fileno=duplicate)
-        except OSError:
+            if is_bound_to(duplicate, addresses) and _is_connected(duplicate):
+                yield fd, BorrowedSocket(duplicate)
+        finally:
             os.close(duplicate)
-            continue
-        with closing(sock):
-            if _is_bound_to(sock, {port}) and _is_connected(sock):
-                yield fd, sock
+
+
+def is_bound_to(fd: int, addresses: Addresses) -> bool:
+    """Return whether `fd` is a TCP socket whose local address is one of these."""
+    with suppress(OSError):  # not a socket, or already closed
+        sock = BorrowedSocket(fd)
+        local = sock.getsockname()
+        if isinstance(local, tuple) and sock.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE) == socket.SOCK_STREAM:
+            return any(port == local[1] and (host == local[0] or host in WILDCARDS) for host, port in addresses)
+    return False
 
 
 def _list_open_fds() -> list[int]:
@@ -55,18 +66,9 @@ def _list_open_fds() -> list[int]:
     return [int(path.name) for path in directory.iterdir()] if directory is not None else []
 
 
-def _is_bound_to(sock: socket.socket, ports: set[int]) -> bool:
-    if sock.family not in (socket.AF_INET, socket.AF_INET6) or sock.type != socket.SOCK_STREAM:
-        return False
+def _is_connected(fd: int) -> bool:
     try:
-        return sock.getsockname()[1] in ports
-    except OSError:
-        return False
-
-
-def _is_connected(sock: socket.socket) -> bool:
-    try:
-        sock.getpeername()
+        BorrowedSocket(fd).getpeername()
     except OSError:
         return False
     return True

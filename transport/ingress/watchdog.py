@@ -35,7 +35,7 @@ class IngressWatchdog:
         return CHECK_INTERVAL_MS
 
     def _check_backlog(self, guard: Guard) -> None:
-        current = {fd: get_bytes_received(sock) for fd, sock in iter_connections(guard.port)}
+        current = {fd: get_bytes_received(sock) for fd, sock in iter_connections(guard.socket.addresses)}
         previous = self._received.get(guard)
         if previous is None:
             self._backlog[guard] = 0
