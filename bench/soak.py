@@ -3,8 +3,8 @@
     python bench/soak.py [--minutes 30] [--rate 40]
 
 A follower of a three-node cluster is killed at the start, so the others must not keep anything for it indefinitely. The
-load acquires and releases --rate new names per second. Once a second, a new client also connects, watches a name, writes
-a register, abandons a lease and disconnects. At the end the member returns and must catch up.
+load acquires and releases --rate new names per second. Once a second, a new client also connects, watches a name,
+writes a register, abandons a lease and disconnects. At the end the member returns and must catch up.
 
 A node keeps a bounded history, which the default rate fills in about ten minutes. The program therefore compares the
 peaks of the last two quarters of the run, and fails if one has grown by more than its tolerance.

@@ -25,7 +25,7 @@ class StorageFailed(LessorError):
 
 
 class StorageForbidden(StorageFailed):
-    """A file or directory is read-only or inaccessible to the node's user. This requires operator intervention."""
+    """The node's user lacks a permission, or the store is configured in an unsafe way. This requires an operator."""
 
 
 class DirectoryInUse(ForeignDatabase):
@@ -54,12 +54,13 @@ _SQLITE_REMEDIES: Final = {
 _EXHAUSTION_REMEDIES: Final[dict[int | None, str]] = {
     errno.ENOSPC: "the disk is full; free up space",
     errno.EDQUOT: "the node's user has exceeded its disk quota; free up space or raise the quota",
+    errno.EROFS: "the file system is read-only; check the kernel log, and mount it read-write",
     errno.EMFILE: "raise the open file limit (LimitNOFILE or `ulimit -Hn`)",
     errno.ENFILE: "the machine has too many open files; close some or raise fs.file-max",
 }
 _CORRUPTION_CODES: Final = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)
 _ACCESS_CODES: Final = (sqlite3.SQLITE_CANTOPEN, sqlite3.SQLITE_PERM, sqlite3.SQLITE_READONLY)
-_ACCESS_ERRNOS: Final = (errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOENT, errno.ENOTDIR, errno.EISDIR)
+_ACCESS_ERRNOS: Final = (errno.EACCES, errno.EPERM, errno.ENOENT, errno.ENOTDIR, errno.EISDIR)
 
 
 def replacement_advice(node: int) -> str:

@@ -43,9 +43,11 @@ class KeyValueBackend:
     """A `Store` backed by a user's key-value store, plus the commit numbers kept in the data directory."""
 
     def __init__(self, spec: CustomStore, directory: Path, node: int, *, read_only: bool = False) -> None:
-        """Open the user's store. With `read_only`, neither take it over nor check it for lost commits."""
+        """Open the user's store. With `read_only`, do not take it over; the caller must check `commits`."""
         self.marks: Final = CommitMarks(directory / MARKS_FILE, node)
         self.writer_id: Final = secrets.token_hex(16).encode()
+        self.commits: Final[dict[str, int]] = {}
+        """The number of the last commit that each kind of database had when it was opened."""
         self._spec = spec
         self._directory = directory
         self._node = node
@@ -102,7 +104,7 @@ class KeyValueBackend:
                 f"directory was created with ({read_store_name(self._directory)}). Correct --store and its options; if "
                 f"the data is gone, {replacement_advice(owner.node)}"
             )
-        commit_number = database.load_head(control[database.head_key])
+        self.commits[database.schema.kind] = commit_number = database.load_head(control[database.head_key])
         database.verify_owner(owner)
         if self._read_only:
             return

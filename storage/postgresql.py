@@ -23,7 +23,7 @@ from psycopg.pq import TransactionStatus
 from ..core.errors import ForeignDatabase, LessorError
 from .commit_marks import CommitMarks
 from .database import DISPLAY_NAMES, Owner, Schema
-from .failures import StorageFailed, StorageForbidden, data_loss_error, replacement_advice, translate_os_error
+from .failures import StorageFailed, StorageForbidden, replacement_advice, translate_os_error
 from .migrations import column_defaults, expected_layout, is_upgraded
 from .postgresql_types import register_types
 from .postgresql_url import PostgresqlUrl
@@ -77,11 +77,12 @@ WHERE locktype = 'advisory' AND classid = %s AND objid = %s AND granted AND data
 
 _COLUMN_TYPES: Final = {"INTEGER": "BIGINT", "TEXT": "TEXT", "BLOB": "BYTEA"}
 
-_ACCESS_REMEDIES: Final = {
-    "42501": "grant this user permission to create schemas in the database",
-    "25006": "it is read-only and may be a standby; point --store at the primary",
-}
+_READ_ONLY_REMEDY: Final = "restart the node once it accepts writes; if it is a standby, point --store at the primary"
+_POOLER_REMEDY: Final = "point --store directly at the server, because the node needs a session of its own"
+
+_ACCESS_REMEDIES: Final = {"42501": "grant this user permission to create schemas in the database"}
 _FAILURE_REMEDIES: Final = {
+    "25006": _READ_ONLY_REMEDY,  # managed servers refuse writes for a while before a switchover, or if storage is low
     "53100": "the server's disk is full; free up space and restart the node",
     "55P03": "another session has locked its tables; terminate that session and restart the node",
 }
@@ -91,8 +92,11 @@ _DISCONNECT_STATES: Final = ("08", "57P")
 """SQLSTATE prefixes that the server sends just before it disconnects. libpq may not have noticed the disconnect yet."""
 
 _CORRUPTION_STATES: Final = ("XX001", "XX002")
-_READ_CORRUPTION_STATES: Final = ("XX", "22", "42")
-"""SQLSTATE classes that indicate corruption during a read, since all statements are constant and match the schema."""
+_READ_CORRUPTION_STATES: Final = ("42P01", "42703")
+"""A missing table and a missing column. All statements are constant and match the schema."""
+
+_FOREIGN_SESSION_STATES: Final = ("26000", "42P05")
+"""A prepared statement is missing or already exists, so the server session is not the one that prepared it."""
 
 
 def connect(url: PostgresqlUrl, **defaults: str) -> "psycopg.Connection[Any]":
@@ -106,21 +110,32 @@ def connect(url: PostgresqlUrl, **defaults: str) -> "psycopg.Connection[Any]":
     return psycopg.connect(make_conninfo(**params), autocommit=True)
 
 
+def _get_server_pid(session: "psycopg.Connection[Any]") -> int:
+    ((pid,),) = session.execute("SELECT pg_backend_pid()", prepare=False).fetchall()
+    return int(pid)
+
+
 class PostgresqlStore:
     """A `Store` backed by a PostgreSQL database, plus the commit counts kept in the data directory."""
 
     def __init__(self, url: PostgresqlUrl, marks_path: Path, node: int) -> None:
         self._url = url
         self._marks = CommitMarks(marks_path, node)
+        self._has_connected = False
 
     def is_initialized(self) -> bool:
         return self._marks.path.exists()
 
     def create(self, schema: Schema, owner: Owner) -> "PostgresqlDatabase":
-        return PostgresqlDatabase(self._url, schema, owner, self._marks, create=True)
+        return self._connect(schema, owner, create=True)
 
     def open(self, schema: Schema, owner: Owner) -> "PostgresqlDatabase":
-        return PostgresqlDatabase(self._url, schema, owner, self._marks)
+        return self._connect(schema, owner, create=False)
+
+    def _connect(self, schema: Schema, owner: Owner, *, create: bool) -> "PostgresqlDatabase":
+        # The check needs a second connection, and a pool may have room for only the two that the node keeps open.
+        check_pooling, self._has_connected = not self._has_connected, True
+        return PostgresqlDatabase(self._url, schema, owner, self._marks, create=create, check_pooling=check_pooling)
 
     def close(self) -> None:
         """Do nothing: each database has its own connection."""
@@ -133,7 +148,14 @@ class PostgresqlDatabase(SqlDatabase):
     wrong_owner_hint = "point --store at another database"
 
     def __init__(
-        self, url: PostgresqlUrl, schema: Schema, owner: Owner, marks: CommitMarks, *, create: bool = False
+        self,
+        url: PostgresqlUrl,
+        schema: Schema,
+        owner: Owner,
+        marks: CommitMarks,
+        *,
+        create: bool = False,
+        check_pooling: bool = False,
     ) -> None:
         """Connect, take the advisory lock, and open or create the schema.
 
@@ -143,6 +165,7 @@ class PostgresqlDatabase(SqlDatabase):
         super().__init__(f"{DISPLAY_NAMES[schema.kind]} in {url}", schema, owner.node)
         self._marks = marks
         self._commit_count = 0
+        self._is_proxied = False
         self._pipeline = ExitStack()
         self._schema_name = f"lessor_{schema.kind}"
         with self.translating_errors("open"):
@@ -151,6 +174,10 @@ class PostgresqlDatabase(SqlDatabase):
             with self.translating_errors("open"):
                 register_types(self._session)
                 self.connection = _QmarkConnection(self._session)
+                # A pooler makes up the process ID that it reports when the connection is opened.
+                self._is_proxied = _get_server_pid(self._session) != self._session.info.backend_pid
+                if self._is_proxied and check_pooling:
+                    self._check_pooling(url)
                 self._check_server()
                 self._take_lock()
                 self._session.execute(f"SET search_path TO {self._schema_name}")
@@ -164,6 +191,19 @@ class PostgresqlDatabase(SqlDatabase):
 
     # --- opening -----------------------------------------------------------------------------------------------------
 
+    def _check_pooling(self, url: PostgresqlUrl) -> None:
+        """Refuse a pooler that shares server sessions among its clients, since they would share the advisory lock too.
+
+        Such a pooler either lends our idle session to the second connection, or gives us another one afterwards.
+        """
+        own = _get_server_pid(self._session)
+        with connect(url, application_name=f"lessor node {self.node}") as other, other.transaction():
+            if _get_server_pid(other) == own or _get_server_pid(self._session) != own:
+                raise StorageForbidden(
+                    f"cannot use {self.name}: a connection pooler, such as PgBouncer in transaction mode, shares its "
+                    f"sessions among clients; {_POOLER_REMEDY}"
+                )
+
     def _check_server(self) -> None:
         execute = self._session.execute
         execute(
@@ -171,6 +211,8 @@ class PostgresqlDatabase(SqlDatabase):
             (json.dumps(_SESSION_SETTINGS), list(_SESSION_SETTINGS)),
         )
         settings: dict[str, str] = dict(execute("SELECT name, setting FROM pg_settings").fetchall())
+        if settings["transaction_read_only"] == "on":  # first, since a standby may lack commits only for now
+            raise StorageFailed(f"cannot use {self.name}: the server is read-only; {_READ_ONLY_REMEDY}")
         for name, remedy in _DURABILITY_SETTINGS.items():
             if settings[name] == "off":
                 raise StorageForbidden(
@@ -220,7 +262,10 @@ class PostgresqlDatabase(SqlDatabase):
 
     def _open(self, owner: Owner) -> None:
         if not self._has_table("migrations"):
-            raise data_loss_error(self.name, self.node, "is missing")
+            raise ForeignDatabase(
+                f"{self.name} is missing: either the database was emptied, or it is not the one that the data "
+                f"directory was created with. Correct --store; if the data is gone, {replacement_advice(self.node)}"
+            )
         applied = self._applied_migrations()
         self.upgraded = is_upgraded(self.schema, applied, self.name, self.node)
         self.pending_migration = self.schema.next_deferred(applied)
@@ -329,8 +374,11 @@ class PostgresqlDatabase(SqlDatabase):
             return StorageFailed(
                 f"{cause}; the connection was lost, and the outcome of the last commit is unknown. Restart the node"
             )
+        if sqlstate in _FOREIGN_SESSION_STATES or (self._is_proxied and sqlstate.startswith("42")):
+            return StorageFailed(f"{cause}; a connection pooler is the likely cause, so {_POOLER_REMEDY}")
+        is_undecodable = isinstance(error, UnicodeDecodeError | psycopg.DataError)
         if sqlstate in _CORRUPTION_STATES or (
-            reading and (not sqlstate or sqlstate.startswith(_READ_CORRUPTION_STATES))
+            reading and (is_undecodable or sqlstate.startswith(_READ_CORRUPTION_STATES))
         ):
             return self.corruption_error(message)
         return StorageFailed(f"{cause} ({type(error).__name__}); the node is shutting down and must be restarted")

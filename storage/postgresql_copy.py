@@ -21,8 +21,10 @@ from .postgresql_types import register_types
 from .postgresql_url import PostgresqlUrl
 
 
-def copy_to_sqlite(url: PostgresqlUrl, schemas: Iterable[Schema], target: Path) -> None:
+def copy_to_sqlite(url: PostgresqlUrl, schemas: Iterable[Schema], target: Path) -> dict[str, int]:
     """Write one SQLite file per schema into `target`, at the schema version that the database currently has.
+
+    Return the number of commits that the database has for each kind of schema.
 
     Raises:
         ForeignDatabase: the database is in use by a node, has no lessor tables, or was written by a newer release.
@@ -36,8 +38,7 @@ def copy_to_sqlite(url: PostgresqlUrl, schemas: Iterable[Schema], target: Path) 
             for lock_id in LOCK_IDS.values():
                 session.execute("SELECT pg_advisory_lock_shared(%s::int, %s::int)", (LOCK_CLASS, lock_id))
             session.execute("BEGIN ISOLATION LEVEL REPEATABLE READ")  # a standby may still be replaying commits
-            for schema in schemas:
-                _copy_schema(session, url, schema, target / f"{schema.kind}.db")
+            return {schema.kind: _copy_schema(session, url, schema, target / f"{schema.kind}.db") for schema in schemas}
     except LockNotAvailable:
         raise ForeignDatabase(f"{url} is in use by a node; stop that node first") from None
     except UndefinedTable:
@@ -47,7 +48,7 @@ def copy_to_sqlite(url: PostgresqlUrl, schemas: Iterable[Schema], target: Path) 
         raise StorageFailed(f"cannot read {url}: {reason}; start the server or correct --store") from error
 
 
-def _copy_schema(session: "psycopg.Connection[Any]", url: PostgresqlUrl, schema: Schema, path: Path) -> None:
+def _copy_schema(session: "psycopg.Connection[Any]", url: PostgresqlUrl, schema: Schema, path: Path) -> int:
     def select(columns: str, table: str) -> "psycopg.Cursor[Any]":
         return session.cursor(binary=True).execute(f"SELECT {columns} FROM lessor_{schema.kind}.{table}")  # noqa: S608 - constants
 
@@ -64,3 +65,4 @@ def _copy_schema(session: "psycopg.Connection[Any]", url: PostgresqlUrl, schema:
             insert = f"INSERT INTO {table} ({names}) VALUES ({', '.join('?' * len(columns))})"  # noqa: S608 - constants
             with db.conn:
                 db.conn.executemany(insert, select(names, table))
+    return max((int(count) for (count,) in select("count", "commits")), default=0)

@@ -8,7 +8,7 @@ is opened on a copy of its subdirectory, and is only read.
 import fcntl
 import json
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,7 +19,8 @@ from ..core.paxos.learner import Learner
 from ..core.state.machine import StateMachine
 from ..core.wire.messages import Learn, Watermark
 from . import journal, lease_tables
-from .database import Owner, Store
+from .commit_marks import CommitMarks
+from .database import DISPLAY_NAMES, Owner, Store
 from .directory import CLUSTER, check_for_stale_logs, read_lock_holder
 from .directory import SCHEMA as NODE_SCHEMA
 from .key_value import KeyValueBackend
@@ -77,7 +78,7 @@ def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None)
 
     with _lock_directory(path):
         check_for_stale_logs(path)
-        _copy_databases(path, scratch, spec)
+        commits = _copy_databases(path, scratch, spec)
     warnings = []
     if (path / "refused").exists():
         reason = (path / "refused").read_text(encoding="utf-8", errors="replace").partition(". ")[0]
@@ -88,6 +89,7 @@ def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None)
             backend: Store = SqliteStore(scratch)
             if isinstance(spec, CustomStore):
                 backend = stack.enter_context(closing(KeyValueBackend(spec, scratch, owner.node, read_only=True)))
+                commits = backend.commits
             with lease_tables.LeaseTables(backend, owner) as tables:
                 state = tables.load()
         except BadRequest:
@@ -102,10 +104,24 @@ def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None)
             warnings.append(f"only the lease tables were backed up, because {describe(error)}")
         else:
             _replay(state, contents, owner.node, initial_members)
+    try:
+        warnings += _find_lost_commits(commits, CommitMarks(scratch / MARKS_FILE, owner.node))
+    except LessorError as error:
+        warnings.append(f"cannot tell whether the store has all of the node's commits, because {describe(error)}")
     if not state.applied_upto:
         details = "".join(f" ({warning})" for warning in warnings)
         raise UnusableNode(f"node {owner.node} in {path} has no state to save{details}; use another node's data")
     return StoppedNode(owner, state, tuple(warnings))
+
+
+def _find_lost_commits(commits: Mapping[str, int], marks: CommitMarks) -> Iterator[str]:
+    """Yield a warning for each database that a starting node would refuse. It may still be the best copy there is."""
+    for kind, count in commits.items():
+        if count < (expected := marks.read(kind)):
+            yield (
+                f"{DISPLAY_NAMES[kind]} in --store has only {count} of the node's {expected} commits, so the backup "
+                "may lack acknowledged writes; if a complete database or another node's data exists, use that instead"
+            )
 
 
 def require_data_directory(path: Path) -> None:
@@ -139,7 +155,10 @@ def _lock_directory(path: Path) -> Iterator[None]:
         yield
 
 
-def _copy_databases(path: Path, scratch: Path, store: PostgresqlUrl | CustomStore | None) -> None:
+def _copy_databases(path: Path, scratch: Path, store: PostgresqlUrl | CustomStore | None) -> dict[str, int]:
+    """Copy the node's data. If it is in PostgreSQL, return the number of commits for each kind of schema."""
+    if store and (path / MARKS_FILE).exists():
+        shutil.copyfile(path / MARKS_FILE, scratch / MARKS_FILE)
     for schema in (NODE_SCHEMA, *(() if store else SCHEMAS)):
         database = path / f"{schema.kind}.db"
         for file in (database, wal_path(database)):  # after a crash, the latest commits exist only in the log
@@ -152,7 +171,8 @@ def _copy_databases(path: Path, scratch: Path, store: PostgresqlUrl | CustomStor
     elif store:
         from .postgresql_copy import copy_to_sqlite  # noqa: PLC0415 - psycopg is optional
 
-        copy_to_sqlite(store, SCHEMAS, scratch)
+        return copy_to_sqlite(store, SCHEMAS, scratch)
+    return {}
 
 
 def _copy_tree(source: Path, target: Path) -> None:

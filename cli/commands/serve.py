@@ -12,9 +12,8 @@ from pathlib import Path
 from typing import Any, Final, NoReturn
 
 from ...core.endpoints import LOOPBACK, parse_cluster
-from ...core.errors import BadRequest, Corrupt, ForeignDatabase, LessorError
+from ...core.errors import BadRequest, LessorError
 from ...transport.fd_limits import raise_fd_limit
-from ...transport.ports import AddressInUse
 from ...transport.prctl import exit_with_parent
 from .. import exit_codes
 from ..allocator import HeapTrimmer, use_single_arena
@@ -31,6 +30,9 @@ Development: --dev runs a single node on 127.0.0.1 and needs no other options. I
 pass --data. Without --dev, the options --node-id, --cluster and --data are required.
 
 Ports: clients connect to the port in --cluster. The next four ports are used for peer traffic and the event feed.
+
+Addresses: without --bind, the node listens on the addresses of its host in --cluster. It exits with code 1 if those
+change, or if they are all loopback addresses while other members are on other machines.
 
 Bootstrap: start every node with --join, then run `lessor init` once. Without --join, nodes with empty data directories
 form a new cluster on their own. It is safe to keep --join, which has no effect once the directory has data.
@@ -83,7 +85,7 @@ def register(commands: "Commands[Parser]") -> None:
         notes=NOTES,
         examples=EXAMPLES,
         codes=CODES,
-        failure="a port is in use, or a host name cannot be resolved",
+        failure="a port is in use, or the node's address is unavailable or has changed; restart the node",
     )
     serve_dev.add_options(parser)
     parser.option(
@@ -121,7 +123,7 @@ def register(commands: "Commands[Parser]") -> None:
         parse=host,
         default="",
         default_text="the host in --cluster",
-        help="the address to listen on",
+        help="the address to listen on; 0.0.0.0 for all IPv4 interfaces",
     )
     parser.option(
         "--cluster-name",
@@ -209,8 +211,8 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
     with guard_server_import("lessor serve"):
         from ...actors.node import NodeConfig
         from ...actors.service import run_service
-        from ...storage.failures import StorageFailed
         from ...storage.postgresql_url import PostgresqlUrl
+        from .serve_exit import choose_exit_code
     if isinstance(options.store, PostgresqlUrl):
         try:
             from ...storage import postgresql  # noqa: F401 - fails early if psycopg is missing
@@ -242,15 +244,9 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
             # Messages contain no reference cycles, and a full collection would pause all threads to scan the state.
             gc.freeze()
             signal_name = stop_signal.wait(on_poll=HeapTrimmer(service.node.counters.counts).poll)
-    except BadRequest as error:
-        command_log.report(str(error))
-        return exit_codes.USAGE
-    except AddressInUse as error:
-        command_log.report(serve_dev.explain_port_error(error, options))
-        return exit_codes.FAILED
-    except (Corrupt, ForeignDatabase, StorageFailed) as error:
-        command_log.report(str(error))
-        return _exit_code_for(error)
+    except LessorError as error:
+        command_log.report(serve_dev.explain_error(error, options))
+        return choose_exit_code(error, started=False)
     log.info("node %d stopped on %s", options.node_id, signal_name)
     return exit_codes.OK
 
@@ -284,13 +280,7 @@ class StopSignal:
 
 def _abort(_role: str, error: BaseException) -> NoReturn:
     """Exit the process immediately. A node with a failed component would serve some requests but not others."""
+    from .serve_exit import choose_exit_code  # already imported, with the rest of the server extra
+
     drain_output()
-    os._exit(_exit_code_for(error))
-
-
-def _exit_code_for(error: BaseException) -> int:
-    from ...storage.failures import DirectoryInUse, StorageForbidden  # the server extra is known to be present
-
-    if isinstance(error, Corrupt | ForeignDatabase | StorageForbidden) and not isinstance(error, DirectoryInUse):
-        return exit_codes.NODE_UNUSABLE
-    return exit_codes.NODE_FAILED
+    os._exit(choose_exit_code(error, started=True))

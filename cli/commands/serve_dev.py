@@ -8,7 +8,7 @@ from typing import Final
 
 from ...core import endpoints
 from ...core.endpoints import LOOPBACK
-from ...core.errors import BadRequest
+from ...core.errors import BadRequest, LessorError
 from ...transport.ports import AddressInUse
 from ..options import port
 from ..parser import Parser
@@ -89,8 +89,8 @@ def print_instructions(options: argparse.Namespace) -> None:
     sys.stdout.flush()
 
 
-def explain_port_error(error: AddressInUse, options: argparse.Namespace) -> str:
-    """Suggest `--port` if one of the ports of a development node is taken."""
-    if not options.dev or "--http-port" in str(error):
+def explain_error(error: LessorError, options: argparse.Namespace) -> str:
+    """Return the error's message. Suggest `--port` if one of the ports of a development node is taken."""
+    if not options.dev or not isinstance(error, AddressInUse) or "--http-port" in str(error):
         return str(error)
     return f"{error} Stop it, or choose another port, as in: lessor serve --dev --port {options.port + 10}"

@@ -23,8 +23,9 @@ from lessor.core.wire.messages import Vote, WriteVote, WriteWatermark
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.storage.new_cluster import create_directories
 from lessor.storage.postgresql_url import PostgresqlUrl
+from lessor.storage.stopped_node import read_stopped_node
 
-from ..storage.stores import postgres_url
+from ..storage.stores import MemoryStore, postgres_url
 from ..support import postgres
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
@@ -258,7 +259,30 @@ def test_a_node_with_postgresql_is_saved(postgres_host: str, save: Save, data: P
     assert "only the lease tables" not in save(data, "--store", url.secret).err
     assert (read_registers(file), execute(commits)) == ([b"precious"], before)
     file.unlink()
+    assert "commits" not in save(data, "--store", url.secret).err
+    file.unlink()
+    execute("UPDATE lessor_journal.commits SET count = 1")
+    assert "the journal in --store has only 1 of the node's" in save(data, "--store", url.secret).err
+    file.unlink()
     execute(drop)
     assert "has no lessor tables" in expect_refusal(data, url)
     DataDirectory(data.with_name("other"), Identity("lessor", 2, (2,)), store=url).close()
     assert "belongs to node 2" in expect_refusal(data, url)
+
+
+def test_a_key_value_store_that_lacks_commits_is_reported(data: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
+    store, endpoints = MemoryStore(), free_endpoints(1)
+
+    def read_warnings() -> str:
+        return " ".join(read_stopped_node(data, tmp_path_factory.mktemp("scratch"), store.open).warnings)
+
+    with Node(NodeConfig(1, endpoints, data, store=store.open)).start() as node:
+        write_register(node.endpoints)
+    older = dict(store.data)
+    with Node(NodeConfig(1, endpoints, data, store=store.open)).start() as node:
+        write_register(node.endpoints)
+    assert read_warnings() == ""
+    store.data = older
+    assert "the journal in --store has only" in read_warnings()
+    (data / "commits").write_bytes(b"")
+    assert "cannot tell whether the store has all of the node's commits" in read_warnings()

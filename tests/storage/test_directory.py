@@ -105,9 +105,9 @@ def test_the_error_for_a_directory_that_cannot_be_created_has_a_remedy(tmp_path:
 
 def test_missing_permissions_need_an_operator_but_a_full_disk_does_not(tmp_path: Path) -> None:
     """The exit code tells a supervisor whether to restart the node."""
-    for number in (errno.EACCES, errno.EPERM, errno.EROFS):
+    for number in (errno.EACCES, errno.EPERM):
         assert isinstance(translate_os_error(OSError(number, os.strerror(number)), tmp_path), StorageForbidden)
-    for number in (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE):
+    for number in (errno.ENOSPC, errno.EDQUOT, errno.EIO, errno.EMFILE, errno.EROFS):
         assert type(translate_os_error(OSError(number, os.strerror(number)), tmp_path)) is StorageFailed
 
 

@@ -370,3 +370,49 @@ def test_a_changed_row_stops_the_node(execute: Execute, path: Path, url: Postgre
     execute("UPDATE lessor_journal.votes SET entry = 'other'")
     with pytest.raises(Corrupt, match=r"the journal in .* is corrupt: the vote in slot 7 is invalid"):
         slots(path, url)
+
+
+def test_a_dropped_table_stops_the_node(execute: Execute, path: Path, url: PostgresqlUrl) -> None:
+    fill(path, url, 7)
+    execute("DROP TABLE lessor_journal.votes")
+    with pytest.raises(Corrupt, match=r"the journal in .* is corrupt: .*votes"):
+        slots(path, url)
+
+
+# --- failures that are not the data's fault --------------------------------------------------------------------------
+
+
+def test_a_read_only_server_may_recover(execute: Execute, path: Path, server: str, url: PostgresqlUrl) -> None:
+    with open_directory(path, url) as directory, directory.open_journal() as journal:
+        database: Any = journal._database
+        database._session.execute("SET default_transaction_read_only = on")
+        with pytest.raises(StorageFailed, match="restart the node once it accepts writes") as while_running:
+            journal.commit([vote(1)])
+    execute("UPDATE lessor_journal.commits SET count = 0")  # like a standby that has not replayed everything yet
+    standby = postgres_url(server, options="-cdefault_transaction_read_only%3Don", target_session_attrs="any")
+    with pytest.raises(StorageFailed, match="the server is read-only") as at_startup:
+        open_directory(path, standby)
+    assert while_running.type is at_startup.type is StorageFailed
+
+
+@pytest.mark.parametrize(
+    ("sqlstate", "remedy"),
+    [("26000", "pooler"), ("42P05", "pooler"), ("XX000", "restarted"), ("53200", "restarted"), ("", "restarted")],
+)
+def test_corruption_needs_evidence(path: Path, url: PostgresqlUrl, sqlstate: str, remedy: str) -> None:
+    import psycopg
+
+    with open_directory(path, url) as directory, directory.open_journal() as journal:
+        failure = psycopg.errors.lookup(sqlstate) if sqlstate else psycopg.OperationalError
+        error = journal._database.translate_error(failure("failed"), "read", reading=True)
+    assert type(error) is StorageFailed
+    assert remedy in str(error)
+
+
+@pytest.mark.skipif(not postgres.POOLER, reason="PgBouncer is not installed")
+def test_a_pooler_is_refused_if_it_shares_sessions(path: Path, server: str) -> None:
+    with postgres.pooler(server, "transaction") as host, pytest.raises(StorageForbidden, match="a connection pooler"):
+        open_directory(path, postgres_url(host))
+    with postgres.pooler(server, "session") as host:
+        fill(path, postgres_url(host), 1)
+        assert slots(path, postgres_url(host)) == [1]

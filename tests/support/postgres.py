@@ -14,6 +14,7 @@ from .waiting import until
 
 USER = "lessor"
 DATABASE = "postgres"
+POOLER = shutil.which("pgbouncer") or shutil.which("pgbouncer", path="/usr/sbin")
 
 # The server exits and its directory is removed when stdin closes, even if the test process is killed.
 SERVE = """
@@ -39,11 +40,7 @@ def server(folder: Path, primary: str = "") -> Iterator[str]:
     If `primary` is given, the server runs as an asynchronous standby of that host.
     """
     home = Path(tempfile.mkdtemp(prefix="lessor-pg-"))
-    owner: dict[str, Any] = {}
-    if os.geteuid() == 0:  # the server refuses to run as root
-        entry = pwd.getpwnam("nobody")
-        owner = {"user": entry.pw_uid, "group": entry.pw_gid, "extra_groups": []}
-        os.chown(home, entry.pw_uid, entry.pw_gid)
+    owner = _give_away(home)
     make = ["initdb", "-A", "trust", "-E", "UTF8", "--no-locale"]
     if primary:
         make = ["pg_basebackup", "-h", primary, "--write-recovery-conf", "--checkpoint=fast"]
@@ -57,3 +54,30 @@ def server(folder: Path, primary: str = "") -> Iterator[str]:
             yield str(home)
     finally:
         shutil.rmtree(home, ignore_errors=True)
+
+
+@contextmanager
+def pooler(host: str, mode: str) -> Iterator[str]:
+    """Run PgBouncer with two server sessions in front of `host`, and yield the directory of its socket."""
+    assert POOLER is not None
+    with tempfile.TemporaryDirectory(prefix="lessor-pool-") as name:
+        home = Path(name)
+        (home / "pool.ini").write_text(
+            f"[databases]\n{DATABASE} = host={host} user={USER}\n[pgbouncer]\nunix_socket_dir = {home}\n"
+            f"listen_port = 5432\nauth_type = any\npool_mode = {mode}\ndefault_pool_size = 2\n"
+        )
+        with subprocess.Popen([POOLER, "--quiet", home / "pool.ini"], cwd="/", **_give_away(home)) as process:
+            try:
+                until((home / ".s.PGSQL.5432").exists, "the pooler is listening")
+                yield name
+            finally:
+                process.kill()
+
+
+def _give_away(home: Path) -> dict[str, Any]:
+    """Return the arguments that run a program as the owner of `home`. The servers refuse to run as root."""
+    if os.geteuid() != 0:
+        return {}
+    entry = pwd.getpwnam("nobody")
+    os.chown(home, entry.pw_uid, entry.pw_gid)
+    return {"user": entry.pw_uid, "group": entry.pw_gid, "extra_groups": []}
