@@ -30,6 +30,29 @@ SMALL_LIMITS: dict[str, tuple[int, ...]] = {
 }
 """Limits that a world may reduce so that a short run reaches them."""
 
+FIRST_N_LIMITS: dict[str, tuple[int, ...]] = {
+    "HELD_PER_PING_MAX": (1,),
+    "PINGS_MERGED_MAX": (1, 2),
+    "WAITERS_COUNTED_MAX": (1, 2),
+    "LIST_PAGE_MAX": (1, 2),
+    "LIST_SEARCH_MAX": (1, 3),
+    "CLAIMS_SEARCH_MAX": (1, 3),
+    "EVENT_PAGE_MAX": (1, 3),
+    "EVENTS_RETAINED": (3, 20),
+    "INTERVALS_RETAINED": (2, 10),
+    "NOTABLE_INTERVALS_RETAINED": (1, 3),
+    "CLOCK_SAMPLES_RETAINED": (1, 2),
+    "BLOCKERS_MAX": (1, 2),
+    "TIMELINE_CLAIMS_MAX": (1, 2),
+    "TIMELINE_INTERVALS_MAX": (1, 3),
+    "TIMELINE_MARKERS_MAX": (1, 2),
+    "DEADLOCK_SEARCH_MAX": (1, 4),
+    "DEADLOCK_LINKS_MAX": (1,),
+    "DEFERRED_REQUESTS_MAX": (1, 2),
+    "DEFERRED_MESSAGES_MAX": (1, 2),
+}
+"""Limits on how many items are handled at once or remembered. Code that forgets the rest only fails beyond them."""
+
 
 PER_NODE_LIMITS = (
     "JOURNAL_RETAIN_SLOTS",
@@ -238,7 +261,17 @@ class Options:
         if members or "careless" in later:
             later |= {"hurried": int(rng.random() < 0.8), "longer_ms": max(0, 1500 - self.duration_ms)}
         later["majority"] = int(rng.random() < (0.8 if members else 0.5))
+        later["limits"] = self._draw_later_limits(_fork_rng(rng), dict(later.get("limits", self.limits)))
         return self.replace(**later).consistent()
+
+    def _draw_later_limits(self, rng: random.Random, small: dict[str, int]) -> tuple[tuple[str, int], ...]:
+        if not self.one_faulty and rng.random() < 0.5:
+            small |= {name: rng.choice(values) for name, values in FIRST_N_LIMITS.items() if rng.random() < 0.5}
+        if "CLAIMS_PER_PING_MAX" in small:
+            small["HELD_PER_PING_MAX"] = 1
+        if rng.random() < 0.5:
+            small["UNCONFIRMED_TTL_MS_MAX"] = rng.choice((99, 500))
+        return tuple(sorted(small.items()))
 
     def consistent(self) -> "Options":
         """Turn off incompatible options: a world has at most one final phase, and some need a basic world."""

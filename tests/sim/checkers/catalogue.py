@@ -3,6 +3,7 @@
 from ..full_model.checkers.p1_restore import RestoreEquivalence
 from ..full_model.checkers.p3_ended_sessions import EndedSessions
 from ..full_model.checkers.p3_exclusion import FullModelExclusion, LockDelay
+from ..full_model.checkers.p3_takeover import SupersededHolders
 from ..full_model.checkers.p4_namespace_settings import NamespaceSettings
 from ..full_model.checkers.p4_notices import HolderNotified
 from ..full_model.checkers.p4_pins import PinnedLeases
@@ -23,6 +24,7 @@ from .p4_duration import MinimumDuration
 from .p5_fencing import Fencing
 from .p5_monotonic_tokens import MonotonicTokens
 from .p6_exactly_once import ExactlyOnce
+from .p7_departed_waiters import DepartedWaiters
 from .p7_fairness import Fairness
 from .p8_loss_reported import LossReported
 from .p9_definite import DefiniteOutcomes
@@ -35,6 +37,7 @@ FULL_MODEL: tuple[type[Checker], ...] = (
     FullModelExclusion,
     LockDelay,
     EndedSessions,
+    SupersededHolders,
     PinnedLeases,
     NamespaceSettings,
     HolderNotified,
@@ -58,6 +61,7 @@ ALL: tuple[type[Checker], ...] = (
     Fencing,
     ExactlyOnce,
     Fairness,
+    DepartedWaiters,
     LossReported,
     DefiniteOutcomes,
     ResourceBounds,

@@ -9,7 +9,7 @@ from lessor.core.wire import versions
 from lessor.core.wire.commands import ReadEvents
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.inspection import INSPECTIONS
-from lessor.core.wire.results import ClaimPage, Result
+from lessor.core.wire.results import ClaimPage, RecordPage, Result
 
 from ....support.history_checks import find_false_gaps
 from ....support.other_python import different_unicode_version
@@ -49,6 +49,11 @@ class RestoreEquivalence(Checker):
         """Start with the state that an operator has made."""
         self.twin = StateMachine.restore(self.world.referee.state.snapshot())
 
+    def _is_cut_short(self, *results: Result) -> bool:
+        """Return whether a reduced limit may have ended a page. Where it does so depends on the node's indexes."""
+        is_reduced = any(name in ("LIST_PAGE_MAX", "LIST_SEARCH_MAX") for name, _ in self.world.options.limits)
+        return is_reduced and any(isinstance(result, ClaimPage | RecordPage) and result.cursor for result in results)
+
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """Apply the slot to the twin, too, and compare all effects."""
         state = self.world.referee.state
@@ -70,7 +75,9 @@ class RestoreEquivalence(Checker):
         for command, expected, actual in zip(
             self.world.ledger.commands, outcome.responses, twin_outcome.responses, strict=True
         ):
-            if _unordered(expected[1]) != _unordered(actual[1]) and not isinstance(command.operation, _NODE_LOCAL):
+            if isinstance(command.operation, _NODE_LOCAL) or self._is_cut_short(expected[1], actual[1]):
+                continue
+            if _unordered(expected[1]) != _unordered(actual[1]):
                 raise self.fail(
                     f"slot {slot}: after a restart {command} would be answered {actual[1]}, not {expected[1]}"
                 )

@@ -87,7 +87,8 @@ class DeadlockDetection(Checker):
         operation = command.operation
         if not isinstance(operation, Claim) or not operation.chain:
             return
-        if isinstance(result, ClaimStatus) and result.phase == ClaimPhase.WAITING:
+        is_exhaustive = "DEADLOCK_SEARCH_MAX" not in dict(self.world.options.limits)
+        if is_exhaustive and isinstance(result, ClaimStatus) and result.phase == ClaimPhase.WAITING:
             claim = view.claims.get(result.claim)
             if claim is not None and claim.claim not in before.claims and self._closes_cycle(view, claim):
                 raise self.fail(f"claim {claim.claim} waits and closes an unreported deadlock")

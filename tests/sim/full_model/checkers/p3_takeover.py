@@ -1,0 +1,63 @@
+"""P3 after a takeover: the previous holder's deadline no longer moves, so it bounds the time with two holders."""
+
+from typing import TYPE_CHECKING
+
+from lessor.client.sansio.records import LeaseRecord
+from lessor.core.state.machine import Outcome
+from lessor.core.wire import versions
+from lessor.core.wire.commands import AttachSession
+from lessor.core.wire.entries import Entry
+from lessor.core.wire.results import SessionOpened
+
+from ...checkers.base import Checker
+
+if TYPE_CHECKING:
+    from ...client import SimClient
+    from ...world import World
+
+Holder = tuple[int, int]
+"""A session and its attachment number."""
+
+
+class SupersededHolders(Checker):
+    """Follows who holds each lease in the log. No client may count on an expiry that was set under a later holder."""
+
+    guarantee = "P3"
+    full_model = True
+
+    def __init__(self, world: "World") -> None:
+        super().__init__(world)
+        self.attach: dict[int, int] = {}  # by session
+        self.holder: dict[int, Holder] = {}  # by token
+        self.expiry_ms: dict[tuple[int, Holder], int] = {}  # the latest that each holder of a token had
+        self.is_identified: dict[LeaseRecord, bool] = {}  # whether the client knew of version 5 from the start
+
+    def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
+        attachments = (
+            result.attach
+            for command, (_, result) in zip(self.world.ledger.commands, outcome.responses, strict=True)
+            if isinstance(command.operation, AttachSession) and isinstance(result, SessionOpened)
+        )
+        for event in outcome.events:
+            if event.kind == "session_attached":
+                self.attach[event.session] = next(attachments)
+                for token, holder in self.holder.items():
+                    if holder[0] == event.session:
+                        self._record(token, event.session, self.expiry_ms[token, holder])
+            elif event.kind in ("granted", "adopted"):
+                self._record(event.token, event.session, event.expires_at_ms)
+            elif event.kind == "renewed":
+                self.expiry_ms[event.token, self.holder[event.token]] = event.expires_at_ms
+
+    def _record(self, token: int, session: int, expires_at_ms: int) -> None:
+        self.holder[token] = holder = session, self.attach.get(session, 0)
+        self.expiry_ms[token, holder] = expires_at_ms
+
+    def client_turn(self, client: "SimClient") -> None:
+        knows_version = client.protocol._requests.version >= versions.HOLDER_IDENTITY
+        for record in client.protocol.leases.values():
+            holder = record.session, record.attach
+            if not self.is_identified.setdefault(record, knows_version) or not record.ttl_ms:
+                continue
+            if self.holder[record.token] != holder and record.expires_at_ms > self.expiry_ms[record.token, holder]:
+                raise self.fail(f"client {client.number} has extended token {record.token} since it was taken over")
