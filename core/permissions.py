@@ -22,7 +22,7 @@ from .wire.requests import (
     StatusRequest,
     TransferLeadership,
 )
-from .wire.resources import Mode, Resource, covers
+from .wire.resources import MARKER_SUFFIX, Mode, Resource, covers
 
 
 @value
@@ -99,6 +99,20 @@ def is_satisfied(grants: Sequence[Grant], requirement: Requirement) -> bool:
     )
 
 
+def find_job(path: tuple[str, ...]) -> tuple[str, ...] | None:
+    """If `path` is a job's marker, return the job's path. A right on the job applies to its marker too."""
+    if path and path[-1].endswith(MARKER_SUFFIX):
+        return (*path[:-1], path[-1].removesuffix(MARKER_SUFFIX))
+    return None
+
+
+def _is_met(grants: Sequence[Grant], requirement: Requirement, version: int) -> bool:
+    if requirement.since > version or is_satisfied(grants, requirement):
+        return True
+    job = find_job(requirement.path) if version >= versions.JOB_MARKER_RIGHTS else None
+    return job is not None and is_satisfied(grants, Requirement(requirement.right, requirement.namespace, job))
+
+
 def list_requirements(message: object, lookup: Lookup = NO_STATE) -> Iterable[Requirement]:
     declaration = DECLARATIONS.get(type(message))
     return (UNDECLARED,) if declaration is None else declaration(message, lookup)
@@ -109,7 +123,7 @@ def find_unmet_requirement(
 ) -> Requirement | None:
     """Return the first requirement that the grants do not satisfy under this state version, or None."""
     for requirement in list_requirements(message, lookup):
-        if requirement is UNDECLARED or (requirement.since <= version and not is_satisfied(grants, requirement)):
+        if requirement is UNDECLARED or not _is_met(grants, requirement, version):
             return requirement
     return None
 

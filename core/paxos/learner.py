@@ -13,6 +13,7 @@ from ..ballot import NO_BALLOT, Ballot, quorum
 from ..effects import Address, Effects, Role
 from ..errors import Corrupt, Malformed
 from ..state.machine import StateMachine
+from ..state.query_scheduler import QueryScheduler
 from ..state.snapshots import BACKUP_READER, BackupRequest, SnapshotSender
 from ..value import value
 from ..wire import versions
@@ -75,6 +76,7 @@ class Applied:
     responses: tuple[tuple[int, Result], ...]
     notices: tuple[Notice, ...]
     cluster: int = 0  # the cluster's identity
+    work: tuple[tuple[int, int], ...] = ()  # by tag, for the responses to queries that scan records
 
 
 @value
@@ -134,6 +136,7 @@ class Learner:
         self._voters: dict[int, None] = {}  # the nodes that accepted the last applied slot
         self._chosen: dict[int, Vote] = {}  # chosen, waiting for earlier slots
         self._catch_up = CatchUp(node)
+        self._queries = QueryScheduler()
         self._now_ms = 0
         self._events: list[Event] = []  # not published yet
         self._publish_at_ms = 0
@@ -180,7 +183,10 @@ class Learner:
                     self._catch_up.progressed = True
                     self._apply_chosen(effects)
             case Leadership():
-                self.leading = message.ballot if message.leader == self.node else NO_BALLOT
+                leading = message.ballot if message.leader == self.node else NO_BALLOT
+                if leading != self.leading:
+                    self._queries = QueryScheduler()  # the gateway redirects the requests of an earlier term
+                self.leading = leading
                 self._reported_deadline_ms = 0
             case CatchUpFrom():
                 self._catch_up.hint = message
@@ -263,18 +269,24 @@ class Learner:
         if self._log_retained_after:
             self._log_retained_bytes += len(vote.entry)
         is_own = isinstance(entry, Batch) and entry.term == self.leading != NO_BALLOT
-        outcome = self.state.apply(vote.slot, entry, responding=is_own)
+        outcome = self.state.apply(vote.slot, entry, responding=is_own, scheduler=self._queries)
         if self.state.header.members is not self._recorded_members:
             self._change_members()
         if is_own:
-            header, responses, notices = self.state.header, tuple(outcome.responses), tuple(outcome.notices)
-            effects.send(self._gateway, Applied(self.leading, header.clock_ms, responses, notices, header.cluster))
+            self._respond(outcome.responses, outcome.notices, effects)
         self._events += outcome.events
+
+    def _respond(self, responses: list[tuple[int, Result]], notices: list[Notice], effects: Effects) -> None:
+        header, work = self.state.header, self._queries.take_work()
+        applied = Applied(self.leading, header.clock_ms, tuple(responses), tuple(notices), header.cluster, work)
+        effects.send(self._gateway, applied)
 
     # --- reporting and saving, at the end of each batch --------------------------------------------------------------
 
     def _tick(self, tick: Tick, effects: Effects) -> None:
         self._now_ms = tick.now_ms
+        if responses := self._queries.tick(tick.now_ms):
+            self._respond(responses, [], effects)
         changed = self._take_new_membership()
         self._save(effects, force=changed is not None)  # a change must be durable before other roles act on it
         self._report(changed, effects)
@@ -351,6 +363,8 @@ class Learner:
             due.append(self._reported_summary_at_ms + limits.SUMMARY_INTERVAL_MS)
         if (retry_at_ms := self._catch_up.wake_at_ms) is not None:
             due.append(retry_at_ms)
+        if (resume_at_ms := self._queries.wake_at_ms) is not None:
+            due.append(resume_at_ms)
         if self._snapshot_sender is not None:
             due.append(self._snapshot_sender.wake_at_ms)
         return min(due, default=None)

@@ -11,7 +11,8 @@ from dataclasses import replace
 from typing import TypeVar
 
 from .. import limits
-from ..permissions import Lookup, Requirement, find_unmet_requirement, is_satisfied
+from ..permissions import Lookup, Requirement, find_job, find_unmet_requirement, is_satisfied
+from ..wire import versions
 from ..wire.access import (
     ALL_NAMESPACES,
     NO_QUOTA,
@@ -133,7 +134,21 @@ class AccessControl:
         grants = self._grants(key_name)
         if is_satisfied(grants, Requirement(Right.SEE, ALL_NAMESPACES)):
             return all_visible  # lets a scan skip the check altogether
-        return lambda namespace, path: is_satisfied(grants, Requirement(Right.SEE, namespace, path))
+        # Every right includes SEE. A scan calls this for each path, so it avoids building a `Requirement`.
+        everywhere = [grant.path for grant in grants if grant.namespace == ALL_NAMESPACES]
+        prefixes: dict[str, list[tuple[str, ...]]] = {}
+        for grant in grants:
+            prefixes.setdefault(grant.namespace, everywhere.copy()).append(grant.path)
+        sees_markers = self._context.header.version >= versions.JOB_MARKER_RIGHTS
+
+        def can_see(namespace: str, path: tuple[str, ...]) -> bool:
+            allowed = prefixes.get(namespace, everywhere)
+            for prefix in allowed:
+                if path[: len(prefix)] == prefix:
+                    return True
+            return sees_markers and bool(allowed) and find_job(path) in allowed
+
+        return can_see
 
     def _grants(self, key_name: str) -> tuple[Grant, ...]:
         return self.rules.get(key_name, NO_RULE).grants

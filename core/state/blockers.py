@@ -19,6 +19,7 @@ from .pins import Pins
 from .records import ClaimRecord, TombstoneRecord
 from .sessions import Sessions
 from .tombstones import Tombstones, describe_tombstone
+from .work import Meter
 
 
 class BlockerSearch:
@@ -32,6 +33,7 @@ class BlockerSearch:
         sessions: Sessions,
         describe: Callable[[ClaimRecord], ClaimInfo],
         can_see: Visibility,
+        meter: Meter,
     ) -> None:
         self._claims = claims
         self._tombstones = tombstones
@@ -39,6 +41,7 @@ class BlockerSearch:
         self._sessions = sessions
         self._describe = describe
         self._can_see = can_see
+        self._meter = meter
         self._seen: dict[int, None] = {}
         self._budget = limits.LIST_SEARCH_MAX
         self._complete = True
@@ -52,6 +55,7 @@ class BlockerSearch:
                 break
             blockers.append(blocker)
             size += sum(map(claim_bytes, blocker.claims)) + len("".join((*blocker.path, *blocker.pins)).encode())
+        self._meter.work += limits.LIST_SEARCH_MAX - self._budget + len(self._seen)
         return Blockers(self._describe(claim), tuple(blockers), self._complete)
 
     def _visit(self, claim: ClaimRecord, depth: int) -> Iterator[Blocker]:

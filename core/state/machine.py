@@ -16,7 +16,7 @@ value stored at a path. A tombstone is the record of a lease that expired or was
 paths for the namespace's lock delay, if one is set.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from itertools import islice
 from typing import Any, Final, Self
@@ -31,6 +31,7 @@ from ..wire.commands import (
     DEFAULT_NAMESPACE,
     PING_FIELD_COUNT,
     QUERIES,
+    SCANS,
     SESSIONLESS,
     Adopt,
     AlterNamespace,
@@ -79,7 +80,7 @@ from ..wire.results import (
     SessionClosed,
     SessionOpened,
 )
-from .access import AccessControl, all_visible
+from .access import AccessControl, Visibility, all_visible
 from .claims import Claims
 from .context import Context, Outcome, failed
 from .deadlines import LOCK_DELAY_ENDS, SESSION_ENDS, Deadline, Deadlines
@@ -87,6 +88,7 @@ from .deadlocks import DeadlockDetector
 from .namespaces import Namespaces
 from .pins import Pins
 from .queries import Queries
+from .query_scheduler import QueryScheduler, Slices
 from .record_checks import check_records
 from .records import RECORD_KINDS, ClaimRecord, StateHeader
 from .redaction import Redactor
@@ -97,10 +99,12 @@ from .snapshot_reader import read_snapshot
 from .space import SpaceChecker
 from .tombstones import ALL_NAMESPACES, Tombstones
 from .transactions import Transactions
+from .work import QUERY_COST, ROW_COST
 
 __all__ = ["Outcome", "Session", "StateMachine"]
 
 _RELEASED: Final = Released()
+_SCAN_TYPES: Final = dict.fromkeys(SCANS)
 
 
 class StateMachine:
@@ -134,7 +138,9 @@ class StateMachine:
         self.history = self.queries.history
         self.intervals = self.context.intervals
         self.access = AccessControl(self.context, self.registers, self.claims, self.open_sessions)
-        self._space = SpaceChecker(self.context, self.claims, self.pins, self.registers, self.semaphores, self.access)
+        self._space = SpaceChecker(
+            self.context, self.claims, self.pins, self.registers, self.semaphores, self.access, self.tombstones
+        )
         self._redactor = Redactor(self.claims, self.tombstones)
         self._strict = False  # whether the current command requires an explicitly created namespace
         self._handlers: dict[type, Callable[[Any, Session], Result]] = {
@@ -209,11 +215,13 @@ class StateMachine:
 
     # --- applying entries --------------------------------------------------------------------------------------------
 
-    def apply(self, slot: int, entry: Entry, *, responding: bool = True) -> Outcome:
+    def apply(
+        self, slot: int, entry: Entry, *, responding: bool = True, scheduler: QueryScheduler | None = None
+    ) -> Outcome:
         """Apply the entry in the next slot.
 
         Only the node that responds to clients (`responding`) evaluates queries. The others can skip them because
-        queries never modify the state (P1).
+        queries never modify the state (P1). With a `scheduler`, the responses omit the queries that it postpones.
 
         Raises:
             InvariantBroken: the slot is out of order, or the lease clock would move backwards.
@@ -232,7 +240,7 @@ class StateMachine:
                 # A batch's timestamp is relative to the start of its own term. Adding a deposed leader's timestamp to
                 # the current base could advance the clock too far and expire leases early (P4).
                 if entry.term == header.term != NO_BALLOT:
-                    self._apply_batch(entry, responding)
+                    self._apply_batch(entry, responding, scheduler)
             case Lead(ballot):
                 if ballot > header.term:
                     header.term = ballot
@@ -256,7 +264,7 @@ class StateMachine:
         self.history.add(outcome.events)
         return outcome
 
-    def _apply_batch(self, batch: Batch, responding: bool) -> None:  # noqa: FBT001
+    def _apply_batch(self, batch: Batch, responding: bool, scheduler: QueryScheduler | None) -> None:  # noqa: FBT001
         context, header = self.context, self.header
         context.key_name = context.address = ""
         clock_ms = header.base_ms + batch.elapsed_ms
@@ -268,11 +276,35 @@ class StateMachine:
         for command in self._decode_commands(batch.commands):
             context.key_name, context.address = command.key_name, command.address
             context.owner = command.key_name if command.restricted else ""
+            if responding and scheduler is not None and type(command.operation) in _SCAN_TYPES:
+                if (response := scheduler.submit(command, self._scan(command))) is not None:
+                    responses.append((command.tag, response))
+                continue
             result = self._execute(command, responding)
             if responding:
-                if command.restricted:
-                    result = self._redactor.redact(result, command.operation, self.access.visibility(command.key_name))
-                responses.append((command.tag, result if context.uses_codes else downgrade_to_v1(result)))
+                responses.append((command.tag, self._to_response(command, result)))
+
+    def _to_response(self, command: Command, result: Result) -> Result:
+        if command.restricted:
+            result = self._redactor.redact(result, command.operation, self.access.visibility(command.key_name))
+        return result if self.context.uses_codes else downgrade_to_v1(result)
+
+    def _scan(self, command: Command) -> Slices:
+        """Evaluate one of the `SCANS`, with the rights that its key has when the first slice runs."""
+        query: Any = command.operation
+        slices: Iterable[tuple[int, Result | None]]
+        if command.restricted and (refusal := self.access.authorize(command.key_name, query)):
+            slices = [(QUERY_COST, refusal)]
+        elif isinstance(query, ListKeys):
+            page = self.access.page(query)
+            slices = [(QUERY_COST + len(self.access.rules) + ROW_COST * len(page.keys), page)]
+        else:
+            slices = self.queries.run(query, self._visibility(command))
+        for work, result in slices:
+            yield work, None if result is None else self._to_response(command, result)
+
+    def _visibility(self, command: Command) -> Visibility:
+        return self.access.visibility(command.key_name) if command.restricted else all_visible
 
     def _decode_commands(self, encoded: tuple[bytes, ...]) -> list[Command]:
         """Decode without validation: the leader's gateway validated the commands, and the journal is checksummed."""
@@ -370,8 +402,7 @@ class StateMachine:
                 assert isinstance(query, QUERIES)
                 if not responding:
                     return ClaimPage((), 0, 0)
-                can_see = self.access.visibility(command.key_name) if command.restricted else all_visible
-                return self.queries.evaluate(query, can_see)
+                return self.queries.evaluate(query, self._visibility(command))
 
     def _run(self, operation: Operation, session: Session) -> Result:
         return self._handlers[type(operation)](operation, session)

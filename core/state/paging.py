@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from .. import limits
 from ..wire.results import ClaimInfo, ClaimPage, ClaimPhase
 from .records import ClaimRecord
+from .work import Meter
 
 T = TypeVar("T")
 
@@ -41,6 +42,8 @@ def paginate(
     count_max: int,
     describe: Callable[[Any], T],
     measure: Callable[[T], int],
+    meter: Meter,
+    scan_max: int = 0,
 ) -> tuple[list[T], int]:
     """Return a page of the records in `namespace` ("" for all), and the cursor for the next page.
 
@@ -48,7 +51,10 @@ def paginate(
     """
     page: list[T] = []
     size = last_scanned = last_included = 0
-    for number in itertools.islice(numbers, limits.LIST_SEARCH_MAX):
+    for number in itertools.islice(numbers, scan_max or limits.LIST_SEARCH_MAX):
+        if last_scanned and meter.is_exhausted():
+            return page, last_scanned
+        meter.work += 1
         last_scanned = number
         record = find(number)
         if record is None or namespace not in ("", record.namespace):
@@ -67,9 +73,10 @@ def paginate_claims(
     namespace: str,
     count_max: int,
     describe: Callable[[ClaimRecord], ClaimInfo],
+    meter: Meter,
 ) -> ClaimPage:
     """Return a page of the claims in `namespace` ("" for all)."""
-    page, cursor = paginate(numbers, find, namespace, count_max, describe, claim_bytes)
+    page, cursor = paginate(numbers, find, namespace, count_max, describe, claim_bytes, meter)
     waiting = sum(claim.phase == ClaimPhase.WAITING for claim in page)
     return ClaimPage(tuple(page), waiting, cursor)
 

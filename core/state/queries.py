@@ -6,6 +6,7 @@ small value stored at a path. A tombstone is the record of a lease that expired 
 (a bounded range of records) per request.
 """
 
+import heapq
 import itertools
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -54,12 +55,14 @@ from .history import History
 from .namespaces import Namespaces
 from .paging import claim_bytes, limit_by_paths, paginate, paginate_claims, slice_after
 from .pins import Pins
+from .query_scheduler import Slices
 from .records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, SessionRecord
 from .registers import Registers
 from .semaphores import Semaphores
 from .sessions import Sessions
 from .timeline_queries import TimelineQueries
 from .tombstones import Tombstones
+from .work import COPIES_PER_UNIT, PATH_COST, QUERY_COST, ROW_COST, Meter, Sliced
 
 
 class _ListedNamespace(NamedTuple):
@@ -90,7 +93,8 @@ class Queries:
         self._semaphores = semaphores
         self._registers = registers
         self._namespaces = namespaces
-        self._timelines = TimelineQueries(context.intervals, claims)
+        self._meter = Meter()
+        self._timelines = TimelineQueries(context.intervals, claims, self._meter)
         self._can_see: Visibility = all_visible
 
     def evaluate(self, query: Query | Inspection, can_see: Visibility = all_visible) -> Result:
@@ -98,13 +102,34 @@ class Queries:
 
         A claim on several paths is fully visible to anyone who may see one of them.
         """
-        self._can_see = can_see
+        return next(result for _, result in self.run(query, can_see) if result is not None)
+
+    def run(self, query: Query | Inspection, can_see: Visibility = all_visible) -> Slices:
+        """Like `evaluate`, but one slice at a time. Log entries and other queries may run between the slices."""
+        meter = self._meter
+
+        def can_see_metered(namespace: str, path: tuple[str, ...]) -> bool:
+            meter.work += 1
+            return can_see(namespace, path)
+
+        visibility = all_visible if can_see is all_visible else can_see_metered
+        slices = self._evaluate(query, visibility)
+        while True:
+            self._can_see, meter.work = visibility, 0
+            try:
+                next(slices)
+            except StopIteration as stop:
+                yield meter.work + QUERY_COST, stop.value
+                return
+            yield meter.work, None
+
+    def _evaluate(self, query: Query | Inspection, can_see: Visibility) -> Sliced[Result]:
         match query:
             case Describe(namespace, path):
                 return self._describe(namespace, path)
             case ListClaims(namespace, after, limit):
                 numbers = self._claims.numbers_after(after)
-                return paginate_claims(numbers, self._find_claim, namespace, limit, self.claim_info)
+                return paginate_claims(numbers, self._find_claim, namespace, limit, self.claim_info, self._meter)
             case Validate(token):
                 claim = self._claims.find_grant(token)
                 return (
@@ -114,23 +139,30 @@ class Queries:
                 return self._registers.get(namespace, path)
             case DescribeNamespace(name):
                 return self._namespace_info(name)
+            case ListRecords("namespaces"):
+                return (yield from self._list_namespaces(query))
             case ListRecords():
                 return self._list(query)
             case ReadEvents():
                 batch_event_count = len(self._context.outcome.events)
-                return self.history.page(query, self._context.header.revision, batch_event_count, can_see)
+                page = self.history.page(query, self._context.header.revision, batch_event_count, can_see)
+                self._meter.work += max(0, page.cursor - max(query.after, page.missed_upto))
+                self._meter.work += sum(ROW_COST + PATH_COST * len(event.others) for event in page.events)
+                return page
+            case Search("namespaces"):
+                return self._search(query, *(yield from self._scan_namespaces(query.cursor)))
             case Search():
-                return self._search(query)
+                return self._search(query, *self._scan(query))
             case ListBlockers(number):
                 claim = self._find_claim(number)
                 search = BlockerSearch(
-                    self._claims, self._tombstones, self._pins, self._sessions, self.claim_info, can_see
+                    self._claims, self._tombstones, self._pins, self._sessions, self.claim_info, can_see, self._meter
                 )
                 return NotHeld() if claim is None else search.run(claim)
             case ReadTimeline():
-                return self._timelines.read_timeline(query, can_see)
+                return (yield from self._timelines.read_timeline(query, can_see))
             case ReadActivity():
-                return self._timelines.read_activity(query, can_see)
+                return (yield from self._timelines.read_activity(query, can_see))
 
     def _is_claim_visible(self, claim: ClaimRecord) -> bool:
         return any(self._can_see(claim.namespace, resource.path) for resource in claim.resources)
@@ -144,7 +176,7 @@ class Queries:
     def _describe(self, namespace: str, path: tuple[str, ...]) -> ClaimPage:
         queues = self._claims.queues.get(namespace)
         overlapping: Iterator[int] = iter(()) if queues is None else _unique(queues.overlapping(path))
-        page = paginate_claims(overlapping, self._find_claim, "", limits.LIST_PAGE_MAX, self.claim_info)
+        page = paginate_claims(overlapping, self._find_claim, "", limits.LIST_PAGE_MAX, self.claim_info, self._meter)
         waiting = 0 if queues is None else queues.count_waiters(path)
         tombstone = self._tombstones.find(namespace, path)
         semaphore = self._semaphores.table.lookup((namespace, path))
@@ -164,11 +196,12 @@ class Queries:
     def with_claims(self, response: SessionOpened) -> SessionOpened:
         """Add the first page of the session's claims to an attach response."""
         numbers = iter(sorted(self._sessions[response.session].claims))
-        page = paginate_claims(numbers, self._claims.by_number.get, "", limits.LIST_PAGE_MAX, self.claim_info)
+        page = paginate_claims(numbers, self._claims.by_number.get, "", limits.LIST_PAGE_MAX, self.claim_info, Meter())
         return replace(response, claims=page.claims, cursor=page.cursor)
 
     def claim_info(self, claim: ClaimRecord) -> ClaimInfo:
         """Describe a claim in full, for operators and tools."""
+        self._meter.work += ROW_COST + PATH_COST * len(claim.resources)
         return ClaimInfo(
             claim=claim.claim,
             namespace=claim.namespace,
@@ -199,32 +232,41 @@ class Queries:
                 table, find, describe = self._semaphores.table, self._semaphores.table.record, self._semaphore_info
             case "pins":
                 table, find, describe = self._pins.table, self._pins.table.record, _pin_info
-            case "registers":
-                table, find, describe = self._registers.table, self._registers.table.record, _register_info
             case _:
-                return self._list_namespaces(query)
+                table, find, describe = self._registers.table, self._registers.table.record, _register_info
 
         def find_visible(number: int) -> Any:
             record = find(number)
             return record if record is not None and self._is_record_visible(record) else None
 
-        page, cursor = paginate(
-            table.numbers_after(query.after), find_visible, query.namespace, query.limit, describe, _row_bytes
-        )
+        return self._paginate(table.numbers_after(query.after), find_visible, query.namespace, query.limit, describe)
+
+    def _paginate(
+        self,
+        numbers: Iterator[int],
+        find: Callable[[int], Any],
+        namespace: str,
+        count_max: int,
+        describe: Callable[[Any], Any],
+        scan_max: int = 0,
+    ) -> RecordPage:
+        page, cursor = paginate(numbers, find, namespace, count_max, describe, _row_bytes, self._meter, scan_max)
+        self._meter.work += ROW_COST * len(page)
         return RecordPage(tuple(page), cursor)
 
     def _is_record_visible(self, record: Any) -> bool:
         """Return whether the client may see a record. A session has no path, so the namespace's root is checked."""
         return record.namespace != RULES_NAMESPACE and self._can_see(record.namespace, getattr(record, "path", ()))
 
-    def _list_namespaces(self, query: ListRecords) -> RecordPage:
+    def _list_namespaces(self, query: ListRecords) -> Sliced[RecordPage]:
         """List explicit namespaces by number, then implicit ones by name.
 
         Implicit namespaces have no record number, so for pagination they are numbered after the last one assigned.
         """
+        implicit = yield from self._sort_namespaces(
+            lambda name: not self._namespaces.is_created(name) and self._can_see(name, ())
+        )
         table, last_number = self._namespaces.table, self._context.header.last_item
-        in_use = dict.fromkeys([*self._claims.queues, *self._sessions.count_by_namespace])
-        implicit = sorted(name for name in in_use if not self._namespaces.is_created(name) and self._can_see(name, ()))
 
         def find(number: int) -> _ListedNamespace | None:
             if number > last_number:
@@ -240,10 +282,26 @@ class Queries:
         def describe(entry: _ListedNamespace) -> NamespaceInfo:
             return self._namespace_info(entry.namespace, entry.number)
 
-        page, cursor = paginate(numbers, find, query.namespace, query.limit, describe, _row_bytes)
-        return RecordPage(tuple(page), cursor)
+        return self._paginate(numbers, find, query.namespace, query.limit, describe)
+
+    def _sort_namespaces(self, keep: Callable[[str], bool]) -> Sliced[list[str]]:
+        """Return the sorted names of the namespaces that exist. There can be as many as there are claims."""
+        created = [record.name for record in self._namespaces.table.by_key.values()]
+        names = [*created, *self._claims.queues, *self._sessions.count_by_namespace]
+        self._meter.work += len(names) // COPIES_PER_UNIT
+        runs = []
+        for chunk in self._meter.split(names):
+            runs.append(sorted(filter(keep, chunk)))
+            yield
+        merged = (name for name, _ in itertools.groupby(heapq.merge(*runs)))
+        result: list[str] = []
+        for chunk in self._meter.split(names[: sum(map(len, runs))]):
+            result += itertools.islice(merged, len(chunk))
+            yield
+        return result
 
     def _namespace_info(self, name: str, number: int = 0) -> NamespaceInfo:
+        self._meter.work += PATH_COST
         record = self._namespaces.table.lookup(name)
         return NamespaceInfo(
             number=record.number if record is not None else number,
@@ -261,6 +319,7 @@ class Queries:
     def _session_info(self, record: SessionRecord) -> SessionInfo:
         session = self._sessions[record.session]
         by_number = self._claims.by_number
+        self._meter.work += PATH_COST + len(session.claims) // 5
         held = len([number for number in session.claims if by_number[number].token])
         return SessionInfo(
             number=record.session,
@@ -285,6 +344,7 @@ class Queries:
 
     def _semaphore_info(self, record: SemaphoreRecord) -> SemaphoreInfo:
         queues = self._claims.ensure_queues(record.namespace)
+        self._meter.work += PATH_COST
         return SemaphoreInfo(
             number=record.number,
             namespace=record.namespace,
@@ -297,8 +357,8 @@ class Queries:
 
     # --- searches ----------------------------------------------------------------------------------------------------
 
-    def _search(self, query: Search) -> SearchPage:
-        rows, cursor, waiting = self._scan(query)
+    def _search(self, query: Search, rows: list[Any], cursor: int, waiting: int = 0) -> SearchPage:
+        self._meter.work += len(rows) // 2
         rows = filter_rows(rows, query)
         get_key = get_key_function(query, self._claims.expires_at_ms)
         selected = select_rows(rows, query, get_key, query.limit + 1)
@@ -311,6 +371,7 @@ class Queries:
             size += claim_bytes(page[-1]) if query.kind == "claims" else _row_bytes(row)
             size += len(getattr(row, "description", "").encode())
         keys = tuple([SortKey(*get_key(row)) for row in selected[: len(page)]])
+        self._meter.work += ROW_COST * len(keys)
         return SearchPage(tuple(page), keys, len(rows), len(page) < len(selected), cursor, waiting)
 
     def _scan(self, query: Search) -> tuple[list[Any], int, int]:
@@ -318,8 +379,6 @@ class Queries:
         match query.kind:
             case "sessions":
                 return *self._scan_sessions(query), 0
-            case "namespaces":
-                return *self._scan_namespaces(query.cursor), 0
             case "semaphores":
                 numbers = self._semaphores.table.numbers_after(query.cursor)
                 batch = list(itertools.islice(numbers, limits.LIST_SEARCH_MAX))
@@ -341,6 +400,7 @@ class Queries:
         count = limits.CLAIMS_SEARCH_MAX if sees_all else limits.LIST_SEARCH_MAX
         numbers, cursor = slice_after(self._list_candidates(query, count), query.cursor, count)
         claims = list(filter(None, map(self._claims.by_number.get, numbers)))
+        self._meter.work += len(numbers) // 4
         examines_every_path = query.text or query.kind != "claims" or not sees_all
         if examines_every_path and len(fewer := limit_by_paths(claims, count)) < len(claims):
             claims, cursor = fewer, fewer[-1].claim
@@ -376,10 +436,9 @@ class Queries:
                 claim_count += info.held + info.waiting
         return rows, 0
 
-    def _scan_namespaces(self, cursor: int) -> tuple[list[NamespaceInfo], int]:
+    def _scan_namespaces(self, cursor: int) -> Sliced[tuple[list[NamespaceInfo], int]]:
         """Implicit namespaces have no number, so the cursor is a position in the sorted list of names."""
-        created = [record.name for record in self._namespaces.table.by_key.values()]
-        names = sorted(dict.fromkeys([*created, *self._claims.queues, *self._sessions.count_by_namespace]))
+        names = yield from self._sort_namespaces(bool)
         end = cursor + limits.LIST_SEARCH_MAX
         rows = [self._namespace_info(name) for name in names[cursor:end] if self._can_see(name, ())]
         return rows, end if end < len(names) else 0
@@ -405,7 +464,9 @@ class Queries:
         rows: list[SemaphoreInfo] = []
         for (namespace, path), number in found.items():
             queues = self._claims.queues[namespace]
-            oldest = min(filter(self._claims.by_number.__contains__, queues.claims_with_limit(path)))
+            numbers = list(queues.claims_with_limit(path))
+            self._meter.work += 1 + len(numbers) // 10
+            oldest = min(filter(self._claims.by_number.__contains__, numbers))
             limit, is_persistent = queues.capacity(path)
             if number == oldest and not is_persistent and self._can_see(namespace, path):
                 rows.append(self._semaphore_info(SemaphoreRecord(0, namespace, path, limit, b"")))
@@ -414,7 +475,7 @@ class Queries:
 
 def _has_writer(claims: Claims, record: SemaphoreRecord) -> bool:
     """Return whether the semaphore is held exclusively, which takes all of its units."""
-    for number in itertools.islice(claims.ensure_queues(record.namespace).claims_on(record.path), 1):
+    for number in claims.ensure_queues(record.namespace).first_claims_on(record.path, 1)[0]:
         claim = claims.by_number.get(number)
         if claim is not None and claim.token:
             return any(r.path == record.path and r.mode == Mode.WRITE for r in claim.resources)

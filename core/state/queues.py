@@ -235,6 +235,14 @@ class Queues:
         node = self._find(path)
         return [] if node is None else [*node.held, *node.waiting]
 
+    def first_claims_on(self, path: tuple[str, ...], count: int) -> tuple[list[int], int]:
+        """Return the first `count` items of `claims_on`, and their total number, without copying the rest."""
+        node = self._find(path)
+        if node is None:
+            return [], 0
+        first = itertools.islice(itertools.chain(node.held, node.waiting), count)
+        return list(first), len(node.held) + len(node.waiting)
+
     def count_waiters(self, path: tuple[str, ...]) -> int:
         """Return the number of claims waiting for this exact path."""
         node = self._find(path)

@@ -4,7 +4,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
-from .. import limits
+from .. import limits, query_limits
+from ..wire import versions
 from ..wire.codec import INT_MAX
 from ..wire.commands import REQUEST_NUMBERS_PER_ATTACH, AttachSession, OpenSession, derive_proof
 from ..wire.results import (
@@ -66,6 +67,7 @@ class Sessions:
         self.changed: dict[int, None] = {}
         self.count_by_namespace: Counter[str] = Counter()
         self.count_by_owner: Counter[str] = Counter()
+        self._cached_bytes_by_owner: Counter[str] = Counter()
         self._context = context
         self._deadlines = deadlines
         self._sessions: dict[int, Session] = {}
@@ -140,6 +142,13 @@ class Sessions:
             return failed(OUT_OF_SEQUENCE, "attached", record.attach)
         if not is_retry and operation.new_key in self._by_key:
             return failed(WRONG_KEY)
+        growth = len(operation.description.encode()) - len(record.description.encode())
+        if (
+            growth > 0
+            and self._context.header.version >= versions.STRICT_BYTE_QUOTAS
+            and (refusal := self._context.check_byte_quota(record.owner, growth, reserve=True))
+        ):
+            return refusal
         if operation.attach > record.attach:
             # The previous client's requests now fail authentication, so its replies are no longer needed (P6).
             record.attach = operation.attach
@@ -237,12 +246,26 @@ class Sessions:
                 len(replies) >= limits.REPLIES_WHEN_FULL_MAX
                 and (context.size.is_full or (record.owner and context.check_byte_quota(record.owner, 0, reserve=True)))
             )
+            or (record.owner and self._is_hoarding_replies(record.owner))
         ):
             # There is no room to cache the refusal, so remember its number instead: the client now believes that the
             # request had no effect, and a delayed duplicate must not execute (P9).
             record.refused_below = max(record.refused_below, min(number + 1, INT_MAX))
             return failed(TOO_MANY, "answers", len(session.replies), session.cached_bytes)
         return None
+
+    def _is_hoarding_replies(self, owner: str) -> bool:
+        """Return whether a key is over its quota and leaves far more replies unacknowledged than working clients do.
+
+        The limits per session are not enough, because a key can open thousands of sessions.
+        """
+        context = self._context
+        allowance = limits.KEY_RESERVE_BYTES + query_limits.REPLY_BYTES_TYPICAL * self.count_by_owner[owner]
+        return (
+            self._cached_bytes_by_owner[owner] > allowance
+            and context.header.version >= versions.STRICT_BYTE_QUOTAS
+            and context.check_byte_quota(owner, 0, reserve=True) is not None
+        )
 
     def cache_reply(self, session: Session, number: int, result: Result) -> None:
         """Cache the result of a request until the client acknowledges it."""
@@ -252,6 +275,7 @@ class Sessions:
         self._context.size.total_bytes += size
         if session.record.owner:
             self._context.size.charge(session.record.owner, size)
+            adjust_count(self._cached_bytes_by_owner, session.record.owner, size)
 
     def _evict_replies(self, session: Session, numbers: list[int]) -> None:
         size = sum(map(reply_bytes, map(session.replies.pop, numbers)))
@@ -259,6 +283,7 @@ class Sessions:
         self._context.size.total_bytes -= size
         if session.record.owner:
             self._context.size.charge(session.record.owner, -size)
+            adjust_count(self._cached_bytes_by_owner, session.record.owner, -size)
 
     # --- records -----------------------------------------------------------------------------------------------------
 

@@ -31,6 +31,7 @@ from .records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord
 from .registers import Registers
 from .semaphores import Semaphores
 from .size import record_bytes
+from .tombstones import Tombstones
 
 _GROWING_BEFORE_V4: Final = (
     Claim,
@@ -53,6 +54,7 @@ class SpaceChecker:
         registers: Registers,
         semaphores: Semaphores,
         access: AccessControl,
+        tombstones: Tombstones,
     ) -> None:
         self._context = context
         self._claims = claims
@@ -60,6 +62,7 @@ class SpaceChecker:
         self._registers = registers
         self._semaphores = semaphores
         self._access = access
+        self._tombstones = tombstones
 
     def check_when_full(self, operation: object) -> Failed | None:
         """Return a refusal if the operation would grow a state that is already full.
@@ -84,10 +87,13 @@ class SpaceChecker:
         if not context.bytes_max(owner):
             return None
         growth = self._estimate_growth(operation)
+        if growth <= 0:
+            return None
+        self._tombstones.make_room(owner, growth)
         # Claims without data may use a reserve beyond the quota: a client at its quota needs a lease in order to erase
         # its registers.
         reserve = isinstance(operation, Claim) and not operation.data
-        return context.check_byte_quota(owner, growth, reserve=reserve) if growth > 0 else None
+        return context.check_byte_quota(owner, growth, reserve=reserve)
 
     def _estimate_growth(self, operation: object) -> int:
         """Return an upper bound on the bytes that an operation adds to its key's usage."""

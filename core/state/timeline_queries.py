@@ -20,25 +20,36 @@ from .context import Key
 from .paging import limit_by_paths
 from .records import ClaimRecord
 from .timeline import CLAIM, END, LOSSES, NAMESPACE, OUTCOME, PATH, START, TOKEN, IntervalLog, Row
+from .work import PATH_COST, ROW_COST, Meter, Sliced
 
 _get_key: Final = itemgetter(NAMESPACE, PATH)
 
 
 class TimelineQueries:
-    def __init__(self, log: IntervalLog, claims: Claims) -> None:
+    def __init__(self, log: IntervalLog, claims: Claims, meter: Meter) -> None:
         self._log = log
         self._claims = claims
+        self._meter = meter
 
     # --- timelines ---------------------------------------------------------------------------------------------------
 
-    def read_timeline(self, query: ReadTimeline, can_see: Visibility) -> Timeline:
+    def read_timeline(self, query: ReadTimeline, can_see: Visibility) -> Sliced[Timeline]:
         scope, time_range = query.scope, self._resolve_range(query.scope, self._log.history_start_ms)
-        ended = _select(self._log.rows, scope, time_range, can_see)
+        counts = [ring.count for ring in self._log.rings]
         candidates, has_more = self._sample_claims(scope)
         current = _select(self._to_rows(candidates), scope, time_range, can_see)
-        keys, more_lanes = _choose_lanes(ended + current, query)
+        ended = yield from self._select_in_slices(list(self._log.rows), scope, time_range, can_see)
+        keys, more_lanes = yield from self._choose_lanes(ended + current, query)
         rows_by_key: dict[Key, list[Row]] = {key: [] for key in keys}
-        shown = sorted([row for row in ended if _get_key(row) in rows_by_key], key=itemgetter(END))
+        shown: list[Row] = []
+        for chunk in self._meter.split(ended):
+            shown += [row for row in chunk if _get_key(row) in rows_by_key]
+            yield
+        # A claim that has ended since the first slice is no longer current, and would otherwise be missing.
+        recent = [row for ring, count in zip(self._log.rings, counts, strict=True) for row in ring.after(count)]
+        shown += _select([row for row in recent if _get_key(row) in rows_by_key], scope, time_range, can_see)
+        self._meter.work += (len(recent) + len(shown)) // 2
+        shown.sort(key=itemgetter(END))
         for row in shown:
             rows_by_key[_get_key(row)].append(row)
         lanes = [
@@ -60,6 +71,33 @@ class TimelineQueries:
             scanned=len(ended) + len(current),
         )
 
+    def _choose_lanes(self, rows: list[Row], query: ReadTimeline) -> Sliced[tuple[list[Key], bool]]:
+        """Return the top paths by losses, then by wait time, then by use, and whether any paths were left out.
+
+        The requested path comes first. The others are sorted by name, so lanes keep their order as the scores change.
+        """
+        uses: Counter[Key] = Counter()
+        losses: Counter[Key] = Counter()
+        waited_ms: dict[Key, int] = {}
+        for chunk in self._meter.split(rows):
+            uses.update(map(_get_key, chunk))
+            losses.update([_get_key(row) for row in chunk if row[OUTCOME] in LOSSES])
+            for row in chunk:
+                if not row[TOKEN] or row[OUTCOME] == "granted":
+                    waited_ms[_get_key(row)] = waited_ms.get(_get_key(row), 0) + row[END] - row[START] + 1
+            yield
+        requested = [(query.scope.namespace, query.scope.path)] if query.scope.path else []
+        depth, count, total = len(query.exclude), query.lanes - len(requested), 0
+        chosen: list[Key] = []
+        for keys in self._meter.split(list(uses)):
+            others = [key for key in keys if key not in requested and not (depth and key[1][:depth] == query.exclude)]
+            total += len(others)
+            chosen = heapq.nlargest(
+                count, chosen + others, lambda key: (losses.get(key, 0), waited_ms.get(key, 0), uses[key])
+            )
+            yield
+        return [*requested, *sorted(chosen)], total > count
+
     def _sample_claims(self, scope: Scope) -> tuple[list[ClaimRecord], bool]:
         """Return a bounded sample of the current claims to choose lanes from, and whether any were left out."""
         claims, count = self._claims, limits.TIMELINE_CLAIMS_MAX
@@ -79,15 +117,16 @@ class TimelineQueries:
         namespace, path = key
         count_max = limits.TIMELINE_INTERVALS_MAX // lane_count
         queues = self._claims.queues.get(namespace)
-        numbers = [] if queues is None else queues.claims_on(path)
+        numbers, total = ([], 0) if queues is None else queues.first_claims_on(path, count_max)
         rows = [
             row
-            for row in self._to_rows(self._find(numbers[:count_max]), path)
+            for row in self._to_rows(self._find(numbers), path)
             if row[START] <= time_range.end_ms and row[END] >= time_range.start_ms
         ]
         rows += reversed(ended)
         intervals = _take(rows, count_max, 2 * limits.PAGE_BYTES // lane_count)
-        not_examined = max(0, len(numbers) - count_max)
+        not_examined = total - len(numbers)
+        self._meter.work += ROW_COST // 2 * len(intervals)
         omitted = len(rows) - len(intervals) + not_examined
         omitted_until_ms = time_range.now_ms if not_examined else rows[len(intervals)][END] if omitted else 0
         intervals.sort(key=lambda interval: (interval.start_ms, interval.claim, interval.is_hold))
@@ -95,25 +134,36 @@ class TimelineQueries:
 
     # --- activity ----------------------------------------------------------------------------------------------------
 
-    def read_activity(self, query: ReadActivity, can_see: Visibility) -> Activity:
+    def read_activity(self, query: ReadActivity, can_see: Visibility) -> Sliced[Activity]:
         scope, count = query.scope, query.buckets
         time_range = self._resolve_range(scope, self._log.history_start_ms)
         grants, known_from_ms = self._recent_grants(max(time_range.start_ms, time_range.history_start_ms))
         time_range = self._resolve_range(scope, max(time_range.history_start_ms, known_from_ms))
-        rows = _select(chain(self._log.rows, self._to_rows(grants)), scope, time_range, can_see)
+        rows = yield from self._select_in_slices([*self._log.rows, *self._to_rows(grants)], scope, time_range, can_see)
         first_ms, last_ms = max(time_range.start_ms, time_range.history_start_ms), time_range.end_ms
         start_ms, length_ms = time_range.start_ms, last_ms - time_range.start_ms + 1
 
         def count_by_bucket(times: dict[int, int]) -> Counter[int]:
+            self._meter.work += len(times) // 4
             return Counter([(ms - start_ms) * count // length_ms for ms in times.values() if first_ms <= ms <= last_ms])
 
         # A claim has a row for each of its paths, so everything is keyed by claim in order to count it once.
-        granted = count_by_bucket({row[CLAIM]: row[START] for row in rows if row[TOKEN] and row[OUTCOME] != "granted"})
-        lost = count_by_bucket({row[CLAIM]: row[END] for row in rows if row[OUTCOME] in LOSSES})
+        granted_ms: dict[int, int] = {}
+        lost_ms: dict[int, int] = {}
+        waited: dict[int, Row] = {}
+        for chunk in self._meter.split(rows):
+            granted_ms |= {row[CLAIM]: row[START] for row in chunk if row[TOKEN] and row[OUTCOME] != "granted"}
+            lost_ms |= {row[CLAIM]: row[END] for row in chunk if row[OUTCOME] in LOSSES}
+            waited |= {row[CLAIM]: row for row in chunk if row[OUTCOME] == "granted"}
+            yield
         waits: list[list[int]] = [[] for _ in range(count)]
-        for row in {row[CLAIM]: row for row in rows if row[OUTCOME] == "granted"}.values():
-            if first_ms <= row[END] <= last_ms:
-                waits[(row[END] - start_ms) * count // length_ms].append(row[END] - row[START])
+        for chunk in self._meter.split(list(waited.values())):
+            for row in chunk:
+                if first_ms <= row[END] <= last_ms:
+                    waits[(row[END] - start_ms) * count // length_ms].append(row[END] - row[START])
+            yield
+        granted, lost = count_by_bucket(granted_ms), count_by_bucket(lost_ms)
+        self._meter.work += count * PATH_COST
         buckets = [Bucket(granted[i], sum(waits[i]), max(waits[i], default=0), lost[i]) for i in range(count)]
         return Activity(time_range, tuple(buckets))
 
@@ -134,6 +184,15 @@ class TimelineQueries:
 
     # --- helpers -----------------------------------------------------------------------------------------------------
 
+    def _select_in_slices(
+        self, rows: list[Row], scope: Scope, time_range: TimeRange, can_see: Visibility
+    ) -> Sliced[list[Row]]:
+        selected: list[Row] = []
+        for chunk in self._meter.split(rows):
+            selected += _select(chunk, scope, time_range, can_see)
+            yield
+        return selected
+
     def _resolve_range(self, scope: Scope, history_start_ms: int) -> TimeRange:
         log = self._log
         end_ms = scope.end_ms or log.now_ms
@@ -152,6 +211,7 @@ class TimelineQueries:
         """Yield the intervals of current claims, on all of their paths or only on `path`."""
         now_ms = self._log.now_ms
         for claim in claims:
+            self._meter.work += 1 + len(claim.resources)
             times = (self._log.start_ms(claim, is_hold=claim.token > 0), now_ms, "")
             identity = (claim.claim, claim.token, claim.session, claim.holder)
             for resource in claim.resources:
@@ -171,25 +231,6 @@ def _select(rows: Iterable[Row], scope: Scope, time_range: TimeRange, can_see: V
         visible = {key: can_see(*key) for key in dict.fromkeys(map(_get_key, selected))}
         selected = [row for row in selected if visible[_get_key(row)]]
     return selected
-
-
-def _choose_lanes(rows: list[Row], query: ReadTimeline) -> tuple[list[Key], bool]:
-    """Return the top paths by losses, then by wait time, then by use, and whether any paths were left out.
-
-    The requested path comes first. The others are sorted by name, so that lanes keep their order as the scores change.
-    """
-    uses = Counter(map(_get_key, rows))
-    losses = Counter([_get_key(row) for row in rows if row[OUTCOME] in LOSSES])
-    waited_ms: dict[Key, int] = {}
-    for row in rows:
-        if not row[TOKEN] or row[OUTCOME] == "granted":
-            waited_ms[_get_key(row)] = waited_ms.get(_get_key(row), 0) + row[END] - row[START] + 1
-    requested = [(query.scope.namespace, query.scope.path)] if query.scope.path else []
-    depth = len(query.exclude)
-    others = [key for key in uses if key not in requested and not (depth and key[1][:depth] == query.exclude)]
-    count = query.lanes - len(requested)
-    chosen = heapq.nlargest(count, others, lambda key: (losses.get(key, 0), waited_ms.get(key, 0), uses[key]))
-    return [*requested, *sorted(chosen)], len(others) > count
 
 
 def _take(rows: list[Row], count_max: int, bytes_max: int) -> list[Interval]:

@@ -98,10 +98,11 @@ class Tombstones:
             closed_until_ms=clock_ms + delay_ms if delay_ms else 0,
             why=reason,
             cause=cause,
-            owner=claim.owner if delay_ms and self._context.header.version >= versions.BYTE_QUOTAS else "",
+            owner=claim.owner if self._is_charged(blocking=delay_ms > 0) else "",
         )
         self.insert(record)
         self._evict_oldest()
+        self.make_room(record.owner, 0)
         return record.number
 
     def insert(self, record: TombstoneRecord) -> None:
@@ -123,7 +124,7 @@ class Tombstones:
         if record is None or not record.closed_until_ms:
             return None
         self._context.size.remove(record)
-        record.closed_until_ms, record.owner = 0, ""
+        record.closed_until_ms, record.owner = 0, record.owner if self._is_charged(blocking=False) else ""
         self._context.size.add(record)
         self.changed[number] = None
         remaining = self.blocking_by_namespace.pop(record.namespace) - 1
@@ -131,7 +132,22 @@ class Tombstones:
             self.blocking_by_namespace[record.namespace] = remaining
         bisect.insort(self._non_blocking, number)
         self._evict_oldest()
+        self.make_room(record.owner, 0)
         return record
+
+    def _is_charged(self, *, blocking: bool) -> bool:
+        """Return whether a tombstone counts against the byte quota of its lease's key."""
+        return self._context.header.version >= (versions.BYTE_QUOTAS if blocking else versions.STRICT_BYTE_QUOTAS)
+
+    def make_room(self, owner: str, extra_bytes: int) -> None:
+        """Delete a key's oldest non-blocking tombstones until `extra_bytes` fit in its quota."""
+        check = self._context.check_byte_quota
+        if check(owner, extra_bytes, reserve=False) is None:
+            return
+        for record in [self._records[number] for number in self._non_blocking if self._records[number].owner == owner]:
+            self._drop(record)
+            if check(owner, extra_bytes, reserve=False) is None:
+                return
 
     def clear_paths(self, namespace: str, resources: tuple[Resource, ...]) -> None:
         """Delete the non-blocking tombstones on paths that have been granted again."""

@@ -540,17 +540,9 @@ Operation = (
     | Revoke
     | ListKeys
 )
-QUERIES: Final = (
-    Describe,
-    ListClaims,
-    Validate,
-    GetRegister,
-    DescribeNamespace,
-    ListRecords,
-    ReadEvents,
-    ListKeys,
-    *INSPECTIONS,
-)
+SCANS: Final = (Describe, ListClaims, ListRecords, ReadEvents, ListKeys, *INSPECTIONS)
+"""The queries whose cost depends on the state. They yield to all other operations; see `query_scheduler`."""
+QUERIES: Final = (Validate, GetRegister, DescribeNamespace, *SCANS)
 """Read-only operations."""
 IDEMPOTENT: Final = (OpenSession, AttachSession, CloseSession, EndSession, Ping, KeepAlive, *QUERIES)
 """Operations that are safe to run twice, so their responses are not cached for retries."""
@@ -585,7 +577,7 @@ class Command:
     meaningful only to the gateway of the leader that proposed the command. The client has received the responses to all
     its requests below `acked_below`. With `strict`, namespaces must be created before use. For `proof`, see
     `derive_proof`. `key_name`, `restricted` and `address` come from the `ClientConnection`; `address` is recorded only
-    for `AUDITED_OPERATIONS`.
+    for `AUDITED_OPERATIONS`. For `SCANS` without a restricted key, it identifies the connection instead.
     """
 
     tag: int

@@ -16,6 +16,9 @@ ALL_UNITS: Final = INT_MAX
 ALL_FREE: Final = INT_MAX - 1
 """A `count` value that requests all units that are currently free, with a minimum of one."""
 
+MARKER_SUFFIX: Final = ".started"
+"""Appended to a job's name, this names its marker: the lease that records when the job last started."""
+
 
 class Mode(enum.IntEnum):
     """How a claim uses a resource."""

@@ -66,5 +66,11 @@ that outlives its session remembers that session."""
 CONFIRMED_GRANTS: Final = 5
 """A claim may ask that a grant from the queue end with its session, unless it has been renewed or taken over."""
 
+JOB_MARKER_RIGHTS: Final = 5
+"""A right on a name also applies to NAME.started, the lease that records when the job of that name last started."""
+
+STRICT_BYTE_QUOTAS: Final = 5
+"""A byte quota also bounds a key's cached replies, all its tombstones, and the description set by an attach."""
+
 LATEST: Final = 5
 """The newest version that this release supports."""

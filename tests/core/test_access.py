@@ -181,6 +181,17 @@ def test_the_paths_of_a_lease_decide_who_may_end_it() -> None:
     assert service.state.claims.find_grant(outside)
 
 
+def test_a_right_on_a_job_applies_to_its_marker() -> None:
+    service = Service()
+    token = service.execute_as("ann", claim("a", "b.started")).token
+    assert [info.token for info in service.execute_as("ann", Describe("n", ("a", "b.started"))).claims] == [token]
+    assert is_refused(service.execute_as("ann", Break(token, "")))
+    for path in [("a.started",), ("a", "c.started"), ("a", "b.started.started"), ("a", "b.started", "x")]:
+        assert is_refused(service.execute_as("ann", claim(*path)))
+    service.state.header.version = versions.JOB_MARKER_RIGHTS - 1
+    assert is_refused(service.execute_as("ann", Release(token)))
+
+
 def test_ending_a_session_requires_the_manage_right_on_its_namespace() -> None:
     service = Service()
     other = service.execute(0, OpenSession(b"o" * 16, 60_000, "", "n"))
