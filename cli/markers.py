@@ -1,23 +1,21 @@
 """Finds and describes markers: the leases with which `lock --min-hold` and `singleton` record that a job started."""
 
 from contextlib import suppress
-from typing import Final
 
 from ..client.shared.recipes import cooldown_path
 from ..client.sync.client import Client
 from ..client.views import LeaseView
 from ..core.errors import LessorError
-from ..core.wire.resources import Mode, Resource
+from ..core.wire.resources import MARKER_SUFFIX, Mode, Resource
 from .names import Path, quote_path
 from .output import format_duration, printable
-
-SUFFIX: Final = ".started"
-"""What `cooldown_path` appends to the name of a job."""
 
 
 def is_marker(view: LeaseView) -> bool:
     """Return whether the lease looks like the marker of some job."""
-    return view.detached and all(resource.path and resource.path[-1].endswith(SUFFIX) for resource in view.resources)
+    return view.detached and all(
+        resource.path and resource.path[-1].endswith(MARKER_SUFFIX) for resource in view.resources
+    )
 
 
 def find_marker(client: Client, job: Path) -> LeaseView | None:

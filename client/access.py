@@ -1,5 +1,7 @@
 """Requests that read and change the access rules of client keys. This module does no I/O."""
 
+import warnings
+
 from ..core import limits
 from ..core.errors import BadRequest
 from ..core.value import frozen
@@ -55,6 +57,9 @@ def allow_key(
     """
     if not key and right is None and quota == (None, None, None, None):
         raise BadRequest("specify a key, a right or a quota")
+    if right == "operate" and namespace is not None:
+        problem = f"the operate right is cluster-wide, not limited to {namespace!r}"
+        warnings.warn(f"{problem}; omit the namespace, or grant the manage right", RuntimeWarning, stacklevel=3)
     *count_limits, bytes_max = [UNCHANGED if number is None else number for number in quota]
     return PreparedRequest(
         Allow(name, _parse_key(key), _make_grants(right, namespace, under), Quota(*count_limits), bytes_max),
@@ -66,6 +71,8 @@ def revoke_key(
     name: str, key: str, right: str | None, namespace: str | None, under: Name | None
 ) -> PreparedRequest[bool]:
     """Remove a key or a right, or the whole rule if neither is given."""
+    if not key and right is None and (namespace is not None or under is not None):
+        raise BadRequest("namespace and under set the scope of a right; pass right, or omit them to revoke everything")
     return PreparedRequest(Revoke(name, _parse_key(key), _make_grants(right, namespace, under)), parse=parse_changed)
 
 

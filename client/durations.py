@@ -59,8 +59,8 @@ def ttl_to_milliseconds(ttl: Duration) -> int:
     return to_milliseconds(ttl, "ttl", limits.TTL_MS_MIN, limits.TTL_MS_MAX)
 
 
-def validate_gap(gap: object) -> dt.timedelta:
+def validate_gap(gap: Duration) -> dt.timedelta:
     """Return a safety gap, or raise BadRequest. A negative gap would move the deadline in the unsafe direction."""
-    if not isinstance(gap, dt.timedelta) or gap < dt.timedelta(0):
-        raise BadRequest(f"the safety gap must be a non-negative timedelta, got {gap!r:.80}")
-    return gap
+    if isinstance(gap, dt.timedelta) and gap >= dt.timedelta(0):
+        return gap
+    return dt.timedelta(milliseconds=to_milliseconds(gap, "the safety gap"))

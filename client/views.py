@@ -9,7 +9,7 @@ from ..core.wire.reasons import format_reason
 from ..core.wire.resources import Mode, Resource, overlaps
 from ..core.wire.results import ClaimInfo, ClaimPhase, PathInfo, Tombstone
 from . import clock
-from .durations import validate_gap
+from .durations import Duration, validate_gap
 
 _MODES: Final = tuple(Mode)
 """The modes by value. Indexing is ten times as fast as calling `Mode`, which matters for long listings."""
@@ -48,7 +48,7 @@ class LeaseView:
         """Return the expected expiry in milliseconds since the epoch, on the local wall clock. See `Lease`."""
         return clock.wall_ms(self.deadline_local_ms)
 
-    def expire_time_with_safety_gap(self, gap: dt.timedelta) -> dt.datetime:
+    def expire_time_with_safety_gap(self, gap: Duration) -> dt.datetime:
         """Return the deadline *plus* `gap`. By then the lease will have ended, unless it is renewed in the meantime."""
         return clock.to_datetime(self.expire_time_unsafe()) + validate_gap(gap)
 

@@ -230,7 +230,7 @@ def _update_rule(options: argparse.Namespace, changed_label: str, unchanged_labe
         raise BadRequest("--namespace, --under and --all set the scope of a right, so they require --right")
     if options.right == "operate" and is_allow and has_namespace:
         raise BadRequest("the operate right is cluster-wide; omit --namespace, or use --right manage")
-    namespace = None if options.all else options.namespace
+    namespace = None if options.all or options.right in (None, "operate") else options.namespace
     with connect_client(options) as client:
         update = client.allow_key if is_allow else client.revoke_key
         changed = False

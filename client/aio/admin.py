@@ -24,6 +24,7 @@ from ..operations import (
     Transaction,
 )
 from ..resources import Name, to_path
+from ..shared.connection import to_deadline, with_deadline
 from .connection import AsyncConnection
 
 
@@ -34,7 +35,9 @@ class AdminClient:
         self.namespace = namespace
         self._connection = connection
 
-    async def create_semaphore(self, name: Name, limit: int, data: bytes = b"") -> None:
+    async def create_semaphore(
+        self, name: Name, limit: int, data: bytes = b"", *, timeout: Duration | None = None
+    ) -> None:
         """Create a semaphore with `limit` units. It exists until it is deleted.
 
         Raises:
@@ -51,17 +54,17 @@ class AdminClient:
         [('workers', 3, 4)]
         True
         """
-        await self._run(operations.create_semaphore(self.namespace, name, limit, data))
+        await self._run(operations.create_semaphore(self.namespace, name, limit, data), to_deadline(timeout))
 
-    async def update_semaphore(self, name: Name, data: bytes) -> bool:
+    async def update_semaphore(self, name: Name, data: bytes, *, timeout: Duration | None = None) -> bool:
         """Replace a semaphore's data. Return False if it already had this data.
 
         Raises:
             NoSuchSemaphore: the semaphore does not exist.
         """
-        return await self._run(operations.update_semaphore(self.namespace, name, data))
+        return await self._run(operations.update_semaphore(self.namespace, name, data), to_deadline(timeout))
 
-    async def resize_semaphore(self, name: Name, limit: int) -> bool:
+    async def resize_semaphore(self, name: Name, limit: int, *, timeout: Duration | None = None) -> bool:
         """Change a semaphore's limit. Return False if it already had this limit.
 
         Current holders keep their units. If the limit is lowered, no more are granted until enough have been released.
@@ -81,18 +84,18 @@ class AdminClient:
         True
         two at a time
         """
-        return await self._run(operations.resize_semaphore(self.namespace, name, limit))
+        return await self._run(operations.resize_semaphore(self.namespace, name, limit), to_deadline(timeout))
 
-    async def delete_semaphore(self, name: Name, *, force: bool = False) -> None:
+    async def delete_semaphore(self, name: Name, *, force: bool = False, timeout: Duration | None = None) -> None:
         """Delete a semaphore. With `force`, delete it even if it is in use, and notify its holders and waiters.
 
         Raises:
             NoSuchSemaphore: the semaphore does not exist.
             SemaphoreInUse: the semaphore has holders or waiters.
         """
-        await self._run(operations.delete_semaphore(self.namespace, name, force=force))
+        await self._run(operations.delete_semaphore(self.namespace, name, force=force), to_deadline(timeout))
 
-    async def pin(self, name: Name, entity: str) -> bool:
+    async def pin(self, name: Name, entity: str, *, timeout: Duration | None = None) -> bool:
         """Prevent the leases on a name from expiring until `entity` unpins it.
 
         Return False if `entity` had already pinned the name.
@@ -109,16 +112,18 @@ class AdminClient:
         [('x', ('upgrade',))]
         True
         """
-        return await self._run(operations.pin(self.namespace, name, entity))
+        return await self._run(operations.pin(self.namespace, name, entity), to_deadline(timeout))
 
-    async def unpin(self, name: Name, entity: str) -> bool:
+    async def unpin(self, name: Name, entity: str, *, timeout: Duration | None = None) -> bool:
         """Remove `entity`'s pin. Return False if there was no such pin.
 
         Once it is no longer pinned, a lease that is past its TTL expires immediately.
         """
-        return await self._run(operations.unpin(self.namespace, name, entity))
+        return await self._run(operations.unpin(self.namespace, name, entity), to_deadline(timeout))
 
-    async def claim(self, name: Name, holder: str, duration: Duration, data: bytes = b"") -> int:
+    async def claim(
+        self, name: Name, holder: str, duration: Duration, data: bytes = b"", *, timeout: Duration | None = None
+    ) -> int:
         """Acquire or extend a lease on behalf of `holder` so that it lasts for `duration`, and return its token.
 
         As in Juju, the lease is not tied to a session. Any client that knows the holder's name can extend it, and it
@@ -142,11 +147,12 @@ class AdminClient:
         lease = await self._run_steps(
             holders.claim(
                 self.namespace, path, normalize(holder), ttl_ms, normalize(data), clock_ms=self._lease_clock_ms
-            )
+            ),
+            to_deadline(timeout),
         )
         return lease.token
 
-    async def extend(self, name: Name, holder: str, duration: Duration) -> int:
+    async def extend(self, name: Name, holder: str, duration: Duration, *, timeout: Duration | None = None) -> int:
         """Extend `holder`'s lease so that it lasts for `duration` from now, and return its token.
 
         As in Juju, this never shortens the lease. A lease from `acquire` can still be released by its client.
@@ -162,25 +168,30 @@ class AdminClient:
                 normalize(holder),
                 ttl_to_milliseconds(duration),
                 clock_ms=self._lease_clock_ms,
-            )
+            ),
+            to_deadline(timeout),
         )
         return lease.token
 
-    async def revoke(self, name: Name, holder: str) -> bool:
+    async def revoke(self, name: Name, holder: str, *, timeout: Duration | None = None) -> bool:
         """Revoke `holder`'s lease, as in Juju. Return False if the name is not held.
 
         Raises:
             NotHeldError: the name is held by someone else.
         """
-        return await self._run_steps(holders.revoke(self.namespace, to_path(name), normalize(holder)))
+        return await self._run_steps(
+            holders.revoke(self.namespace, to_path(name), normalize(holder)), to_deadline(timeout)
+        )
 
-    async def check_holder(self, name: Name, holder: str) -> int:
+    async def check_holder(self, name: Name, holder: str, *, timeout: Duration | None = None) -> int:
         """Return the token of `holder`'s lease, like Juju's Token.Check.
 
         Raises:
             NotHeldError: `holder` does not hold the lease.
         """
-        lease = await self._run_steps(holders.check(self.namespace, to_path(name), normalize(holder)))
+        lease = await self._run_steps(
+            holders.check(self.namespace, to_path(name), normalize(holder)), to_deadline(timeout)
+        )
         return lease.token
 
     async def create_namespace(
@@ -192,6 +203,7 @@ class AdminClient:
         session_grace: Duration = 0,
         lock_delay: Duration = 0,
         claims_max: int = 0,
+        timeout: Duration | None = None,
     ) -> None:
         """Create a namespace with its own settings.
 
@@ -203,6 +215,7 @@ class AdminClient:
             session_grace: extra time given to sessions after a leader change.
             lock_delay: how long a name stays unavailable after its lease ends without being released by its holder.
             claims_max: the maximum number of concurrent claims.
+            timeout: how long to wait for the service.
 
         Raises:
             NamespaceExists: the namespace already exists.
@@ -226,7 +239,7 @@ class AdminClient:
             lock_delay=lock_delay,
             claims_max=claims_max,
         )
-        await self._run(operations.create_namespace(name, config))
+        await self._run(operations.create_namespace(name, config), to_deadline(timeout))
 
     async def alter_namespace(
         self,
@@ -237,6 +250,7 @@ class AdminClient:
         session_grace: Duration | None = None,
         lock_delay: Duration | None = None,
         claims_max: int | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Change the given settings of a namespace. Return False if nothing changed.
 
@@ -253,26 +267,30 @@ class AdminClient:
             lock_delay=lock_delay,
             claims_max=claims_max,
         )
-        return await self._run(operations.alter_namespace(name, config))
+        return await self._run(operations.alter_namespace(name, config), to_deadline(timeout))
 
-    async def drop_namespace(self, name: str, *, force: bool = False) -> None:
+    async def drop_namespace(self, name: str, *, force: bool = False, timeout: Duration | None = None) -> None:
         """Delete a namespace. With `force`, delete its contents too.
 
         Raises:
             NoSuchNamespace: the namespace is empty and was never created.
             NamespaceInUse: the namespace is not empty.
         """
-        await self._run(operations.drop_namespace(name, force=force))
+        await self._run(operations.drop_namespace(name, force=force), to_deadline(timeout))
 
-    async def describe_namespace(self, name: str | None = None) -> Namespace:
+    async def describe_namespace(self, name: str | None = None, *, timeout: Duration | None = None) -> Namespace:
         """Return the settings and usage of a namespace, by default the client's own."""
-        return await self._run(operations.describe_namespace(self.namespace if name is None else name))
+        return await self._run(
+            operations.describe_namespace(self.namespace if name is None else name), to_deadline(timeout)
+        )
 
-    async def read_register(self, name: Name) -> Register:
+    async def read_register(self, name: Name, *, timeout: Duration | None = None) -> Register:
         """Return a name's fenced register. The result is falsy if nothing is stored."""
-        return await self._run(operations.read_register(self.namespace, name))
+        return await self._run(operations.read_register(self.namespace, name), to_deadline(timeout))
 
-    async def write_register(self, name: Name, data: bytes, token: int, *, version: int | None = None) -> Register:
+    async def write_register(
+        self, name: Name, data: bytes, token: int, *, version: int | None = None, timeout: Duration | None = None
+    ) -> Register:
         """Write a name's fenced register, using the token of any current lease that covers the name.
 
         Raises:
@@ -289,13 +307,19 @@ class AdminClient:
         b'day 5'
         True
         """
-        return await self._run(operations.write_register(self.namespace, name, token, data, version))
+        return await self._run(
+            operations.write_register(self.namespace, name, token, data, version), to_deadline(timeout)
+        )
 
-    async def erase_register(self, name: Name, token: int, *, version: int | None = None) -> bool:
+    async def erase_register(
+        self, name: Name, token: int, *, version: int | None = None, timeout: Duration | None = None
+    ) -> bool:
         """Erase a name's fenced register. Return False if there was none. See `write_register` for the exceptions."""
-        return await self._run(operations.erase_register(self.namespace, name, token, version))
+        return await self._run(operations.erase_register(self.namespace, name, token, version), to_deadline(timeout))
 
-    async def purge_registers(self, name: Name, *, below: bool = False, version: int | None = None) -> int:
+    async def purge_registers(
+        self, name: Name, *, below: bool = False, version: int | None = None, timeout: Duration | None = None
+    ) -> int:
         """Erase a name's register without holding a lease, and return the number of registers erased.
 
         With `below`, also erase all registers below the name. This works even when the replicated state is full. A
@@ -313,10 +337,11 @@ class AdminClient:
         1
         """
         return await self._run_steps(
-            operations.purge_registers(self.namespace, to_path(name), below=below, version=version)
+            operations.purge_registers(self.namespace, to_path(name), below=below, version=version),
+            to_deadline(timeout),
         )
 
-    async def transact(self, transaction: Transaction) -> None:
+    async def transact(self, transaction: Transaction, *, timeout: Duration | None = None) -> None:
         """Execute a transaction atomically.
 
         Raises:
@@ -330,9 +355,9 @@ class AdminClient:
         >>> run(example)
         b'day 5'
         """
-        await self._run(operations.transact(transaction))
+        await self._run(operations.transact(transaction), to_deadline(timeout))
 
-    async def break_lease(self, token: int, reason: str) -> None:
+    async def break_lease(self, token: int, reason: str, *, timeout: Duration | None = None) -> None:
         """Forcibly end the lease with this token. Its holder is notified and receives `reason`.
 
         Raises:
@@ -346,9 +371,11 @@ class AdminClient:
         >>> run(example)
         host h7 is gone
         """
-        await self._run(operations.break_lease(token, reason))
+        await self._run(operations.break_lease(token, reason), to_deadline(timeout))
 
-    async def events(self, name: Name | None = None, *, since: int, below: bool = False) -> Events:
+    async def events(
+        self, name: Name | None = None, *, since: int, below: bool = False, timeout: Duration | None = None
+    ) -> Events:
         """Return the events for a name after revision `since`.
 
         With `below`, include the names below it. If `name` is None, include all names in all namespaces. Each call
@@ -362,55 +389,52 @@ class AdminClient:
         ['granted']
         """
         return await self._run(
-            operations.events_since("" if name is None else self.namespace, name, since, below=below)
+            operations.events_since("" if name is None else self.namespace, name, since, below=below),
+            to_deadline(timeout),
         )
 
-    async def revision(self) -> int:
+    async def revision(self, *, timeout: Duration | None = None) -> int:
         """Return the revision of the latest event in any namespace.
 
         To avoid missing changes, call this first, then `describe` or `leases`, then `watch(..., since=revision)`. The
         watch may repeat changes that those results already reflect.
         """
-        return (await self._run(operations.latest_revision())).revision
+        return (await self._run(operations.latest_revision(), to_deadline(timeout))).revision
 
     def transaction(self) -> Transaction:
         """Return an empty transaction for this namespace. Add checks and steps to it, then pass it to `transact`."""
         return Transaction(self.namespace)
 
-    async def semaphores(self, *, all_namespaces: bool = False) -> list[Semaphore]:
+    async def semaphores(self, *, all_namespaces: bool = False, timeout: Duration | None = None) -> list[Semaphore]:
         """Return the explicitly created semaphores in this namespace, or in all namespaces."""
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
         return await self._run_steps(
-            operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.to_semaphore)
+            operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.to_semaphore),
+            to_deadline(timeout),
         )
 
-    async def pins(self, *, all_namespaces: bool = False) -> list[Pinned]:
+    async def pins(self, *, all_namespaces: bool = False, timeout: Duration | None = None) -> list[Pinned]:
         """Return the pinned names and the entities that pin them, in this namespace or in all namespaces."""
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
-        return await self._run_steps(operations.list_records("pins", namespace, PinInfo, view=operations.to_pinned))
+        return await self._run_steps(
+            operations.list_records("pins", namespace, PinInfo, view=operations.to_pinned), to_deadline(timeout)
+        )
 
-    async def registers(self, *, all_namespaces: bool = False) -> list[RegisterView]:
-        """Return the registers in this namespace, or in all namespaces, without their data.
-
-        >>> async def example(client):
-        ...     async with client.lock("x") as lease:
-        ...         _ = await lease.write(b"day 5")
-        ...     print("x" in [register.name for register in await client.registers()])
-        >>> run(example)
-        True
-        """
+    async def registers(self, *, all_namespaces: bool = False, timeout: Duration | None = None) -> list[RegisterView]:
+        """Return the registers in this namespace, or in all namespaces, without their data."""
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
         return await self._run_steps(
-            operations.list_records("registers", namespace, RegisterInfo, view=operations.to_register_view)
+            operations.list_records("registers", namespace, RegisterInfo, view=operations.to_register_view),
+            to_deadline(timeout),
         )
 
-    async def namespaces(self) -> list[Namespace]:
+    async def namespaces(self, *, timeout: Duration | None = None) -> list[Namespace]:
         """Return all namespaces, including those that are in use but were never explicitly created."""
         return await self._run_steps(
-            operations.list_records("namespaces", "", NamespaceInfo, view=operations.to_namespace)
+            operations.list_records("namespaces", "", NamespaceInfo, view=operations.to_namespace), to_deadline(timeout)
         )
 
-    async def sessions(self, *, all_namespaces: bool = False) -> list[Session]:
+    async def sessions(self, *, all_namespaces: bool = False, timeout: Duration | None = None) -> list[Session]:
         """Return the sessions in this namespace, or in all namespaces.
 
         >>> async def example(client):
@@ -420,11 +444,12 @@ class AdminClient:
         [1]
         """
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
+        deadline_ms = to_deadline(timeout)
         try:
-            return await self._run_steps(operations.search_sessions(namespace))
+            return await self._run_steps(operations.search_sessions(namespace), deadline_ms)
         except BadRequest:  # the cluster is too old to search
             return await self._run_steps(
-                operations.list_records("sessions", namespace, SessionInfo, view=operations.to_session)
+                operations.list_records("sessions", namespace, SessionInfo, view=operations.to_session), deadline_ms
             )
 
     async def allow_key(
@@ -439,6 +464,7 @@ class AdminClient:
         claims: int | None = None,
         requests: int | None = None,
         bytes: int | None = None,  # noqa: A002 - named like the other quotas
+        timeout: Duration | None = None,
     ) -> bool:
         """Authorize a public key, grant a right or set quotas under a key name. Return False if nothing changed.
 
@@ -447,7 +473,8 @@ class AdminClient:
         Args:
             name: the key name. Several keys may have the same name, in which case they share its rights and quotas.
             key: the public key to add, if any.
-            right: `see`, `hold`, `manage` or `operate`. Each right includes the preceding ones.
+            right: `see`, `hold`, `manage` or `operate`. Each right includes the preceding ones. `operate` is always
+                cluster-wide.
             namespace: the namespace to which the right applies, or None for all namespaces.
             under: the subtree to which the right applies, or None for the whole namespace.
             sessions: the maximum number of open sessions.
@@ -455,6 +482,7 @@ class AdminClient:
             requests: the maximum number of requests per second.
             bytes: the maximum amount of stored data. If this is 0 and any other quota is set, the maximum is a quarter
                 of the state size limit.
+            timeout: how long to wait for the service.
 
         Raises:
             NotAllowed: this client's key lacks the `operate` right.
@@ -469,7 +497,8 @@ class AdminClient:
         True []
         """
         return await self._run(
-            access.allow_key(name, key, right, namespace, under, (sessions, claims, requests, bytes))
+            access.allow_key(name, key, right, namespace, under, (sessions, claims, requests, bytes)),
+            to_deadline(timeout),
         )
 
     async def revoke_key(
@@ -480,36 +509,41 @@ class AdminClient:
         right: str | None = None,
         namespace: str | None = None,
         under: Name | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Revoke a public key or a right, effective immediately. If neither is given, revoke everything under `name`.
 
         The arguments are the same as for `allow_key`. Return False if there was no such key or right.
+
+        Raises:
+            BadRequest: `namespace` or `under` is given with neither a key nor a right; nothing was revoked.
         """
-        return await self._run(access.revoke_key(name, key, right, namespace, under))
+        return await self._run(access.revoke_key(name, key, right, namespace, under), to_deadline(timeout))
 
-    async def keys(self) -> list[KeyRule]:
+    async def keys(self, *, timeout: Duration | None = None) -> list[KeyRule]:
         """Return the keys stored in the cluster, with their rights. Keys in the nodes' key files have all rights."""
-        return await self._run_steps(access.list_rules())
+        return await self._run_steps(access.list_rules(), to_deadline(timeout))
 
-    async def _execute(self, operation: Operation) -> Result:
+    async def _execute(self, operation: Operation, deadline_ms: int | None = None) -> Result:
         """Validate and send an operation, and return its raw result."""
         operation = normalize(operation)
         check_operation(operation)
-        result: Result = await self._connection.request(partial(self._connection.protocol.dispatch, operation))
+        start = partial(self._connection.protocol.dispatch, operation)
+        result: Result = await self._connection.request(with_deadline(start, deadline_ms))
         return result
 
-    async def _run(self, request: PreparedRequest[T]) -> T:
-        return request.parse(await self._execute(request.operation))
+    async def _run(self, request: PreparedRequest[T], deadline_ms: int | None) -> T:
+        return request.parse(await self._execute(request.operation, deadline_ms))
 
     def _lease_clock_ms(self) -> int:
         return self._connection.protocol.anchor.clock_ms
 
-    async def _run_steps(self, steps: Steps[T]) -> T:
+    async def _run_steps(self, steps: Steps[T], deadline_ms: int | None) -> T:
         operation = next(steps)
         while True:
             try:
                 try:
-                    result = await self._execute(operation)
+                    result = await self._execute(operation, deadline_ms)
                 except LessorError as error:
                     operation = steps.throw(error)
                 else:

@@ -16,6 +16,7 @@ from ..errors import ClientClosed, ServiceBusy, Unavailable
 from ..normalization import normalize
 from ..operations import PreparedRequest, Register, T
 from ..resources import Name
+from ..shared.connection import to_deadline, with_deadline
 from ..shared.lease import BaseLease
 from ..shared.process import pickling_error
 from ..states import LeaseState
@@ -73,7 +74,7 @@ class Lease(BaseLease):
         """
         self._on_change(callback)
 
-    async def renew(self, ttl: Duration | None = None) -> None:
+    async def renew(self, ttl: Duration | None = None, *, timeout: Duration | None = None) -> None:
         """Extend the lease to last for `ttl` from now (by default, its own TTL). This never shortens the lease.
 
         A lease with a `max_hold` is only extended as far as that allows; `remaining` shows the result.
@@ -85,13 +86,16 @@ class Lease(BaseLease):
         """
         ttl_ms = 0 if ttl is None else ttl_to_milliseconds(ttl)
         check_operation(Renew(self.token, ttl_ms))
+        deadline_ms = to_deadline(timeout)
         self._check_not_inherited()
         if not self._record.has_ended:
-            await self._connection.request(partial(self._protocol.renew, self._record, ttl_ms))
+            await self._connection.request(
+                with_deadline(partial(self._protocol.renew, self._record, ttl_ms), deadline_ms)
+            )
         if self._record.has_ended:
             raise self._make_lost_error()
 
-    async def release(self, *, wait: bool = True) -> bool:
+    async def release(self, *, wait: bool = True, timeout: Duration | None = None) -> bool:
         """Release the lease. Return True if it was still held, or False if it was already lost or released.
 
         The request identifies the grant by its token, so a delayed release cannot affect the next holder.
@@ -104,6 +108,7 @@ class Lease(BaseLease):
                 background. Until it succeeds, other clients may see the lease as held.
         """
         check_flag("wait", wait)
+        deadline_ms = to_deadline(timeout)
         try:
             self._release_called = True
             if self._should_skip_release():
@@ -113,7 +118,8 @@ class Lease(BaseLease):
                 self._released_while_held |= held
                 self._release_in_background()
                 return held
-            result: Result = await self._connection.request(partial(self._protocol.release, self._raw_record))
+            start = with_deadline(partial(self._protocol.release, self._raw_record), deadline_ms)
+            result: Result = await self._connection.request(start)
             return held and isinstance(result, Released)
         except BaseException:
             self._release_in_background()  # an asynchronous exception may have arrived before the request was sent
@@ -140,7 +146,7 @@ class Lease(BaseLease):
             await self._connection.sleep(KEEPER_POLL_S)
         self.check()
 
-    async def shrink(self, count: int) -> None:
+    async def shrink(self, count: int, *, timeout: Duration | None = None) -> None:
         """Keep `count` units of the semaphore, and make the rest available to waiters immediately.
 
         Raises:
@@ -154,11 +160,11 @@ class Lease(BaseLease):
         >>> run(example)
         1
         """
-        request = operations.shrink(self._record.claim, count)
+        request, deadline_ms = operations.shrink(self._record.claim, count), to_deadline(timeout)
         with self._shrinking(count, to_read=False):
-            self._apply_status(await self._run(request))
+            self._apply_status(await self._run(request, deadline_ms))
 
-    async def share(self) -> None:
+    async def share(self, *, timeout: Duration | None = None) -> None:
         """Downgrade the lease from write mode to read mode. Waiting readers are admitted immediately.
 
         Raises:
@@ -171,11 +177,11 @@ class Lease(BaseLease):
         >>> run(example)
         True
         """
-        request = operations.share(self._record.claim)
+        request, deadline_ms = operations.share(self._record.claim), to_deadline(timeout)
         with self._shrinking(None, to_read=True):
-            self._apply_status(await self._run(request))
+            self._apply_status(await self._run(request, deadline_ms))
 
-    async def update(self, data: bytes) -> None:
+    async def update(self, data: bytes, *, timeout: Duration | None = None) -> None:
         """Replace the data that is stored with the lease and visible to other clients.
 
         Raises:
@@ -188,16 +194,19 @@ class Lease(BaseLease):
         >>> run(example)
         b'step 2'
         """
-        self._apply_status(await self._run(operations.update(self._record.claim, data)))
+        self._apply_status(await self._run(operations.update(self._record.claim, data), to_deadline(timeout)))
         self._record.data = normalize(data)
 
-    async def write(self, data: bytes, name: Name | None = None, *, version: int | None = None) -> Register:
+    async def write(
+        self, data: bytes, name: Name | None = None, *, version: int | None = None, timeout: Duration | None = None
+    ) -> Register:
         """Write a fenced register that this lease covers.
 
         Args:
             data: the new contents.
             name: the name or path of the register. Defaults to the lease's own name.
             version: the expected current version, 0 if the register must not exist yet, or None to skip the check.
+            timeout: how long to wait for the service.
 
         Raises:
             VersionConflict: the register's version is not `version`; nothing was written.
@@ -213,17 +222,24 @@ class Lease(BaseLease):
         True
         """
         path = self._record.path if name is None else name
-        return await self._run(operations.write_register(self.namespace, path, self.token, data, version))
+        return await self._run(
+            operations.write_register(self.namespace, path, self.token, data, version), to_deadline(timeout)
+        )
 
-    async def erase(self, name: Name | None = None, *, version: int | None = None) -> bool:
+    async def erase(
+        self, name: Name | None = None, *, version: int | None = None, timeout: Duration | None = None
+    ) -> bool:
         """Erase a fenced register. Return False if there was none. See `write` for the arguments and exceptions."""
         path = self._record.path if name is None else name
-        return await self._run(operations.erase_register(self.namespace, path, self.token, version))
+        return await self._run(
+            operations.erase_register(self.namespace, path, self.token, version), to_deadline(timeout)
+        )
 
-    async def _run(self, request: PreparedRequest[T]) -> T:
+    async def _run(self, request: PreparedRequest[T], deadline_ms: int | None) -> T:
         check_operation(request.operation)
         self._check_not_inherited()
-        result: Result = await self._connection.request(partial(self._protocol.call, request.operation))
+        start = with_deadline(partial(self._protocol.call, request.operation), deadline_ms)
+        result: Result = await self._connection.request(start)
         return request.parse(result)
 
     async def __aenter__(self) -> Self:

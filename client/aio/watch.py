@@ -57,7 +57,7 @@ class Watch:
         """Whether the watch has been closed."""
         return self._closed
 
-    async def next(self, timeout: Duration | None = None) -> WatchEvent | None:  # noqa: ASYNC109 - mirrors the blocking API
+    async def next(self, timeout: Duration | None = None) -> WatchEvent | None:
         """Return the next event, or None if the timeout expires or the watch is closed.
 
         While the service is unresponsive, a call may take up to half a second even if the timeout is shorter.

@@ -10,6 +10,7 @@ from typing import ClassVar, TypeVar
 
 from ...core.wire.commands import FOREVER, Claim
 from ..clock import now_ms
+from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireCallback, LeaseTerms
@@ -31,6 +32,18 @@ class Starter(typing.Protocol[R_co, H_co]):
     """Starts a request on the protocol, and returns a handle for abandoning it."""
 
     def __call__(self, *, on_done: Callback[R_co], deadline_ms: int) -> H_co: ...
+
+
+def to_deadline(timeout: Duration | None) -> int | None:
+    """Return when a call that starts now must end, on the local clock. None leaves each request its own timeout."""
+    return None if timeout is None else now_ms() + to_milliseconds(timeout, "timeout", 1)
+
+
+def with_deadline(start: Starter[R_co, H_co], call_deadline_ms: int | None) -> Starter[R_co, H_co]:
+    """Make a request end at the deadline of its call, if there is one, instead of after the `request_timeout`."""
+    if call_deadline_ms is None:
+        return start
+    return lambda *, on_done, **_: start(on_done=on_done, deadline_ms=call_deadline_ms)
 
 
 class SettableEvent(typing.Protocol):
@@ -80,6 +93,8 @@ class BaseConnection:
         """Start an acquire. `deadline_ms` applies only to a claim that does not wait."""
         if claim.wait_ms:
             deadline_ms = self._protocol.now_ms + claim.wait_ms
+        elif wait.deadline_ms is not None:
+            deadline_ms = wait.deadline_ms
         wait.begin(
             self._protocol, claim, terms, on_done=on_done, deadline_ms=None if claim.wait_ms == FOREVER else deadline_ms
         )

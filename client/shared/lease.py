@@ -11,7 +11,7 @@ from ...core.errors import BadRequest, LessorError
 from ...core.wire.resources import Mode, Resource
 from ...core.wire.results import ClaimPhase, ClaimStatus, NotHeld
 from .. import clock
-from ..durations import validate_gap
+from ..durations import Duration, validate_gap
 from ..errors import LeaseLost
 from ..normalization import normalize
 from ..sansio.records import LeaseRecord
@@ -330,7 +330,7 @@ class BaseLease:
         """
         return clock.wall_ms(self._protocol.safe_until_ms(self._record))
 
-    def expire_time_with_safety_gap(self, gap: dt.timedelta) -> dt.datetime:
+    def expire_time_with_safety_gap(self, gap: Duration) -> dt.datetime:
         """Return the deadline minus `gap`. The holder should stop working by that time.
 
         The result is an aware datetime, so it cannot be accidentally compared with a number from another clock. Choose
@@ -338,7 +338,7 @@ class BaseLease:
         same name.
 
         >>> with client.lock("x", ttl=30) as lease:
-        ...     dt.datetime.now(dt.UTC) < lease.expire_time_with_safety_gap(dt.timedelta(seconds=5))
+        ...     dt.datetime.now(dt.UTC) < lease.expire_time_with_safety_gap(5)
         True
         """
         return clock.to_datetime(self.expire_time_unsafe()) - validate_gap(gap)

@@ -11,6 +11,7 @@ from ...core import limits
 from ...core.errors import BadRequest, LessorError
 from ...core.value import frozen
 from ...core.wire.events import DELETED, OWNERS_CHANGED, Event
+from ...core.wire.resources import MARKER_SUFFIX
 from ...core.wire.validation import check_path
 from ..durations import Duration, to_milliseconds, ttl_to_milliseconds
 from ..errors import LockMisused
@@ -136,7 +137,7 @@ def cooldown_path(name: Name) -> tuple[str, ...]:
     path = to_path(name)
     if not path:
         raise BadRequest("a job name must not be empty")
-    return (*path[:-1], f"{path[-1]}.started")
+    return (*path[:-1], path[-1] + MARKER_SUFFIX)
 
 
 def find_leader(views: Iterable[LeaseView], name: Name) -> Leader | None:

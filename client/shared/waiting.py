@@ -15,9 +15,10 @@ from ..sansio.requests import ignore_result
 class Wait:
     """A single acquire. Call its methods only where the protocol runs: on the client's thread or in the event loop."""
 
-    __slots__ = ("_acquire", "_on_done", "_protocol", "cancelled", "done", "run_soon")
+    __slots__ = ("_acquire", "_on_done", "_protocol", "cancelled", "deadline_ms", "done", "run_soon")
 
-    def __init__(self) -> None:
+    def __init__(self, deadline_ms: int | None = None) -> None:
+        self.deadline_ms = deadline_ms  # for the response to a claim that does not wait
         self._protocol: Protocol | None = None
         self._acquire: Acquire | None = None
         self._on_done: AcquireCallback | None = None

@@ -25,6 +25,7 @@ from ..operations import (
     Transaction,
 )
 from ..resources import Name, to_path
+from ..shared.connection import to_deadline, with_deadline
 from .connection import BlockingConnection
 
 
@@ -35,7 +36,7 @@ class AdminClient:
         self.namespace = namespace
         self._connection = connection
 
-    def create_semaphore(self, name: Name, limit: int, data: bytes = b"") -> None:
+    def create_semaphore(self, name: Name, limit: int, data: bytes = b"", *, timeout: Duration | None = None) -> None:
         """Create a semaphore with `limit` units. It exists until it is deleted.
 
         Raises:
@@ -50,17 +51,17 @@ class AdminClient:
         True
         >>> client.delete_semaphore("workers")
         """
-        self._run(operations.create_semaphore(self.namespace, name, limit, data))
+        self._run(operations.create_semaphore(self.namespace, name, limit, data), to_deadline(timeout))
 
-    def update_semaphore(self, name: Name, data: bytes) -> bool:
+    def update_semaphore(self, name: Name, data: bytes, *, timeout: Duration | None = None) -> bool:
         """Replace a semaphore's data. Return False if it already had this data.
 
         Raises:
             NoSuchSemaphore: the semaphore does not exist.
         """
-        return self._run(operations.update_semaphore(self.namespace, name, data))
+        return self._run(operations.update_semaphore(self.namespace, name, data), to_deadline(timeout))
 
-    def resize_semaphore(self, name: Name, limit: int) -> bool:
+    def resize_semaphore(self, name: Name, limit: int, *, timeout: Duration | None = None) -> bool:
         """Change a semaphore's limit. Return False if it already had this limit.
 
         Current holders keep their units. If the limit is lowered, no more are granted until enough have been released.
@@ -78,18 +79,18 @@ class AdminClient:
         two at a time
         >>> client.delete_semaphore("workers")
         """
-        return self._run(operations.resize_semaphore(self.namespace, name, limit))
+        return self._run(operations.resize_semaphore(self.namespace, name, limit), to_deadline(timeout))
 
-    def delete_semaphore(self, name: Name, *, force: bool = False) -> None:
+    def delete_semaphore(self, name: Name, *, force: bool = False, timeout: Duration | None = None) -> None:
         """Delete a semaphore. With `force`, delete it even if it is in use, and notify its holders and waiters.
 
         Raises:
             NoSuchSemaphore: the semaphore does not exist.
             SemaphoreInUse: the semaphore has holders or waiters.
         """
-        self._run(operations.delete_semaphore(self.namespace, name, force=force))
+        self._run(operations.delete_semaphore(self.namespace, name, force=force), to_deadline(timeout))
 
-    def pin(self, name: Name, entity: str) -> bool:
+    def pin(self, name: Name, entity: str, *, timeout: Duration | None = None) -> bool:
         """Prevent the leases on a name from expiring until `entity` unpins it.
 
         Return False if `entity` had already pinned the name.
@@ -104,16 +105,18 @@ class AdminClient:
         >>> print(client.unpin("x", "upgrade"))
         True
         """
-        return self._run(operations.pin(self.namespace, name, entity))
+        return self._run(operations.pin(self.namespace, name, entity), to_deadline(timeout))
 
-    def unpin(self, name: Name, entity: str) -> bool:
+    def unpin(self, name: Name, entity: str, *, timeout: Duration | None = None) -> bool:
         """Remove `entity`'s pin. Return False if there was no such pin.
 
         Once it is no longer pinned, a lease that is past its TTL expires immediately.
         """
-        return self._run(operations.unpin(self.namespace, name, entity))
+        return self._run(operations.unpin(self.namespace, name, entity), to_deadline(timeout))
 
-    def claim(self, name: Name, holder: str, duration: Duration, data: bytes = b"") -> int:
+    def claim(
+        self, name: Name, holder: str, duration: Duration, data: bytes = b"", *, timeout: Duration | None = None
+    ) -> int:
         """Acquire or extend a lease on behalf of `holder` so that it lasts for `duration`, and return its token.
 
         As in Juju, the lease is not tied to a session. Any client that knows the holder's name can extend it, and it
@@ -135,11 +138,12 @@ class AdminClient:
         lease = self._run_steps(
             holders.claim(
                 self.namespace, path, normalize(holder), ttl_ms, normalize(data), clock_ms=self._lease_clock_ms
-            )
+            ),
+            to_deadline(timeout),
         )
         return lease.token
 
-    def extend(self, name: Name, holder: str, duration: Duration) -> int:
+    def extend(self, name: Name, holder: str, duration: Duration, *, timeout: Duration | None = None) -> int:
         """Extend `holder`'s lease so that it lasts for `duration` from now, and return its token.
 
         As in Juju, this never shortens the lease. A lease from `acquire` can still be released by its client.
@@ -155,25 +159,26 @@ class AdminClient:
                 normalize(holder),
                 ttl_to_milliseconds(duration),
                 clock_ms=self._lease_clock_ms,
-            )
+            ),
+            to_deadline(timeout),
         )
         return lease.token
 
-    def revoke(self, name: Name, holder: str) -> bool:
+    def revoke(self, name: Name, holder: str, *, timeout: Duration | None = None) -> bool:
         """Revoke `holder`'s lease, as in Juju. Return False if the name is not held.
 
         Raises:
             NotHeldError: the name is held by someone else.
         """
-        return self._run_steps(holders.revoke(self.namespace, to_path(name), normalize(holder)))
+        return self._run_steps(holders.revoke(self.namespace, to_path(name), normalize(holder)), to_deadline(timeout))
 
-    def check_holder(self, name: Name, holder: str) -> int:
+    def check_holder(self, name: Name, holder: str, *, timeout: Duration | None = None) -> int:
         """Return the token of `holder`'s lease, like Juju's Token.Check.
 
         Raises:
             NotHeldError: `holder` does not hold the lease.
         """
-        lease = self._run_steps(holders.check(self.namespace, to_path(name), normalize(holder)))
+        lease = self._run_steps(holders.check(self.namespace, to_path(name), normalize(holder)), to_deadline(timeout))
         return lease.token
 
     def create_namespace(
@@ -185,6 +190,7 @@ class AdminClient:
         session_grace: Duration = 0,
         lock_delay: Duration = 0,
         claims_max: int = 0,
+        timeout: Duration | None = None,
     ) -> None:
         """Create a namespace with its own settings.
 
@@ -196,6 +202,7 @@ class AdminClient:
             session_grace: extra time given to sessions after a leader change.
             lock_delay: how long a name stays unavailable after its lease ends without being released by its holder.
             claims_max: the maximum number of concurrent claims.
+            timeout: how long to wait for the service.
 
         Raises:
             NamespaceExists: the namespace already exists.
@@ -217,7 +224,7 @@ class AdminClient:
             lock_delay=lock_delay,
             claims_max=claims_max,
         )
-        self._run(operations.create_namespace(name, config))
+        self._run(operations.create_namespace(name, config), to_deadline(timeout))
 
     def alter_namespace(
         self,
@@ -228,6 +235,7 @@ class AdminClient:
         session_grace: Duration | None = None,
         lock_delay: Duration | None = None,
         claims_max: int | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Change the given settings of a namespace. Return False if nothing changed.
 
@@ -244,26 +252,28 @@ class AdminClient:
             lock_delay=lock_delay,
             claims_max=claims_max,
         )
-        return self._run(operations.alter_namespace(name, config))
+        return self._run(operations.alter_namespace(name, config), to_deadline(timeout))
 
-    def drop_namespace(self, name: str, *, force: bool = False) -> None:
+    def drop_namespace(self, name: str, *, force: bool = False, timeout: Duration | None = None) -> None:
         """Delete a namespace. With `force`, delete its contents too.
 
         Raises:
             NoSuchNamespace: the namespace is empty and was never created.
             NamespaceInUse: the namespace is not empty.
         """
-        self._run(operations.drop_namespace(name, force=force))
+        self._run(operations.drop_namespace(name, force=force), to_deadline(timeout))
 
-    def describe_namespace(self, name: str | None = None) -> Namespace:
+    def describe_namespace(self, name: str | None = None, *, timeout: Duration | None = None) -> Namespace:
         """Return the settings and usage of a namespace, by default the client's own."""
-        return self._run(operations.describe_namespace(self.namespace if name is None else name))
+        return self._run(operations.describe_namespace(self.namespace if name is None else name), to_deadline(timeout))
 
-    def read_register(self, name: Name) -> Register:
+    def read_register(self, name: Name, *, timeout: Duration | None = None) -> Register:
         """Return a name's fenced register. The result is falsy if nothing is stored."""
-        return self._run(operations.read_register(self.namespace, name))
+        return self._run(operations.read_register(self.namespace, name), to_deadline(timeout))
 
-    def write_register(self, name: Name, data: bytes, token: int, *, version: int | None = None) -> Register:
+    def write_register(
+        self, name: Name, data: bytes, token: int, *, version: int | None = None, timeout: Duration | None = None
+    ) -> Register:
         """Write a name's fenced register, using the token of any current lease that covers the name.
 
         Raises:
@@ -278,13 +288,17 @@ class AdminClient:
         b'day 5'
         True
         """
-        return self._run(operations.write_register(self.namespace, name, token, data, version))
+        return self._run(operations.write_register(self.namespace, name, token, data, version), to_deadline(timeout))
 
-    def erase_register(self, name: Name, token: int, *, version: int | None = None) -> bool:
+    def erase_register(
+        self, name: Name, token: int, *, version: int | None = None, timeout: Duration | None = None
+    ) -> bool:
         """Erase a name's fenced register. Return False if there was none. See `write_register` for the exceptions."""
-        return self._run(operations.erase_register(self.namespace, name, token, version))
+        return self._run(operations.erase_register(self.namespace, name, token, version), to_deadline(timeout))
 
-    def purge_registers(self, name: Name, *, below: bool = False, version: int | None = None) -> int:
+    def purge_registers(
+        self, name: Name, *, below: bool = False, version: int | None = None, timeout: Duration | None = None
+    ) -> int:
         """Erase a name's register without holding a lease, and return the number of registers erased.
 
         With `below`, also erase all registers below the name. This works even when the replicated state is full. A
@@ -299,9 +313,12 @@ class AdminClient:
         >>> print(client.purge_registers("jobs", below=True))
         1
         """
-        return self._run_steps(operations.purge_registers(self.namespace, to_path(name), below=below, version=version))
+        return self._run_steps(
+            operations.purge_registers(self.namespace, to_path(name), below=below, version=version),
+            to_deadline(timeout),
+        )
 
-    def transact(self, transaction: Transaction) -> None:
+    def transact(self, transaction: Transaction, *, timeout: Duration | None = None) -> None:
         """Execute a transaction atomically.
 
         Raises:
@@ -313,9 +330,9 @@ class AdminClient:
         >>> print(client.read_register("ledger").data)
         b'day 5'
         """
-        self._run(operations.transact(transaction))
+        self._run(operations.transact(transaction), to_deadline(timeout))
 
-    def break_lease(self, token: int, reason: str) -> None:
+    def break_lease(self, token: int, reason: str, *, timeout: Duration | None = None) -> None:
         """Forcibly end the lease with this token. Its holder is notified and receives `reason`.
 
         Raises:
@@ -327,9 +344,11 @@ class AdminClient:
         >>> print(lease.lost_reason)
         host h7 is gone
         """
-        self._run(operations.break_lease(token, reason))
+        self._run(operations.break_lease(token, reason), to_deadline(timeout))
 
-    def events(self, name: Name | None = None, *, since: int, below: bool = False) -> Events:
+    def events(
+        self, name: Name | None = None, *, since: int, below: bool = False, timeout: Duration | None = None
+    ) -> Events:
         """Return the events for a name after revision `since`.
 
         With `below`, include the names below it. If `name` is None, include all names in all namespaces. Each call
@@ -340,50 +359,53 @@ class AdminClient:
         ...     print([event.kind for event in client.events("x", since=since).events])
         ['granted']
         """
-        return self._run(operations.events_since("" if name is None else self.namespace, name, since, below=below))
+        return self._run(
+            operations.events_since("" if name is None else self.namespace, name, since, below=below),
+            to_deadline(timeout),
+        )
 
-    def revision(self) -> int:
+    def revision(self, *, timeout: Duration | None = None) -> int:
         """Return the revision of the latest event in any namespace.
 
         To avoid missing changes, call this first, then `describe` or `leases`, then `watch(..., since=revision)`. The
         watch may repeat changes that those results already reflect.
         """
-        return self._run(operations.latest_revision()).revision
+        return self._run(operations.latest_revision(), to_deadline(timeout)).revision
 
     def transaction(self) -> Transaction:
         """Return an empty transaction for this namespace. Add checks and steps to it, then pass it to `transact`."""
         return Transaction(self.namespace)
 
-    def semaphores(self, *, all_namespaces: bool = False) -> list[Semaphore]:
+    def semaphores(self, *, all_namespaces: bool = False, timeout: Duration | None = None) -> list[Semaphore]:
         """Return the explicitly created semaphores in this namespace, or in all namespaces."""
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
         return self._run_steps(
-            operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.to_semaphore)
+            operations.list_records("semaphores", namespace, SemaphoreInfo, view=operations.to_semaphore),
+            to_deadline(timeout),
         )
 
-    def pins(self, *, all_namespaces: bool = False) -> list[Pinned]:
+    def pins(self, *, all_namespaces: bool = False, timeout: Duration | None = None) -> list[Pinned]:
         """Return the pinned names and the entities that pin them, in this namespace or in all namespaces."""
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
-        return self._run_steps(operations.list_records("pins", namespace, PinInfo, view=operations.to_pinned))
-
-    def registers(self, *, all_namespaces: bool = False) -> list[RegisterView]:
-        """Return the registers in this namespace, or in all namespaces, without their data.
-
-        >>> with client.lock("x") as lease:
-        ...     _ = lease.write(b"day 5")
-        >>> print("x" in [register.name for register in client.registers()])
-        True
-        """
-        namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
         return self._run_steps(
-            operations.list_records("registers", namespace, RegisterInfo, view=operations.to_register_view)
+            operations.list_records("pins", namespace, PinInfo, view=operations.to_pinned), to_deadline(timeout)
         )
 
-    def namespaces(self) -> list[Namespace]:
-        """Return all namespaces, including those that are in use but were never explicitly created."""
-        return self._run_steps(operations.list_records("namespaces", "", NamespaceInfo, view=operations.to_namespace))
+    def registers(self, *, all_namespaces: bool = False, timeout: Duration | None = None) -> list[RegisterView]:
+        """Return the registers in this namespace, or in all namespaces, without their data."""
+        namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
+        return self._run_steps(
+            operations.list_records("registers", namespace, RegisterInfo, view=operations.to_register_view),
+            to_deadline(timeout),
+        )
 
-    def sessions(self, *, all_namespaces: bool = False) -> list[Session]:
+    def namespaces(self, *, timeout: Duration | None = None) -> list[Namespace]:
+        """Return all namespaces, including those that are in use but were never explicitly created."""
+        return self._run_steps(
+            operations.list_records("namespaces", "", NamespaceInfo, view=operations.to_namespace), to_deadline(timeout)
+        )
+
+    def sessions(self, *, all_namespaces: bool = False, timeout: Duration | None = None) -> list[Session]:
         """Return the sessions in this namespace, or in all namespaces.
 
         >>> with client.lock("x"):
@@ -391,11 +413,12 @@ class AdminClient:
         [1]
         """
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
+        deadline_ms = to_deadline(timeout)
         try:
-            return self._run_steps(operations.search_sessions(namespace))
+            return self._run_steps(operations.search_sessions(namespace), deadline_ms)
         except BadRequest:  # the cluster is too old to search
             return self._run_steps(
-                operations.list_records("sessions", namespace, SessionInfo, view=operations.to_session)
+                operations.list_records("sessions", namespace, SessionInfo, view=operations.to_session), deadline_ms
             )
 
     def allow_key(
@@ -410,6 +433,7 @@ class AdminClient:
         claims: int | None = None,
         requests: int | None = None,
         bytes: int | None = None,  # noqa: A002 - named like the other quotas
+        timeout: Duration | None = None,
     ) -> bool:
         """Authorize a public key, grant a right or set quotas under a key name. Return False if nothing changed.
 
@@ -418,7 +442,8 @@ class AdminClient:
         Args:
             name: the key name. Several keys may have the same name, in which case they share its rights and quotas.
             key: the public key to add, if any.
-            right: `see`, `hold`, `manage` or `operate`. Each right includes the preceding ones.
+            right: `see`, `hold`, `manage` or `operate`. Each right includes the preceding ones. `operate` is always
+                cluster-wide.
             namespace: the namespace to which the right applies, or None for all namespaces.
             under: the subtree to which the right applies, or None for the whole namespace.
             sessions: the maximum number of open sessions.
@@ -426,6 +451,7 @@ class AdminClient:
             requests: the maximum number of requests per second.
             bytes: the maximum amount of stored data. If this is 0 and any other quota is set, the maximum is a quarter
                 of the state size limit.
+            timeout: how long to wait for the service.
 
         Raises:
             NotAllowed: this client's key lacks the `operate` right.
@@ -437,7 +463,10 @@ class AdminClient:
         >>> print(client.revoke_key("ann"), client.keys())
         True []
         """
-        return self._run(access.allow_key(name, key, right, namespace, under, (sessions, claims, requests, bytes)))
+        return self._run(
+            access.allow_key(name, key, right, namespace, under, (sessions, claims, requests, bytes)),
+            to_deadline(timeout),
+        )
 
     def revoke_key(
         self,
@@ -447,36 +476,41 @@ class AdminClient:
         right: str | None = None,
         namespace: str | None = None,
         under: Name | None = None,
+        timeout: Duration | None = None,
     ) -> bool:
         """Revoke a public key or a right, effective immediately. If neither is given, revoke everything under `name`.
 
         The arguments are the same as for `allow_key`. Return False if there was no such key or right.
+
+        Raises:
+            BadRequest: `namespace` or `under` is given with neither a key nor a right; nothing was revoked.
         """
-        return self._run(access.revoke_key(name, key, right, namespace, under))
+        return self._run(access.revoke_key(name, key, right, namespace, under), to_deadline(timeout))
 
-    def keys(self) -> list[KeyRule]:
+    def keys(self, *, timeout: Duration | None = None) -> list[KeyRule]:
         """Return the keys stored in the cluster, with their rights. Keys in the nodes' key files have all rights."""
-        return self._run_steps(access.list_rules())
+        return self._run_steps(access.list_rules(), to_deadline(timeout))
 
-    def _execute(self, operation: Operation) -> Result:
+    def _execute(self, operation: Operation, deadline_ms: int | None = None) -> Result:
         """Validate and send an operation, and return its raw result."""
         operation = normalize(operation)
         check_operation(operation)
-        result: Result = self._connection.request(partial(self._connection.protocol.dispatch, operation))
+        start = partial(self._connection.protocol.dispatch, operation)
+        result: Result = self._connection.request(with_deadline(start, deadline_ms))
         return result
 
-    def _run(self, request: PreparedRequest[T]) -> T:
-        return request.parse(self._execute(request.operation))
+    def _run(self, request: PreparedRequest[T], deadline_ms: int | None) -> T:
+        return request.parse(self._execute(request.operation, deadline_ms))
 
     def _lease_clock_ms(self) -> int:
         return self._connection.protocol.anchor.clock_ms
 
-    def _run_steps(self, steps: Steps[T]) -> T:
+    def _run_steps(self, steps: Steps[T], deadline_ms: int | None) -> T:
         operation = next(steps)
         while True:
             try:
                 try:
-                    result = self._execute(operation)
+                    result = self._execute(operation, deadline_ms)
                 except LessorError as error:
                     operation = steps.throw(error)
                 else:

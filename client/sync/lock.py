@@ -17,6 +17,7 @@ from ..errors import AcquireTimeout, ClientClosed, LockMisused, ServiceBusy, Una
 from ..resources import format_resources
 from ..shared.acquire_options import AcquireOptions
 from ..shared.client_ref import ClientRef, PooledClient
+from ..shared.connection import to_deadline
 from ..shared.functions import check_decorated, ensure_finished
 from ..shared.lease import was_released
 from ..shared.waiting import Wait
@@ -47,7 +48,7 @@ class LockClient(PooledClient, Protocol):
         self, options: AcquireOptions[Lease], *, on_acquired: Callable[[Lease], object], wait: Wait
     ) -> Lease: ...
 
-    def _is_held(self, resources: Sequence[Resource]) -> bool: ...
+    def _is_held(self, resources: Sequence[Resource], deadline_ms: int | None) -> bool: ...
 
 
 class Acquisition:
@@ -201,7 +202,7 @@ class Lock:
         else:  # no calls follow, so a signal handler cannot raise and leak the lease
             return True
 
-    def release(self, *, wait: bool | None = None) -> None:
+    def release(self, *, wait: bool | None = None, timeout: Duration | None = None) -> None:
         """Release the most recent lease that was acquired through this object and has not yet been released.
 
         Leases acquired by the current thread take precedence over those acquired by others.
@@ -215,6 +216,8 @@ class Lock:
         """
         if wait is not None:
             check_flag("wait", wait)
+        if timeout is not None:
+            to_deadline(timeout)  # an invalid argument must not release the lock
         acquisition: Acquisition | None = None
         try:
             acquisition = self._find_for_release()
@@ -226,7 +229,7 @@ class Lock:
                 )
             lost = acquisition.lease._error_if_lost_before("it was released")  # noqa: SLF001 - package-private
             with suppress(Unavailable, ServiceBusy, ClientClosed):
-                acquisition.lease.release(wait=self._wait_for_release if wait is None else wait)
+                acquisition.lease.release(wait=self._wait_for_release if wait is None else wait, timeout=timeout)
         except BaseException:  # a signal handler may have raised before the release was sent
             if acquisition is not None:
                 acquisition.lease._release_in_background()  # noqa: SLF001 - package-private
@@ -236,13 +239,13 @@ class Lock:
         if lost is not None:
             raise lost
 
-    def locked(self) -> bool:
+    def locked(self, *, timeout: Duration | None = None) -> bool:
         """Return whether any client holds the lock, in any mode: readers and semaphore units count too.
 
         Raises:
             Unavailable: see `Client.acquire`.
         """
-        return self._client.get()._is_held(self._options.resources)  # noqa: SLF001 - package-private
+        return self._client.get()._is_held(self._options.resources, to_deadline(timeout))  # noqa: SLF001 - package-private
 
     def owned(self) -> bool:
         """Return whether a lease acquired through this object is known to be held, without contacting the service."""

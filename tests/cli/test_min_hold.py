@@ -2,8 +2,10 @@
 
 import signal
 import subprocess
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -208,3 +210,15 @@ def test_an_error_names_the_origin_of_an_option_that_was_not_typed(run: Run, mon
 
 def test_the_help_states_the_longest_hold(run: Run) -> None:
     assert "at most 7 days" in " ".join(run("lock", "--help").out.split())
+
+
+@pytest.mark.deep
+def test_an_outage_does_not_extend_the_hold(tmp_path: Path) -> None:
+    """The node is down until the interval has passed, so the marker is left with most of its TTL."""
+    with lessor.embedded(tmp_path) as node:
+        assert run_process(*job(node.endpoints, "backup", "--min-hold", "8s")) == RAN
+    overdue_at = time.monotonic() + 8.5
+    until(lambda: time.monotonic() > overdue_at, "the interval to pass")
+    with lessor.embedded(tmp_path) as node:
+        assert run_process(*job(node.endpoints, "backup")) == RAN
+        assert run_process(*job(node.endpoints, "backup")) == SKIPPED

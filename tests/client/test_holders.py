@@ -66,10 +66,10 @@ def test_invalid_data_does_not_extend_the_lease(client: Client) -> None:  # P9
 def test_a_claim_that_extends_but_cannot_store_its_data_is_indefinite(
     client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P9
-    def refuse_data(operation: Any) -> Any:
+    def refuse_data(operation: Any, deadline_ms: int | None) -> Any:
         if isinstance(operation, Amend):
             raise lessor.ServiceBusy("over quota")
-        return execute(operation)
+        return execute(operation, deadline_ms)
 
     execute = client._execute
     monkeypatch.setattr(client, "_execute", refuse_data)

@@ -244,13 +244,19 @@ def test_wall_ms_converts_with_the_current_wall_clock(frozen: dict[str, int]) ->
     assert wall_ms(NOW_MS + 1_500) == WALL_MS - 8_500
 
 
-@pytest.mark.parametrize("gap", [dt.timedelta(seconds=-1), 5, None, "5 s"])
+@pytest.mark.parametrize("gap", [dt.timedelta(seconds=-1), -5, None, "5", True])
 def test_an_invalid_safety_gap_is_refused(gap: Any, frozen: dict[str, int]) -> None:
     for one in (lease(), view_of(described())):
-        with pytest.raises(BadRequest, match="the safety gap must be a non-negative timedelta"):
+        with pytest.raises(BadRequest, match="the safety gap must be"):
             one.expire_time_with_safety_gap(gap)
 
 
 def test_on_change_refuses_what_is_not_callable() -> None:
     with pytest.raises(BadRequest, match="must be a function, got 5"):
         lease()._on_change(5)  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize("gap", [5, 5.0, "5s"])
+def test_a_safety_gap_is_a_duration_like_any_other(gap: Any, frozen: dict[str, int]) -> None:
+    for one in (lease(), view_of(described())):
+        assert one.expire_time_with_safety_gap(gap) == one.expire_time_with_safety_gap(dt.timedelta(seconds=5))

@@ -59,3 +59,11 @@ def test_a_result_of_the_wrong_type_is_an_indefinite_error() -> None:
     with pytest.raises(Unavailable, match="unexpected response") as caught:
         expect(Released(), VersionMismatch)
     assert caught.value.indefinite
+
+
+def test_a_scope_that_does_not_apply_to_a_key_is_not_ignored(client: lessor.Client) -> None:
+    with pytest.warns(RuntimeWarning, match="operate right is cluster-wide"):
+        client.allow_key("ann", "ab" * 32, right="operate", namespace="reports")
+    with pytest.raises(lessor.BadRequest, match="scope of a right"):
+        client.revoke_key("ann", namespace="reports")
+    assert client.revoke_key("ann")

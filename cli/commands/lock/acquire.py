@@ -24,7 +24,7 @@ from ...names import quote_path
 from ...options import get_command_name
 from ...output import format_duration, pluralize, print_error, printable
 from .messages import report
-from .min_hold import describe_recent_start, is_routine_skip, mark_start
+from .min_hold import describe_recent_start, is_routine_skip, mark_start, release_overdue_markers
 from .signals import TERMINATING, SignalReceiver
 
 # Progress is reported after 1, 5, 25 and 125 seconds of waiting, and every 300 seconds from then on.
@@ -62,6 +62,7 @@ class Acquisition:
 
     def _acquire(self) -> Lease | None:
         client, options = self._client, self._options
+        release_overdue_markers(client, options)
         if options.timeout == 0:
             lease = client.try_acquire(options.resources, options.ttl, max_hold=options.max_hold)
         elif describe_recent_start(client, options):  # check now, since the marker could expire during the wait

@@ -1,17 +1,20 @@
 """`--min-hold`: starts a job at most once per interval, however many hosts try to.
 
 A run acquires the job's lease first and then a marker: a second lease, on NAME.started (see `cooldown_path`), that
-records the start. The marker is never renewed or released, so it blocks further runs until the interval has passed.
+records the start. The marker is never renewed, and blocks further runs until the interval has passed.
 
 The Python client's `singleton` recipe uses the same two leases. It must acquire them in the same order, or it and this
 command could each get one of the two, and neither would run the job.
 """
 
 import argparse
+from contextlib import suppress
 from itertools import product
 
+from ....client.errors import NotAllowed
 from ....client.shared.recipes import cooldown_path
 from ....client.sync.client import Client
+from ....client.sync.recipes.markers import make_marker_data, release_overdue_marker
 from ....core import limits
 from ....core.wire.resources import Mode, Resource
 from ....core.wire.validation import check_path
@@ -48,12 +51,20 @@ def resolve_markers(options: argparse.Namespace) -> None:
     options.markers = [Resource(marker, Mode.WRITE) for marker in markers]
 
 
+def release_overdue_markers(client: Client, options: argparse.Namespace) -> None:
+    """Release the markers that have outlasted their interval because of an outage."""
+    for marker in options.markers:
+        with suppress(NotAllowed):  # the claims that follow report this
+            release_overdue_marker(client, marker.path)
+
+
 def mark_start(client: Client, options: argparse.Namespace) -> bool:
     """Record that the job is starting. Return False if another run has started too recently."""
     if not options.markers:
         return True
     # A detached lease ends only when its TTL expires, so it outlives the command, this process and this host.
-    return client.try_acquire(options.markers, options.min_hold, detached=True, auto_renew=False) is not None
+    data = make_marker_data()
+    return client.try_acquire(options.markers, options.min_hold, data=data, detached=True, auto_renew=False) is not None
 
 
 def describe_recent_start(client: Client, options: argparse.Namespace) -> str:

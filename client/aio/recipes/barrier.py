@@ -43,7 +43,7 @@ class Barrier:
         self._gate, self._presence = subpath(name, "gate"), subpath(name, "here")
         check_name_and_ttl(self._gate, ttl)
 
-    async def wait(self, timeout: Duration | None = None) -> int:  # noqa: ASYNC109
+    async def wait(self, timeout: Duration | None = None) -> int:
         """Wait until all parties have arrived, and return the number that arrived before this one.
 
         Raises:
@@ -122,11 +122,11 @@ class DoubleBarrier:
         self._entry = Barrier(client, subpath(name, "begin"), parties, ttl=ttl)
         self._exit = Barrier(client, subpath(name, "end"), parties, ttl=ttl)
 
-    async def enter(self, timeout: Duration | None = None) -> int:  # noqa: ASYNC109
+    async def enter(self, timeout: Duration | None = None) -> int:
         """Wait until all parties are ready to start. See `Barrier.wait`."""
         return await self._entry.wait(timeout)
 
-    async def leave(self, timeout: Duration | None = None) -> int:  # noqa: ASYNC109
+    async def leave(self, timeout: Duration | None = None) -> int:
         """Wait until all parties have finished. See `Barrier.wait`."""
         return await self._exit.wait(timeout)
 

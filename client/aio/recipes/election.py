@@ -38,17 +38,17 @@ class Leadership:
         """Raise LeaseLost if this candidate is no longer the leader."""
         self.lease.check()
 
-    async def proclaim(self, value: bytes) -> None:
+    async def proclaim(self, value: bytes, *, timeout: Duration | None = None) -> None:
         """Replace the leader's published value.
 
         Raises:
             NotHeldError: this candidate is no longer the leader.
         """
-        await self.lease.update(value)
+        await self.lease.update(value, timeout=timeout)
 
-    async def resign(self) -> bool:
+    async def resign(self, *, timeout: Duration | None = None) -> bool:
         """Step down in favor of the next candidate. Return False if leadership had already been lost."""
-        return await self.lease.release()
+        return await self.lease.release(timeout=timeout)
 
     async def __aenter__(self) -> Self:
         return self
@@ -92,7 +92,7 @@ class Election:
         self,
         value: bytes = b"",
         *,
-        timeout: Duration | None = None,  # noqa: ASYNC109 - enforced by the service
+        timeout: Duration | None = None,
         holder: str | None = None,
         auto_renew: bool = True,
         on_lost: OnLost | None = None,
@@ -110,6 +110,7 @@ class Election:
         holder: str | None = None,
         auto_renew: bool = True,
         on_lost: OnLost | None = None,
+        timeout: Duration | None = None,
     ) -> Leadership | None:
         """Become the leader if there are no other candidates. Otherwise return None immediately.
 
@@ -121,17 +122,17 @@ class Election:
         None
         """
         lease = await self._client.try_acquire(
-            self._name, self._ttl, data=value, holder=holder, auto_renew=auto_renew, on_lost=on_lost
+            self._name, self._ttl, data=value, holder=holder, auto_renew=auto_renew, on_lost=on_lost, timeout=timeout
         )
         return None if lease is None else Leadership(lease)
 
-    async def leader(self) -> Leader | None:
+    async def leader(self, *, timeout: Duration | None = None) -> Leader | None:
         """Return the current leader, or None if there is none."""
-        return find_leader(await self._client.describe(self._name), self._name)
+        return find_leader(await self._client.describe(self._name, timeout=timeout), self._name)
 
-    async def candidates(self) -> list[Leader]:
+    async def candidates(self, *, timeout: Duration | None = None) -> list[Leader]:
         """Return the leader, followed by the waiting candidates in queue order. A waiter's `token` is 0."""
-        return list_candidates(await self._client.describe(self._name), self._name)
+        return list_candidates(await self._client.describe(self._name, timeout=timeout), self._name)
 
     def observe(self) -> Observation[Leader | None]:
         """Return an iterator that yields the current leader (or None) and then each change. Close it after use."""

@@ -32,27 +32,27 @@ class Gate:
     def __repr__(self) -> str:
         return f"<Gate {'/'.join(self._marker[:-1])!r}>"
 
-    async def shut(self) -> bool:
+    async def shut(self, *, timeout: Duration | None = None) -> bool:
         """Shut the gate. Return False if it was already shut."""
         try:
-            await self._client.create_semaphore(self._marker, 1)
+            await self._client.create_semaphore(self._marker, 1, timeout=timeout)
         except SemaphoreExists:
             return False
         return True
 
-    async def open(self) -> bool:
+    async def open(self, *, timeout: Duration | None = None) -> bool:
         """Open the gate for current and future waiters. Return False if it was already open."""
         try:
-            await self._client.delete_semaphore(self._marker)
+            await self._client.delete_semaphore(self._marker, timeout=timeout)
         except NoSuchSemaphore:
             return False
         return True
 
-    async def is_shut(self) -> bool:
+    async def is_shut(self, *, timeout: Duration | None = None) -> bool:
         """Return whether the gate is currently shut."""
-        return (await self._client.about(self._marker)).created
+        return (await self._client.about(self._marker, timeout=timeout)).created
 
-    async def wait(self, timeout: Duration | None = None) -> bool:  # noqa: ASYNC109
+    async def wait(self, timeout: Duration | None = None) -> bool:
         """Wait until the gate is open. Return False on timeout."""
         deadline = Deadline(time.monotonic, timeout)
         since = await self._client.revision()

@@ -4,6 +4,8 @@ from ...durations import Duration
 from ...errors import AcquireTimeout, NoSuchSemaphore, SemaphoreExists, SemaphoreInUse
 from ...normalization import normalize
 from ...resources import Name, units, write
+from ...shared.acquire_options import parse_acquire_options
+from ...shared.connection import to_deadline
 from ...shared.recipes import (
     GROUP_SIZE_MAX,
     GroupNotEmpty,
@@ -14,6 +16,7 @@ from ...shared.recipes import (
     list_members,
     subpath,
 )
+from ...shared.waiting import Wait
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .observation import Observation
@@ -46,15 +49,15 @@ class Group:
     def __repr__(self) -> str:
         return f"<Group {'/'.join(self._members[:-1])!r}>"
 
-    async def create(self) -> bool:
+    async def create(self, *, timeout: Duration | None = None) -> bool:
         """Create the group. Return False if it already exists."""
         try:
-            await self._client.create_semaphore(self._members, GROUP_SIZE_MAX)
+            await self._client.create_semaphore(self._members, GROUP_SIZE_MAX, timeout=timeout)
         except SemaphoreExists:
             return False
         return True
 
-    async def delete(self) -> None:
+    async def delete(self, *, timeout: Duration | None = None) -> None:
         """Delete the group.
 
         Raises:
@@ -62,7 +65,7 @@ class Group:
             GroupNotEmpty: the group still has members.
         """
         try:
-            await self._client.delete_semaphore(self._members)
+            await self._client.delete_semaphore(self._members, timeout=timeout)
         except NoSuchSemaphore:
             raise NoSuchGroup(f"{self!r} does not exist") from None
         except SemaphoreInUse:
@@ -75,6 +78,7 @@ class Group:
         *,
         auto_renew: bool = True,
         on_lost: OnLost | None = None,
+        timeout: Duration | None = None,
     ) -> Lease:
         """Join the group as `member`, and publish `data`. Membership lasts until the lease is released or lost.
 
@@ -83,26 +87,30 @@ class Group:
             MemberExists: the member name is taken. A dead member's name stays taken for up to one TTL.
             AcquireTimeout: a conflicting lease, such as a lock, is held on the group's name.
         """
-        member = normalize(member)
+        member, deadline_ms = normalize(member), to_deadline(timeout)
         resources = [units(self._members), write(*self._names, member)]
+        options = parse_acquire_options(
+            resources, self._ttl, 0, data=data, holder=member, auto_renew=auto_renew, on_lost=on_lost, allow_async=True
+        )
         try:
-            return await self._client.acquire(
-                resources, self._ttl, timeout=0, data=data, holder=member, auto_renew=auto_renew, on_lost=on_lost
-            )
+            return await self._client._acquire(options, wait=Wait(deadline_ms))  # noqa: SLF001 - package-private
         except NoSuchSemaphore:
             raise NoSuchGroup(f"{self!r} does not exist") from None
         except AcquireTimeout as error:
-            if error.indefinite or all(other.holder != member for other in await self.members()):
+            if error.indefinite:
+                raise
+            views = await self._client._describe(self._members, deadline_ms)  # noqa: SLF001 - package-private
+            if all(other.holder != member for other in list_members(views, self._members)):
                 raise
             raise MemberExists(f"{member!r} is already a member of {self!r}") from None
 
-    async def members(self) -> list[Member]:
+    async def members(self, *, timeout: Duration | None = None) -> list[Member]:
         """Return the current members in the order in which they joined. A member's name is its `holder`.
 
         Raises:
             NoSuchGroup: the group does not exist.
         """
-        about = await self._client.about(self._members)
+        about = await self._client.about(self._members, timeout=timeout)
         if not about.created:
             raise NoSuchGroup(f"{self!r} does not exist")
         return list_members(about.leases, self._members)

@@ -26,13 +26,15 @@ class Party:
         self._client = client
         self._name, self._ttl = name, ttl
 
-    async def join(self, data: bytes = b"", *, on_lost: OnLost | None = None) -> Lease:
+    async def join(self, data: bytes = b"", *, on_lost: OnLost | None = None, timeout: Duration | None = None) -> Lease:
         """Join the party and publish `data`. Membership lasts until the lease is released or lost."""
-        return await self._client.acquire(read(*subpath(self._name)), self._ttl, data=data, on_lost=on_lost)
+        return await self._client.acquire(
+            read(*subpath(self._name)), self._ttl, data=data, on_lost=on_lost, timeout=timeout
+        )
 
-    async def members(self) -> list[Member]:
+    async def members(self, *, timeout: Duration | None = None) -> list[Member]:
         """Return the current members in the order in which they joined."""
-        return list_members(await self._client.describe(self._name), self._name)
+        return list_members(await self._client.describe(self._name, timeout=timeout), self._name)
 
     def observe(self) -> Observation[list[Member]]:
         """Return an iterator that yields the current member list and then each new one. Close it after use."""

@@ -7,6 +7,7 @@ from typing import Any, ParamSpec, TypeVar
 from ...durations import Duration
 from ...resources import Name
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
+from ...shared.connection import to_deadline
 from ...shared.lease import was_released
 from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl
 from ...shared.with_statement import WithStatement, current_statement, statement_aware
@@ -49,7 +50,7 @@ class ReentrantLock:
         """Decorate a function so that every call holds this lock. Decorated functions can call each other."""
         return decorate(function, self)
 
-    async def acquire(self, *, timeout: Duration | None = None) -> Lease:  # noqa: ASYNC109 - enforced by the service
+    async def acquire(self, *, timeout: Duration | None = None) -> Lease:
         """Return the lease if this task already holds it. Otherwise wait for it in the queue.
 
         Call `release` once for each `acquire`. Releasing the lease itself, directly or with `async with`, ends it
@@ -60,15 +61,17 @@ class ReentrantLock:
         """
         return await self._enter(timeout)
 
-    async def release(self) -> bool:
+    async def release(self, *, timeout: Duration | None = None) -> bool:
         """Undo one `acquire`. Return True if this released the lease.
 
         Raises:
             LockMisused: this task has not acquired the lock.
         """
+        if timeout is not None:
+            to_deadline(timeout)  # an invalid argument must not release anything
         entry = self._stack.last_unscoped(current_task_id())
         try:
-            return self._stack.leave(entry) and await entry.lease.release()
+            return self._stack.leave(entry) and await entry.lease.release(timeout=timeout)
         except BaseException:
             if self._stack.leave(entry):
                 entry.lease._release_in_background()  # noqa: SLF001 - package-private
@@ -105,7 +108,7 @@ class ReentrantLock:
 
     __aexit__ = statement_aware(_exit_statement)
 
-    async def _enter(self, timeout: Duration | None, statement: WithStatement | None = None) -> Lease:  # noqa: ASYNC109
+    async def _enter(self, timeout: Duration | None, statement: WithStatement | None = None) -> Lease:
         entries: list[Entry[Lease]] = []
         outermost = False
 

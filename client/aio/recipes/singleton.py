@@ -20,6 +20,7 @@ from ...shared.name_function import NameFunction
 from ...shared.recipes import SKIPPED, Deadline, Skipped, check_job, cooldown_path, subpath
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
+from .markers import make_marker_data, release_overdue_marker
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -133,9 +134,15 @@ class _Job:
             try:
                 lease = await stack.enter_async_context(lock)
                 if to_milliseconds(self.min_hold):
+                    await release_overdue_marker(client, cooldown)
                     # This lease ends only when its TTL expires, so it outlives the job, the client and the process.
                     await client.acquire(
-                        cooldown, self.min_hold, timeout=deadline.remaining(), detached=True, auto_renew=False
+                        cooldown,
+                        self.min_hold,
+                        timeout=deadline.remaining(),
+                        data=make_marker_data(),
+                        detached=True,
+                        auto_renew=False,
                     )
             except AcquireTimeout as error:
                 if error.indefinite:  # the service is unreachable, so the job might not be running elsewhere

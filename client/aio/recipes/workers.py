@@ -49,7 +49,7 @@ class Workers:
         """The leases of the tasks that this worker currently holds."""
         return [lease for lease in self._allocator.held if lease.held]
 
-    async def take(self, timeout: Duration | None = None) -> Lease | None:  # noqa: ASYNC109
+    async def take(self, timeout: Duration | None = None) -> Lease | None:
         """Return the lease of the next task that this worker wins, or None on timeout or after `close`.
 
         Raises:

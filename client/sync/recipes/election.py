@@ -39,17 +39,17 @@ class Leadership:
         """Raise LeaseLost if this candidate is no longer the leader."""
         self.lease.check()
 
-    def proclaim(self, value: bytes) -> None:
+    def proclaim(self, value: bytes, *, timeout: Duration | None = None) -> None:
         """Replace the leader's published value.
 
         Raises:
             NotHeldError: this candidate is no longer the leader.
         """
-        self.lease.update(value)
+        self.lease.update(value, timeout=timeout)
 
-    def resign(self) -> bool:
+    def resign(self, *, timeout: Duration | None = None) -> bool:
         """Step down in favor of the next candidate. Return False if leadership had already been lost."""
-        return self.lease.release()
+        return self.lease.release(timeout=timeout)
 
     def __enter__(self) -> Self:
         return self
@@ -103,7 +103,13 @@ class Election:
         return Leadership(lease)
 
     def try_campaign(
-        self, value: bytes = b"", *, holder: str | None = None, auto_renew: bool = True, on_lost: OnLost | None = None
+        self,
+        value: bytes = b"",
+        *,
+        holder: str | None = None,
+        auto_renew: bool = True,
+        on_lost: OnLost | None = None,
+        timeout: Duration | None = None,
     ) -> Leadership | None:
         """Become the leader if there are no other candidates. Otherwise return None immediately.
 
@@ -113,17 +119,17 @@ class Election:
         None
         """
         lease = self._client.try_acquire(
-            self._name, self._ttl, data=value, holder=holder, auto_renew=auto_renew, on_lost=on_lost
+            self._name, self._ttl, data=value, holder=holder, auto_renew=auto_renew, on_lost=on_lost, timeout=timeout
         )
         return None if lease is None else Leadership(lease)
 
-    def leader(self) -> Leader | None:
+    def leader(self, *, timeout: Duration | None = None) -> Leader | None:
         """Return the current leader, or None if there is none."""
-        return find_leader(self._client.describe(self._name), self._name)
+        return find_leader(self._client.describe(self._name, timeout=timeout), self._name)
 
-    def candidates(self) -> list[Leader]:
+    def candidates(self, *, timeout: Duration | None = None) -> list[Leader]:
         """Return the leader, followed by the waiting candidates in queue order. A waiter's `token` is 0."""
-        return list_candidates(self._client.describe(self._name), self._name)
+        return list_candidates(self._client.describe(self._name, timeout=timeout), self._name)
 
     def observe(self) -> Observation[Leader | None]:
         """Return an iterator that yields the current leader (or None) and then each change. Close it after use."""

@@ -31,25 +31,25 @@ class Gate:
     def __repr__(self) -> str:
         return f"<Gate {'/'.join(self._marker[:-1])!r}>"
 
-    def shut(self) -> bool:
+    def shut(self, *, timeout: Duration | None = None) -> bool:
         """Shut the gate. Return False if it was already shut."""
         try:
-            self._client.create_semaphore(self._marker, 1)
+            self._client.create_semaphore(self._marker, 1, timeout=timeout)
         except SemaphoreExists:
             return False
         return True
 
-    def open(self) -> bool:
+    def open(self, *, timeout: Duration | None = None) -> bool:
         """Open the gate for current and future waiters. Return False if it was already open."""
         try:
-            self._client.delete_semaphore(self._marker)
+            self._client.delete_semaphore(self._marker, timeout=timeout)
         except NoSuchSemaphore:
             return False
         return True
 
-    def is_shut(self) -> bool:
+    def is_shut(self, *, timeout: Duration | None = None) -> bool:
         """Return whether the gate is currently shut."""
-        return self._client.about(self._marker).created
+        return self._client.about(self._marker, timeout=timeout).created
 
     def wait(self, timeout: Duration | None = None) -> bool:
         """Wait until the gate is open. Return False on timeout."""

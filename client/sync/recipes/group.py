@@ -5,6 +5,8 @@ from ...durations import Duration
 from ...errors import AcquireTimeout, NoSuchSemaphore, SemaphoreExists, SemaphoreInUse
 from ...normalization import normalize
 from ...resources import Name, units, write
+from ...shared.acquire_options import parse_acquire_options
+from ...shared.connection import to_deadline
 from ...shared.recipes import (
     GROUP_SIZE_MAX,
     GroupNotEmpty,
@@ -15,6 +17,7 @@ from ...shared.recipes import (
     list_members,
     subpath,
 )
+from ...shared.waiting import Wait
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from .observation import Observation
@@ -45,15 +48,15 @@ class Group:
     def __repr__(self) -> str:
         return f"<Group {'/'.join(self._members[:-1])!r}>"
 
-    def create(self) -> bool:
+    def create(self, *, timeout: Duration | None = None) -> bool:
         """Create the group. Return False if it already exists."""
         try:
-            self._client.create_semaphore(self._members, GROUP_SIZE_MAX)
+            self._client.create_semaphore(self._members, GROUP_SIZE_MAX, timeout=timeout)
         except SemaphoreExists:
             return False
         return True
 
-    def delete(self) -> None:
+    def delete(self, *, timeout: Duration | None = None) -> None:
         """Delete the group.
 
         Raises:
@@ -61,13 +64,21 @@ class Group:
             GroupNotEmpty: the group still has members.
         """
         try:
-            self._client.delete_semaphore(self._members)
+            self._client.delete_semaphore(self._members, timeout=timeout)
         except NoSuchSemaphore:
             raise NoSuchGroup(f"{self!r} does not exist") from None
         except SemaphoreInUse:
             raise GroupNotEmpty(f"{self!r} still has members") from None
 
-    def join(self, member: str, data: bytes = b"", *, auto_renew: bool = True, on_lost: OnLost | None = None) -> Lease:
+    def join(
+        self,
+        member: str,
+        data: bytes = b"",
+        *,
+        auto_renew: bool = True,
+        on_lost: OnLost | None = None,
+        timeout: Duration | None = None,
+    ) -> Lease:
         """Join the group as `member`, and publish `data`. Membership lasts until the lease is released or lost.
 
         Raises:
@@ -75,26 +86,30 @@ class Group:
             MemberExists: the member name is taken. A dead member's name stays taken for up to one TTL.
             AcquireTimeout: a conflicting lease, such as a lock, is held on the group's name.
         """
-        member = normalize(member)
+        member, deadline_ms = normalize(member), to_deadline(timeout)
         resources = [units(self._members), write(*self._names, member)]
+        options = parse_acquire_options(
+            resources, self._ttl, 0, data=data, holder=member, auto_renew=auto_renew, on_lost=on_lost, allow_async=False
+        )
         try:
-            return self._client.acquire(
-                resources, self._ttl, timeout=0, data=data, holder=member, auto_renew=auto_renew, on_lost=on_lost
-            )
+            return self._client._acquire(options, wait=Wait(deadline_ms))  # noqa: SLF001 - package-private
         except NoSuchSemaphore:
             raise NoSuchGroup(f"{self!r} does not exist") from None
         except AcquireTimeout as error:
-            if error.indefinite or all(other.holder != member for other in self.members()):
+            if error.indefinite:
+                raise
+            views = self._client._describe(self._members, deadline_ms)  # noqa: SLF001 - package-private
+            if all(other.holder != member for other in list_members(views, self._members)):
                 raise
             raise MemberExists(f"{member!r} is already a member of {self!r}") from None
 
-    def members(self) -> list[Member]:
+    def members(self, *, timeout: Duration | None = None) -> list[Member]:
         """Return the current members in the order in which they joined. A member's name is its `holder`.
 
         Raises:
             NoSuchGroup: the group does not exist.
         """
-        about = self._client.about(self._members)
+        about = self._client.about(self._members, timeout=timeout)
         if not about.created:
             raise NoSuchGroup(f"{self!r} does not exist")
         return list_members(about.leases, self._members)

@@ -8,6 +8,7 @@ from typing import Any, ParamSpec, TypeVar
 from ...durations import Duration
 from ...resources import Name
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
+from ...shared.connection import to_deadline
 from ...shared.lease import was_released
 from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl
 from ...shared.with_statement import WithStatement, current_statement, statement_aware
@@ -59,15 +60,17 @@ class ReentrantLock:
         """
         return self._enter(timeout)
 
-    def release(self) -> bool:
+    def release(self, *, timeout: Duration | None = None) -> bool:
         """Undo one `acquire`. Return True if this released the lease.
 
         Raises:
             LockMisused: this thread has not acquired the lock.
         """
+        if timeout is not None:
+            to_deadline(timeout)  # an invalid argument must not release anything
         entry = self._stack.last_unscoped(current_task_id())
         try:
-            return self._stack.leave(entry) and entry.lease.release()
+            return self._stack.leave(entry) and entry.lease.release(timeout=timeout)
         except BaseException:
             if self._stack.leave(entry):
                 entry.lease._release_in_background()  # noqa: SLF001 - package-private

@@ -11,6 +11,7 @@ from ...errors import LockMisused
 from ...normalization import normalize
 from ...resources import Name, units
 from ...shared.acquire_options import parse_acquire_options
+from ...shared.connection import to_deadline
 from ...shared.lease import was_released
 from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl, subpath
 from ...shared.with_statement import WithStatement, current_statement, statement_aware
@@ -73,17 +74,28 @@ class Semaphore:
         return self._client._acquire(options, on_acquired=self._track_lease)  # noqa: SLF001 - package-private
 
     def try_acquire(
-        self, count: int = 1, *, data: bytes = b"", max_hold: Duration | None = None, on_lost: OnLost | None = None
+        self,
+        count: int = 1,
+        *,
+        data: bytes = b"",
+        max_hold: Duration | None = None,
+        on_lost: OnLost | None = None,
+        timeout: Duration | None = None,
     ) -> Lease | None:
         """Acquire `count` units if they are available immediately. Otherwise return None."""
         resource = units(self._name, count, self._limit)
         options = parse_acquire_options(
             resource, self._ttl, 0, data=data, max_hold=max_hold, on_lost=on_lost, allow_async=False
         )
-        return self._client._try_acquire(options, on_acquired=self._track_lease)  # noqa: SLF001 - package-private
+        return self._client._try_acquire(options, on_acquired=self._track_lease, deadline_ms=to_deadline(timeout))  # noqa: SLF001 - package-private
 
     def try_acquire_free(
-        self, *, data: bytes = b"", max_hold: Duration | None = None, on_lost: OnLost | None = None
+        self,
+        *,
+        data: bytes = b"",
+        max_hold: Duration | None = None,
+        on_lost: OnLost | None = None,
+        timeout: Duration | None = None,
     ) -> Lease | None:
         """Atomically acquire all free units. Return None if there are none, or if others are waiting for them.
 
@@ -92,12 +104,12 @@ class Semaphore:
         ...     print(lease.resources[0].count, pool.try_acquire_free())
         4 None
         """
-        return self.try_acquire(ALL_FREE, data=data, max_hold=max_hold, on_lost=on_lost)
+        return self.try_acquire(ALL_FREE, data=data, max_hold=max_hold, on_lost=on_lost, timeout=timeout)
 
     def _track_lease(self, lease: Lease) -> None:
         self._stack.push(current_task_id(), lease)
 
-    def release(self) -> bool:
+    def release(self, *, timeout: Duration | None = None) -> bool:
         """Release the lease that this thread most recently acquired from this object. Return whether it was still held.
 
         If the current thread has no such lease, release one that another caller acquired.
@@ -105,13 +117,15 @@ class Semaphore:
         Raises:
             LockMisused: there is nothing to release, or all leases belong to other callers and differ in size.
         """
+        if timeout is not None:
+            to_deadline(timeout)  # an invalid argument must not release anything
         entry: Entry[Lease] | None = None
         releaser = object()
         try:
             entry = self._find_for_release()
             while not entry.claim_release(releaser):  # lost the race to another thread
                 entry = self._find_for_release()
-            return entry.lease.release()
+            return entry.lease.release(timeout=timeout)
         except BaseException:  # a signal handler may have raised before the release was sent
             if entry is not None and entry.claim_release(releaser):
                 entry.lease._release_in_background()  # noqa: SLF001 - package-private

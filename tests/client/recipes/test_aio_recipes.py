@@ -154,7 +154,7 @@ def test_a_stable_leadership_can_be_entered_again_and_ends_when_its_watch_fails(
     run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def body(client: Client) -> None:
-        async def fail(_: object) -> None:
+        async def fail(_: object, **__: object) -> None:
             raise BadRequest("of a service that is of another version")
 
         scope = client.stable_leadership("e")

@@ -215,7 +215,7 @@ def test_a_stable_leadership_can_be_entered_again(one: lessor.Client, other: les
 def test_a_stable_leadership_ends_when_its_watch_fails(
     one: lessor.Client, other: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def fail(_: object) -> None:
+    def fail(_: object, **__: object) -> None:
         raise BadRequest("of a service that is of another version")
 
     leading, scope = one.election("e").campaign(), other.stable_leadership("e")
