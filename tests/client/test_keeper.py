@@ -207,3 +207,15 @@ def test_a_keeper_that_ends_before_it_is_ready_fails_the_acquire(observer: lesso
     with pytest.raises(lessor.Unavailable, match="the keeper of 'x' exited with status 7 before renewing"):
         observer.try_acquire("x", ttl=600, keeper="process")
     until(lambda: observer.describe("x") == [], "it is released")
+
+
+@pytest.mark.deep
+def test_a_keeper_stops_a_blocked_parent_whose_lease_was_taken_over(node: Embedded, observer: lessor.Client) -> None:
+    process, _ = start(node, "print(lease.ticket(), flush=True); hold_the_gil(600)", 'on_lost="kill"', shortest=5.0)
+    assert process.stdout is not None
+    with process:
+        try:
+            observer.resume(process.stdout.readline().strip())
+            assert process.wait(timeout=100) == -signal.SIGKILL
+        finally:
+            process.kill()
