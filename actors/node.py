@@ -37,7 +37,7 @@ from ..transport.ingress.authentication import KeyAuthenticator
 from ..transport.ingress.inspection import close_ports, iter_connections
 from ..transport.internal_threads import mark_internal_thread
 from ..transport.packets import Sender
-from ..transport.ports import AddressInUse
+from ..transport.ports import AddressInUse, AddressNotLocal, format_address, normalize_address
 from ..transport.security.keys import KeyDirectory
 from ..transport.sockets import Context, Port, SecureContext, bind_router, make_context, terminate_context
 from .acceptor import AcceptorShell
@@ -165,6 +165,11 @@ class Node:
         return ",".join(own + others)
 
     @property
+    def addresses(self) -> list[tuple[str, int]]:
+        """The IP addresses that this node listens on, each with its base port."""
+        return [(normalize_address(address), port) for address, port in self._ports[Role.GATEWAY].addresses]
+
+    @property
     def is_removed(self) -> bool:
         """Whether this node is known to have been removed from its cluster.
 
@@ -187,13 +192,17 @@ class Node:
             applied_upto, _, _, membership = saved_state
             if self._keys is not None:
                 self._keys.require_member_keys(membership.nodes, has_state=applied_upto > 0)
-            self._launch(Role.GATEWAY, GatewayShell, ports[Role.GATEWAY])
+            listening = ", ".join(format_address(*address) for address in self.addresses)
+            self._launch(Role.GATEWAY, GatewayShell, ports[Role.GATEWAY], listening)
             self._recipients[Role.GATEWAY].tell(membership)
             self._launch(Role.EXPIRY_TIMER, ExpiryTimerShell)
             promised = self._launch(Role.ACCEPTOR, AcceptorShell, ports[Role.ACCEPTOR], members, directory, saved_state)
             endpoint = self.config.endpoints[self.config.node]
             # Log this before the proposer announces a leader, which is when the node starts serving clients.
-            log.info("node %d of cluster %r listens at %s", self.config.node, self.config.cluster, endpoint)
+            log.info(
+                "node %d of cluster %r listens at %s (bound to %s)",
+                *(self.config.node, self.config.cluster, endpoint, listening),
+            )
             self._launch(Role.PROPOSER, ProposerShell, ports[Role.PROPOSER], members, promised, saved_state)
         except BaseException:
             self.stop()
@@ -261,8 +270,9 @@ class Node:
             return bind(endpoint)
         except zmq.ZMQError as error:
             if error.errno == errno.EADDRNOTAVAIL:
-                raise BadRequest(
-                    f"{host} is not an address of this machine; set the listen address with --bind"
+                raise AddressNotLocal(
+                    f"{host} is not an address of this machine; bring up its interface, or set the listen address "
+                    "with --bind"
                 ) from None
             raise AddressInUse(
                 f"cannot listen on {endpoint} ({role.name.lower()}): {error}. Is a node already running there?"
@@ -305,10 +315,10 @@ class Node:
             self._fail("identity", error)
         elif not admission.is_joining:
             self._headers.last_mismatch = peer, now_ms()
+            # The peer may just be lagging. If this lasts, the `incarnation_mismatch` condition gives the remedy.
             self.counters.warn(
                 "called_a_stranger",
-                f"node {peer} has a different data directory on record for node {node}. If this node was replaced, "
-                "stop it; otherwise, two clusters share this address, so fix the other one's --cluster",
+                f"node {peer} is ignoring this node: it has a different data directory on record for node {node}",
             )
 
     def _persist_refusal(self, error: ForeignDatabase) -> None:

@@ -111,7 +111,8 @@ class PeerHealth:
         if self._foreign.get(node) and silent_ms >= MISMATCH_GRACE_MS:
             return "cluster_id_mismatch", (
                 f"node {node} at {peer.endpoint} belongs to another cluster, created separately from this one, and "
-                "is ignored; one of the two has the wrong data directory (--data) or the wrong address in --cluster"
+                "is ignored; one of the two has the wrong data directory (--data) or the wrong address in --cluster, "
+                "or their directories come from separate runs of `lessor restore`"
             )
         if node in self._foreign and silent_ms >= MISMATCH_GRACE_MS:
             return "config_mismatch", (

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 
 from ..transport.ports import AddressInUse, listen
 from ..transport.resolver import describe_unresolved_hosts
+from .monitoring.addresses import AddressWatch
 from .monitoring.monitor import Monitor
 from .monitoring.systemd import Notifier
 from .monitoring.watchdog import Watchdog
@@ -40,7 +41,8 @@ def run_service(
 
     Args:
         config: the node's configuration.
-        on_fatal: called from another thread if a role fails or hangs. It must end the `with` block or the process.
+        on_fatal: called from another thread if a role fails or hangs, or the node's address has changed. It must end
+            the `with` block or the process.
         http_address: the host and port at which to serve the health and metrics pages.
         notify_socket: the address at which to notify systemd.
     """
@@ -54,8 +56,10 @@ def run_service(
     with ExitStack() as stack:
         watchdog = stack.enter_context(Watchdog(config.node, Notifier(notify_socket), on_hang))
         node = stack.enter_context(_open_node(config, on_fatal))
+        addresses = AddressWatch(config, [address for address, _ in node.addresses])
+        addresses.check_at_startup()
         monitor = Monitor(node)
-        watchdog.watch(monitor)
+        watchdog.watch(monitor, addresses)
         http_url = ""
         if http_address is not None:
             listener = listen(*http_address, "choose another --http-port or --http-host")

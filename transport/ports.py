@@ -1,5 +1,6 @@
 """Finds and reserves free local ports for embedded nodes and local clusters, and opens TCP listeners."""
 
+import errno
 import ipaddress
 import random
 import socket
@@ -22,7 +23,11 @@ RESERVATION: Final = "\0lessor-ports-{}"
 
 
 class AddressInUse(LessorError):
-    """One of a node's ports cannot be bound, or no free ports were found. The message names the port."""
+    """One of a node's ports cannot be bound or reached, or no free ports were found. The message names the address."""
+
+
+class AddressNotLocal(AddressInUse, BadRequest):
+    """The address to listen on does not belong to this machine: either it is wrong, or its interface is not up yet."""
 
 
 class ReservedPorts:
@@ -103,10 +108,32 @@ def listen(host: str, port: int, hint: str, backlog: int = 100) -> socket.socket
         raise AddressInUse(f"cannot listen on {host} port {port}: {reason}; {hint}") from None
 
 
+def is_local_address(address: str) -> bool:
+    """Return whether an IP address belongs to this machine. If that cannot be determined, assume that it does."""
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
+            probe.bind((address, 0))
+    except OSError as error:
+        return error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EINVAL)
+    return True
+
+
+def normalize_address(address: str) -> str:
+    """Undo ZeroMQ's mapping of an IPv4 address into IPv6.
+
+    >>> normalize_address("::ffff:10.0.0.1"), normalize_address("fd00::1")
+    ('10.0.0.1', 'fd00::1')
+    """
+    return str(getattr(ipaddress.ip_address(address), "ipv4_mapped", None) or address)
+
+
+def format_address(address: str, port: int) -> str:
+    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+
+
 def format_listener_url(listener: socket.socket) -> str:
     """Return the HTTP URL of a listening socket."""
-    address, port = listener.getsockname()[:2]
-    return f"http://{f'[{address}]' if ':' in address else address}:{port}"
+    return f"http://{format_address(*listener.getsockname()[:2])}"
 
 
 def get_ephemeral_range() -> tuple[int, int]:

@@ -262,12 +262,16 @@ def parse_host(endpoint: str) -> str:
 
 def find_unresolved_hosts(endpoints: Iterable[str], timeout_s: float = DIAGNOSIS_TIMEOUT_S) -> list[str]:
     """Return the hosts among these endpoints that do not resolve within the timeout."""
-    names = list(dict.fromkeys(map(parse_host, endpoints)))
-    resolved: set[str] = set()
+    return [name for name, addresses in resolve_hosts(map(parse_host, endpoints), timeout_s).items() if not addresses]
+
+
+def resolve_hosts(hosts: Iterable[str], timeout_s: float = DIAGNOSIS_TIMEOUT_S) -> dict[str, list[str]]:
+    """Resolve hosts in parallel. One that does not resolve within the timeout has no addresses."""
+    names = list(dict.fromkeys(hosts))
+    resolved: dict[str, list[str]] = {}
 
     def resolve(name: str) -> None:
-        if resolve_host(name):
-            resolved.add(name)
+        resolved[name] = resolve_host(name)
 
     # Lookups cannot be cancelled, so use daemon threads, which do not delay exit.
     threads = [threading.Thread(target=resolve, args=(name,), name="lessor-names", daemon=True) for name in names]
@@ -276,7 +280,7 @@ def find_unresolved_hosts(endpoints: Iterable[str], timeout_s: float = DIAGNOSIS
     deadline = time.monotonic() + timeout_s
     for thread in threads:
         thread.join(max(0.0, deadline - time.monotonic()))
-    return [name for name in names if name not in resolved]
+    return {name: resolved.get(name, []) for name in names}
 
 
 def describe_unresolved_hosts(endpoints: Iterable[str], timeout_s: float = DIAGNOSIS_TIMEOUT_S) -> str:

@@ -1,15 +1,17 @@
-"""Checks a node every second: logs its conditions, notifies systemd, and terminates the node if it hangs."""
+"""Checks a node every second: logs its conditions, notifies systemd, and terminates the node if it hangs or moves."""
 
 import logging
 import threading
 from collections.abc import Callable, Sequence
 from typing import Final, Self
 
+from ...core.diagnostics.conditions import prevents_readiness
 from ...core.diagnostics.diagnosis import EXIT_TIMEOUT_S, diagnose_starting
 from ...core.diagnostics.health import LIVENESS_TIMEOUT_S, STARTUP_TIMEOUT_S
 from ...core.wire.requests import Condition
 from ...transport.internal_threads import mark_internal_thread
 from ..errors import NodeHung
+from .addresses import AddressWatch
 from .monitor import Monitor
 from .systemd import Notifier
 
@@ -23,20 +25,22 @@ log = logging.getLogger("lessor.actors.watchdog")
 
 
 class ConditionLog:
-    """Logs each persistent condition once, and again when it clears."""
+    """Logs each persistent condition once, and again when its remedy changes and when it clears."""
 
     def __init__(self) -> None:
         self._streaks: dict[tuple[str, int], int] = {}  # (name, node) -> consecutive checks
+        self._remedies: dict[tuple[str, int], str] = {}  # as last logged
 
     def update(self, conditions: Sequence[Condition]) -> None:
         """Record the conditions found by one check."""
         keys = [(condition.name, condition.node) for condition in conditions]
         previous, self._streaks = self._streaks, {key: self._streaks.get(key, 0) + 1 for key in keys}
         for key, condition in zip(keys, conditions, strict=True):
-            if self._streaks[key] == LOG_AFTER_CHECKS:
+            if self._streaks[key] >= LOG_AFTER_CHECKS and self._remedies.get(key) != condition.remedy:
+                self._remedies[key] = condition.remedy
                 log.warning("%s: %s", condition.name, condition)
-        for (name, node), streak in previous.items():
-            if streak >= LOG_AFTER_CHECKS and (name, node) not in self._streaks:
+        for name, node in previous:
+            if (name, node) not in self._streaks and self._remedies.pop((name, node), None) is not None:
                 log.info("%s: cleared for %s", name, f"node {node}" if node else "the cluster")
 
 
@@ -49,6 +53,7 @@ class Watchdog:
         self._notifier = notifier
         self._on_fatal = on_fatal
         self._monitor: Monitor | None = None
+        self._addresses: AddressWatch | None = None
         self._log = ConditionLog()
         self._check_count = 0
         self._started = False
@@ -56,10 +61,10 @@ class Watchdog:
         self._closed = threading.Event()
         self._thread = threading.Thread(target=self._run, name="lessor-watchdog", daemon=True)
 
-    def watch(self, monitor: Monitor) -> None:
-        """Start checking the node's roles, which need not have started yet."""
+    def watch(self, monitor: Monitor, addresses: AddressWatch | None = None) -> None:
+        """Start checking the node's roles, which need not have started yet, and its addresses."""
         monitor.poll()
-        self._monitor = monitor
+        self._monitor, self._addresses = monitor, addresses
 
     def notify_started(self) -> None:
         """Report that all roles are running. This does not wait for a leader, since systemd may start peers later."""
@@ -72,7 +77,7 @@ class Watchdog:
         self._notifier.notify(STOPPING=1)
 
     def check(self) -> None:
-        """Check the node once. Raise `NodeHung` if it must be terminated."""
+        """Check the node once. Raise `NodeHung` or `AddressInUse` if it must be terminated."""
         monitor = self._monitor
         conditions: Sequence[Condition] = (diagnose_starting(self._node),)
         if monitor is not None:
@@ -82,6 +87,8 @@ class Watchdog:
                 raise NodeHung(hung[0].cause)
         if not self._stopping:
             self._log.update(conditions)
+            if self._started and self._addresses is not None:
+                self._addresses.check(is_ready=not any(map(prevents_readiness, conditions)))
         fields: dict[str, object] = {"STATUS": conditions[0] if conditions else "ready"}
         if monitor is None or not monitor.hung_roles(LIVENESS_TIMEOUT_S):
             fields["WATCHDOG"] = 1

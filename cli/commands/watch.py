@@ -253,6 +253,8 @@ def _print_event(event: Event, options: argparse.Namespace, estimated_time: dt.d
     if supports_colour(sys.stdout) and event.kind in COLOURS:
         kind = colourize(kind, COLOURS[event.kind])
     name = ", ".join(format_path(path) for path in (event.path, *event.others)) if event.path or event.claim else ""
+    if event.kind == "members_changed":  # its path lists the node IDs
+        name = f"the members are now {', '.join(event.path)}"
     if options.all and event.namespace:
         name = f"{event.namespace}: {name}"
     parts = [f"{_format_time(event, estimated_time):>12}  {event.revision:>8}  {kind}"]

@@ -337,12 +337,12 @@ def test_a_warning_is_counted_each_time_and_logged_at_intervals(
         counters.warn("packets_foreign", "who it was")
     assert counters.counts == {"packets_malformed": 100, "packets_foreign": 100}
     assert [record.getMessage() for record in caplog.records] == [
-        "packets_malformed: what it was",
-        "packets_foreign: who it was",
+        "what it was [packets_malformed]",
+        "who it was [packets_foreign]",
     ]
     now[0] += WARNING_INTERVAL_S
     counters.warn("packets_malformed", "what it is now")
-    assert caplog.records[-1].getMessage() == "packets_malformed: what it is now"
+    assert caplog.records[-1].getMessage() == "what it is now [packets_malformed]"
 
 
 # --- headers: the sender's cluster ID and journal position ------------------------------------------------------------

@@ -75,7 +75,7 @@ def test_a_key_without_rights_reads_and_changes_nothing(
         assert refused.response is None
         assert lease.held
     message = "eve at 127.0.0.1: the key of this client may not see 'default'"
-    assert f"requests_not_allowed: {message}" in caplog.messages
+    assert f"{message} [requests_not_allowed]" in caplog.messages
     assert single.counted("requests_not_allowed") >= before + len(attempts)
     operator.revoke_key("eve")
 

@@ -96,3 +96,10 @@ def test_missing_or_full_notify_socket_logs_one_warning(path: str, caplog: pytes
             notifier.notify(STATUS="two\nREADY=1", WATCHDOG=1)
         assert systemd.recv(100) == b"STATUS=two READY=1\nWATCHDOG=1"
     assert caplog.text.count("cannot notify systemd") == 1
+
+
+def test_a_condition_is_logged_again_when_its_remedy_changes(caplog: pytest.LogCaptureFixture) -> None:
+    log = ConditionLog()
+    for remedy in ["wait"] * (LOG_AFTER_CHECKS + 1) + ["act"] * 2:
+        log.update([ConditionKind.NO_MAJORITY.create(0, "down", remedy)])
+    assert caplog.messages == ["no_majority: down; wait", "no_majority: down; act"]

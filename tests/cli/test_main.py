@@ -91,10 +91,9 @@ def test_a_node_reports_that_its_address_belongs_to_another_machine(bind: str, t
     own = "tcp://127.0.0.1:7411" if bind else "tcp://192.0.2.1:7411"
     node = ("serve", "--node-id", "1", "--data", str(tmp_path / "data"), "--cluster", f"1={own}")
     result = run_process(*node, *(["--bind", bind] if bind else []))
-    assert result.code == exit_codes.USAGE
-    assert (
-        result.err == "lessor serve: 192.0.2.1 is not an address of this machine; set the listen address with --bind\n"
-    )
+    assert result.code == exit_codes.FAILED, "the address may appear later, so a supervisor must restart the node"
+    remedy = "bring up its interface, or set the listen address with --bind"
+    assert result.err == f"lessor serve: 192.0.2.1 is not an address of this machine; {remedy}\n"
 
 
 @pytest.mark.parametrize("command", ["demo", "bench", "serve"])

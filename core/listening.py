@@ -1,0 +1,49 @@
+"""Decides whether a node that listens on the addresses of a host name can be reached there.
+
+A node never listens on more than it was told to, because nothing is authenticated without keys. Its ports are bound
+once, so it follows a change of address by exiting and being restarted.
+"""
+
+import ipaddress
+from collections.abc import Iterable, Sequence
+
+from .value import value
+
+
+@value
+class AddressProblem:
+    text: str
+    must_exit: bool
+
+
+def is_loopback(addresses: Iterable[str]) -> bool:
+    """Return whether none of these IP addresses can be reached from another machine."""
+    return all(ipaddress.ip_address(address).is_loopback for address in addresses)
+
+
+def describe_loopback(host: str, listening: Sequence[str], remote_peer: int) -> str:
+    """Explain why a node that listens only on loopback addresses cannot work with a peer on another machine."""
+    return (
+        f"{host} resolves to {', '.join(listening)} on this machine, a loopback address that node {remote_peer} cannot "
+        "reach; set --bind to this machine's address, or to 0.0.0.0 for all interfaces, or correct /etc/hosts"
+    )
+
+
+def check_addresses(
+    host: str, listening: Sequence[str], available: Sequence[str], *, is_ready: bool
+) -> AddressProblem | None:
+    """Compare the addresses that a node listens on with the local ones that `host` resolves to now.
+
+    The node exits only if a restart would help and would cost nothing: it has a new address to listen on, and it has
+    either lost all of its old ones or is out of service anyway.
+    """
+    new = [address for address in available if address not in listening and not is_loopback([address])]
+    is_reachable = any(address in available for address in listening)
+    old = ", ".join(listening)
+    if new:
+        text = f"{host} now resolves to {', '.join(new)}, but the node listens on {old}; restart it to listen there"
+        return AddressProblem(text, must_exit=not (is_reachable and is_ready))
+    if not is_reachable:  # the ports work again as soon as an address returns
+        text = f"the node listens on {old}, which is no longer an address of {host} on this machine; check the network"
+        return AddressProblem(text, must_exit=False)
+    return None

@@ -1,0 +1,24 @@
+"""When a node exits because the addresses of its host have changed."""
+
+import pytest
+
+from lessor.core.listening import check_addresses
+
+OLD, NEW = "10.0.0.1", "fd00::1"
+
+
+@pytest.mark.parametrize(
+    ("available", "is_ready", "must_exit"),
+    [
+        pytest.param([OLD], False, None, id="unchanged"),
+        pytest.param([OLD, "127.0.1.1"], False, None, id="a loopback address was added"),
+        pytest.param([NEW], True, True, id="moved"),
+        pytest.param([OLD, NEW], False, True, id="its peers may need the new address"),
+        pytest.param([OLD, NEW], True, False, id="a restart would interrupt a working node"),
+        pytest.param([], False, False, id="the interface is down"),
+        pytest.param(["127.0.1.1"], False, False, id="it could not start again"),
+    ],
+)
+def test_a_node_exits_only_if_that_helps(available: list[str], *, is_ready: bool, must_exit: bool | None) -> None:
+    problem = check_addresses("h1", [OLD], available, is_ready=is_ready)
+    assert (problem and problem.must_exit) is must_exit

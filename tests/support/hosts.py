@@ -1,0 +1,227 @@
+"""Separate machines on a private network, made of Linux namespaces. They vanish when the test process exits.
+
+Each has its own addresses and /etc/hosts. `SystemdHosts` also gives them their own files and processes, under systemd.
+"""
+
+import os
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any, Self
+
+from .project import ROOT
+from .waiting import until
+
+NAMES = ("h1", "h2", "h3", "h4")
+SYSTEMD = "/lib/systemd/systemd"
+SYSTEM_PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
+TIMEOUT_S = 300
+
+# The init process exits when its stdin closes. The kernel then kills all others, and removes the mounts and networks.
+SPACE = """
+unshare --mount --net --pid --fork --kill-child sh -ec '
+  read -r process _ </proc/self/stat
+  mount -t proc proc /proc
+  mount -t tmpfs -o mode=755 tmpfs /run
+  ip link add name switch type bridge
+  ip link set switch up
+  echo "$process"
+  cat
+'
+[ ! -d "$0-$$" ] || find "$0-$$" -depth -type d -exec rmdir {} ';'
+"""
+
+PLUG_IN = """
+ip netns add {host}
+ip link add name {host} type veth peer name eth0 netns {host}
+ip link set {host} master switch up
+ip -n {host} link set lo up
+ip -n {host} link set eth0 up
+ip -n {host} address add {address}/24 dev eth0
+"""
+
+# The image is a layer over this machine's files, and is discarded. Only the journal starts at boot.
+IMAGE = """
+mkdir -p /run/image/upper /run/image/work /run/image/root
+mount -t overlay -o lowerdir=/,upperdir=/run/image/upper,workdir=/run/image/work overlay /run/image/root
+cd /run/image/root
+rm -rf etc/systemd/system etc/systemd/system-generators usr/lib/systemd/system-generators usr/lib/systemd/system/*.wants
+mkdir -p etc/systemd/system/sysinit.target.wants srv/clone
+ln -s /usr/lib/systemd/system/systemd-journald.service etc/systemd/system/sysinit.target.wants/
+tar --create --directory {clone} --exclude './.*' --exclude ./build --exclude ./tests . |
+  tar --extract --directory srv/clone
+touch dev/null dev/urandom && mount --bind /dev/null dev/null && mount --bind /dev/urandom dev/urandom
+chroot . env --chdir /srv/clone PATH={path} sh -ec {script}
+cd /
+umount --recursive /run/image/root
+"""
+
+# The kernel's settings are read-only, and only harmless devices exist.
+BOOT = """
+read -r process _ </proc/self/stat
+cd /run/{host}/root
+mount -t proc proc proc
+mount --bind -o ro proc/sys proc/sys
+mount -t sysfs -o ro sysfs sys
+mount -t cgroup2 cgroup2 sys/fs/cgroup
+for folder in dev run tmp; do mount -t tmpfs tmpfs $folder; done
+for device in null zero full random urandom tty; do cp --archive /dev/$device dev/; done
+mkdir dev/pts dev/shm
+mount -t devpts -o newinstance devpts dev/pts
+ln -s pts/ptmx dev/ptmx
+echo "$process" >/run/{host}/pid
+pivot_root . mnt
+umount --lazy /mnt
+mount --make-rshared /
+exec env -i container=tests {path} \\
+  setpriv --bounding-set -sys_module,-sys_time,-sys_rawio,-sys_boot {systemd} --unit=multi-user.target
+"""
+
+# Stand-ins for the two commands, as the documentation uses them.
+SSH = """
+ssh() { host=$1; shift; nsenter --target "$(cat /run/$host/pid)" --mount --pid --net --uts --ipc sh -ec "$*"; }
+scp() {
+  for word; do
+    shift
+    case $word in h?:*) word=/run/${word%%:*}/root${word#*:} ;; esac
+    set -- "$@" "$word"
+  done
+  cp "$@"
+}
+"""
+
+_ENVIRONMENT = {"PATH": f"{Path(sys.executable).parent}:{os.environ.get('PATH', '')}:{SYSTEM_PATH}"}
+
+
+def missing() -> str:
+    """Return why this machine cannot make hosts, or "" if it can."""
+    if not all(shutil.which(program, path=_ENVIRONMENT["PATH"]) for program in ("ip", "nsenter", "unshare")):
+        return "iproute2 or util-linux is not installed"
+    probe = "unshare --mount --net --pid --fork ip link add name x0 type veth peer name x1".split()
+    allowed = subprocess.run(probe, env=_ENVIRONMENT, capture_output=True, check=False).returncode == 0
+    return "" if allowed else "network namespaces are not allowed; they need root"
+
+
+def missing_for_systemd() -> str:
+    """Return why this machine cannot run systemd in namespaces, or "" if it can."""
+    if not Path(SYSTEMD).exists() or not os.access(_find_cgroups() / "cgroup.procs", os.W_OK):
+        return "systemd is not installed, or there is no writable cgroup2 hierarchy"
+    probe = ["env", f"PATH={SYSTEM_PATH}", "python3", "-c", "import ensurepip, tomllib"]
+    if subprocess.run(probe, capture_output=True, check=False).returncode:
+        return "the system's Python is older than 3.11, or python3-venv is not installed"
+    return missing() or ("" if "overlay" in Path("/proc/filesystems").read_text() else "overlayfs is not available")
+
+
+def _find_cgroups() -> Path:
+    root = Path("/sys/fs/cgroup")
+    return root / "unified" if (root / "unified").exists() else root
+
+
+class Hosts:
+    """The hosts h1 to h4. As on Debian, each maps its own name to 127.0.1.1 until `set_names` says otherwise."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.addresses = {host: f"10.77.0.{number}" for number, host in enumerate(NAMES, start=1)}
+        self._processes: list[subprocess.Popen[str]] = []
+        command = ["sh", "-c", SPACE, str(_find_cgroups() / "lessor-hosts")]
+        pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        self._space = subprocess.Popen(command, cwd="/", env=_ENVIRONMENT, text=True, start_new_session=True, **pipes)
+        assert self._space.stdout
+        self._enter = ["nsenter", "--target", self._space.stdout.readline().strip(), "--mount", "--pid"]
+
+    def __enter__(self) -> Self:
+        for host, address in self.addresses.items():
+            self._run([*self._enter, "--net"], PLUG_IN.format(host=host, address=address))
+            self.set_names(host, **{host: "127.0.1.1"})
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._space.communicate(timeout=TIMEOUT_S)
+        for process in self._processes:
+            process.wait(TIMEOUT_S)
+        for log in sorted(self.directory.glob("*.log")):  # pytest shows this if the test failed
+            print(f"--- {log.name}\n{log.read_text()}")
+
+    def set_names(self, host: str, /, **changes: str) -> None:
+        """Write a host's /etc/hosts with `addresses` and these changes, each of which lists any number of addresses."""
+        names = {"localhost": "127.0.0.1"} | self.addresses | changes
+        lines = [f"{address} {name}\n" for name, addresses in names.items() for address in addresses.split()]
+        (self.directory / f"{host}.hosts").write_text("".join(lines))
+
+    def run(self, host: str, script: str) -> str:
+        """Run shell commands in `directory`, with `lessor` available. Return their output, or fail on an error."""
+        return self._run(self._enter_host(host), script)
+
+    def start(self, host: str, command: str) -> "subprocess.Popen[str]":
+        """Start a command in the background. It replaces the host's log."""
+        return self._start(host, self._enter_host(host), f"exec {command}")
+
+    def log(self, host: str) -> str:
+        return (self.directory / f"{host}.log").read_text()
+
+    def _enter_host(self, host: str) -> list[str]:
+        prepare = 'cd "$0" && mount --bind "$1.hosts" /etc/hosts && shift && exec "$@"'
+        enter = ["nsenter", f"--net=/run/netns/{host}", "unshare", "--mount"]
+        return [*self._enter, *enter, "sh", "-c", prepare, str(self.directory), host]
+
+    def _start(self, host: str, prefix: list[str], script: str) -> "subprocess.Popen[str]":
+        with (self.directory / f"{host}.log").open("w") as log:
+            streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": log, "stderr": log}
+            command = [*prefix, "sh", "-ec", script]
+            self._processes.append(subprocess.Popen(command, env=os.environ | _ENVIRONMENT, text=True, **streams))
+        return self._processes[-1]
+
+    def _run(self, prefix: list[str], script: str) -> str:
+        streams: dict[str, Any] = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
+        command, environment = [*prefix, "sh", "-ec", script], os.environ | _ENVIRONMENT
+        result = subprocess.run(command, env=environment, text=True, timeout=TIMEOUT_S, check=False, **streams)
+        assert result.returncode == 0, f"{script}\n{result.stdout}"
+        return str(result.stdout)
+
+
+class SystemdHosts(Hosts):
+    """Hosts that can boot. Commands on a host that has not booted can reach the others with `ssh` and `scp`."""
+
+    def __exit__(self, *_: object) -> None:
+        journals = "cd /run; for pid in h?/pid; do ssh ${pid%/*} journalctl --quiet || true; done"
+        try:
+            print(self._run(self._enter, SSH + journals))
+        finally:
+            super().__exit__()
+
+    def build_image(self, script: str) -> None:
+        """Prepare the files that all hosts start with. `script` runs in /srv/clone, with this machine's network."""
+        self._run(self._enter, IMAGE.format(clone=shlex.quote(str(ROOT)), path=SYSTEM_PATH, script=shlex.quote(script)))
+
+    def boot(self, host: str) -> None:
+        """Start a host, with the files that it had when it was last powered off."""
+        home, group = f"/run/{host}", f"{_find_cgroups()}/lessor-hosts-{self._space.pid}/{host}-{len(self._processes)}"
+        layers = f"lowerdir=/run/image/upper:/,upperdir={home}/upper,workdir={home}/work"
+        prepare = f"""
+        [ -d {home} ] || (mkdir {home} {home}/upper {home}/work {home}/root; mount -t overlay -o {layers} - {home}/root)
+        cp {shlex.quote(str(self.directory))}/{host}.hosts {home}/root/etc/hosts
+        echo {host} >{home}/root/etc/hostname
+        mkdir -p {group}
+        """
+        self._run(self._enter, prepare)
+        boot = BOOT.format(host=host, path=f"PATH={SYSTEM_PATH}", systemd=SYSTEMD)
+        unshare = f"nsenter --net=/run/netns/{host} unshare --mount --pid --uts --ipc --cgroup --fork --kill-child"
+        self._start(host, self._enter, f"echo $$ >{group}/cgroup.procs; exec {unshare} sh -ec {shlex.quote(boot)}")
+        state = f"{SSH}\nssh {host} 'test -d /run/systemd/system && systemctl is-active multi-user.target' || true"
+        until(lambda: self._run(self._enter, state) == "active\n", f"{host} has booted", interval=0.2)
+
+    def power_off(self, host: str) -> None:
+        """Kill all processes of a host at once."""
+        wait = "while kill -0 $pid 2>/dev/null; do sleep 0.1; done"
+        self._run(self._enter, f"pid=$(cat /run/{host}/pid); kill -KILL $pid; {wait}; rm /run/{host}/pid")
+
+    def run(self, host: str, script: str) -> str:
+        return super().run(host, SSH + script)
+
+    def ssh(self, host: str, script: str) -> str:
+        """Run shell commands as root in a booted host's clone of the repository."""
+        remote = f"export PATH={SYSTEM_PATH}; cd /srv/clone\n{script}"
+        return self._run(self._enter, f"{SSH}\nssh {host} {shlex.quote(remote)}")
