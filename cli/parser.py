@@ -4,10 +4,12 @@ import argparse
 import os
 import re
 import shutil
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final, NamedTuple, NoReturn
 
 from . import exit_codes
+from .config_paths import expand_path
 from .process import decode_argument
 from .suggestions import suggest_command, suggest_number_option, suggest_option
 
@@ -348,7 +350,19 @@ class Parser(argparse.ArgumentParser):
         if config is None:
             return None
         setting = config.get(self.command_name, option.name, shared=option.is_shared)
-        return Setting(setting.text, f"{setting.origin}: {option.name}") if setting else None
+        if setting is None:
+            return None
+        setting = Setting(setting.text, f"{setting.origin}: {option.name}")
+        return self._expand_path(setting) if option.action.metavar in ("DIR", "FILE") else setting
+
+    def _expand_path(self, setting: Setting) -> Setting:
+        try:
+            path, warning = expand_path(setting.text)
+        except ValueError as error:
+            self.error(f"{setting.origin}: {error}")
+        if warning:
+            self._print_message(f"{self.prog}: {setting.origin}: {warning}\n", sys.stderr)
+        return setting._replace(text=path)
 
     def error(self, message: str) -> NoReturn:
         """Print a usage error with a pointer to --help, and exit. Say where any flag that was not typed is set."""

@@ -134,3 +134,29 @@ def test_show_lists_each_configured_option_once(config: Path, run: Run) -> None:
     lines = run("config", "show", "--config", str(config)).out.splitlines()
     assert [line.split()[:3] for line in lines if "request-timeout" in line] == [["all", "request-timeout", "0.5"]]
     assert "did you mean `lessor config show serve`?" in run("config", "show", "serv").err
+
+
+@pytest.mark.parametrize("text", ["~/data", "$HOME/data", "${HOME}/data"])
+def test_paths_are_expanded_unless_the_literal_one_has_data(
+    tmp_path: Path, text: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    monkeypatch.chdir(tmp_path)
+    config = tmp_path / "lessor.toml"
+    config.write_text(f'key = "{text}.key"\n[serve]\nnode-id = 1\ncluster = "1=h1"\ndata = "{text}"\n')
+    Path(text).mkdir(parents=True)
+    assert parse(config, "serve").data == tmp_path / "home/data"
+    assert parse(config, "status").key == str(tmp_path / "home/data.key")
+    assert capsys.readouterr().err == ""
+    Path(text, "node.db").touch()
+    assert parse(config, "serve").data == Path(text)
+    assert f"line 5: data: using the existing {tmp_path / text} instead" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("text", "problem"), [("$NOT_SET/data", "NOT_SET is not set"), ("~no-user/x", "home directory")]
+)
+def test_a_path_that_cannot_be_expanded_is_rejected(tmp_path: Path, run: Run, text: str, problem: str) -> None:
+    (tmp_path / "lessor.toml").write_text(f'[serve]\ndata = "{text}"\n')
+    result = run("serve", "--config", str(tmp_path / "lessor.toml"))
+    assert (result.code, problem in result.err) == (exit_codes.USAGE, True)
