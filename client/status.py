@@ -8,7 +8,7 @@ import zmq
 
 from ..core.ballot import NO_BALLOT, Ballot, quorum
 from ..core.diagnostics.conditions import ConditionKind
-from ..core.diagnostics.diagnosis import diagnose_cluster
+from ..core.diagnostics.diagnosis import diagnose_cluster, newest_status
 from ..core.errors import Malformed
 from ..core.value import frozen
 from ..core.wire import versions
@@ -36,6 +36,8 @@ POLL_MS = 10
 
 UNREACHABLE_ERROR = "cannot be reached"
 """The error reported if the connection is refused, or the host is unreachable or does not exist."""
+
+CLOSED_ERROR = "connection closed by peer"
 
 
 @frozen
@@ -106,6 +108,12 @@ class ClusterStatus:
         return diagnose_cluster({node.endpoint: node.response for node in self.nodes})
 
 
+def describe_role(status: StatusResponse, cluster: ClusterStatus) -> str:
+    """Return a node's role in elections, or "non-voter" if it is not a member, which only its peers may know."""
+    newest = newest_status(other for other in cluster.responses if status.identity in (0, other.identity))
+    return status.role if not newest.members or newest.includes(status) else "non-voter"
+
+
 def query_status(endpoints: Sequence[str], timeout: float = 2.0, key: KeyFile = None) -> ClusterStatus:
     """Query all endpoints in parallel, waiting up to `timeout` seconds. `key` is the same as for `connect`."""
     return _query(list(endpoints), StatusRequest(1), timeout, key)
@@ -168,7 +176,7 @@ class _Query:
         if self.status is None and self._closed and self.dealer.all_tried:
             self.status = NodeStatus(self.endpoint, None, UNREACHABLE_ERROR)
         elif self.status is None and self._disconnected and not handshakes.is_diagnosing:
-            self.status = NodeStatus(self.endpoint, None, "connection closed by peer")
+            self.status = NodeStatus(self.endpoint, None, CLOSED_ERROR)
 
 
 def _query(endpoints: list[str], request: _Request, timeout: float, key: KeyFile = None) -> ClusterStatus:

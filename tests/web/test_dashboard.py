@@ -578,6 +578,29 @@ def test_a_cluster_with_a_node_down_is_not_called_healthy(page: Page, visit: Vis
 
 
 @pytest.mark.deep
+def test_the_cluster_page_shows_role_lag_uptime_and_free_disk(page: Page, visit: Visit) -> None:
+    with stub_api(page, "doctor", {"error": "skipped"}, 504):
+        visit("cluster")
+        page.wait_for("#nodes", "Node 1", "leader", "0 slots", "iB")
+        assert re.fullmatch(r"\d.* (ms|s|min)", page.text("#nodes [data-title=Uptime]"))
+
+
+@pytest.mark.deep
+def test_conditions_do_not_move_the_page_and_charts_have_axes(page: Page, visit: Visit) -> None:
+    visit()
+    page.wait_for("#waits .chart-legend", "longest", "mean")
+    assert len(page.texts("#grants .x-axis time")) == 2
+    assert page.texts("#grants .y-axis span")[-1] == "0"
+    top = page.box("#totals")["y"]
+    condition = {"level": "fault", "cause": "it is empty", "remedy": "run `lessor init` once"}
+    with stub_api(page, "nodes", {"healthy": True, "leader": 1, "nodes": [], "conditions": [condition]}):
+        visit()
+        assert "`" not in page.wait_for("#conditions", "run lessor init once")
+        assert page.texts("#conditions code") == ["lessor init"]
+        assert page.box("#totals")["y"] == top
+
+
+@pytest.mark.deep
 def test_a_cluster_without_a_leader_is_announced(page: Page, visit: Visit) -> None:
     nodes = {"healthy": False, "leader": None, "nodes": [{"error": None}], "conditions": []}
     with stub_api(page, "nodes", nodes), stub_api(page, "timeline", {"error": "no response"}, 504):

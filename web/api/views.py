@@ -9,7 +9,7 @@ from ...client.operations import to_namespace, to_session
 from ...client.overview import Overview
 from ...client.sansio.watch import Missed
 from ...client.serialization import data_fields, summarize_event
-from ...client.status import ClusterStatus, NodeStatus
+from ...client.status import ClusterStatus, NodeStatus, describe_role
 from ...client.views import Description, Lapse, LeaseView
 from ...core.diagnostics.diagnosis import newest_status
 from ...core.wire.events import Event
@@ -192,12 +192,17 @@ def serialize_node(node: NodeStatus, cluster: ClusterStatus) -> dict[str, Any]:
     """Serialize a node's status. An unreachable node has only an endpoint, an error and, if known, its member ID."""
     status = node.response
     members = newest_status(cluster.responses).members if cluster.responses else ()
+    counters = {counter.name: counter.value for counter in status.counters} if status else {}
     return {
         "endpoint": node.endpoint,
         "error": node.error or None,
         "node": status and status.node,
         "member": next((member.node for member in members if member.endpoint == node.endpoint), None),
         "leads": status is not None and status.node == cluster.leader,
+        "role": status and describe_role(status, cluster),
+        "lag": status and max(other.applied_upto for other in cluster.responses) - status.applied_upto,
+        "uptime": counters["uptime_us"] / 1e6 if "uptime_us" in counters else None,
+        "disk_free_bytes": counters.get("disk_free_bytes"),
         "version": status and status.version,
         "revision": status and status.revision,
         "held": status and status.held,

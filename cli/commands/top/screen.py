@@ -1,10 +1,10 @@
 """Renders the `lessor top` screen: nodes, oldest holders, longest queues and recent losses."""
 
 import datetime as dt
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from ....client.status import NodeStatus
+from ....client.status import ClusterStatus, describe_role
 from ....core.wire.commands import DEFAULT_NAMESPACE
 from ....core.wire.events import Event
 from ....core.wire.reasons import format_reason
@@ -37,9 +37,7 @@ def render_screen(result: PollResult, width: int, height: int | None = None) -> 
     limit = _row_limit(result, width, height)
     holders, queues = _render_holders(result, limit), _render_queues(result, limit)
     middle = [Columns([holders, queues], padding=(0, 4))] if width >= WIDE_LAYOUT_COLUMNS else [holders, "", queues]
-    return Group(
-        _render_summary(result), _render_nodes(result.cluster.nodes), "", *middle, "", _render_losses(result, limit)
-    )
+    return Group(_render_summary(result), _render_nodes(result.cluster), "", *middle, "", _render_losses(result, limit))
 
 
 def _row_limit(result: PollResult, width: int, height: int | None) -> int | None:
@@ -65,14 +63,15 @@ def _render_summary(result: PollResult) -> "Table":
     return _build_table("", [parts])
 
 
-def _render_nodes(nodes: Iterable[NodeStatus]) -> "Table":
+def _render_nodes(cluster: ClusterStatus) -> "Table":
     rows: list[Row] = []
-    for node in nodes:
+    for node in cluster.nodes:
         status = node.response
         if status is None:
             rows.append(["?", node.endpoint, (node.error, "red")])
             continue
-        role = (printable(status.role), "green" if status.role == "leader" else "")
+        role_name = describe_role(status, cluster)
+        role = (printable(role_name), "green" if role_name == "leader" else "")
         counts = (status.sessions, status.applied_upto)
         rows.append([str(status.node), node.endpoint, role, *map(str, counts), printable(status.version)])
     return _build_table("NODE ENDPOINT ROLE SESSIONS> APPLIED> VERSION", rows)

@@ -15,12 +15,12 @@ const sum = (values) => values.reduce((total, value) => total + value, 0);
 const max = (values) => Math.max(0, ...values);
 const mean = (values) => (values.length ? sum(values) / values.length : 0);
 
-/** `series` maps API fields to labels. The first is the largest; the others are drawn over it. */
+/** `series` maps API fields to their labels in the legend. The first is the largest; the others are drawn over it. */
 const CHARTS = [
   {
     id: "grants",
     title: "Grants per second",
-    series: { grants_per_second: "" },
+    series: { grants_per_second: "grants" },
     total: mean,
     caption: (peak) => `on average, peak ${formatNumber(peak)}`,
     format: formatNumber,
@@ -36,7 +36,7 @@ const CHARTS = [
   {
     id: "lost",
     title: "Losses",
-    series: { losses: "" },
+    series: { losses: "losses" },
     total: sum,
     caption: () => "expired or broken",
     format: formatNumber,
@@ -72,7 +72,7 @@ function renderChart({ title, series, total, caption, format }, data) {
   };
   const renderBucket = (timeMs, index) => {
     const known = keys.filter((key) => data[key][index] !== null);
-    const text = known.map((key) => `${series[key]} ${format(data[key][index])}`.trim()).join(", ") || "no data";
+    const text = known.map((key) => `${series[key]} ${format(data[key][index])}`).join(", ") || "no data";
     return svg`
       <g>
         <title>${formatTime(timeMs)}: ${text}</title>
@@ -83,9 +83,14 @@ function renderChart({ title, series, total, caption, format }, data) {
   };
   return html`
     <p class="figure"><b>${values.length ? format(total(values)) : "–"}</b> ${caption(peak)}</p>
-    <svg class="chart" viewBox="0 0 ${data.time_ms.length} ${HEIGHT}" preserveAspectRatio="none" role="img"
-      aria-label="${title} over time, peaking at ${format(peak)}">
-      ${data.time_ms.map(renderBucket)}
-    </svg>
+    <div class="plot">
+      <div class="y-axis"><span>${peak ? format(peak) : nothing}</span><span>0</span></div>
+      <svg class="chart" viewBox="0 0 ${data.time_ms.length} ${HEIGHT}" preserveAspectRatio="none" role="img"
+        aria-label="${title} over time, peaking at ${format(peak)}">
+        ${data.time_ms.map(renderBucket)}
+      </svg>
+      <div class="x-axis"><time>${formatTime(data.start_ms)}</time><time>${formatTime(data.end_ms)}</time></div>
+    </div>
+    <p class="chart-legend">${keys.map((key) => html`<span><i class=${key}></i>${series[key]}</span>`)}</p>
   `;
 }

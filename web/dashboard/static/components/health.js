@@ -3,7 +3,7 @@ import { formatCount, formatTime } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { html, nothing } from "../lib/view.js";
 import { table } from "./table.js";
-import { levelBadge } from "./values.js";
+import { levelBadge, message } from "./values.js";
 
 export function pollCluster() {
   return poll("nodes", { needsLeader: false });
@@ -44,7 +44,7 @@ export function connectionAlert({ data, error, updatedAt }) {
 /** Render conditions or the findings of `doctor`, given as { level, text, remedy }. */
 export function findingsTable(findings) {
   const renderFinding = ({ text, remedy }) =>
-    html`${text}${remedy ? html`<small><b>Remedy:</b> ${remedy}</small>` : nothing}`;
+    html`${message(text)}${remedy ? html`<small><b>Remedy:</b> ${message(remedy)}</small>` : nothing}`;
   const columns = [
     { title: "Level", type: "shrink", cell: ({ level }) => levelBadge(level) },
     { title: "Finding", cell: renderFinding },

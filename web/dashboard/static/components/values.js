@@ -20,6 +20,11 @@ export function join(parts, separator) {
   return parts.map((part, index) => html`${index ? separator : ""}${part}`);
 }
 
+/** Render a message from the nodes, in which commands are quoted with backticks. */
+export function message(text) {
+  return text.split(/`([^`]+)`/).map((part, index) => (index % 2 ? html`<code>${part}</code>` : part));
+}
+
 /** Render a holder, linked to its session if it has one. */
 export function holderLink({ holder, session }) {
   return session

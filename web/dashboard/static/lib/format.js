@@ -30,6 +30,13 @@ export function formatDuration(duration) {
   return join(`${Math.floor(hours / 24)} d`, hours % 24, "h");
 }
 
+/** Format a number of bytes: 512 MiB, 77.5 GiB. */
+export function formatSize(bytes) {
+  const units = ["bytes", "KiB", "MiB", "GiB", "TiB"];
+  const power = Math.min(units.length - 1, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
+  return `${NUMBER.format(Number((bytes / 1024 ** power).toFixed(1)))} ${units[power]}`;
+}
+
 /** Format the local time of day as 14:05:09. */
 export function formatClock(timeMs) {
   return new Date(timeMs).toTimeString().slice(0, 8);

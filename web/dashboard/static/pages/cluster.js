@@ -3,27 +3,30 @@ import { findingsTable, pollCluster } from "../components/health.js";
 import { card, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
 import { levelBadge } from "../components/values.js";
-import { formatCount, formatNumber } from "../lib/format.js";
+import { formatCount, formatDuration, formatNumber, formatSize } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { html, nothing } from "../lib/view.js";
 
 const DOCTOR_INTERVAL_MS = 10_000;
 
-const countColumn = (title, key) => ({
+const numberColumn = (title, key, format = formatNumber) => ({
   title,
   type: "number",
-  cell: (node) => (node[key] === null ? nothing : formatNumber(node[key])),
+  cell: (node) => (typeof node[key] === "number" ? format(node[key]) : nothing),
 });
 
 const COLUMNS = [
   { title: "Node", cell: ({ node, member }) => ((node ?? member) ? `Node ${node ?? member}` : "Unknown") },
-  { title: "State", cell: renderState },
+  { title: "Role", cell: renderRole },
   { title: "Endpoint", cell: (node) => html`<code>${node.endpoint}</code>` },
   { title: "Version", cell: (node) => node.version ?? nothing },
-  countColumn("Sessions", "sessions"),
-  countColumn("Held", "held"),
-  countColumn("Waiting", "waiting"),
-  countColumn("Revision", "revision"),
+  numberColumn("Lag", "lag", (lag) => formatCount(lag, "slot")),
+  numberColumn("Uptime", "uptime", formatDuration),
+  numberColumn("Free disk", "disk_free_bytes", formatSize),
+  numberColumn("Sessions", "sessions"),
+  numberColumn("Held", "held"),
+  numberColumn("Waiting", "waiting"),
+  numberColumn("Revision", "revision"),
 ];
 
 export function clusterPage() {
@@ -49,7 +52,8 @@ export function clusterPage() {
   return { title: "Cluster", content };
 }
 
-function renderState({ error, leads }) {
+function renderRole({ error, role }) {
   if (error) return html`${levelBadge("fault", "down")} ${error}`;
-  return leads ? levelBadge("good", "leader") : "follower";
+  if (role === "follower") return role;
+  return levelBadge(role === "leader" ? "good" : "warning", role);
 }

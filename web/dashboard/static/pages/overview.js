@@ -6,7 +6,7 @@ import { claimKey, HELD_FOR, HOLDER, MODE, NAME } from "../components/lease-colu
 import { card, emptyState, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
 import { lockLink } from "../components/values.js";
-import { formatDuration, formatNumber, formatOutcome, formatTime } from "../lib/format.js";
+import { formatCount, formatDuration, formatNumber, formatOutcome, formatTime } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { lockKey } from "../lib/urls.js";
 import { html, nothing, repeat } from "../lib/view.js";
@@ -49,7 +49,14 @@ export function overviewPage() {
 function conditionsCard(conditions) {
   if (!conditions.length) return nothing;
   const findings = conditions.map(({ level, cause, remedy }) => ({ level, text: cause, remedy }));
-  return card("conditions", "Needs attention", findingsTable(findings), html`<a href="cluster">Cluster</a>`);
+  // The card floats above the page, so that nothing moves under the pointer when it comes or goes.
+  return html`
+    <details id="conditions" class="card" open>
+      <summary><b>Needs attention</b> ${formatCount(conditions.length, "condition")}</summary>
+      ${findingsTable(findings)}
+      <a href="cluster">See the nodes</a>
+    </details>
+  `;
 }
 
 function totals({ held, waiting }) {
