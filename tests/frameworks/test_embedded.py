@@ -18,7 +18,7 @@ import lessor
 from ..support.children import default_signal_handling
 from ..support.http_client import get
 from ..support.project import ROOT
-from ..support.sockets import HOST, free_endpoints
+from ..support.sockets import HOST, free_endpoints, free_ports
 from ..support.waiting import until
 from .recipe import BLOCK, SOON_S
 
@@ -46,12 +46,15 @@ class Gunicorn:
     def __init__(self, folder: Path, listener: socket.socket) -> None:
         self.folder, self.listener, self.data = folder, listener, folder / "data"
         self.process: Any = None
+        self.bind, self.port = f"fd://{listener.fileno()}", listener.getsockname()[1]
 
     def start(self, *options: str, node: str = "None") -> None:
         (self.folder / "application.py").write_text(APPLICATION.format(node=node))
+        # USR2 runs the script again, which does not work with `python -m gunicorn`.
+        (self.folder / "run.py").write_text("from gunicorn.app.wsgiapp import run\nrun()\n")
         endpoint = free_endpoints(1)[1]
         variables = {"DATA_DIR": str(self.data), "NODE_ID": "1", "CLUSTER": f"1={endpoint}"}
-        command = [sys.executable, "-m", "gunicorn", f"--bind=fd://{self.listener.fileno()}", "--workers=2"]
+        command = [sys.executable, "run.py", f"--bind={self.bind}", "--workers=2"]
         with (self.folder / "log").open("w") as log, default_signal_handling():
             self.process = subprocess.Popen(
                 [*command, "--timeout=0", *options, "application:wsgi"],
@@ -64,8 +67,13 @@ class Gunicorn:
                 start_new_session=True,
             )
 
+    def write_documented_hooks(self) -> None:
+        blocks = BLOCK.findall((ROOT / "docs/embedding.md").read_text(encoding="utf-8"))
+        [config] = [text for _, text in blocks if text.startswith("# gunicorn.conf.py")]
+        (self.folder / "gunicorn.conf.py").write_text(config)
+
     def request(self) -> Any:
-        return json.loads(get(f"http://{HOST}:{self.listener.getsockname()[1]}/")[1])
+        return json.loads(get(f"http://{HOST}:{self.port}/")[1])
 
     @property
     def log(self) -> str:
@@ -98,9 +106,7 @@ def gunicorn(tmp_path: Path) -> Iterator[Gunicorn]:
 
 @pytest.mark.parametrize("option", ["--preload", "--worker-class=gevent"])
 def test_the_documented_hooks_run_the_node_in_the_master(gunicorn: Gunicorn, option: str) -> None:
-    blocks = BLOCK.findall((ROOT / "docs/embedding.md").read_text(encoding="utf-8"))
-    [config] = [text for _, text in blocks if text.startswith("# gunicorn.conf.py")]
-    (gunicorn.folder / "gunicorn.conf.py").write_text(config)
+    gunicorn.write_documented_hooks()
     gunicorn.start(option, "--graceful-timeout=2")
     gunicorn.check_that_the_node_outlives_workers()
 
@@ -115,3 +121,18 @@ def test_only_one_worker_can_open_the_directory(gunicorn: Gunicorn) -> None:
     assert gunicorn.process.wait(SOON_S) != 0
     assert "DirectoryInUse" in gunicorn.log
     assert "start the node only once, in the master process" in gunicorn.log
+
+
+def test_a_new_master_takes_over_the_node_after_usr2(gunicorn: Gunicorn) -> None:
+    gunicorn.write_documented_hooks()
+    (gunicorn.port,) = free_ports(1)
+    gunicorn.bind = f"{HOST}:{gunicorn.port}"  # gunicorn cannot pass a listener from fd:// on to a new master
+    gunicorn.start("--graceful-timeout=2")
+    until(lambda: gunicorn.log.count("Booting worker") == 2, "both workers to start")
+    first = gunicorn.request()
+    gunicorn.process.send_signal(signal.SIGUSR2)
+    until(lambda: gunicorn.log.count("Booting worker") == 4, "the new master to start its workers")
+    gunicorn.process.terminate()
+    assert gunicorn.process.wait(SOON_S) == 0
+    assert gunicorn.request()["token"] > first["token"]
+    assert int((gunicorn.data / "lock").read_text()) != gunicorn.process.pid
