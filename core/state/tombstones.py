@@ -38,6 +38,8 @@ class Tombstones:
         self._non_blocking: list[int] = []  # sorted numbers of the non-blocking tombstones
         self._by_key: dict[Key, dict[int, None]] = {}
         self._by_claim: dict[int, int] = {}
+        self.lease_count = 0
+        """The number of tombstones that stand for a lease. Those that pause a restored cluster do not."""
 
     def __len__(self) -> int:
         return len(self._records)
@@ -108,6 +110,7 @@ class Tombstones:
     def insert(self, record: TombstoneRecord) -> None:
         """Add a record. Its number must be higher than all previous ones."""
         self._records[record.number] = record
+        self.lease_count += bool(record.token)
         if record.closed_until_ms:
             self.blocking_by_namespace[record.namespace] = self.count_blocking_in(record.namespace) + 1
         else:
@@ -192,6 +195,7 @@ class Tombstones:
     def _drop(self, record: TombstoneRecord) -> None:
         """Delete a tombstone, which must be non-blocking."""
         del self._records[record.number]
+        self.lease_count -= bool(record.token)
         del self._non_blocking[bisect.bisect_left(self._non_blocking, record.number)]
         self._context.size.remove(record)
         self.changed[record.number] = None

@@ -72,5 +72,8 @@ JOB_MARKER_RIGHTS: Final = 5
 STRICT_BYTE_QUOTAS: Final = 5
 """A byte quota also bounds a key's cached replies, all its tombstones, and the description set by an attach."""
 
+LISTENING_ADDRESSES: Final = 5
+"""Clients can decode the addresses that a node listens on in its status."""
+
 LATEST: Final = 5
 """The newest version that this release supports."""
