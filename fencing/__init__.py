@@ -9,10 +9,11 @@ lessor.fencing.gate.StaleToken: token 6 for 'nightly-report' is stale: the newes
 """
 
 from .confirm import LeaseValidator, PoisonedFence, TokenNotHeld
+from .connections import NoTransaction
 from .file import FileGate, FileGuard, guarded_write
 from .gate import Gate, GuardBusy, StaleToken, TokenGate, resource_of
 from .http import TOKEN_HEADER, AsyncFencingMiddleware, FencingMiddleware, Presented, parse_token, token_headers
-from .sql import NoTransaction, SqlGate, SqlGuard
+from .sql import SqlGate, SqlGuard, StaleSnapshot
 
 __all__ = [
     "TOKEN_HEADER",
@@ -28,6 +29,7 @@ __all__ = [
     "Presented",
     "SqlGate",
     "SqlGuard",
+    "StaleSnapshot",
     "StaleToken",
     "TokenGate",
     "TokenNotHeld",

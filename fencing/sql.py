@@ -1,16 +1,21 @@
-"""Fencing for SQLite and PostgreSQL: the token is checked in the same transaction as the writes it protects."""
+"""Fencing for SQL databases: the token is checked in the same transaction as the writes it protects."""
 
 import re
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import closing, contextmanager, suppress
-from typing import Any, Final, Literal, Protocol
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
+from typing import Any, Final, Literal
 
-from ..core.errors import BadRequest, LessorError
+from ..core import limits
+from ..core.errors import BadRequest
+from . import connections
 from .confirm import LeaseValidator, Name, PoisonedFence, check_validator, confirm, to_row_name
-from .gate import reject_if_stale, validate
+from .connections import DbApiConnection, NoTransaction, check_connection, commit_or_roll_back
+from .dialects import DELETE, FLOOR, PRUNE_BATCH, PRUNE_CUTOFF, READ, STATEMENTS, Dialect
+from .gate import GuardBusy, reject_if_stale, validate
 
 Paramstyle = Literal["qmark", "format", "pyformat", "numeric", "named"]
-Dialect = Literal["sqlite", "postgresql"]
+
+TABLE: Final = "lessor_fencing"
 
 _PLACEHOLDERS: Final[dict[str, str]] = {
     "qmark": "?",
@@ -21,37 +26,19 @@ _PLACEHOLDERS: Final[dict[str, str]] = {
 }
 _TABLE_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)?")
 
-_STORE: Final = (
-    "INSERT INTO {table} AS seen (name, token) VALUES ({name}, {token}) "
-    "ON CONFLICT (name) DO UPDATE SET token = excluded.token"
-)
-# PostgreSQL locks the conflicting row even if the WHERE clause is false. In the common case of an unchanged token, this
-# blocks other tokens until the transaction ends, without writing a new row version.
-_ADMIT: Final = _STORE + " WHERE seen.token < excluded.token"
-# Read the row back instead of relying on `rowcount`, which PEP 249 allows to be -1. PostgreSQL assigns a transaction ID
-# on the first write, so if there is none after the INSERT, the connection is in autocommit mode.
-_SELECT: Final[dict[Dialect, str]] = {
-    "sqlite": "SELECT token, 1 FROM {table} WHERE name = {name}",
-    "postgresql": "SELECT token, txid_current_if_assigned() IS NOT NULL FROM {table} WHERE name = {name}",
-}
-_SCHEMA: Final = "CREATE TABLE IF NOT EXISTS {table} (name TEXT NOT NULL PRIMARY KEY, token BIGINT NOT NULL)"
-_FAIL_TRANSACTION: Final = "DO 'BEGIN RAISE EXCEPTION ''lessor could not confirm the fencing token''; END'"
 
+class StaleSnapshot(GuardBusy):
+    """The transaction's snapshot may lack a previous holder's writes. Roll it back, and retry it from the start."""
 
-class NoTransaction(LessorError):
-    """The connection is in autocommit mode, so checking the token would not protect any writes."""
+    def __init__(self, name: str) -> None:
+        super().__init__(name)  # pass the argument through so that the error can be pickled
+        self.name = name
 
-
-class DbApiConnection(Protocol):
-    """The methods of a DB-API 2.0 connection (PEP 249) that the guard uses."""
-
-    def cursor(self) -> Any: ...
-
-    def commit(self) -> Any: ...
-
-    def rollback(self) -> Any: ...
-
-    def close(self) -> Any: ...
+    def __str__(self) -> str:
+        return (
+            f"this transaction may not see what the previous holder of {self.name!r} committed; roll it back and retry "
+            "it, preferably taking the lock before its first query"
+        )
 
 
 class SqlGuard:
@@ -61,11 +48,11 @@ class SqlGuard:
         self,
         dialect: Dialect,
         paramstyle: Paramstyle,
-        table: str = "lessor_fencing",
+        table: str = TABLE,
         *,
         confirm_with: LeaseValidator | None = None,
     ) -> None:
-        """Prefer `SqlGuard.sqlite()` or `SqlGuard.postgresql()` to calling this directly.
+        """Prefer `SqlGuard.sqlite()`, `postgresql()` or `mariadb()` to calling this directly.
 
         Args:
             dialect: the SQL dialect of the database.
@@ -74,8 +61,8 @@ class SqlGuard:
             confirm_with: a blocking client. The guard then accepts a token only if the service confirms that it is held
                 and is an exclusive lock on the name, in this client's namespace.
         """
-        if dialect not in _SELECT:
-            raise BadRequest(f"dialect must be one of {', '.join(_SELECT)}, got {dialect!r}")
+        if dialect not in STATEMENTS:
+            raise BadRequest(f"dialect must be one of {', '.join(STATEMENTS)}, got {dialect!r}")
         if paramstyle not in _PLACEHOLDERS:
             raise BadRequest(f"paramstyle must be one of {', '.join(_PLACEHOLDERS)}, got {paramstyle!r}")
         if not _TABLE_NAME.fullmatch(table):
@@ -85,21 +72,19 @@ class SqlGuard:
         self._client = confirm_with
         self._dialect: Dialect = dialect
         self._uses_named_parameters = paramstyle in ("pyformat", "named")
-        placeholders = {
+        self._fields = {"table": table} | {
             key: _PLACEHOLDERS[paramstyle].format(name=key, position=position)
             for position, key in enumerate(("name", "token"), start=1)
         }
-        self.schema = _SCHEMA.format(table=table)
+        self._statements = STATEMENTS[dialect]
+        self.schema = self._statements.schema.format(table=table)
         """The CREATE TABLE statement, for use in a migration."""
-        self._store_sql = _STORE.format(table=table, **placeholders)
-        self._admit_sql = _ADMIT.format(table=table, **placeholders)
-        self._select_sql = _SELECT[dialect].format(table=table, **placeholders)
 
     @classmethod
     def sqlite(
         cls,
         paramstyle: Paramstyle = "qmark",
-        table: str = "lessor_fencing",
+        table: str = TABLE,
         *,
         confirm_with: LeaseValidator | None = None,
     ) -> "SqlGuard":
@@ -110,41 +95,50 @@ class SqlGuard:
     def postgresql(
         cls,
         paramstyle: Paramstyle = "pyformat",
-        table: str = "lessor_fencing",
+        table: str = TABLE,
         *,
         confirm_with: LeaseValidator | None = None,
     ) -> "SqlGuard":
         """Return a guard for PostgreSQL 10 or newer. The defaults suit psycopg."""
         return cls("postgresql", paramstyle, table, confirm_with=confirm_with)
 
+    @classmethod
+    def mariadb(
+        cls, paramstyle: Paramstyle = "format", table: str = TABLE, *, confirm_with: LeaseValidator | None = None
+    ) -> "SqlGuard":
+        """Return a guard for MariaDB. The defaults suit mysqlclient and PyMySQL."""
+        return cls("mariadb", paramstyle, table, confirm_with=confirm_with)
+
     def create_table(self, connection: DbApiConnection) -> None:
-        """Create the table if it does not exist, and commit."""
-        _execute(connection, self.schema).close()
-        connection.commit()
+        """Create the table if it does not exist, and commit. Several processes may do this at the same time."""
+        check_connection(connection, self._dialect)
+        with commit_or_roll_back(connection):
+            for statement in self._statements.create:
+                self._execute(connection, statement)
 
     def admit(self, connection: DbApiConnection, name: Name, token: int) -> None:
-        """Check and record the token in the connection's current transaction.
+        """Check and record the token in the connection's current transaction. Call this before the first read.
 
-        This protects every write in the transaction, whether it comes before or after the call, because no other token
-        can be accepted until the transaction ends. On SQLite, this issues BEGIN IMMEDIATE if no transaction is open.
+        No other token can be accepted until the transaction ends, which protects all of its writes. Reads are protected
+        only if they come after the call: until then, a former holder can still commit. On SQLite, this issues BEGIN
+        IMMEDIATE if no transaction is open.
 
-        With `confirm_with`, this also queries the service, so call it just before the commit. Any error then discards
-        the writes made so far, even if the caller goes on to commit.
+        With `confirm_with`, this also queries the service, so call it again just before the commit. Any error then
+        discards the writes made so far, even if the caller goes on to commit.
 
         Raises:
             StaleToken: a newer token has been seen. The caller must roll back. With `confirm_with`, the error is
                 `TokenNotHeld` or `PoisonedFence`.
+            StaleSnapshot: on MariaDB, another token was recorded after the transaction's first read.
             GuardBusy: the service did not confirm the token within the client's `request_timeout`.
             NoTransaction: the connection is in autocommit mode.
-            BadRequest: the name or the token is invalid, or the connection is to another kind of database.
+            BadRequest: the name or the token is invalid, or the guard cannot use this kind of connection.
         """
-        _check_driver(connection, self._dialect)
-        if self._client is not None:
+        check_connection(connection, self._dialect)
+        if self._client is None:
+            self._admit_compared(connection, to_row_name(name), token)
+        else:
             self._admit_confirmed(self._client, connection, name, token, allow_older=False)
-            return
-        row_name = to_row_name(name)
-        validate(row_name, token)
-        self._lock_row(connection, row_name, token)
 
     @contextmanager
     def transaction(self, connection: DbApiConnection, name: Name, token: int) -> Iterator[Any]:
@@ -156,10 +150,12 @@ class SqlGuard:
         Raises:
             StaleToken, GuardBusy, NoTransaction, BadRequest: see `admit`. The transaction is rolled back.
         """
-        with _implicit_transactions(connection, self._dialect), _commit_or_roll_back(connection):
-            self.admit(connection, name, token)
-            with closing(connection.cursor()) as cursor:
-                yield cursor
+        check_connection(connection, self._dialect)
+        with connections.implicit_transactions(connection, self._dialect), commit_or_roll_back(connection):
+            with connections.including_orm_changes(connection):
+                self.admit(connection, name, token)
+                with closing(connection.cursor()) as cursor:
+                    yield cursor
             # The lease may have ended. Or the block has committed, and its later writes are in a new transaction.
             self.admit(connection, name, token)
 
@@ -176,9 +172,52 @@ class SqlGuard:
             raise BadRequest(
                 "repair must confirm the token with the service; create the guard with confirm_with=client"
             )
-        _check_driver(connection, self._dialect)
-        with _commit_or_roll_back(connection):
+        check_connection(connection, self._dialect)
+        with commit_or_roll_back(connection):
             self._admit_confirmed(self._client, connection, name, token, allow_older=True)
+
+    def prune(self, connection: DbApiConnection, keep: int = limits.FENCE_ROWS_KEPT) -> int:
+        """Delete all but about `keep` of the most recent fence rows, and return how many were deleted.
+
+        This is safe at any time, because names without a row reject every token older than the newest one deleted. That
+        can include a long-standing holder's token, unless the guard has `confirm_with`. It commits in batches.
+
+        Raises:
+            NoTransaction: the connection is in autocommit mode.
+            BadRequest: `keep` is invalid, or the guard cannot use this kind of connection.
+        """
+        if type(keep) is not int or not 0 <= keep < 2**63:
+            raise BadRequest(f"keep must be a number of rows, got {keep!r}")
+        check_connection(connection, self._dialect)
+        with commit_or_roll_back(connection):
+            cutoff = connections.query(connection, PRUNE_CUTOFF.format(keep=keep, **self._fields))
+        total = 0
+        while cutoff and (count := self._prune_batch(connection, int(cutoff[0][0]))):
+            total += count
+        return total
+
+    def _prune_batch(self, connection: DbApiConnection, cutoff: int) -> int:
+        with commit_or_roll_back(connection):
+            select = PRUNE_BATCH.format(cutoff=cutoff, size=limits.FENCE_PRUNE_BATCH, **self._fields)
+            rows = connections.query(connection, select)
+        if rows:
+            # The rows and the floor change together, so that any snapshot that lacks a row's last token is outdated.
+            with commit_or_roll_back(connection):
+                self._lock_row(connection, rows[0][0])  # fails in autocommit mode, before anything is deleted
+                for name, token in rows:
+                    self._execute(connection, DELETE, name=name, token=token)
+                floor = max(self._lock_row(connection, FLOOR), rows[-1][1])
+                self._execute(connection, self._statements.store, name=FLOOR, token=floor)
+        return len(rows)
+
+    def _admit_compared(self, connection: DbApiConnection, name: str, token: int) -> int:
+        """Record the token unless it is stale. Return the newest token before this call."""
+        validate(name, token)
+        recorded, newest = self._lock_fence(connection, name)
+        reject_if_stale(name, token, newest)
+        if token != recorded:
+            self._execute(connection, self._statements.store, name=name, token=token)
+        return newest
 
     def _admit_confirmed(
         self, client: LeaseValidator, connection: DbApiConnection, name: Name, token: int, *, allow_older: bool
@@ -187,32 +226,53 @@ class SqlGuard:
             row_name = to_row_name(name)
             validate(row_name, token)
             # Lock first and confirm second: a successor can then only reach the row after this transaction has ended.
-            newest = self._lock_row(connection, row_name)
-            confirm(client, name, token, newest)
-            if token < newest and not allow_older:
-                raise PoisonedFence(row_name, token, newest)  # noqa: TRY301
+            recorded, _ = self._lock_fence(connection, row_name)  # a token that is held may be below the floor
+            confirm(client, name, token, recorded)
+            if token < recorded and not allow_older:
+                raise PoisonedFence(row_name, token, recorded)  # noqa: TRY301
             # Write even an unchanged token. Under REPEATABLE READ, the new row version makes PostgreSQL reject a
             # waiting successor, whose snapshot would not include this transaction.
-            _execute(connection, self._store_sql, self._parameters(name=row_name, token=token)).close()
+            self._execute(connection, self._statements.store, name=row_name, token=token)
         except BaseException:
-            _abort(connection, self._dialect)
+            connections.abort(connection, self._dialect)
             raise
 
-    def _lock_row(self, connection: DbApiConnection, name: str, token: int = 0) -> int:
-        """Lock the name's row and return its newest token. If `token` is given, check and record it as well."""
+    def _lock_fence(self, connection: DbApiConnection, name: str) -> tuple[int, int]:
+        """Lock the name's row. Return its token, and the newest token for the name: the floor, if there was no row."""
+        newest = recorded = self._lock_row(connection, name)
+        if not recorded:
+            *preparations, select = self._statements.read_floor
+            for statement in preparations:
+                self._execute(connection, statement)
+            newest = self._read_token(connection, select)
+        # The other databases refuse to lock a row that is newer than the snapshot. MariaDB goes on reading old data.
+        if (
+            self._dialect == "mariadb"
+            and self._read_token(connection, READ, name=name if recorded else FLOOR) != newest
+        ):
+            raise StaleSnapshot(name)
+        return recorded, newest
+
+    def _lock_row(self, connection: DbApiConnection, name: str) -> int:
+        """Lock a row until the transaction ends, and return its token."""
         if self._dialect == "sqlite":
-            _begin_immediate(connection)
-        _execute(connection, self._admit_sql, self._parameters(name=name, token=token)).close()
-        with closing(_execute(connection, self._select_sql, self._parameters(name=name))) as cursor:
-            newest, in_transaction = _row_to_tuple(cursor.fetchone())
-        if token:
-            reject_if_stale(name, token, newest)
+            connections.begin_immediate(connection)
+        self._execute(connection, self._statements.lock, name=name)
+        [(token, in_transaction)] = connections.query(connection, *self._bind(self._statements.read_locked, name=name))
         if not in_transaction:
             raise NoTransaction("the connection is in autocommit mode; begin a transaction first")
-        return int(newest)
+        return int(token)
 
-    def _parameters(self, **values: str | int) -> Any:
-        return values if self._uses_named_parameters else tuple(values.values())
+    def _read_token(self, connection: DbApiConnection, template: str, **values: str) -> int:
+        rows = connections.query(connection, *self._bind(template, **values))
+        return int(rows[0][0]) if rows else 0
+
+    def _execute(self, connection: DbApiConnection, template: str, **values: str | int) -> None:
+        connections.execute(connection, *self._bind(template, **values))
+
+    def _bind(self, template: str, **values: str | int) -> tuple[str, Any]:
+        parameters = values if self._uses_named_parameters else tuple(values.values())
+        return template.format(**self._fields), parameters or None
 
 
 class SqlGate:
@@ -229,85 +289,7 @@ class SqlGate:
         Raises:
             StaleToken, GuardBusy, NoTransaction, BadRequest: see `SqlGuard.admit`.
         """
-        with closing(self._connect()) as connection, _commit_or_roll_back(connection):
+        connection = self._connect()
+        check_connection(connection, self._guard._dialect)  # noqa: SLF001 - package-private
+        with closing(connection), commit_or_roll_back(connection):
             self._guard.admit(connection, name, token)
-
-
-@contextmanager
-def _commit_or_roll_back(connection: DbApiConnection) -> Iterator[None]:
-    try:
-        yield
-        connection.commit()
-    except BaseException:
-        connection.rollback()
-        raise
-
-
-@contextmanager
-def _implicit_transactions(connection: Any, dialect: Dialect) -> Iterator[None]:
-    """Make sqlite3 begin a transaction before a write, which it does not do with `isolation_level=None`."""
-    uses_isolation_level = dialect == "sqlite" and not isinstance(getattr(connection, "autocommit", None), bool)
-    if not uses_isolation_level or getattr(connection, "isolation_level", "") is not None:
-        yield
-        return
-    connection.isolation_level = "IMMEDIATE"
-    try:
-        yield
-    finally:
-        if not connection.in_transaction:  # if the rollback has failed, this assignment would commit
-            connection.isolation_level = None
-
-
-def _check_driver(connection: object, dialect: Dialect) -> None:
-    """Reject a connection that is clearly not to the guard's kind of database."""
-    driver = type(connection)
-    if dialect == "sqlite" and not hasattr(connection, "in_transaction"):
-        expected, alternative = "SQLite", "for PostgreSQL, use SqlGuard.postgresql()"
-    elif dialect == "postgresql" and any(base.__module__ == "sqlite3" for base in driver.__mro__):
-        expected, alternative = "PostgreSQL", "for SQLite, use SqlGuard.sqlite()"
-    else:
-        return
-    raise BadRequest(
-        f"this guard needs a connection to {expected}, got {driver.__module__}.{driver.__name__}; {alternative}"
-    )
-
-
-def _abort(connection: Any, dialect: Dialect) -> None:
-    """Discard the transaction's writes and release its locks, but leave it to the caller to end the transaction.
-
-    Calling `rollback` would not do: psycopg forbids it inside a transaction block, sqlite3 ignores it with
-    `autocommit=True`, and the caller's own ROLLBACK statement would fail afterwards.
-    """
-    if dialect == "postgresql":
-        with suppress(Exception):  # the statement fails on purpose, and each driver has its own exception classes
-            _execute(connection, _FAIL_TRANSACTION)
-    elif connection.in_transaction:
-        _execute(connection, "ROLLBACK").close()
-        _execute(connection, "BEGIN").close()
-
-
-def _begin_immediate(connection: Any) -> None:
-    """Take the database's write lock before reading anything.
-
-    A deferred transaction that has already read cannot start writing once another connection has written. Its snapshot
-    is stale, so SQLite rejects the write immediately, regardless of the busy timeout.
-    """
-    if connection.in_transaction:
-        return
-    if getattr(connection, "autocommit", None) is True:  # Python 3.12+: `commit` is a no-op in this mode
-        raise NoTransaction("the connection was opened with autocommit=True; execute BEGIN IMMEDIATE first")
-    _execute(connection, "BEGIN IMMEDIATE").close()
-
-
-def _execute(connection: DbApiConnection, statement: str, parameters: Any = None) -> Any:
-    cursor = connection.cursor()
-    if parameters is None:
-        cursor.execute(statement)
-    else:
-        cursor.execute(statement, parameters)
-    return cursor
-
-
-def _row_to_tuple(row: Any) -> tuple[Any, ...]:
-    """Convert a row to a tuple, regardless of the connection's row factory."""
-    return tuple(row.values() if isinstance(row, Mapping) else row)

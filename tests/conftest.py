@@ -1,4 +1,4 @@
-"""Fixtures for all tests: seeded random numbers and a PostgreSQL server."""
+"""Fixtures for all tests: seeded random numbers and database servers."""
 
 import gc
 import random
@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from .support import postgres
+from .support import mariadb, postgres
 from .support.seeds import derive_seed
 
 
@@ -30,6 +30,16 @@ def postgres_host() -> Iterator[str]:
         pytest.skip("no PostgreSQL server is installed")
     with postgres.server(folder) as host:
         yield host
+
+
+@pytest.fixture(scope="session")
+def mariadb_socket() -> Iterator[str]:
+    """The socket of a MariaDB server."""
+    program = mariadb.program()
+    if program is None:
+        pytest.skip("no MariaDB server is installed")
+    with mariadb.server(program) as socket:
+        yield socket
 
 
 def pytest_collection_finish() -> None:

@@ -141,11 +141,9 @@ def test_a_snapshot_older_than_the_newest_token_is_refused(connect: Open, level:
 
 def test_a_connection_with_autocommit_needs_an_explicit_transaction(connect: Open) -> None:
     connection = connect(autocommit=True)
-    for _ in range(2):
+    for token in (8, 8, 6):
         with pytest.raises(NoTransaction):
-            GUARD.admit(connection, "job", 7)
-    with pytest.raises(StaleToken):
-        GUARD.admit(connection, "job", 6)
+            GUARD.admit(connection, "job", token)
     with connection.transaction():
         GUARD.admit(connection, "job", 7)
     assert read_newest(connect) == 7

@@ -27,6 +27,7 @@ class Project:
         (self.tests / "test_it.py").write_text(source, encoding="utf-8")
         without = [part for name in ("cacheprovider", "xdist", "hypothesispytest") for part in ("-p", f"no:{name}")]
         command = [sys.executable, "-m", "pytest", "-W", "error", "--strict-markers", *without]
+        command += ["-o", "asyncio_default_fixture_loop_scope=function"]
         done = subprocess.run(
             [*command, "--basetemp", str(self.tests.parent / "base"), *options, "test_it.py"],
             cwd=self.tests,

@@ -1,0 +1,23 @@
+"""Lets `SqlGuard` work on a Django database connection."""
+
+from typing import Any
+
+from ...fencing import SqlGuard
+from ..transactions import make_guard
+
+
+class DbApiConnection:
+    """Adds what the guard needs to know about SQLite to Django's connection."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+        self.cursor, self.close = connection.cursor, connection.close
+        self.commit, self.rollback = connection.commit, connection.rollback
+
+    @property
+    def in_transaction(self) -> bool:
+        return bool(self._connection.connection.in_transaction)
+
+
+def guard_for(connection: Any) -> SqlGuard:
+    return make_guard(connection.vendor, "format", is_mariadb=getattr(connection, "mysql_is_mariadb", False))

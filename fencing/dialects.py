@@ -1,0 +1,96 @@
+"""The SQL that a guard sends to each kind of database.
+
+The table has one *fence row* per name, with the newest token. A token of 0 means the same as a missing row. The row
+with the empty name is the *floor*: the newest token of all pruned rows. It stands in for every missing row.
+"""
+
+from typing import Final, Literal
+
+from ..core.value import value
+from .gate import NAME_BYTES_MAX
+
+Dialect = Literal["sqlite", "postgresql", "mariadb"]
+
+FLOOR: Final = ""
+
+READ: Final = "SELECT token FROM {table} WHERE name = {name}"
+DELETE: Final = "DELETE FROM {table} WHERE name = {name} AND token = {token}"
+PRUNE_CUTOFF: Final = "SELECT token FROM {table} WHERE name <> '' ORDER BY token DESC LIMIT 1 OFFSET {keep}"
+PRUNE_BATCH: Final = (
+    "SELECT name, token FROM {table} WHERE name <> '' AND token <= {cutoff} ORDER BY token LIMIT {size}"
+)
+
+
+@value
+class Statements:
+    """Templates for one dialect. The parameters are `name` and `token`, in that order."""
+
+    schema: str
+    create: tuple[str, ...]
+    """Creates the table, even if other connections do so at the same time."""
+    lock: str
+    """Locks the row until the transaction ends, inserting it with token 0 if necessary."""
+    read_locked: str
+    """Returns the locked row's token, and whether a transaction is open. PEP 249 makes `rowcount` unreliable."""
+    read_floor: tuple[str, ...]
+    """The last statement returns the latest floor, if any. It must not return an outdated one from a snapshot."""
+    store: str
+
+
+_SCHEMA: Final = "CREATE TABLE IF NOT EXISTS {table} (name TEXT NOT NULL PRIMARY KEY, token BIGINT NOT NULL)"
+_UPSERT: Final = (
+    "INSERT INTO {table} (name, token) VALUES ({name}, {token}) ON CONFLICT (name) DO UPDATE SET token = excluded.token"
+)
+# PostgreSQL locks the conflicting row even if the WHERE clause is false, and writes no new row version.
+_LOCK: Final = (
+    "INSERT INTO {table} (name, token) VALUES ({name}, 0) ON CONFLICT (name) DO UPDATE SET token = 0 WHERE 0 = 1"
+)
+_READ_FLOOR: Final = "SELECT token FROM {table} WHERE name = ''"
+
+# A binary type, because the text types ignore case or trailing spaces and so would merge different names.
+_MARIADB_SCHEMA: Final = (
+    f"CREATE TABLE IF NOT EXISTS {{table}} (name VARBINARY({NAME_BYTES_MAX}) NOT NULL PRIMARY KEY, "
+    "token BIGINT NOT NULL) ENGINE = InnoDB"
+)
+_MARIADB_ADD_FLOOR: Final = "INSERT IGNORE INTO {table} (name, token) VALUES ('', 0)"
+
+STATEMENTS: Final[dict[Dialect, Statements]] = {
+    "sqlite": Statements(
+        schema=_SCHEMA,
+        create=(_SCHEMA,),
+        lock=_LOCK,
+        read_locked="SELECT token, 1 FROM {table} WHERE name = {name}",
+        read_floor=(_READ_FLOOR,),
+        store=_UPSERT,
+    ),
+    "postgresql": Statements(
+        schema=_SCHEMA,
+        # IF NOT EXISTS does not see a table that another transaction is still creating.
+        create=(
+            f"DO 'BEGIN {_SCHEMA}; EXCEPTION WHEN unique_violation OR duplicate_table OR duplicate_object THEN END'",
+        ),
+        lock=_LOCK,
+        # An old snapshot shows a pruned row next to the one just inserted, hence `min`. A transaction ID is assigned on
+        # the first write, so if there is none after the INSERT, the connection is in autocommit mode.
+        read_locked="SELECT min(token), txid_current_if_assigned() IS NOT NULL FROM {table} WHERE name = {name}",
+        # The INSERT fails with a serialization error if the floor has been added or changed since the snapshot.
+        read_floor=(
+            (
+                "WITH probe AS (INSERT INTO {table} (name, token) SELECT '', 0 "
+                "WHERE current_setting('transaction_isolation') IN ('repeatable read', 'serializable') "
+                f"ON CONFLICT (name) DO NOTHING) {_READ_FLOOR}"
+            ),
+        ),
+        store=_UPSERT,
+    ),
+    "mariadb": Statements(
+        schema=_MARIADB_SCHEMA,
+        create=(_MARIADB_SCHEMA, _MARIADB_ADD_FLOOR),
+        lock="INSERT INTO {table} (name, token) VALUES ({name}, 0) ON DUPLICATE KEY UPDATE token = token",
+        read_locked="SELECT token, @@in_transaction FROM {table} WHERE name = {name} FOR UPDATE",
+        # Without the row, the SELECT would lock a gap, and block names that sort before all others.
+        read_floor=(_MARIADB_ADD_FLOOR, f"{_READ_FLOOR} LOCK IN SHARE MODE"),
+        store="INSERT INTO {table} (name, token) VALUES ({name}, {token}) "
+        "ON DUPLICATE KEY UPDATE token = VALUES(token)",
+    ),
+}

@@ -1,0 +1,84 @@
+"""Processes increment one row while holders are paused beyond their TTL and lessor's leader is killed (P3, P5)."""
+
+import os
+import signal
+import subprocess
+import sys
+import time
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+from lessor.testing import Cluster
+
+from ..support import databases
+from ..support.project import ROOT
+from ..support.waiting import until
+from .stacks import open_stack
+
+pytestmark = pytest.mark.deep
+
+WORKERS = 3
+
+
+def count_lost_increments(request, folder, mode, kind, stack, isolation):
+    database, log = databases.create(kind, request), folder / "log"
+    with closing(open_stack(stack, database)) as transaction:
+        transaction.migrate()
+
+    def steps(name, start=0):
+        lines = log.read_text().splitlines()[start:]
+        return [int(line.split()[1]) for line in lines if line.startswith(f"{name} ")]
+
+    def pause_a_holder(step):
+        start = len(log.read_text().splitlines())
+        (folder / step).touch()
+        [pid] = until(lambda: steps("paused", start), f"a holder pauses at the {step}")
+        until(lambda: Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] == "T", "it has stopped")
+        start = log.read_text().splitlines().index(f"paused {pid}", start)
+        if step == "read":
+            cluster.kill_leader()
+        until(lambda: steps("fence", start), "a successor has the lock")
+        if mode == "unfenced" or step == "fence":
+            until(lambda: steps("read", start), "the successor has read")
+        else:
+            time.sleep(0.3)  # no event shows that the successor is kept waiting, so give it the chance to get ahead
+        os.kill(pid, signal.SIGCONT)
+        until(lambda: pid in steps("acknowledged", start), "the paused process carries on")
+
+    with Cluster(3) as cluster, log.open("a") as output, ExitStack() as stack_of_workers:
+        command = [sys.executable, "-m", "tests.adapters.incrementer", folder, mode, stack, isolation, *database]
+        environment = os.environ | {"LESSOR_ENDPOINTS": cluster.endpoints}
+        workers = [subprocess.Popen(command, cwd=ROOT, env=environment, stdout=output) for _ in range(WORKERS)]
+        for worker in workers:
+            stack_of_workers.enter_context(worker)
+            stack_of_workers.callback(worker.kill)
+        until(lambda: len(set(steps("acknowledged"))) == WORKERS, "every process has incremented")
+        for step in ("fence", "read", "commit"):
+            pause_a_holder(step)
+        (folder / "stop").touch()
+        assert [worker.wait(60) for worker in workers] == [0] * WORKERS
+    return len(steps("acknowledged")) - database.balance()
+
+
+@pytest.mark.usefixtures("observer")
+@pytest.mark.parametrize(
+    ("kind", "stack", "isolation"),
+    [
+        ("postgresql", "django", ""),
+        ("postgresql", "session+psycopg", ""),
+        ("postgresql", "session+asyncpg", ""),
+        ("postgresql", "session+psycopg2", "SERIALIZABLE"),
+        ("mariadb", "session+pymysql", ""),
+        ("sqlite", "django", ""),
+    ],
+)
+def test_no_acknowledged_increment_is_lost(request, tmp_path, kind, stack, isolation):
+    assert count_lost_increments(request, tmp_path, "fenced", kind, stack, isolation) == 0
+
+
+@pytest.mark.usefixtures("observer")
+@pytest.mark.parametrize("stack", ["django", "session+psycopg", "session+asyncpg"])
+def test_increments_are_lost_without_the_fence(request, tmp_path, stack):
+    assert count_lost_increments(request, tmp_path, "unfenced", "postgresql", stack, "") > 0

@@ -1,0 +1,199 @@
+"""The parts of `lock_transaction` that are specific to SQLAlchemy."""
+
+import asyncio
+import gc
+from contextlib import closing
+
+import pytest
+from sqlalchemy import event, orm, text
+from sqlalchemy.ext.asyncio import AsyncSession, async_scoped_session, async_sessionmaker
+
+import lessor
+from lessor.adapters.sqlalchemy import lock_transaction, prune
+from lessor.fencing import NoTransaction, SqlGuard, StaleSnapshot, StaleToken
+
+from ..support import databases
+from ..support.waiting import until
+from .stacks import Account, Base, make_engine
+
+DRIVERS = {"sqlite": "pysqlite", "postgresql": "psycopg", "mariadb": "pymysql"}
+ON_SERVERS = [pytest.param(kind, marks=pytest.mark.deep) for kind in ("postgresql", "mariadb")]
+on_all = pytest.mark.parametrize("database", ["sqlite", *ON_SERVERS], indirect=True)
+
+pytestmark = pytest.mark.usefixtures("observer")
+
+
+def create(kind, request):
+    database = databases.create(kind, request)
+    Base.metadata.create_all(make_engine(database, DRIVERS[kind]))
+    return database
+
+
+@pytest.fixture
+def database(request):
+    return create(getattr(request, "param", "sqlite"), request)
+
+
+@pytest.fixture
+def engine(database):
+    return make_engine(database, DRIVERS[database.kind])
+
+
+@pytest.fixture
+def session(engine):
+    with orm.Session(engine) as session:
+        yield session
+
+
+def test_objects_are_read_again_and_pending_changes_are_kept(database, session):
+    account = session.get(Account, 1)
+    session.add(Account(id=2, balance=7))
+    database.run("UPDATE account SET balance = 5")
+    lock_transaction(session, "x")
+    account.balance += 1
+    session.commit()
+    assert database.run("SELECT * FROM account") == [(1, 6), (2, 7)]
+
+
+@on_all
+def test_a_lost_lease_rolls_the_commit_back(database, engine, observer):
+    with pytest.raises(lessor.LeaseLost), orm.Session(engine) as session, session.begin():  # noqa: PT012
+        lease = lock_transaction(session, "x")
+        session.get(Account, 1).balance = 1
+        observer.break_lease(lease.token, "for a test")
+        assert lease.lost.wait(60)
+    with engine.begin() as connection:
+        lock_transaction(connection, "x")
+    assert database.balance() == 0
+
+
+def test_a_with_statement_that_releases_early_commits_nothing(database, session):
+    with lock_transaction(session, "x"):
+        session.get(Account, 1).balance = 1
+    with pytest.raises(lessor.LockMisused, match="without `with`"):
+        session.commit()
+    session.rollback()
+    assert database.balance() == 0
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("database", ["postgresql"], indirect=True)
+@pytest.mark.parametrize(("offset", "error"), [(-1, StaleSnapshot), (1, StaleToken), (None, None)])
+def test_a_commit_after_a_savepoint_undid_the_fence_fails_if_another_holder_wrote(
+    database, session, observer, offset, error
+):
+    observer.acquire("x").release()
+    savepoint = session.begin_nested()
+    lease = lock_transaction(session, "x")
+    savepoint.rollback()
+    account = session.get(Account, 1)
+    account.balance += 1
+    if error is None:
+        session.commit()
+    else:
+        name = f"{lease.namespace}/x"
+        with closing(database.connect()) as other, SqlGuard.postgresql().transaction(other, name, lease.token + offset):
+            other.execute("UPDATE account SET balance = 10")
+        with pytest.raises(error):
+            session.commit()
+    assert (database.balance(), observer.leases()) == (10 if error else 1, [])
+
+
+@on_all
+def test_autocommit_is_refused(database, observer):
+    with make_engine(database, DRIVERS[database.kind], "AUTOCOMMIT").connect() as connection:
+        with pytest.raises(NoTransaction):
+            lock_transaction(connection, "x")
+        assert observer.wait_free("x", timeout=60)
+
+
+def test_the_documented_workaround_for_sqlite_transactions_works(database, engine):
+    event.listen(engine, "connect", lambda driver, _: setattr(driver, "isolation_level", None))
+    event.listen(engine, "begin", lambda connection: connection.exec_driver_sql("BEGIN"))
+    with engine.connect() as connection:
+        lock_transaction(connection, "x")
+        connection.execute(text("UPDATE account SET balance = 1"))
+        connection.commit()
+        assert prune(connection, keep=0) == 1
+    assert database.balance() == 1
+
+
+def test_one_lease_covers_all_databases_of_a_session(request, engine, observer):
+    other = make_engine(create("sqlite", request), "pysqlite")
+    held_at_commit = []
+    for each in (engine, other):
+        event.listen(each, "commit", lambda _: held_at_commit.append(len(observer.leases())))
+    with orm.Session(engine, binds={Account: other}) as session, session.begin():
+        assert lock_transaction(session, "x") is lock_transaction(session, "x", bind=other)
+    assert (held_at_commit, observer.leases()) == ([1, 1], [])
+
+
+def test_sessions_inside_a_connections_transaction_keep_the_lock_until_it_ends(engine, observer):
+    with engine.begin() as connection:
+        connection.execute(text("UPDATE account SET balance = 1"))
+        for _ in range(2):
+            with orm.Session(connection, join_transaction_mode="create_savepoint") as session, session.begin():
+                lease = lock_transaction(session, "x", timeout=60)
+        assert lease.held
+    assert observer.leases() == []
+
+
+def test_an_abandoned_session_releases_its_lock(engine, observer):
+    lock_transaction(orm.Session(engine), "x", ttl=600)
+    until(lambda: gc.collect() >= 0 and not observer.leases(), "it is released")
+
+
+def test_scoped_sessions_work(database, engine, observer):
+    scoped = orm.scoped_session(orm.sessionmaker(engine))
+    assert lock_transaction(scoped, "x").held
+    scoped.remove()
+
+    async def main():
+        scoped = async_scoped_session(async_sessionmaker(make_engine(database, "aiosqlite")), asyncio.current_task)
+        assert (await lock_transaction(scoped, "x", timeout=0)).held
+        await scoped.remove()
+
+    asyncio.run(main())
+    assert observer.leases() == []
+
+
+def test_a_cancelled_task_releases_its_lock(database, observer):
+    async def work(locked):
+        async with AsyncSession(make_engine(database, "aiosqlite")) as session, session.begin():
+            await lock_transaction(session, "x", ttl=600)
+            locked.set()
+            await asyncio.Future()
+
+    async def main():
+        task = asyncio.create_task(work(locked := asyncio.Event()))
+        await locked.wait()
+        task.cancel()
+        await asyncio.wait([task])
+
+    asyncio.run(main())
+    assert observer.leases() == []
+
+
+def test_misuse_is_refused(database, engine, session, observer):
+    with pytest.raises(lessor.BadRequest, match="session or connection, got Engine"):
+        lock_transaction(engine, "x")
+    with pytest.raises(lessor.BadRequest, match="new connection"):
+        prune(session)
+
+    async def main():
+        async with AsyncSession(make_engine(database, "aiosqlite")) as async_session:
+            await async_session.run_sync(lock_transaction, "x")
+
+    with pytest.raises(lessor.BadRequest, match="would block the event loop"):
+        asyncio.run(main())
+    assert observer.leases() == []
+
+
+@on_all
+def test_prune_keeps_the_newest_rows(database, engine):
+    for number in range(3):
+        with engine.begin() as connection:
+            lock_transaction(connection, ("row", number))
+    with engine.connect() as connection:
+        assert prune(connection, keep=1) == 2
+    assert len(database.run("SELECT * FROM lessor_fencing WHERE name <> ''")) == 1
