@@ -59,6 +59,7 @@ nav:
   - How-to guides:
       - Writing applications:
           - client.md
+          - transactions.md
           - leases.md
           - recipes.md
           - fencing.md
@@ -96,6 +97,8 @@ nav:
           - lessor.aio: api/lessor.aio.md
           - lessor.recipes: api/lessor.recipes.md
           - lessor.fencing: api/lessor.fencing.md
+          - lessor.adapters.django: api/lessor.adapters.django.md
+          - lessor.adapters.sqlalchemy: api/lessor.adapters.sqlalchemy.md
           - lessor.store: api/lessor.store.md
           - lessor.testing: api/lessor.testing.md
       - cli.md

@@ -20,6 +20,7 @@ client: lessor.Client
 """What the pages take for granted."""
 
 GIVEN_BY_PAGE = {"fencing.md": "import typing\ndsn: str\naddress: str\napp: typing.Any\n"}
+GIVEN_BY_PAGE["transactions.md"] = "INSTALLED_APPS: list[str]\n"
 
 CONFIG = """
 [mypy]

@@ -1,0 +1,77 @@
+"""Runs the examples of docs/transactions.md."""
+
+from django.core.management import call_command
+
+from .recipe import SOON_S
+
+DJANGO_MODELS = """
+from django.db import models
+
+class Account(models.Model):
+    balance = models.IntegerField(default=0)
+"""
+DJANGO_RUN = """
+from concurrent.futures import ThreadPoolExecutor
+from django.core.management import call_command
+from shop.accounts import Account, deposit
+
+call_command("migrate", run_syncdb=True, verbosity=0)
+Account.objects.create(pk=1)
+list(ThreadPoolExecutor(4).map(deposit, [1] * 20, [5] * 20))
+print("balance", Account.objects.get().balance)
+"""
+SQLALCHEMY_RUN = """
+import asyncio
+from sqlalchemy import NullPool, create_engine
+from sqlalchemy.ext.asyncio import create_async_engine
+from bank import Account, Base, Session, deposit, deposit_async
+
+engine = create_engine("sqlite:///bank.sqlite3")
+Base.metadata.create_all(engine)
+with Session(engine) as session, session.begin():
+    session.add(Account(id=1, balance=0))
+deposit(engine, 1, 50)
+
+async def main():
+    engine = create_async_engine("sqlite+aiosqlite:///bank.sqlite3", poolclass=NullPool)
+    await asyncio.gather(*[deposit_async(engine, 1, 5) for _ in range(10)])
+
+asyncio.run(main())
+print("balance", Session(engine).get_one(Account, 1).balance)
+"""
+SQLALCHEMY_MODELS = """
+from sqlalchemy import orm
+
+class Base(orm.DeclarativeBase):
+    pass
+
+class Account(Base):
+    __tablename__ = "account"
+    id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
+    balance: orm.Mapped[int]
+"""
+
+
+def run(site, command):
+    site.commands.append(command)
+    process = site.start(command)
+    assert process.wait(SOON_S) == 0, site.read_output(process)
+    return site.read_output(process)
+
+
+def test_the_django_example_loses_no_deposit(recipe):
+    site = recipe("../transactions")
+    call_command("startproject", "site_of_the_shop", site.folder)
+    with (site.folder / "site_of_the_shop/settings.py").open("a") as settings:
+        settings.write(f'INSTALLED_APPS = ["shop"]\n{(site.folder / "settings.py").read_text()}')
+    site.write("shop/models.py", DJANGO_MODELS)
+    site.write("run.py", DJANGO_RUN)
+    assert "balance 100\n" in run(site, "python manage.py shell -c 'import run'")
+    assert {event.namespace for event in site.client.events(since=0).events if event.kind == "granted"} == {"shop"}
+
+
+def test_the_sqlalchemy_example_loses_no_deposit(recipe):
+    site = recipe("../transactions")
+    site.write("models.py", SQLALCHEMY_MODELS)
+    site.write("run.py", SQLALCHEMY_RUN)
+    assert run(site, "python run.py") == "balance 100\n"
