@@ -4,7 +4,6 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from contextlib import ExitStack, closing
 from pathlib import Path
 
@@ -20,6 +19,11 @@ from .stacks import open_stack
 pytestmark = pytest.mark.deep
 
 WORKERS = 3
+LOCK_WAITS = {
+    "postgresql": "SELECT 1 FROM pg_locks WHERE NOT granted",
+    "mariadb": "SHOW GLOBAL STATUS WHERE variable_name = 'Innodb_row_lock_current_waits' AND value > 0",
+    "sqlite": "SELECT 1",  # it does not show its waiters
+}
 
 
 def count_lost_increments(request, folder, mode, kind, stack, isolation):
@@ -40,10 +44,10 @@ def count_lost_increments(request, folder, mode, kind, stack, isolation):
         if step == "read":
             cluster.kill_leader()
         until(lambda: steps("fence", start), "a successor has the lock")
-        if mode == "unfenced" or step == "fence":
-            until(lambda: steps("read", start), "the successor has read")
-        else:
-            time.sleep(0.3)  # no event shows that the successor is kept waiting, so give it the chance to get ahead
+        until(
+            lambda: steps("read", start) or (step != "fence" and database.run(LOCK_WAITS[kind])),
+            "the successor reads or is blocked",
+        )
         os.kill(pid, signal.SIGCONT)
         until(lambda: pid in steps("acknowledged", start), "the paused process carries on")
 

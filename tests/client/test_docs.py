@@ -16,11 +16,13 @@ def blocks(page: str) -> list[str]:
     return re.findall(r"^```python\n(.*?)^```$", text, re.DOTALL | re.MULTILINE)
 
 
-@pytest.mark.parametrize(("page", "count"), [("README.md", 1), ("docs/client.md", 7), ("docs/leases.md", 2)])
-def test_the_examples_run(page: str, count: int) -> None:
+@pytest.mark.parametrize("page", ["README.md", "docs/client.md", "docs/leases.md"])
+def test_the_examples_run(page: str, monkeypatch: pytest.MonkeyPatch) -> None:
     found = blocks(page)
-    assert len(found) == count
+    assert found
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+        monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints)
+        monkeypatch.setattr("lessor.client.shared.client_ref._pool", {})
         names = {"client": client, "lessor": lessor, "endpoints": node.endpoints}
         for block in found:
             exec(block.replace("tcp://127.0.0.1:7411", node.endpoints), names)

@@ -27,7 +27,7 @@ CONFIG = """
 check_untyped_defs = True
 ignore_missing_imports = True
 follow_imports = skip
-[mypy-lessor.*,zmq.*,psycopg.*,starlette.*]
+[mypy-lessor.*,zmq.*,psycopg.*,sqlalchemy.*,starlette.*]
 follow_imports = silent
 """
 """Examples import their reader's own modules. Other libraries are skipped, since checking them is slow."""

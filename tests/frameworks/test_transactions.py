@@ -24,17 +24,17 @@ SQLALCHEMY_RUN = """
 import asyncio
 from sqlalchemy import NullPool, create_engine
 from sqlalchemy.ext.asyncio import create_async_engine
-from bank import Account, Base, Session, deposit, deposit_async
+from bank import Account, Base, Session, credit, credit_async
 
 engine = create_engine("sqlite:///bank.sqlite3")
 Base.metadata.create_all(engine)
 with Session(engine) as session, session.begin():
     session.add(Account(id=1, balance=0))
-deposit(engine, 1, 50)
+credit(engine, 1, 50)
 
 async def main():
     engine = create_async_engine("sqlite+aiosqlite:///bank.sqlite3", poolclass=NullPool)
-    await asyncio.gather(*[deposit_async(engine, 1, 5) for _ in range(10)])
+    await asyncio.gather(*[credit_async(engine, 1, 5) for _ in range(10)])
 
 asyncio.run(main())
 print("balance", Session(engine).get_one(Account, 1).balance)
