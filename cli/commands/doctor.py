@@ -8,6 +8,7 @@ from typing import Final
 from ...client.doctor.findings import run_checks, serialize_findings
 from ...client.doctor.model import GOOD, Finding
 from ...client.doctor.probe import probe_cluster
+from ...client.status import ClusterStatus
 from ...core.diagnostics.conditions import FAULT, WARNING
 from .. import exit_codes
 from ..options import add_endpoints, add_json, add_request_timeout
@@ -64,7 +65,7 @@ def run(options: argparse.Namespace) -> int:
     report = serialize_findings(results)
     faults, warnings = report["faults"], report["warnings"]
     if options.json:
-        print_json(report | {"nodes": [node_to_json(node) for node in probe.nodes]})
+        print_json(report | {"nodes": [node_to_json(node, ClusterStatus(probe.nodes)) for node in probe.nodes]})
     else:
         for finding in results:
             print(_format_finding(finding))

@@ -6,6 +6,7 @@ from typing import Final
 
 from ...client.status import ClusterStatus, init_cluster
 from ...core import limits
+from ...core.diagnostics.conditions import ConditionKind
 from ...core.errors import LessorError
 from ...core.wire.requests import StatusResponse
 from .. import exit_codes
@@ -69,7 +70,8 @@ def run(options: argparse.Namespace) -> int:
     else:
         print(f"cluster {latest.cluster!r} " + ("initialized" if created else "already exists; nothing was changed"))
         print(format_members(latest))
-    for message in describe_non_members(cluster):
+    down = [condition.cause for condition in cluster.conditions if condition.name == ConditionKind.MEMBER_DOWN]
+    for message in (*describe_non_members(cluster), *down):
         print_error("init", message)
     return exit_codes.OK
 

@@ -27,6 +27,7 @@ SUMMARY: Final = "Create the data directories of a new cluster from a backup."
 NOTES: Final = """
 First shut down every node of the old cluster permanently. Then move each node's old data directory aside, copy the new
 one into its place, and start all nodes with the --cluster and --cluster-name that you passed to this command.
+Run it only once: each run creates a different cluster, whose nodes ignore those from other runs.
 
 Semaphores, pins, registers and namespaces are restored. Sessions and leases are not, so clients have to start over. New
 fencing tokens are higher than any that the old cluster could have issued.

@@ -4,8 +4,9 @@ import argparse
 from dataclasses import asdict, replace
 from typing import Any
 
-from ...client.status import ClusterStatus, NodeStatus, query_status
+from ...client.status import ClusterStatus, NodeStatus, describe_role, query_status
 from ...core.diagnostics.conditions import ConditionKind, find_condition, find_outage
+from ...core.diagnostics.diagnosis import newest_status
 from ...core.endpoints import DEFAULT_ENDPOINTS
 from ...core.wire import versions
 from ...core.wire.requests import StatusResponse
@@ -22,12 +23,13 @@ SUMMARY = "Show the status of each node, and whether the service is ready."
 NOTES = """
 Each node reports its own view:
 
-  ROLE, LEADER      the node's role, and the leader that it follows
+  ROLE, LEADER      leader, follower, candidate or non-voter, and the leader that the node follows
   CHOSEN, APPLIED   the last log entry it knows to be chosen, and the last one it has applied
   CLOCK             the lease clock, which drives lease expiry
   HELD, WAITING     the number of held and waiting claims
 
-Cluster and node conditions are listed below the table, each with its cause and remedy (docs/conditions.md).
+Below the table are the members that are missing from --endpoints, the addresses that each node listens on, and the
+conditions of the cluster and its nodes, each with its cause and remedy (docs/conditions.md).
 The exit code is 0 as long as the cluster has a majority and a leader. To fail on any fault, use `lessor doctor`.
 """
 EXAMPLES = """
@@ -61,11 +63,13 @@ def register(commands: "Commands[Parser]") -> None:
 def run(options: argparse.Namespace) -> int:
     cluster = _mark_unresolved(query_status(options.endpoints, options.request_timeout))
     if options.json:
-        nodes = [node_to_json(node) for node in cluster.nodes]
+        nodes = [node_to_json(node, cluster) for node in cluster.nodes]
         print_json({"nodes": nodes, "conditions": [condition.as_json() for condition in cluster.conditions]})
     else:
         print(_format_nodes(cluster))
         if cluster.responses:
+            for line in _describe_addresses(cluster):
+                print(printable(line))
             print(_format_state_summary(cluster))
             for condition in cluster.conditions:
                 print(printable(f"{condition.level}: {condition}"))
@@ -89,7 +93,7 @@ def _mark_unresolved(cluster: ClusterStatus) -> ClusterStatus:
     return ClusterStatus(tuple(mark(node) for node in cluster.nodes))
 
 
-def node_to_json(node: NodeStatus) -> dict[str, Any]:
+def node_to_json(node: NodeStatus, cluster: ClusterStatus) -> dict[str, Any]:
     """Serialize a node's status. All keys are always present, but most are null if the node did not respond."""
     status = node.response
     return {
@@ -97,7 +101,8 @@ def node_to_json(node: NodeStatus) -> dict[str, Any]:
         "endpoint": node.endpoint,
         "error": node.error or None,
         "cluster": status and status.cluster,
-        "role": status and status.role,
+        "listening": status.listening.split(", ") if status and status.listening else None,
+        "role": status and describe_role(status, cluster),
         "ballot": status and str(status.ballot),
         "leader": status and status.leader,
         "leader_endpoint": status and status.leader_endpoint,
@@ -122,7 +127,8 @@ def node_to_json(node: NodeStatus) -> dict[str, Any]:
 
 def _format_nodes(cluster: ClusterStatus) -> str:
     """Format the node table. Errors are added afterwards so that they do not widen the columns."""
-    header, *lines = format_table(HEADER, [_node_to_row(node) for node in cluster.nodes], NUMERIC_COLUMNS).splitlines()
+    rows = [_node_to_row(node, cluster) for node in cluster.nodes]
+    header, *lines = format_table(HEADER, rows, NUMERIC_COLUMNS).splitlines()
     error_column = max(0, header.find("ROLE"))  # on a very narrow terminal, ROLE is in a later part of the table
     for index, node in enumerate(cluster.nodes):
         if node.response is None:
@@ -130,14 +136,14 @@ def _format_nodes(cluster: ClusterStatus) -> str:
     return "\n".join([header, *lines])
 
 
-def _node_to_row(node: NodeStatus) -> list[Any]:
+def _node_to_row(node: NodeStatus, cluster: ClusterStatus) -> list[Any]:
     status = node.response
     if status is None:
         return ["?", node.endpoint, *[""] * (len(HEADER) - 2)]
     return [
         status.node,
         node.endpoint,
-        status.role,
+        describe_role(status, cluster),
         status.ballot,
         status.leader or "none",
         status.chosen_upto,
@@ -147,6 +153,20 @@ def _node_to_row(node: NodeStatus) -> list[Any]:
         status.waiting,
         status.sessions,
         status.version,
+    ]
+
+
+def _describe_addresses(cluster: ClusterStatus) -> list[str]:
+    """Name the members that were not queried, and the addresses that the others listen on."""
+    queried = {node.endpoint for node in cluster.nodes}
+    responders = {status.node for status in cluster.responses}
+    lines = [
+        f"node {member.node} at {member.endpoint} is also a member, but is not in --endpoints"
+        for member in newest_status(cluster.responses).members
+        if member.node not in responders and member.endpoint not in queried
+    ]
+    return lines + [
+        f"node {status.node} listens on {status.listening}" for status in cluster.responses if status.listening
     ]
 
 

@@ -1,11 +1,12 @@
 """Checks that the nodes are reachable from this machine and belong to the same cluster."""
 
-from ...core.diagnostics.conditions import FAULT, WARNING, ConditionKind
+from ...core import limits
+from ...core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_condition
 from ...core.effects import Role
-from ...core.endpoints import parse
+from ...core.endpoints import is_valid, parse
 from ...transport.resolver import parse_host
 from ..formatting import pluralize
-from ..status import UNREACHABLE_ERROR, NodeStatus
+from ..status import CLOSED_ERROR, UNREACHABLE_ERROR, NodeStatus
 from .model import GOOD, Finding, ProbedCluster, format_nodes
 
 
@@ -37,6 +38,8 @@ def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
     if host in cluster.probe.unresolved:
         cause = f"the host name {host!r} cannot be resolved"
         remedy = "correct the endpoint or check this machine's name server"
+    elif other_port := _identify_port(cluster, endpoint):
+        cause, remedy = other_port
     elif cluster.members and not node_id and not cluster.unresponsive:
         cause = f"{node.error}, and no member of this cluster has this address"
         remedy = f"correct or remove the endpoint; all members are responding at {', '.join(cluster.members.values())}"
@@ -55,10 +58,23 @@ def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
     elif node.error.startswith("no response"):
         cause = f"{node.error}, so the node is hung, a firewall is dropping packets, or this is not a client port"
         remedy = f"check the node's log, open port {parse(endpoint)[1]} to this machine, or correct the endpoint"
+    elif node.error == CLOSED_ERROR:
+        cause = f"{node.error}, so this is not a client port"
+        remedy = f"correct the endpoint; if it is a node's event feed, use port {parse(endpoint)[1] - int(Role.FEED)}"
     else:
         cause, remedy = node.error, "correct the endpoint: another program is listening there"
     symptom = f"node {node_id} is not responding at {endpoint}" if node_id else f"{endpoint} is not responding"
     return Finding(FAULT, "endpoints", f"{symptom}: {cause}", remedy, node_id, endpoint)
+
+
+def _identify_port(cluster: ProbedCluster, endpoint: str) -> tuple[str, str] | None:
+    """Return a cause and a remedy if the endpoint is one of a member's ports other than its client port."""
+    host, port = parse(endpoint)
+    for node_id, address in cluster.members.items():
+        if is_valid(address) and parse(address)[0] == host and 0 < port - parse(address)[1] < limits.PORTS_PER_NODE:
+            role = Role(port - parse(address)[1]).name.lower()
+            return f"this is the {role} port of node {node_id}", f"use its client port, {address}"
+    return None
 
 
 def _diagnose_member(cluster: ProbedCluster, node: NodeStatus) -> Finding:
@@ -87,7 +103,20 @@ def check_identity(cluster: ProbedCluster) -> list[Finding]:
         findings.append(
             Finding(FAULT, "identity", text, remedy, node.response.node, node.endpoint, ConditionKind.TWO_CLUSTERS)
         )
-    return findings or [Finding(GOOD, "identity", f"all nodes belong to cluster {first.cluster!r}")]
+    if findings or find_condition(
+        cluster.conditions, ConditionKind.WAITING_FOR_ADMISSION, ConditionKind.WAITING_FOR_INIT
+    ):
+        return findings  # a node without data belongs to no cluster
+    return [Finding(GOOD, "identity", f"all nodes belong to cluster {first.cluster!r}")]
+
+
+def check_listening(cluster: ProbedCluster) -> list[Finding]:
+    """Show the addresses that the nodes have bound, which may differ from what their names resolve to here."""
+    statuses = [node.response for node in cluster.nodes if node.response is not None]
+    parts = dict.fromkeys(
+        f"node {status.node} listens on {status.listening}" for status in statuses if status.listening
+    )
+    return [Finding(GOOD, "endpoints", "; ".join(parts))] if parts else []
 
 
 def check_feeds(cluster: ProbedCluster) -> list[Finding]:

@@ -62,6 +62,7 @@ def check_conditions(cluster: ProbedCluster) -> list[Finding]:
 
 CHECKS: Final[tuple[Callable[[ProbedCluster], list[Finding]], ...]] = (
     connectivity.check_endpoints,
+    connectivity.check_listening,
     connectivity.check_identity,
     check_conditions,
     consensus.check_leader,

@@ -106,5 +106,5 @@ def format_nodes(node_ids: Iterable[int]) -> str:
     >>> format_nodes([1]), format_nodes([1, 2, 3])
     ('node 1', 'nodes 1, 2 and 3')
     """
-    *others, last = map(str, node_ids)
+    *others, last = map(str, sorted(node_ids))
     return f"nodes {', '.join(others)} and {last}" if others else f"node {last}"

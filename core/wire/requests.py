@@ -245,7 +245,7 @@ class Condition:
         return asdict(self) | {"node": self.node or None}
 
 
-@wire(118, added=10)
+@wire(118, added=11)
 @value
 class StatusResponse:
     """A node's view of its own status. `namespaces` and `semaphores` count only explicitly created ones.
@@ -285,6 +285,7 @@ class StatusResponse:
     last_token: int = 0
     progress: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""  # what a change or `InitCluster` is waiting on
     conditions: Annotated[tuple[Condition, ...], MaxItems(64)] = ()  # most severe first
+    listening: Annotated[str, MaxBytes(limits.DETAIL_BYTES_MAX)] = ""  # the bound addresses, as `IP:PORT, IP:PORT`
 
     def counter(self, name: str, default: int = 0) -> int:
         """Return the value of a counter, or `default` if the node does not report it."""
@@ -304,10 +305,12 @@ class StatusResponse:
 
     def for_version(self, version: int) -> "StatusResponse":
         """Strip the fields that a client of this state version cannot decode."""
-        if version >= versions.INCARNATIONS:
+        if version >= versions.LISTENING_ADDRESSES:
             return self
+        if version >= versions.INCARNATIONS:
+            return replace(self, listening="")
         members = tuple([replace(member, incarnation=0) for member in self.members])
-        return replace(self, members=members, incarnation=0, last_token=0, progress="", conditions=())
+        return replace(self, members=members, incarnation=0, last_token=0, progress="", conditions=(), listening="")
 
 
 @wire(119)

@@ -25,6 +25,7 @@ metadata:
   name: lessor
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow # or rollout.sh could not repair a cluster in which no pod is ready
   selector:
     matchLabels: {app: lessor}
 ---

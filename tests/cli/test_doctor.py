@@ -15,7 +15,7 @@ from lessor.cli.commands.status import explain_unhealthy
 from lessor.client.doctor import consensus
 from lessor.client.doctor.findings import run_checks
 from lessor.client.doctor.model import GOOD, Finding, ProbeResult
-from lessor.client.status import UNREACHABLE_ERROR, ClusterStatus, NodeStatus, query_status
+from lessor.client.status import CLOSED_ERROR, UNREACHABLE_ERROR, ClusterStatus, NodeStatus, query_status
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.diagnostics.conditions import FAULT, WARNING
@@ -155,6 +155,14 @@ def test_an_unresolvable_endpoint_is_reported() -> None:
 def test_another_program_at_an_endpoint_is_reported() -> None:
     result = probe("malformed response: not CBOR")
     expect_problem(result, FAULT, "endpoints", "malformed response", "another program is listening there")
+
+
+def test_a_feed_port_is_not_mistaken_for_another_program() -> None:
+    healthy, feed = probe(status(1), status(2), status(3)), NodeStatus("tcp://h1:7415", None, CLOSED_ERROR)
+    alone = ProbeResult((feed.endpoint,), (feed,))
+    expect_problem(alone, FAULT, "endpoints", "not a client port", "event feed, use port 7411")
+    result = dataclasses.replace(healthy, user_endpoints=(feed.endpoint,), nodes=(*healthy.nodes, feed))
+    expect_problem(result, FAULT, "endpoints", "the feed port of node 1", ENDPOINTS[1])
 
 
 def test_two_endpoints_of_one_node_are_a_warning() -> None:

@@ -131,7 +131,7 @@ cause who address
 117 Counter name value
 118 StatusResponse number node cluster version role ballot leader leader_endpoint chosen_upto applied_upto clock_ms \
 sessions held waiting revision counters namespaces semaphores pins registers lapsed state_version identity members \
-joined_as epoch refusal incarnation last_token progress conditions
+joined_as epoch refusal incarnation last_token progress conditions listening
 119 SessionStolen session attach
 120 StateHeader applied_upto clock_ms base_ms term last_token last_claim last_session revision last_item version \
 cluster members
