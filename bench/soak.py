@@ -6,7 +6,7 @@ A follower of a three-node cluster is killed at the start, so the others must no
 load acquires and releases --rate new names per second. Once a second, a new client also connects, watches a name,
 writes a register, abandons a lease and disconnects. At the end the member returns and must catch up.
 
-A node keeps a bounded history, which the default rate fills in about ten minutes. The program therefore compares the
+A node keeps a bounded history, most of which the default rate fills in ten minutes. The program therefore compares the
 peaks of the last two quarters of the run, and fails if one has grown by more than its tolerance.
 """
 
