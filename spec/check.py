@@ -38,12 +38,16 @@ class Check:
     """The witness states that the search must reach."""
     violates: str = ""
     """For a known bug: the assertion that must fail."""
+    is_large: bool = False
+    """Whether the search takes long enough to repay an optimized build and a large hash table."""
 
 
 REPLACE = "REPLACE TERMS=3"
 CRASH = "REPLACE TERMS=2 CONCURRENT=2 CRASHES LOST_DISK"
 ADD = "ADD TERMS=2 CONCURRENT=2"
-REMOVE = "REMOVE TERMS=2 LOST_DISK"
+REMOVE = "REMOVE TERMS=3 LOST_DISK PROGRESS"
+PROGRESS = "REPLACE TERMS=3 PROGRESS"
+JOINERS = "REPLACE TERMS=2 LOST_DISK ADMIT_JOINERS"
 
 CHANGES = "new_members_choose entry_chosen_again change_recovered change_interrupted"
 JOINS = "joiner_copies_before_change joiner_completes_quorum joiner_leads"
@@ -51,17 +55,33 @@ CRASHES = "crash_before_promise_is_sent crash_before_accepted_is_sent"
 
 # Each bug is injected into a passing configuration, or a subset of one, so any failure is due to the bug.
 CHECKS = (
-    Check("replace", REPLACE, reaches=f"{CHANGES} {JOINS} no_op_replaces_change old_members_choose_after_new"),
-    Check("crash", CRASH, reaches=f"{CHANGES} {JOINS} {CRASHES} chosen_during_later_election chosen_after_disk_loss"),
-    Check("add", ADD, reaches=f"{CHANGES} {JOINS} chosen_during_later_election"),
+    Check(
+        "replace",
+        REPLACE,
+        reaches=f"{CHANGES} {JOINS} no_op_replaces_change old_members_choose_after_new follower_applies",
+        is_large=True,
+    ),
+    Check(
+        "crash",
+        CRASH,
+        reaches=f"{CHANGES} {JOINS} {CRASHES} chosen_during_later_election chosen_after_disk_loss",
+        is_large=True,
+    ),
+    Check("add", ADD, reaches=f"{CHANGES} {JOINS} chosen_during_later_election follower_applies"),
     Check("remove", REMOVE, reaches=f"{CHANGES} chosen_after_disk_loss packet_of_lost_disk_dropped"),
+    Check("progress", PROGRESS, reaches="learns_from_unknown_node serves_without_old_majority"),
+    Check("joiners", JOINERS, reaches=JOINS),
     Check("split-progress", f"{REPLACE} SPLIT_PROGRESS", violates="nodes_apply_the_same"),
-    Check("joiner-votes-at-once", "REPLACE TERMS=2 LOST_DISK JOINER_VOTES_AT_ONCE", violates="nodes_apply_the_same"),
-    Check("admit-by-number", f"{REMOVE} ADMIT_BY_NUMBER", violates="nodes_apply_the_same"),
+    Check("joiner-votes-at-once", f"{JOINERS} JOINER_VOTES_AT_ONCE", violates="nodes_apply_the_same"),
+    Check("admit-by-number", "REMOVE TERMS=2 LOST_DISK ADMIT_BY_NUMBER", violates="nodes_apply_the_same"),
     Check("promise-before-write", f"{CRASH} PROMISE_BEFORE_WRITE", violates="one_entry_per_slot"),
     Check("accepted-before-write", f"{CRASH} ACCEPTED_BEFORE_WRITE", violates="one_entry_per_slot"),
     Check("propose-after-change", f"{REPLACE} PROPOSE_AFTER_CHANGE", violates="nodes_apply_the_same"),
     Check("no-no-op-rule", f"{REPLACE} NO_NO_OP_RULE", violates="change_divides_log"),
+    Check("no-epoch-filter", f"{PROGRESS} NO_EPOCH_FILTER", violates="entries_keep_epoch"),
+    Check("any-watermark", f"{REPLACE} ANY_WATERMARK", violates="nodes_apply_the_same"),
+    Check("vote-before-applying", f"{PROGRESS} VOTE_BEFORE_APPLYING", violates="majority_serves"),
+    Check("learn-from-members", f"{PROGRESS} LEARN_FROM_MEMBERS", violates="majority_serves"),
 )
 
 
@@ -102,10 +122,10 @@ def search(check: Check, directory: Path) -> str:
     if check.violates:
         defines.append(f"-DONLY={check.violates}")
     run(directory, "spin", *defines, "-a", MODEL.name)
-    # Finding a bug is faster than optimizing the build. Partial-order reduction gains nothing: all steps are global.
-    options = ["-O0" if check.violates else "-O1", "-DSAFETY", "-DNOREDUCE", "-DNOCOMP", f"-DMEMLIM={MEMORY_MB}"]
+    # Partial-order reduction gains nothing: all steps are global.
+    options = ["-O1" if check.is_large else "-O0", "-DSAFETY", "-DNOREDUCE", "-DNOCOMP", f"-DMEMLIM={MEMORY_MB}"]
     run(directory, "gcc", "-w", *options, "-o", "pan", "pan.c")
-    report = run(directory, "./pan", "-n", f"-m{DEPTH}", "-w23")
+    report = run(directory, "./pan", "-n", f"-m{DEPTH}", "-w24" if check.is_large else "-w20")
     (directory / "report.txt").write_text(report, encoding="utf-8")
     if (directory / f"{MODEL.name}.trail").exists():
         steps, _, _final_state = run(directory, "./pan", "-S").partition("spin: trail ends")

@@ -10,6 +10,10 @@
      CRASHES                once a term, an acceptor crashes between its write and its send, and restarts
      LOST_DISK              the third founder loses its disk at any moment, and an empty directory takes its place
 
+   Variants, each switched on with -D:
+     PROGRESS               instead of the last term, a majority heals, and must get every slot chosen and applied
+     ADMIT_JOINERS          peers accept every packet of a joiner or former member, so the voting rule is on its own
+
    Known bugs, each switched on with -D:
      SPLIT_PROGRESS         the learner reports the applied slot and the membership in two messages
      JOINER_VOTES_AT_ONCE   a node started with --join votes before the log names it
@@ -17,7 +21,11 @@
      PROMISE_BEFORE_WRITE   an acceptor sends Promise before the promise is durable
      ACCEPTED_BEFORE_WRITE  an acceptor sends Accepted before the vote is durable
      PROPOSE_AFTER_CHANGE   a leader goes on proposing after Members
-     NO_NO_OP_RULE          a new leader proposes Members again although a later slot has a higher ballot */
+     NO_NO_OP_RULE          a new leader proposes Members again although a later slot has a higher ballot
+     NO_EPOCH_FILTER        a candidate proposes promised votes of an earlier epoch again
+     VOTE_BEFORE_APPLYING   an acceptor votes in an epoch that its lease state has not reached
+     ANY_WATERMARK          a follower applies its vote below `chosen_upto`, whatever the vote's ballot
+     LEARN_FROM_MEMBERS     a node accepts chosen entries only from the nodes that it knows */
 
 /* --- bounds ------------------------------------------------------------------------------------------------------ */
 
@@ -63,6 +71,7 @@
 
 #define NUMBER(d) ((d) == FRESH -> FRESH_NUMBER : (d))
 #define JOINS(d) ((d) == FRESH && FRESH_JOINS)
+#define VOTERS(epoch) ((epoch) -> NEW_VOTERS : FOUNDERS)
 #define MEMBERS(epoch) ((epoch) -> NEW_NUMBERS : FOUNDERS)
 #define IS_QUORUM(numbers, epoch) (2 * SIZE((numbers) & MEMBERS(epoch)) > SIZE(MEMBERS(epoch)))
 
@@ -74,20 +83,12 @@ bool disk_lost;
 #define RUNS(d) true
 #endif
 
-/* Whether packets of one directory reach another. This admits more than the code does: every packet of a joiner, and
-   those of a former member. So the voting rule has to keep these two out on its own. */
-#ifdef ADMIT_BY_NUMBER
-#define ADMITTED(sender, receiver) true
-#else
-#define ADMITTED(sender, receiver) ((sender) == (receiver) || HAS(FOUNDERS, sender) || JOINS(sender))
-#endif
-
 /* --- ballots, entries and durable state -------------------------------------------------------------------------- */
 
 #define EPOCH_STEP 16
 #define EPOCH(ballot) ((ballot) / EPOCH_STEP)
 
-/* CHANGE is Members. Any other entry is a batch or Lead, represented by the term that first proposed it. */
+/* CHANGE is Members. Any other entry is a batch or Lead, represented by the ballot that first proposed it. */
 #define NONE 0
 #define NO_OP 100
 #define CHANGE 101
@@ -109,6 +110,7 @@ byte old_end;           /* the same for the last slot that the old members have 
 byte applied_log[SLOTS];
 byte epoch_starts;      /* the first slot after the change in that log; 0 before any node has applied it */
 #define EPOCH_AFTER(applied) (epoch_starts > 0 && (applied) >= epoch_starts)
+#define EPOCH_OF(d) EPOCH_AFTER(disk[d].applied)
 
 #ifdef JOINER_VOTES_AT_ONCE
 #define IS_VOTER(d, epoch) ((epoch) -> HAS(NEW_VOTERS, d) : true)
@@ -118,7 +120,37 @@ byte epoch_starts;      /* the first slot after the change in that log; 0 before
 
 /* An acceptor hears of a change some time after its learner has saved it. Until then it votes in the old epoch; its
    first promise in the new one ends that. */
-#define MAY_VOTE(d, epoch) (IS_VOTER(d, epoch) && (epoch) <= EPOCH_AFTER(disk[d].applied))
+#ifdef VOTE_BEFORE_APPLYING
+#define MAY_VOTE(d, epoch) IS_VOTER(d, epoch)
+#else
+#define MAY_VOTE(d, epoch) (IS_VOTER(d, epoch) && (epoch) <= EPOCH_OF(d))
+#endif
+
+/* --- admission --------------------------------------------------------------------------------------------------- */
+
+/* `SenderKind` of core/paxos/admission.py. The change is always planned, so a joiner may always copy the log. */
+#define IS_MEMBER(sender, receiver) HAS(VOTERS(EPOCH_OF(receiver)), sender)
+#define IS_CATCH_UP_SOURCE(sender, receiver) (JOINS(receiver) && !EPOCH_OF(receiver))
+#define IS_NON_VOTER(sender) (JOINS(sender) || HAS(FOUNDERS, sender))
+#ifdef LEARN_FROM_MEMBERS
+#define IS_AHEAD(sender, receiver) false
+#else
+#define IS_AHEAD(sender, receiver) (EPOCH_OF(sender) > EPOCH_OF(receiver))
+#endif
+
+/* Whether any packet of one directory reaches another. */
+#if defined(ADMIT_BY_NUMBER)
+#define ADMITTED(sender, receiver) true
+#elif defined(ADMIT_JOINERS)
+#define ADMITTED(sender, receiver) ((sender) == (receiver) || IS_NON_VOTER(sender))
+#else
+#define ADMITTED(sender, receiver) \
+  ((sender) == (receiver) || IS_MEMBER(sender, receiver) || IS_CATCH_UP_SOURCE(sender, receiver))
+#endif
+
+/* Whether the request for chosen entries gets through, and the response. */
+#define MAY_COPY(node, source) \
+  ((ADMITTED(node, source) || IS_NON_VOTER(node)) && (ADMITTED(source, node) || IS_AHEAD(source, node)))
 
 /* --- properties -------------------------------------------------------------------------------------------------- */
 
@@ -127,6 +159,8 @@ byte epoch_starts;      /* the first slot after the change in that log; 0 before
 hidden byte one_entry_per_slot;     /* no two entries are chosen in one slot */
 hidden byte change_divides_log;     /* the old members choose nothing after the change, the new ones nothing before */
 hidden byte nodes_apply_the_same;   /* only chosen slots are applied, and with the same entry on every node */
+hidden byte entries_keep_epoch;     /* the new members choose no entry that a leader of the old ones has made */
+hidden byte majority_serves;        /* a connected majority gets every slot chosen and applied (P12) */
 
 #ifdef ONLY
 #define require(property, condition) ONLY = true; property = (condition); assert(ONLY)
@@ -179,6 +213,12 @@ inline store(d, at, under, value) {
   if :: disk[d].promised < under -> disk[d].promised = PROMISE(under) :: else fi
 }
 
+#ifdef NO_EPOCH_FILTER
+#define COUNTS(vote) true
+#else
+#define COUNTS(vote) (EPOCH(vote.ballot) == EPOCH(ballot))
+#endif
+
 inline prepare(d) {
 #ifdef PROMISE_BEFORE_WRITE
   send_then_write();
@@ -194,7 +234,7 @@ inline prepare(d) {
      promises = promises | BIT(NUMBER(d));
      for (s : from .. SLOTS - 1) {
        if
-       :: disk[d].votes[s].ballot > found[s].ballot && EPOCH(disk[d].votes[s].ballot) == EPOCH(ballot) ->
+       :: disk[d].votes[s].ballot > found[s].ballot && COUNTS(disk[d].votes[s]) ->
           found[s].ballot = disk[d].votes[s].ballot;
           found[s].entry = disk[d].votes[s].entry
        :: else
@@ -226,6 +266,8 @@ inline accept(d) {
 inline choose(d) {
   printf("%d is chosen in slot %d\n", proposed[slot], slot);
   require(one_entry_per_slot, chosen[slot] == NONE || chosen[slot] == proposed[slot]);
+  require(entries_keep_epoch,
+          proposed[slot] == NO_OP || EPOCH(ballot) == (proposed[slot] == CHANGE -> 0 : EPOCH(proposed[slot])));
   witness(entry_chosen_again, chosen[slot] == proposed[slot]);
   witness(chosen_during_later_election, disk[THIRD].promised > ballot && EPOCH(disk[THIRD].promised) == EPOCH(ballot));
   witness(new_members_choose, EPOCH(ballot));
@@ -258,25 +300,42 @@ inline apply(d, value) {
 /* The leader's learner has its own acceptor's vote for the next slot, and Accepted from a quorum. */
 #define LEARNS \
   (RUNS(leader) && disk[leader].applied < SLOTS && disk[leader].votes[disk[leader].applied].ballot == ballot && \
-   EPOCH(ballot) == EPOCH_AFTER(disk[leader].applied) && IS_QUORUM(accepted[disk[leader].applied], EPOCH(ballot)))
+   EPOCH(ballot) == EPOCH_OF(leader) && IS_QUORUM(accepted[disk[leader].applied], EPOCH(ballot)))
+
+/* The leader's `chosen_upto` covers a follower's next slot, and the follower has voted there under the leader's ballot.
+   A leader that has applied a vote with a higher ballot steps down instead of announcing it. */
+#define NEXT_VOTE(of, d) disk[of].votes[disk[d].applied]
+#ifdef ANY_WATERMARK
+#define MATCHES(vote) (vote.ballot > 0)
+#else
+#define MATCHES(vote) (vote.ballot == ballot)
+#endif
+#define FOLLOWS(d) \
+  (stage == LEADER && RUNS(d) && disk[leader].applied > disk[d].applied && ADMITTED(leader, d) && \
+   NEXT_VOTE(leader, d).ballot <= ballot && MATCHES(NEXT_VOTE(d, d)))
 
 /* Any node copies its next slot from any node that has applied it. A joiner does so before it has a vote. */
 #define AHEAD(other, d) (disk[other].applied > disk[d].applied)
 #define IS_BEHIND(d) (RUNS(d) && (AHEAD(0, d) || AHEAD(1, d) || AHEAD(THIRD, d) || AHEAD(FRESH, d)))
-#define SERVES(d) (RUNS(d) && AHEAD(d, node) && ADMITTED(node, d) && ADMITTED(d, node))
+#define SERVES(d) (RUNS(d) && AHEAD(d, node) && MAY_COPY(node, d))
+
+inline copy(node, source) {
+  s = disk[node].applied;
+  if
+  :: disk[node].votes[s].ballot < disk[source].votes[s].ballot ->
+     store(node, s, disk[source].votes[s].ballot, disk[source].votes[s].entry)
+  :: else
+  fi;
+  witness(joiner_copies_before_change, JOINS(node) && change_end == 0);
+  witness(learns_from_unknown_node, !ADMITTED(source, node));
+  apply(node, disk[source].votes[s].entry)
+}
 
 inline catch_up(node, source) {
   if
   :: pick(source, SERVES);
      d_step {
-       s = disk[node].applied;
-       if
-       :: disk[node].votes[s].ballot < disk[source].votes[s].ballot ->
-          store(node, s, disk[source].votes[s].ballot, disk[source].votes[s].entry)
-       :: else
-       fi;
-       witness(joiner_copies_before_change, JOINS(node) && change_end == 0);
-       apply(node, disk[source].votes[s].entry);
+       copy(node, source);
 #if CONCURRENT == 1
        sort_founders();
 #endif
@@ -322,7 +381,7 @@ inline lead() {
 #ifndef PROPOSE_AFTER_CHANGE
     :: s >= last && s > from && (proposed[s - 1] == CHANGE || proposed[s - 1] == NONE) -> proposed[s] = NONE
 #endif
-    :: else -> proposed[s] = (s == slot && !EPOCH(ballot) -> CHANGE : term)
+    :: else -> proposed[s] = (s == slot && !EPOCH(ballot) -> CHANGE : ballot)
     fi
   };
   promises = 0; from = 0; slot = 0;
@@ -338,9 +397,74 @@ mtype = { FOLLOWER, PREPARING, LEADER }
 #endif
 
 /* Founders 0 and 1 are interchangeable, so the first term need not be tried on both. */
-#define STANDS(d) (stage == FOLLOWER && RUNS(d) && (term > 1 || (d) != 1))
+#ifdef PROGRESS
+#define FAULTY_TERMS (TERMS - 1)
+#else
+#define FAULTY_TERMS TERMS
+#endif
+#define STANDS(d) (stage == FOLLOWER && term <= FAULTY_TERMS && RUNS(d) && (term > 1 || (d) != 1))
 #define PROMISES(d) (stage == PREPARING && !HAS(promises, NUMBER(d)) && HANDLES(d))
 #define ACCEPTS(d) (HANDLES(d) && (disk[d].votes[slot].ballot != ballot || !HAS(accepted[slot], NUMBER(d))))
+
+inline end_term() {
+  for (s : 0 .. SLOTS - 1) { proposed[s] = NONE; accepted[s] = 0; found[s].ballot = 0; found[s].entry = NONE };
+  stage = FOLLOWER; leader = 0; ballot = 0; from = 0; promises = 0; crashed = false;
+  term = term + CONCURRENT
+}
+
+/* --- progress ---------------------------------------------------------------------------------------------------- */
+
+/* The directories in `healed` lose no more messages, and the others are gone for good. Each in turn catches up and
+   stands for election. Two rounds are enough: the old members may have to choose the change again first. */
+hidden byte turn, knows_change, is_served;
+#define HEALED(d) (HAS(healed, d) && RUNS(d))
+#define RUNNING (HEALED(0) + 2 * HEALED(1) + 4 * HEALED(THIRD) + 8 * HEALED(FRESH))
+#define HAS_MAJORITY(epoch) (2 * SIZE(RUNNING & VOTERS(epoch)) > SIZE(VOTERS(epoch)))
+
+inline heal() {
+  printf("only the directories in the set %d heal\n", healed);
+  knows_change = false; is_served = false;
+  for (node : 0 .. 3) { knows_change = knows_change || (HEALED(node) && EPOCH_OF(node)) };
+  turn = 0;
+  do
+  :: turn < 8 && !is_served && (HAS_MAJORITY(0) || HAS_MAJORITY(1)) ->
+    for (node : 0 .. 3) {
+      for (peer : 0 .. 3) {
+        do :: HEALED(node) && HEALED(peer) && SERVES(peer) -> copy(node, peer) :: else -> break od
+      };
+      /* By now, the acceptor has heard of the change. */
+      if :: EPOCH_OF(node) && disk[node].promised < EPOCH_STEP -> disk[node].promised = EPOCH_STEP :: else fi
+    };
+    leader = turn % 4; from = disk[leader].applied; ballot = EPOCH_OF(leader) * EPOCH_STEP + term;
+    if
+    :: HEALED(leader) && from < SLOTS && HANDLES(leader) ->
+       for (peer : 0 .. 3) { if :: HEALED(peer) && HANDLES(peer) -> prepare(peer) :: else fi };
+       if :: IS_QUORUM(promises, EPOCH(ballot)) -> slot = SLOTS; lead() :: else fi;
+       for (slot : 0 .. SLOTS - 1) {
+         for (peer : 0 .. 3) {
+           if :: proposed[slot] != NONE && HEALED(peer) && HANDLES(peer) -> accept(peer) :: else fi
+         };
+         if :: stage == LEADER && LEARNS -> apply(leader, proposed[disk[leader].applied]) :: else fi
+       }
+    :: else
+    fi;
+    is_served = is_served || (HEALED(leader) && disk[leader].applied == SLOTS);
+    end_term();
+    turn++
+  :: else -> break
+  od;
+  /* The conditions of P12: a majority of the current members, and of the former ones if none knew of the change. */
+  require(majority_serves, is_served || !HAS_MAJORITY(change_end > 0) || !(knows_change || HAS_MAJORITY(0)));
+  witness(serves_without_old_majority, is_served && !HAS_MAJORITY(0));
+  /* Nothing follows, so merge all final states. */
+  for (node : 0 .. 3) {
+    for (s : 0 .. SLOTS - 1) {
+      disk[node].votes[s].ballot = 0; disk[node].votes[s].entry = NONE; chosen[s] = NONE; applied_log[s] = NONE
+    };
+    disk[node].promised = 0; disk[node].applied = 0
+  };
+  change_end = 0; old_end = 0; epoch_starts = 0; healed = 0; term = TERMS
+}
 
 /* One process runs every CONCURRENT-th term, on whichever node stands for election. */
 active [CONCURRENT] proctype proposer() {
@@ -349,7 +473,7 @@ active [CONCURRENT] proctype proposer() {
   byte leader, ballot, from, promises, proposed[SLOTS], accepted[SLOTS];
   Vote found[SLOTS];
   bool crashed;         /* at most one crash cuts a step of this term short */
-  byte node, peer, slot, told; bool crashes;        /* the choices of one step, cleared after it to merge states */
+  byte node, peer, slot, told, healed; bool crashes;        /* one step's choices, cleared after it to merge states */
 end:
   do
   /* Stand for election. The proposer knows what any earlier report of its learner said: later ones may be waiting in
@@ -400,15 +524,23 @@ end:
        slot = 0
      }
   :: d_step { stage == LEADER && LEARNS -> apply(leader, proposed[disk[leader].applied]) }
+#ifndef CRASHES
+  /* A follower learns from `chosen_upto`. With crashes, that would only make the largest search longer. */
+  :: atomic {
+       pick(peer, FOLLOWS);
+       d_step { witness(follower_applies, true); apply(peer, NEXT_VOTE(peer, peer).entry); peer = 0 }
+     }
+#endif
+#ifdef PROGRESS
+  :: atomic { stage == FOLLOWER -> select (healed : 3 .. 15); d_step { heal() }; break }
+#endif
   /* The term's last message is delivered or lost. */
   :: d_step {
        stage != FOLLOWER && term + CONCURRENT <= TERMS ->
-       for (s : 0 .. SLOTS - 1) { proposed[s] = NONE; accepted[s] = 0; found[s].ballot = 0; found[s].entry = NONE };
-       stage = FOLLOWER; leader = 0; ballot = 0; from = 0; promises = 0; crashed = false;
 #if CONCURRENT == 1
        sort_founders();
 #endif
-       term = term + CONCURRENT
+       end_term()
      }
   od
 }
