@@ -327,13 +327,12 @@ class AcquireTable:
 
 
 def _timeout_error(acquire: Acquire, *, indefinite: bool) -> LessorError:
+    indefinite = indefinite or acquire.may_have_orphan
     if not acquire.operation.wait_ms:
         return Unavailable(
             f"{_format_name(acquire)}: the grant notification did not arrive in time", indefinite=indefinite
         )
-    return AcquireTimeout(
-        f"{_format_name(acquire)} was not granted in time", indefinite=indefinite or acquire.may_have_orphan
-    )
+    return AcquireTimeout(f"{_format_name(acquire)} was not granted in time", indefinite=indefinite)
 
 
 def _format_name(acquire: Acquire) -> str:
