@@ -125,11 +125,11 @@ class ProposerShell(Shell):
             log.warning("node %d is stepping down: %s", self.links.sender.node, self.core.warning)
             self.core.warning = ""
         for index, item in enumerate(sends):
-            kind = type(item.message)
-            if kind is LivenessCheck:
+            message = item.message
+            if type(message) is LivenessCheck:
                 sends[index] = self._to_proxy_call(item)
-            elif kind is Leadership and item.to == Address(self.links.sender.node, Role.GATEWAY):
-                self._log_leadership(item.message)
+            elif type(message) is Leadership and item.to == Address(self.links.sender.node, Role.GATEWAY):
+                self._log_leadership(message)
         self.links.send_all(sends)
         # `lessor bench` divides these to get the mean batch size.
         self.links.counters.set("batches", self.core.counters.batches)

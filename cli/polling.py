@@ -35,8 +35,12 @@ class Progress:
         self._last_text = ""
         self._next_report_at = time.monotonic() + PROGRESS_INTERVAL_S
 
+    @property
+    def is_due(self) -> bool:
+        return time.monotonic() >= self._next_report_at
+
     def show(self, text: str) -> None:
         """Print the text if it has changed, at most once every `PROGRESS_INTERVAL_S`."""
-        if text != self._last_text and time.monotonic() >= self._next_report_at:
+        if text != self._last_text and self.is_due:
             self._last_text, self._next_report_at = text, time.monotonic() + PROGRESS_INTERVAL_S
             print_error(self._command, f"waiting: {text}")

@@ -5,6 +5,7 @@ from collections.abc import Generator
 from typing import Final
 
 from ..core.errors import Malformed
+from ..core.pacing import RetryTimer
 from ..core.wire import versions
 from ..core.wire.requests import Announce, BackupChunk, FetchBackup, Rejected, StatusRequest, StatusResponse
 from ..transport import sockets
@@ -15,8 +16,8 @@ from .shared.credentials import load_credentials
 from .status import query_status
 from .sync.client import Client
 
-RETRY_INTERVAL_S: Final = 0.5
-"""Interval between retries. A request may get lost, or the snapshot may not be ready yet."""
+RETRY_MS: Final = 500
+"""The shortest interval between retries. A request may get lost, or the snapshot may not be ready yet."""
 
 LEADER_ATTEMPTS_MAX: Final = 10
 """Number of attempts to find a node that is still the leader after committing a request."""
@@ -65,10 +66,13 @@ def _fetch_from(endpoint: str, timeout: float) -> Generator[BackupChunk, None, N
     context = sockets.make_context(credentials=load_credentials())
     dealer, monitor = sockets.connect_monitored_dealer(context, endpoint)
     try:
-        slot = offset = total = request_number = 0
+        timer = RetryTimer(RETRY_MS)
+        slot = offset = total = request_number = chunk_bytes = 0
         while not slot or offset < total:
             request_number += 1
-            chunk = _fetch_chunk(dealer, monitor, FetchBackup(request_number, slot, offset), endpoint, timeout)
+            request = FetchBackup(request_number, slot, offset)
+            chunk = _fetch_chunk(dealer, monitor, request, endpoint, timeout, timer, chunk_bytes)
+            chunk_bytes = len(chunk.data)
             if chunk.offset != (offset if chunk.slot == slot else 0):
                 continue
             yield chunk
@@ -80,15 +84,25 @@ def _fetch_from(endpoint: str, timeout: float) -> Generator[BackupChunk, None, N
 
 
 def _fetch_chunk(
-    dealer: sockets.Dealer, monitor: sockets.Socket, request: FetchBackup, endpoint: str, timeout: float
+    dealer: sockets.Dealer,
+    monitor: sockets.Socket,
+    request: FetchBackup,
+    endpoint: str,
+    timeout: float,
+    timer: RetryTimer,
+    expected_bytes: int,
 ) -> BackupChunk:
     """Resend a request until its response arrives, or until the node has been silent for `timeout` seconds."""
     packet = encode_packet([Announce(versions.LATEST), request, StatusRequest(request.number)])
-    received_at, sent_at = time.monotonic(), 0.0
+    received_at, sent_at, attempts = time.monotonic(), 0.0, 0
     while (now := time.monotonic()) - received_at < timeout:
         dealer.read_monitor(monitor)
-        if now - sent_at >= RETRY_INTERVAL_S and sockets.send(dealer, [packet]):
-            sent_at = now
+        # Retry at least twice per `timeout`: while the snapshot is built, only the status shows that the node is alive.
+        retry_s = min(timer.timeout_ms(expected_bytes) / 1000, max(RETRY_MS / 1000, timeout / 2))
+        if (not attempts or now - sent_at >= retry_s) and sockets.send(dealer, [packet]):
+            if attempts:
+                timer.back_off()
+            sent_at, attempts = now, attempts + 1
         dealer.poll(10 if not sent_at else 100)
         for frames in sockets.receive(dealer):
             try:
@@ -98,6 +112,8 @@ def _fetch_chunk(
             received_at = time.monotonic()
             for message in messages:
                 if isinstance(message, BackupChunk) and message.number == request.number:
+                    if attempts == 1:
+                        timer.record(round(1000 * (received_at - sent_at)), len(message.data))
                     return message
                 if isinstance(message, Rejected) and message.reason == UNKNOWN_KIND:
                     raise Unavailable(

@@ -2,9 +2,12 @@
 
 import enum
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, Generic, TypeVar
 
 from .value import value
+
+M = TypeVar("M")
+M_contra = TypeVar("M_contra", contravariant=True)
 
 
 class Role(enum.IntEnum):
@@ -33,8 +36,8 @@ class ClientConnection:
 
 
 @value
-class Address:
-    """A role on a given node."""
+class Address(Generic[M_contra]):
+    """A role on a given node. The type parameter is what the role accepts: see `core/wire/routing.py`."""
 
     node: int
     role: Role
@@ -52,8 +55,8 @@ class DirectAddress:
 class Send:
     """An outgoing message. It may be lost, delayed, duplicated or reordered."""
 
-    to: Address | DirectAddress | ClientConnection
-    message: Any
+    to: Address[Any] | DirectAddress | ClientConnection
+    message: object
 
 
 @dataclass(slots=True)
@@ -66,5 +69,5 @@ class Effects:
     def write(self, row: Any) -> None:
         self.writes.append(row)
 
-    def send(self, to: Address | DirectAddress | ClientConnection, message: Any) -> None:
+    def send(self, to: Address[M] | DirectAddress | ClientConnection, message: M) -> None:
         self.sends.append(Send(to, message))

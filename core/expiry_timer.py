@@ -3,10 +3,11 @@
 It is only a trigger: the lease clock alone decides whether a deadline has passed.
 """
 
-from .effects import Address, Effects, Role
-from .wire.messages import ExpiryDue, Leadership, NextDeadline, Tick
+from typing import assert_never
 
-Message = NextDeadline | Leadership | Tick
+from .effects import Effects
+from .wire.messages import ExpiryDue, Leadership, NextDeadline, Tick
+from .wire.routing import ToExpiryTimer, to_proposer
 
 EXPIRY_RETRY_MS = 50
 """The timer fires again after this long if no batch has advanced the lease clock past the deadline. That can happen
@@ -22,7 +23,7 @@ class ExpiryTimer:
         self.remaining_ms: int | None = None  # time to the new deadline; the next tick converts it to `due_at_ms`
         self.due_at_ms: int | None = None
 
-    def step(self, message: Message) -> Effects:
+    def step(self, message: ToExpiryTimer | Tick) -> Effects:
         effects = Effects()
         match message:
             case NextDeadline(clock_ms, deadline_ms):
@@ -38,7 +39,9 @@ class ExpiryTimer:
                     self.remaining_ms = None
                 if self.is_leader and self.due_at_ms is not None and now_ms >= self.due_at_ms:
                     self.due_at_ms = now_ms + EXPIRY_RETRY_MS
-                    effects.send(Address(self.node, Role.PROPOSER), ExpiryDue())
+                    effects.send(to_proposer(self.node), ExpiryDue())
+            case _:
+                assert_never(message)
         return effects
 
     @property

@@ -15,8 +15,8 @@ from prometheus_client.registry import Collector
 from ...core.diagnostics.conditions import ConditionKind, prevents_readiness
 from ...core.effects import Role
 from ...core.histogram import Histogram
-from ...core.paxos.learner import Summary
 from ...core.state.statistics import Statistics
+from ...core.wire.messages import Summary
 from ...core.wire.requests import Condition
 from ..acceptor import AcceptorShell
 from ..gateway import GatewayShell

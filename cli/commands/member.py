@@ -5,6 +5,7 @@ import time
 from typing import Any, Final
 
 from ...client.status import ClusterStatus, change_member, query_status
+from ...core.diagnostics.diagnosis import describe_download
 from ...core.endpoints import normalize
 from ...core.errors import BadRequest, LessorError
 from ...core.wire.requests import ChangeKind, ChangeMember, MemberStatus, StatusResponse
@@ -143,7 +144,10 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
         else:
             leader = status
         message = leader.progress or "the membership has not changed"
-        if time.monotonic() >= deadline:
+        is_overdue = time.monotonic() >= deadline
+        if request.endpoint and "catching up" in message and (progress.is_due or is_overdue):
+            message = _describe_download(request) or message
+        if is_overdue:
             raise _MemberError(
                 f"timed out after {options.request_timeout:g} s: {message}. "
                 "The change may still take effect; run this command again"
@@ -159,6 +163,13 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
     if is_changed and not options.json:
         print_error(command, f"{OUTCOMES[options.kind]} node {options.node}")
     return leader
+
+
+def _describe_download(request: ChangeMember) -> str:
+    """Ask the new node for its progress. The leader knows only its slot, which stays the same during a snapshot."""
+    status = query_status([request.endpoint], POLL_TIMEOUT_S).nodes[0].response
+    download = status and describe_download(status)
+    return f"node {request.node} is catching up and {download}" if download else ""
 
 
 def _build_request(

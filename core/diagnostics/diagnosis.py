@@ -114,7 +114,7 @@ def _check_progress(status: StatusResponse, observations: Observations) -> Itera
         remedy = f"wait a second; if this persists, check the ports between it and node {node}"
         yield ConditionKind.NEW_LEADER.create(node, f"node {status.leader} has only just become the leader", remedy)
     if observations.vitals.behind:
-        applied = f"has applied {status.applied_upto} of {status.chosen_upto} slots"
+        applied = describe_download(status) or f"has applied {status.applied_upto} of {status.chosen_upto} slots"
         remedy = "wait; if it falls further behind, its disk or network is too slow"
         yield ConditionKind.CATCHING_UP.create(node, f"node {node} is catching up and {applied}", remedy)
     if observations.closed_until_ms:
@@ -125,6 +125,21 @@ def _check_progress(status: StatusResponse, observations: Observations) -> Itera
             f"the cluster was restored from a backup, so no leases will be granted for up to {seconds} s",
             "wait: clients may still hold leases from the old cluster until then",
         )
+
+
+def describe_download(status: StatusResponse) -> str:
+    """Return how much of a snapshot a node has received, or "" if it is not fetching one."""
+    received, total = status.counter("snapshot_received_bytes"), status.counter("snapshot_total_bytes")
+    return f"has received {format_progress(received, total)} of a snapshot" if total else ""
+
+
+def format_progress(received_bytes: int, total_bytes: int) -> str:
+    """Format the progress of a transfer.
+
+    >>> format_progress(1_250_000, 3_100_000)
+    '40% (1.2 of 3.1 MB)'
+    """
+    return f"{100 * received_bytes // total_bytes}% ({received_bytes / 1e6:.1f} of {total_bytes / 1e6:.1f} MB)"
 
 
 def _check_configuration(status: StatusResponse, observations: Observations) -> Iterator[Condition]:

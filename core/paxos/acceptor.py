@@ -10,10 +10,12 @@ Invariants:
 """
 
 from collections.abc import Iterable
+from typing import assert_never
 
-from .. import limits
+from .. import limits, pacing
 from ..ballot import NO_BALLOT, Ballot, first_ballot
-from ..effects import Address, Effects, Role
+from ..effects import Effects
+from ..pacing import Pacer
 from ..wire.entries import Voter
 from ..wire.messages import (
     Accept,
@@ -38,8 +40,10 @@ from ..wire.messages import (
     WriteVote,
     WriteWatermark,
 )
+from ..wire.routing import to_acceptor, to_gateway, to_learner, to_proposer
 
 Message = Prepare | Accept | Fetch | Fetched | Progress | Installed | Membership | Probe | Tick
+"""`RollbackCheckingAcceptor` handles the role's other messages."""
 
 
 class Acceptor:
@@ -68,7 +72,8 @@ class Acceptor:
         self.applied_upto = applied_upto
         self.votes: dict[int, Vote] = {}
         self._bytes = 0
-        self._learner = Address(node, Role.LEARNER)
+        self._pacers: dict[tuple[int, bool], Pacer] = {}  # by peer, and whether it is reading a promise
+        self._learner = to_learner(node)
         for vote in votes:
             self._store(vote)
 
@@ -78,7 +83,7 @@ class Acceptor:
             case Accept():
                 self._on_accept(message, effects)
             case Tick():
-                pass
+                self._tick_pacers(message.now_ms)
             case Prepare():
                 self._on_prepare(message, effects)
             case Progress():
@@ -97,7 +102,9 @@ class Acceptor:
             case Membership():
                 self._change_members(message, effects)
             case Probe():
-                effects.send(Address(self.node, Role.GATEWAY), message)
+                effects.send(to_gateway(self.node), message)
+            case _:
+                assert_never(message)
         return effects
 
     def recover(self) -> Effects:
@@ -116,7 +123,7 @@ class Acceptor:
         ballot = prepare.ballot
         if ballot.node not in self.members:
             return
-        proposer = Address(ballot.node, Role.PROPOSER)
+        proposer = to_proposer(ballot.node)
         if ballot < self.promised:
             effects.send(proposer, Nack(ballot, self.node, self.promised))
             return
@@ -125,7 +132,10 @@ class Acceptor:
         # The promise is made and the votes are read in a single step, so no vote for a lower ballot can be missing from
         # the response. Later pages are safe too, because the promise already rules such votes out.
         self._promise(ballot, effects)
-        votes, next_page = self._paginate(sorted(slot for slot in self.votes if slot >= prepare.from_slot))
+        slots = sorted(slot for slot in self.votes if slot >= prepare.from_slot)
+        if (votes := self._take_page(ballot.node, ballot, prepare.from_slot, slots)) is None:
+            return
+        next_page = slots[len(votes)] if len(votes) < len(slots) else 0
         effects.send(proposer, Promise(ballot, self.node, prepare.from_slot, votes, next_page, self.truncated_upto))
 
     def _on_accept(self, accept: Accept, effects: Effects) -> None:
@@ -133,23 +143,23 @@ class Acceptor:
         if ballot.node not in self.members or accept.slot > self.applied_upto + limits.SLOTS_AHEAD_MAX:
             return
         if ballot < self.promised:
-            effects.send(Address(ballot.node, Role.PROPOSER), Nack(ballot, self.node, self.promised))
+            effects.send(to_proposer(ballot.node), Nack(ballot, self.node, self.promised))
             return
         if not self._may_vote(ballot):
             return
         self._promise(ballot, effects)  # otherwise a delayed `Accept` with a lower ballot could overwrite this vote
+        assert ballot == self.promised
         # A truncated slot is chosen, so acknowledge it without storing a vote. Any later ballot proposes the chosen
         # value. An earlier ballot might not, but a majority has promised a higher one and will reject it.
         if accept.slot > self.truncated_upto:
             vote = self.votes.get(accept.slot)
             if vote is None or vote.ballot != ballot:
                 vote = Vote(accept.slot, ballot, accept.entry)
-                self._store(vote)
-                effects.write(WriteVote(vote))
+                self._write_vote(vote, effects)
             effects.send(self._learner, Learn(vote))
         if ballot.node != self.node:
             if accept.slot > accept.chosen_upto:  # otherwise the leader already has a majority
-                effects.send(Address(ballot.node, Role.LEARNER), Accepted(ballot, self.node, accept.slot))
+                effects.send(to_learner(ballot.node), Accepted(ballot, self.node, accept.slot))
             effects.send(self._learner, Watermark(ballot, accept.chosen_upto))
         if (ballot, accept.chosen_upto) > self.watermark:
             self.watermark = (ballot, accept.chosen_upto)
@@ -178,18 +188,18 @@ class Acceptor:
     # --- catch-up ----------------------------------------------------------------------------------------------------
 
     def _on_fetch(self, fetch: Fetch, effects: Effects) -> None:
-        # `Admission` only lets through requests from members and joining nodes.
-        if fetch.node == self.node or fetch.from_slot > self.applied_upto:
+        if fetch.node == self.node or fetch.from_slot > self.applied_upto:  # `Admission` has checked the node
             return
         slots: list[int] = []
         for slot in range(max(fetch.from_slot, 1), self.applied_upto + 1):
             if slot not in self.votes or len(slots) >= limits.PAGE_SLOTS:
                 break
             slots.append(slot)
-        votes, _ = self._paginate(slots)
+        if (votes := self._take_page(fetch.node, NO_BALLOT, fetch.from_slot, slots)) is None:
+            return
         # Only truncation leaves a gap below `applied_upto`, so the peer needs a snapshot.
         truncated = self.truncated_upto if votes else max(self.truncated_upto, fetch.from_slot)
-        effects.send(Address(fetch.node, Role.ACCEPTOR), Fetched(self.node, votes, truncated))
+        effects.send(to_acceptor(fetch.node), Fetched(self.node, votes, truncated))
 
     def _on_fetched(self, fetched: Fetched, effects: Effects) -> None:
         if not fetched.votes:
@@ -205,8 +215,7 @@ class Acceptor:
                 # Storing a chosen value as a vote is safe, because every later ballot proposes the same value. The
                 # promise keeps lower ballots from overwriting it.
                 self._promise(vote.ballot, effects)
-                self._store(vote)
-                effects.write(WriteVote(vote))
+                self._write_vote(vote, effects)
             effects.send(self._learner, Chosen(vote))
 
     def _on_progress(self, progress: Progress, effects: Effects) -> None:
@@ -223,6 +232,7 @@ class Acceptor:
             if vote is not None:
                 count -= 1
                 size -= len(vote.entry)
+        assert last_slot <= max(self.truncated_upto, self.applied_upto), "only chosen slots are truncated"
         self._truncate(last_slot, effects)
 
     def _truncate(self, last_slot: int, effects: Effects) -> None:
@@ -233,16 +243,43 @@ class Acceptor:
         self.truncated_upto = last_slot
         effects.write(Truncate(last_slot))
 
-    def _paginate(self, slots: list[int]) -> tuple[tuple[Vote, ...], int]:
-        """Return one page of votes for `slots`, and the first slot that did not fit (0 if they all did)."""
+    def _take_page(self, node: int, ballot: Ballot, from_slot: int, slots: list[int]) -> tuple[Vote, ...] | None:
+        """Return the first votes in `slots` that suit the link to `node`, or None if they are already on their way."""
+        if node == self.node:
+            return self._first_votes(slots, limits.PAGE_BYTES)
+        is_promise = ballot != NO_BALLOT
+        reader = node, is_promise
+        pacer = self._pacers.get(reader) or self._pacers.setdefault(reader, Pacer(limits.PAGE_BYTES))
+        if pacer.is_in_transit((ballot, from_slot), senders=len(self.members) - 1 if is_promise else 1):
+            return None
+        page = self._first_votes(slots, pacer.part_bytes)
+        next_slot = page[-1].slot + 1 if page else from_slot
+        pacer.record_send((ballot, from_slot), (ballot, next_slot), sum(len(vote.entry) for vote in page))
+        return page
+
+    def _first_votes(self, slots: list[int], page_bytes: int) -> tuple[Vote, ...]:
         page: list[Vote] = []
         size = 0
         for slot in slots:
-            if size >= limits.PAGE_BYTES or len(page) >= limits.PAGE_SLOTS:
-                return tuple(page), slot
+            if size >= page_bytes or len(page) >= limits.PAGE_SLOTS:
+                break
             page.append(self.votes[slot])
             size += len(self.votes[slot].entry)
-        return tuple(page), 0
+        return tuple(page)
+
+    def _tick_pacers(self, now_ms: int) -> None:
+        if self._pacers:
+            for pacer in self._pacers.values():
+                pacer.tick(now_ms)
+            idle_ms_max = 2 * pacing.TRANSFER_MS_MAX
+            self._pacers = {key: pacer for key, pacer in self._pacers.items() if pacer.idle_ms < idle_ms_max}
+
+    def _write_vote(self, vote: Vote, effects: Effects) -> None:
+        assert vote.ballot <= self.promised, "a lower ballot must not be able to replace the vote"
+        assert vote.ballot.epoch <= self.epoch
+        assert vote.slot > self.truncated_upto
+        self._store(vote)
+        effects.write(WriteVote(vote))
 
     def _store(self, vote: Vote) -> None:
         previous = self.votes.get(vote.slot)

@@ -7,56 +7,74 @@ affect only how fast a node catches up.
 from dataclasses import dataclass, field
 from typing import Final
 
-from .. import limits
+from .. import limits, pacing
 from ..ballot import NO_BALLOT, Ballot
-from ..effects import Address, Effects, Role
+from ..effects import Effects
 from ..errors import Malformed
+from ..pacing import RetryTimer
 from ..wire.messages import CatchUpFrom, Fetch, FetchSnapshot, Membership, SnapshotChunk
+from ..wire.routing import to_acceptor, to_learner
 
 SOURCE_TIMEOUT_MS: Final = 5 * limits.FETCH_RETRY_MS
-"""A peer that has sent part of a snapshot is asked for the rest, even if it is no longer the leader. Once it has been
-unresponsive for this long, the other peers are asked in turn as well, and the first to respond becomes the source."""
+"""A peer that has sent part of a snapshot is asked for the rest, even if it is no longer the leader. Once its next
+chunk is this late, the other peers are asked in turn as well, and the first to respond becomes the source."""
 
 
 @dataclass
 class SnapshotDownload:
     source: int
-    received_at_ms: int
-    requested_at_ms: int = 0
     slot: int = 0  # 0 until the first chunk arrives
+    total: int = 0
     data: bytearray = field(default_factory=bytearray)
     other_sources: dict[int, None] = field(default_factory=dict)  # other peers asked; the first to respond takes over
 
 
 class CatchUp:
-    """Detects that a learner is behind and requests the missing slots."""
+    """Detects that a learner is behind and requests the missing slots, one page or chunk at a time.
+
+    Responses have no timestamps, so times are taken at the tick that follows them.
+    """
 
     def __init__(self, node: int) -> None:
         self._node = node
         self.hint: CatchUpFrom | None = None  # a peer that the proposer or the gateway has found to be ahead
-        self.progressed = False  # whether votes or a snapshot have arrived since the last request
-        self._now_ms = 0
-        self._gap_since_ms: int | None = None
-        self._requested = False
+        self.download: SnapshotDownload | None = None
+        self.wake_at_ms: int | None = None  # when the next request is due; None unless the learner is behind
+        self._timer = RetryTimer(limits.FETCH_RETRY_MS)
+        self._grace = RetryTimer(limits.FETCH_RETRY_MS)  # how long a slot may take to arrive without being fetched
+        self._applied_upto = 0  # as of the last tick
+        self._received_bytes: int | None = None  # since the last tick; None if no response has arrived
+        self._part_bytes = 0  # the size of the last response
+        self._responded_at_ms = 0
+        self._requested_at_ms = 0
+        self._attempts = 0  # requests since the last response
         self._timeout_count = 0  # selects the source, so that each timeout moves on to the next peer
         self._prefers_leader = False  # whether to ask the leader because the hinted peer is unresponsive
-        self._download: SnapshotDownload | None = None
 
     def follow_new_leader(self) -> None:
         """Prefer the new leader as the source: it has every chosen slot."""
         self.hint = None
-        self._requested, self._timeout_count = False, 0
+        self._timeout_count = 0
+        if self.download is None:
+            self._attempts = 0
+            self._timer.reset_backoff()
 
-    @property
-    def wake_at_ms(self) -> int | None:
-        since_ms = self._gap_since_ms if self._download is None else self._download.requested_at_ms
-        return None if since_ms is None else since_ms + limits.FETCH_RETRY_MS
+    def record_response(self, size: int) -> None:
+        """Record that `size` bytes of what was requested have arrived."""
+        self._received_bytes = (self._received_bytes or 0) + size
 
     def tick(
         self, now_ms: int, applied_upto: int, watermark: tuple[Ballot, int], membership: Membership, effects: Effects
     ) -> None:
         """Send or repeat a request if the learner is behind."""
-        self._now_ms = now_ms
+        has_response = self._received_bytes is not None
+        if has_response:
+            self._measure(now_ms)
+        elif applied_upto != self._applied_upto and self.wake_at_ms is not None and self.download is None:
+            if self._attempts:  # the slot was only slow, and will now arrive twice
+                self._grace.back_off()
+            self.wake_at_ms, self._attempts = None, 0
+        self._applied_upto = applied_upto
         (_, leader), chosen_upto = watermark
         source, hint = leader, self.hint
         use_leader = self._prefers_leader and applied_upto < chosen_upto and leader != self._node
@@ -66,86 +84,118 @@ class CatchUp:
             # The hint is newer than the watermark, whose leader may be dead or may be this node before it restarted.
             source, chosen_upto = hint.node, hint.chosen_upto
         if applied_upto >= chosen_upto or source == self._node:
-            self._gap_since_ms = self._download = None
-            self.progressed = self._prefers_leader = self._requested = False
-            self._timeout_count = 0
-        elif self._download is None:
-            self._request_votes((source, leader, *membership.nodes), applied_upto, effects)
-        elif now_ms - self._download.requested_at_ms >= limits.FETCH_RETRY_MS:
-            self._retry_download(self._download, (source, leader, *membership.nodes), applied_upto, effects)
+            self.wake_at_ms = self.download = None
+            self._prefers_leader = False
+            self._timeout_count = self._attempts = self._part_bytes = 0
+        elif has_response:
+            self._requested_at_ms, self._attempts = now_ms, 1
+            self.wake_at_ms = now_ms + self._timer.timeout_ms(self._part_bytes)
+            if self.download is None:  # the next chunk of a snapshot has been requested already
+                self._request_votes(self._peers(source, leader, *membership.nodes), effects)
+        elif self.wake_at_ms is None:
+            # Wait first: the vote may be in transit, or the local acceptor may still be journalling it.
+            self.wake_at_ms = now_ms + (self._grace.timeout_ms() if hint is None else limits.FETCH_RETRY_MS)
+            self._timer.reset_backoff()
+        elif now_ms >= self.wake_at_ms:
+            peers = self._peers(source, leader, *membership.nodes)
+            if self.download is None:
+                self._retry_votes(now_ms, peers, effects)
+            else:
+                self._retry_download(now_ms, self.download, peers, effects)
+            self._requested_at_ms, self._attempts = now_ms, self._attempts + 1
+            self.wake_at_ms = now_ms + self._timer.timeout_ms(self._part_bytes)
 
-    def _request_votes(self, sources: tuple[int, ...], applied_upto: int, effects: Effects) -> None:
-        if self._gap_since_ms is None and not self.progressed:
-            self._gap_since_ms = self._now_ms  # wait first: the local acceptor may still be journalling the vote
-        elif self.progressed or self._now_ms - (self._gap_since_ms or 0) >= limits.FETCH_RETRY_MS:
-            if self._requested and not self.progressed:
-                self._timeout_count += 1
-            self._requested, self.progressed = True, False
-            self._gap_since_ms = self._now_ms
-            effects.send(Address(self._next_source(sources), Role.ACCEPTOR), Fetch(self._node, applied_upto + 1))
+    def _measure(self, now_ms: int) -> None:
+        self._part_bytes, self._received_bytes = self._received_bytes or 0, None
+        self._responded_at_ms = now_ms
+        self._grace.reset_backoff()
+        if self._attempts == 1:
+            self._timer.record(now_ms - self._requested_at_ms, self._part_bytes)
 
-    def _next_source(self, sources: tuple[int, ...], *, exclude: int = 0) -> int:
-        """Return the peer to ask, or 0 if there is none. `sources` are in order of preference.
+    def _peers(self, *sources: int) -> list[int]:
+        """Return the peers to ask. `sources` are in order of preference.
 
         The preferred source may be a leader that has just died. This node should catch up from another peer before
         becoming leader, or it would have to propose every missing slot again.
         """
-        peers = [node for node in dict.fromkeys(sources) if node not in (self._node, NO_BALLOT.node, exclude)]
-        return peers[self._timeout_count % len(peers)] if peers else 0
+        return [node for node in dict.fromkeys(sources) if node not in (self._node, NO_BALLOT.node)]
+
+    def _request_votes(self, peers: list[int], effects: Effects) -> None:
+        if peers:
+            source = peers[self._timeout_count % len(peers)]
+            effects.send(to_acceptor(source), Fetch(self._node, self._applied_upto + 1))
+
+    def _retry_votes(self, now_ms: int, peers: list[int], effects: Effects) -> None:
+        # A peer that has sent a full page may now be sending the largest slot. Another one would send it again.
+        is_full_page = self._part_bytes >= pacing.PART_BYTES_MIN
+        if is_full_page and now_ms - self._responded_at_ms < self._timer.transfer_ms(limits.BATCH_BYTES_MAX):
+            self._timer.back_off()
+        elif self._attempts:
+            self._timeout_count += 1
+            if self._attempts % max(1, len(peers)) == 0:  # every peer has had its turn
+                self._timer.back_off()
+        self._request_votes(peers, effects)
 
     # --- snapshots ---------------------------------------------------------------------------------------------------
 
     def start_download(self, source: int, applied_upto: int, effects: Effects) -> None:
         """Request a snapshot from a peer that has truncated the missing slots, unless a download is in progress."""
-        if self._download is None:
-            self._download = SnapshotDownload(source, self._now_ms)
-            self._request_chunk(self._download, applied_upto, effects)
+        if self.download is None:
+            self.download = SnapshotDownload(source)
+            self.record_response(0)
+            self._request_chunk(self.download, applied_upto, effects)
 
     def receive_chunk(self, chunk: SnapshotChunk, applied_upto: int, effects: Effects) -> bytearray | None:
         """Store a chunk and request the next one. Return the snapshot once it is complete.
 
         Raises `Malformed` if the snapshot is too large.
         """
-        download = self._download
+        download = self.download
         if download is not None and chunk.node in download.other_sources and not chunk.offset:
-            download = self._download = SnapshotDownload(chunk.node, self._now_ms)
+            download = self.download = SnapshotDownload(chunk.node)
         if download is None or chunk.node != download.source:
             return None
         download.other_sources = {}
         if chunk.total > limits.SNAPSHOT_BYTES_MAX:
-            self._download = None
+            self.download = None
             raise Malformed(f"size of {chunk.total} bytes exceeds the limit of {limits.SNAPSHOT_BYTES_MAX}")
-        if chunk.slot <= applied_upto or not chunk.data:
-            self._download = None
+        # Chunks of two snapshots must not mix. A node and its replacement may both respond under one ID, so the
+        # download restarts only if the rest of its snapshot is overdue.
+        is_same = (chunk.slot, chunk.total) == (download.slot, download.total)
+        if download.slot and not is_same and (self._attempts <= 1 or self._received_bytes is not None):
             return None
-        data = download.data if chunk.slot == download.slot else bytearray()  # chunks of two snapshots must not mix
+        if chunk.slot <= applied_upto or not chunk.data:
+            self.download = None
+            return None
+        data = download.data if is_same else bytearray()
         if chunk.offset != len(data):
             return None
         data += chunk.data
-        download.slot, download.data, download.received_at_ms = chunk.slot, data, self._now_ms
+        download.slot, download.total, download.data = chunk.slot, chunk.total, data
+        self.record_response(len(chunk.data))
         if len(data) < chunk.total:
             self._request_chunk(download, applied_upto, effects)
             return None
-        self._download = None
+        self.download = None
         return data
 
-    def _retry_download(
-        self, download: SnapshotDownload, sources: tuple[int, ...], applied_upto: int, effects: Effects
-    ) -> None:
-        unresponsive = self._now_ms - download.received_at_ms >= SOURCE_TIMEOUT_MS
-        if unresponsive:
+    def _retry_download(self, now_ms: int, download: SnapshotDownload, peers: list[int], effects: Effects) -> None:
+        self._timer.back_off()
+        late_ms = now_ms - self._responded_at_ms - self._timer.transfer_ms(self._part_bytes)
+        if late_ms >= SOURCE_TIMEOUT_MS:
             self._prefers_leader = not self._prefers_leader
-        if download.source != sources[0] and not download.slot:
-            # The previous source may still be encoding its snapshot.
-            download = SnapshotDownload(sources[0], self._now_ms, other_sources={download.source: None})
-            self._download = download
-        elif unresponsive and (other := self._next_source(sources, exclude=download.source)):
+        others = [peer for peer in peers if peer != download.source]
+        if others and others[0] == peers[0] and not download.slot:
+            # The previous sources may still be encoding their snapshots.
+            previous = dict.fromkeys(peer for peer in (*download.other_sources, download.source) if peer != peers[0])
+            download = self.download = SnapshotDownload(peers[0], other_sources=previous)
+        elif others and late_ms >= SOURCE_TIMEOUT_MS:
+            other = others[self._timeout_count % len(others)]
             self._timeout_count += 1
             download.other_sources[other] = None
-            effects.send(Address(other, Role.LEARNER), FetchSnapshot(self._node, 0, applied_upto))
-        self._request_chunk(download, applied_upto, effects)
+            effects.send(to_learner(other), FetchSnapshot(self._node, 0, self._applied_upto))
+        self._request_chunk(download, self._applied_upto, effects)
 
     def _request_chunk(self, download: SnapshotDownload, applied_upto: int, effects: Effects) -> None:
-        download.requested_at_ms = self._now_ms
         offset = len(download.data) if download.slot else applied_upto
-        effects.send(Address(download.source, Role.LEARNER), FetchSnapshot(self._node, download.slot, offset))
+        effects.send(to_learner(download.source), FetchSnapshot(self._node, download.slot, offset))

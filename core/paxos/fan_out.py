@@ -6,8 +6,9 @@ for all of them. Paxos allows any delay, so this cannot affect safety.
 
 from .. import limits
 from ..ballot import quorum
-from ..effects import Address, Effects, Role
+from ..effects import Address, Effects
 from ..wire.messages import Accept
+from ..wire.routing import to_acceptor
 
 
 class FanOut:
@@ -23,7 +24,7 @@ class FanOut:
         self.everyone = _acceptors(*peers, node)
         """The leader's own acceptor comes last, so that its disk does not delay the packets."""
         self._preferred = self.everyone
-        self._others: tuple[Address, ...] = ()
+        self._others: tuple[Address[Accept], ...] = ()
         self._voters: tuple[int, ...] = ()
         self._delayed: list[Accept] = []
         self._flush_at_ms = 0
@@ -63,5 +64,5 @@ class FanOut:
             self._preferred, self._others = _acceptors(*fastest, self._node), others
 
 
-def _acceptors(*nodes: int) -> tuple[Address, ...]:
-    return tuple([Address(node, Role.ACCEPTOR) for node in nodes])
+def _acceptors(*nodes: int) -> tuple[Address[Accept], ...]:
+    return tuple([to_acceptor(node) for node in nodes])

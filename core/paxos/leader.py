@@ -6,8 +6,9 @@ from dataclasses import dataclass
 from .. import limits
 from ..ballot import Ballot
 from ..effects import Effects
+from ..pacing import RetryTimer
 from ..wire.codec import encode
-from ..wire.entries import Batch, Lead, Members
+from ..wire.entries import Batch, Lead, Members, is_membership_change
 from ..wire.messages import Accept
 from .fan_out import FanOut
 from .progress import FollowerTracker, VersionUpgrade
@@ -40,6 +41,7 @@ class LeaderTerm:
         sealed: bool,
     ) -> None:
         """Propose the `recovered` entries from `from_slot` on. `sealed` means that they end with `Members`."""
+        assert not sealed or is_membership_change(recovered[-1])
         self.ballot = ballot
         self.next_slot = from_slot
         self.lead_slot = from_slot + len(recovered)
@@ -56,6 +58,7 @@ class LeaderTerm:
         self.fan_out = FanOut(ballot.node, peers)
         self.version_upgrade = VersionUpgrade(ballot, incarnation)
         self._counters = counters
+        self._retry_timer = RetryTimer(limits.RETRANSMIT_MS)
 
     def submit(self, commands: tuple[bytes, ...]) -> None:
         assert max(map(len, commands), default=0) <= limits.BATCH_BYTES_MAX, "the gateway bounds it"
@@ -66,7 +69,9 @@ class LeaderTerm:
         """Stop tracking applied slots. `voters` are the nodes whose votes chose the last one."""
         if self.in_flight:
             for slot in [slot for slot in self.in_flight if slot <= applied_upto]:
-                del self.in_flight[slot]
+                entry, first_sent_ms, sent_ms = self.in_flight.pop(slot)
+                if sent_ms == first_sent_ms:
+                    self._retry_timer.record(now_ms - sent_ms, len(entry))
             self.fan_out.prefer(voters, now_ms, applied_upto, effects)
 
     def advance_clock(self, now_ms: int, gap_ms: int) -> None:
@@ -75,6 +80,7 @@ class LeaderTerm:
         A lease clock that runs slow only lengthens leases, which is safe (P4). Counting a stall, or time in which
         nothing is chosen, would expire sessions whose pings are queued behind the timestamp.
         """
+        assert gap_ms >= 0
         stalled = gap_ms > limits.LEADER_STALL_MS
         for _, first_sent_ms, _ in self.in_flight.values():
             stalled |= now_ms - first_sent_ms > limits.LEADER_STALL_MS
@@ -86,17 +92,31 @@ class LeaderTerm:
 
     def retransmit(self, now_ms: int, applied_upto: int, effects: Effects) -> None:
         """Resend overdue slots to every acceptor."""
+        is_timeout = False
         for slot, (entry, first_sent_ms, sent_ms) in self.in_flight.items():
-            if now_ms - sent_ms >= limits.RETRANSMIT_MS:
+            waited_ms = now_ms - sent_ms
+            if waited_ms >= limits.RETRANSMIT_MS and waited_ms >= self._retry_timer.timeout_ms(self._bytes_in_flight()):
+                is_timeout = is_timeout or slot == next(iter(self.in_flight))  # later slots also wait for the first
                 self.in_flight[slot] = (entry, first_sent_ms, now_ms)
                 accept = Accept(self.ballot, slot, entry, applied_upto)
                 for acceptor in self.fan_out.everyone:
                     effects.send(acceptor, accept)
+        if is_timeout:
+            self._retry_timer.back_off()
+
+    @property
+    def transfer_ms(self) -> int:
+        """How much longer than usual the slots in flight may take because of their size."""
+        return self._retry_timer.transfer_ms(self._bytes_in_flight())
+
+    def _bytes_in_flight(self) -> int:
+        return sum(len(entry) for entry, _, _ in self.in_flight.values())
 
     def propose(self, now_ms: int, wall_ms: int, applied_upto: int, effects: Effects) -> None:
         """Propose entries until the window is full or there is nothing ready to propose."""
         while len(self.in_flight) < limits.WINDOW_SLOTS and (entry := self._next_entry(wall_ms)) is not None:
             slot = self.next_slot
+            assert slot not in self.in_flight, "one value per slot and ballot"
             self.next_slot += 1
             if slot > applied_upto:  # skip a recovered slot that has already been chosen and applied
                 self.in_flight[slot] = (entry, now_ms, now_ms)
@@ -118,6 +138,7 @@ class LeaderTerm:
             return encode(self.change)
         if not self.pending and not self.batch_due:
             return None
+        assert self.next_slot > self.lead_slot, "the recovered entries and `Lead` come first"
         self.batch_due = False
         commands = _take_batch(self.pending)
         self._counters.batches += 1

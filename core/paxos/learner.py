@@ -6,25 +6,26 @@ Invariants:
 - It reports results only for the ballot under which this node is leading: only those commands came through its gateway.
 """
 
-from typing import TypeVar
+from typing import TypeVar, assert_never
 
 from .. import limits
 from ..ballot import NO_BALLOT, Ballot, quorum
-from ..effects import Address, Effects, Role
+from ..effects import Effects
 from ..errors import Corrupt, Malformed
 from ..state.machine import StateMachine
 from ..state.query_scheduler import QueryScheduler
-from ..state.snapshots import BACKUP_READER, BackupRequest, SnapshotSender
-from ..value import value
-from ..wire import versions
+from ..state.snapshots import BACKUP_READER, SnapshotSender
 from ..wire.codec import decode
 from ..wire.entries import Batch, Lead, Members, NoOp
 from ..wire.events import Event
 from ..wire.messages import (
     Accepted,
+    Applied,
+    BackupRequest,
     BootstrapCluster,
     CatchUpFrom,
     Chosen,
+    Events,
     FetchSnapshot,
     Installed,
     Leadership,
@@ -38,74 +39,19 @@ from ..wire.messages import (
     SaveState,
     SnapshotChunk,
     SnapshotNeeded,
+    Summary,
     Tick,
     Vote,
     Watermark,
 )
 from ..wire.requests import Notice
 from ..wire.results import Result
+from ..wire.routing import ToLearner, to_acceptor, to_expiry_timer, to_feed, to_gateway, to_proposer
 from .bootstrap import initial_state
 from .catch_up import CatchUp
 from .membership import resolve_membership
 
 T = TypeVar("T")
-
-Message = (
-    Learn
-    | Accepted
-    | Watermark
-    | Chosen
-    | Tick
-    | Leadership
-    | CatchUpFrom
-    | SnapshotNeeded
-    | FetchSnapshot
-    | BackupRequest
-    | SnapshotChunk
-    | BootstrapCluster
-    | Probe
-)
-
-
-@value
-class Applied:
-    """To the gateway: a batch proposed under `ballot` was applied. `responses` are its results, by tag."""
-
-    ballot: Ballot
-    clock_ms: int
-    responses: tuple[tuple[int, Result], ...]
-    notices: tuple[Notice, ...]
-    cluster: int = 0  # the cluster's identity
-    work: tuple[tuple[int, int], ...] = ()  # by tag, for the responses to queries that scan records
-
-
-@value
-class Events:
-    """To the feed: events, in log order."""
-
-    events: tuple[Event, ...]
-
-
-@value
-class Summary:
-    """To the gateway, for `lessor status`."""
-
-    chosen_upto: int
-    applied_upto: int
-    clock_ms: int
-    sessions: int
-    held: int
-    waiting: int
-    revision: int
-    namespaces: int = 0  # explicitly created ones only
-    semaphores: int = 0  # explicitly created ones only
-    pins: int = 0
-    registers: int = 0
-    tombstones: int = 0
-    version: int = versions.FIRST  # the state version
-    cluster: int = 0  # the cluster's identity
-    last_token: int = 0
-    closed_until_ms: int = 0  # after a restore, the time at which leases can be granted again
 
 
 class Learner:
@@ -152,13 +98,13 @@ class Learner:
         self._log_retained_bytes = 0
         self._unsaved_bytes = 0  # the size of the entries applied since the last save
         self.warning = ""  # for operators; cleared once the shell has logged it
-        self._gateway = Address(node, Role.GATEWAY)
-        self._proposer = Address(node, Role.PROPOSER)
-        self._acceptor = Address(node, Role.ACCEPTOR)
-        self._timer = Address(node, Role.EXPIRY_TIMER)
-        self._feed = Address(node, Role.FEED)
+        self._gateway = to_gateway(node)
+        self._proposer = to_proposer(node)
+        self._acceptor = to_acceptor(node)
+        self._timer = to_expiry_timer(node)
+        self._feed = to_feed(node)
 
-    def step(self, message: Message) -> Effects:
+    def step(self, message: ToLearner | Tick) -> Effects:
         effects = Effects()
         match message:
             case Learn():  # positional patterns are several times slower
@@ -180,7 +126,7 @@ class Learner:
             case Chosen(vote):
                 if vote.slot > self.applied_upto:
                     self._chosen[vote.slot] = vote
-                    self._catch_up.progressed = True
+                    self._catch_up.record_response(len(vote.entry))
                     self._apply_chosen(effects)
             case Leadership():
                 leading = message.ballot if message.leader == self.node else NO_BALLOT
@@ -204,6 +150,8 @@ class Learner:
                     self._replace_state(initial_state(message), effects)
             case Probe():
                 effects.send(self._gateway, message)
+            case _:
+                assert_never(message)
         return effects
 
     @property
@@ -226,8 +174,10 @@ class Learner:
         self._accepted_by.setdefault(slot, {}).setdefault(ballot, {})[node] = None
 
     def _advance_watermark(self, ballot: Ballot, chosen_upto: int) -> None:
-        if ballot > self.watermark[0] or ballot.epoch > self.membership.epoch:
+        if ballot > self.watermark[0]:
             self._catch_up.follow_new_leader()
+        elif ballot.epoch > self.membership.epoch:
+            self._catch_up.hint = None  # the leader is known to be alive, whereas the hinted peer may not be
         self.watermark = max(self.watermark, (ballot, chosen_upto))
 
     def _chosen_vote(self, slot: int) -> Vote | None:
@@ -258,6 +208,7 @@ class Learner:
             self._chosen.pop(vote.slot, None)
 
     def _apply(self, vote: Vote, effects: Effects) -> None:
+        assert vote.slot == self.state.header.applied_upto + 1, "slots are applied once, in order"
         try:
             entry = decode(vote.entry)
         except Malformed as error:
@@ -415,6 +366,12 @@ class Learner:
 
     # --- snapshots ---------------------------------------------------------------------------------------------------
 
+    @property
+    def download_progress(self) -> tuple[int, int]:
+        """The bytes received so far of the snapshot that is being fetched, and its size. Both are 0 if none is."""
+        download = self._catch_up.download
+        return (0, 0) if download is None else (len(download.data), download.total)
+
     def _ensure_snapshot_sender(self) -> SnapshotSender:
         if self._snapshot_sender is None:
             self._snapshot_sender = SnapshotSender(self.node)
@@ -432,6 +389,7 @@ class Learner:
 
     def _replace_state(self, state: StateMachine, effects: Effects) -> None:
         slot = state.applied_upto
+        assert slot > self.applied_upto, "the state never goes back"
         state.context.stats = self.state.context.stats  # counters must not reset
         self.state.discard()
         self.state = state
@@ -446,7 +404,7 @@ class Learner:
         effects.send(self._proposer, installed)
         effects.send(self._gateway, self.membership)
         self._reported_progress = self._reported_saved = slot
-        self._catch_up.progressed = True
+        self._catch_up.record_response(0)  # fetch the later slots at once
         self._apply_chosen(effects)
 
 

@@ -4,12 +4,13 @@ from collections.abc import Iterable
 
 from .. import limits
 from ..ballot import Ballot
-from ..effects import Address, Effects, Role
+from ..effects import Effects
 from ..wire import versions
 from ..wire.codec import encode
 from ..wire.commands import Command, Upgrade
 from ..wire.entries import Voter
 from ..wire.messages import HeartbeatResponse, SupportedVersion, VersionQuery, VersionReport
+from ..wire.routing import to_proposer
 
 
 class FollowerTracker:
@@ -112,7 +113,7 @@ class VersionUpgrade:
                 node: VersionReport(self._ballot, node, now_ms, versions.LATEST, self._incarnation)
             }
             for peer in peers:
-                effects.send(Address(peer, Role.PROPOSER), VersionQuery(self._ballot, now_ms))
+                effects.send(to_proposer(peer), VersionQuery(self._ballot, now_ms))
         for reports in self._queries.values():
             if all(peer in reports and reports[peer].version >= target for peer in peers):
                 self._proposed = target

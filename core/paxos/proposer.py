@@ -13,10 +13,11 @@ Invariants:
 
 import enum
 from dataclasses import dataclass, field
+from typing import assert_never
 
-from .. import limits
+from .. import limits, pacing
 from ..ballot import NO_BALLOT, Ballot, first_ballot, next_ballot, quorum
-from ..effects import Address, Effects, Role
+from ..effects import Address, Effects
 from ..wire import versions
 from ..wire.codec import INT_MAX
 from ..wire.entries import Members
@@ -51,37 +52,11 @@ from ..wire.messages import (
     Vote,
     Watermark,
 )
+from ..wire.routing import ToProposer, to_acceptor, to_expiry_timer, to_gateway, to_learner, to_proposer
 from .leader import BatchCounters, LeaderTerm
 from .membership import recover_entries
 from .progress import FollowerReports
 from .step_down import Abstention, ProgressTimeout, RoleLiveness
-
-Message = (
-    Submit
-    | Progress
-    | Installed
-    | Tick
-    | ExpiryDue
-    | PeerLost
-    | LaterEpoch
-    | Promise
-    | Nack
-    | PreVote
-    | PreVoteResponse
-    | Heartbeat
-    | HeartbeatResponse
-    | SupportedVersion
-    | Alive
-    | HandOver
-    | Membership
-    | Members
-    | VersionQuery
-    | VersionReport
-    | RaiseVersion
-    | ChangeCheck
-    | ChangeReport
-    | Probe
-)
 
 
 class Stage(enum.Enum):
@@ -100,6 +75,7 @@ class PhaseOne:
     from_slot: int
     started_at_ms: int
     next_pages: dict[int, int]  # node -> the slot at which the next page of its promise starts
+    resend_ms: int  # doubles with each resend, since every `Prepare` may be answered with a page of votes
     has_own_promise: bool = False
     promised: dict[int, None] = field(default_factory=dict)  # the nodes whose last page has arrived
     votes: dict[int, Vote] = field(default_factory=dict)  # slot -> the vote with the highest ballot
@@ -113,6 +89,7 @@ class Candidacy:
     pre_votes: dict[int, None]
     give_up_at_ms: int
     resend_at_ms: int = 0
+    has_progressed: bool = False  # whether a peer's promise, or a page of it, has arrived since the last tick
     phase_one: PhaseOne | None = None  # None during the pre-vote
 
 
@@ -141,7 +118,7 @@ class Proposer:
         self.node = node
         self.incarnation = incarnation
         self._set_members(Membership(0, members, is_voter=True))
-        self._learner = Address(node, Role.LEARNER)
+        self._learner = to_learner(node)
         self.candidacy: Candidacy | None = None
         self.term: LeaderTerm | None = None
         self.highest_ballot = promised  # the highest ballot seen, apart from those of later epochs
@@ -186,7 +163,7 @@ class Proposer:
         """Whether acceptors may have promised the current ballot. Pre-votes are not binding."""
         return self.stage in (Stage.CANDIDATE, Stage.LEADER)
 
-    def step(self, message: Message) -> Effects:
+    def step(self, message: ToProposer | Tick) -> Effects:
         effects = Effects()
         match message:
             case Submit():
@@ -208,9 +185,9 @@ class Proposer:
                 self._on_heartbeat(message, effects)
             case VersionQuery(ballot, sent_ms):
                 report = VersionReport(ballot, self.node, sent_ms, versions.LATEST, self.incarnation)
-                effects.send(Address(ballot.node, Role.PROPOSER), report)
+                effects.send(to_proposer(ballot.node), report)
             case ChangeCheck() | ChangeReport() | Probe():
-                effects.send(Address(self.node, Role.GATEWAY), message)  # the gateway has no port for peers
+                effects.send(to_gateway(self.node), message)  # the gateway has no port for peers
             case Promise():
                 self._on_promise(message, effects)
             case Nack():
@@ -227,8 +204,19 @@ class Proposer:
                 self._roles.record_response(role)
             case Membership():
                 self._apply_membership(message, effects)
-            case _ if self.term is not None:
-                self._step_leader(self.term, message, effects)
+            case (
+                HeartbeatResponse()
+                | ExpiryDue()
+                | SupportedVersion()
+                | VersionReport()
+                | RaiseVersion()
+                | HandOver()
+                | Members()
+            ):
+                if self.term is not None:
+                    self._step_leader(self.term, message, effects)
+            case _:
+                assert_never(message)
         return effects
 
     @property
@@ -272,8 +260,9 @@ class Proposer:
             leadership = Leadership("candidate", NO_BALLOT, NO_BALLOT.node)
         else:
             leadership = Leadership("follower" if self.term is None else "leader", self.leader, self.leader.node)
-        for role in (Role.GATEWAY, Role.LEARNER, Role.EXPIRY_TIMER):
-            effects.send(Address(self.node, role), leadership)
+        effects.send(to_gateway(self.node), leadership)
+        effects.send(self._learner, leadership)
+        effects.send(to_expiry_timer(self.node), leadership)
 
     # --- membership --------------------------------------------------------------------------------------------------
 
@@ -319,7 +308,7 @@ class Proposer:
                 if heartbeat.successor not in (0, self.node):
                     self._backoff = 1.0  # let the successor campaign first
             return
-        sender = Address(ballot.node, Role.PROPOSER)
+        sender = to_proposer(ballot.node)
         if ballot < max(self.leader, self.ballot if self._has_prepared else first_ballot(self.epoch)):
             effects.send(sender, Nack(ballot, self.node, self.highest_ballot))
             return
@@ -359,7 +348,7 @@ class Proposer:
             self._backoff = 1.0
         self._highest_pre_vote = max(self._highest_pre_vote, request.ballot)
         response = PreVoteResponse(request.ballot, self.node, granted, self.highest_ballot)
-        effects.send(Address(request.node, Role.PROPOSER), response)
+        effects.send(to_proposer(request.node), response)
 
     def _has_live_leader(self, *, other_than: int) -> bool:
         if self.leader in (NO_BALLOT, Ballot(self.leader.counter, other_than)) or self._leader_lost:
@@ -383,7 +372,9 @@ class Proposer:
 
     def _campaign(self, effects: Effects) -> None:
         ballot = next_ballot(self.highest_ballot, self.epoch, self.node)
-        self.candidacy = Candidacy(ballot, {self.node: None}, self.now_ms + self._candidacy_timeout_ms())
+        self.candidacy = Candidacy(
+            ballot, {self.node: None}, self.now_ms + min(self._candidacy_timeout_ms(), limits.CANDIDACY_MS_MAX)
+        )
         self._announce_stage(effects)
         self._request_votes(self.candidacy, effects)
         self._count_pre_votes(self.candidacy, effects)
@@ -395,11 +386,13 @@ class Proposer:
         if phase_one is None:
             for peer in self.peers:
                 if peer not in candidacy.pre_votes:
-                    effects.send(Address(peer, Role.PROPOSER), PreVote(candidacy.ballot, self.node))
+                    effects.send(to_proposer(peer), PreVote(candidacy.ballot, self.node))
         elif phase_one.has_own_promise:
+            candidacy.resend_at_ms = self.now_ms + phase_one.resend_ms
+            phase_one.resend_ms = min(2 * phase_one.resend_ms, pacing.RETRY_MS_MAX)
             for peer in self.peers:
                 if peer not in phase_one.promised:
-                    effects.send(Address(peer, Role.ACCEPTOR), Prepare(candidacy.ballot, phase_one.next_pages[peer]))
+                    effects.send(to_acceptor(peer), Prepare(candidacy.ballot, phase_one.next_pages[peer]))
         else:
             # Still waiting for the local disk, so a new ballot would not help.
             candidacy.give_up_at_ms = self.now_ms + limits.CANDIDACY_MS
@@ -421,12 +414,15 @@ class Proposer:
             return
         # Pick the ballot again, because the responses may have reported a higher one.
         candidacy.ballot = next_ballot(self.highest_ballot, self.epoch, self.node)
+        assert candidacy.ballot > self.highest_ballot, "a ballot is never reused"
         self._observe_ballot(candidacy.ballot)
         from_slot = self.applied_upto + 1
-        candidacy.phase_one = PhaseOne(from_slot, self.now_ms, dict.fromkeys(self.members, from_slot))
+        candidacy.phase_one = PhaseOne(
+            from_slot, self.now_ms, dict.fromkeys(self.members, from_slot), limits.ELECTION_RESEND_MS
+        )
         # Peers are asked for a promise only after the ballot is on this node's disk. Otherwise the node could restart,
         # use the same ballot again, and propose a second value in a slot.
-        effects.send(Address(self.node, Role.ACCEPTOR), Prepare(candidacy.ballot, from_slot))
+        effects.send(to_acceptor(self.node), Prepare(candidacy.ballot, from_slot))
 
     def _on_promise(self, promise: Promise, effects: Effects) -> None:
         candidacy = self.candidacy
@@ -454,9 +450,11 @@ class Proposer:
             self._request_votes(candidacy, effects)
         if promise.from_slot != phase_one.next_pages[promise.node]:
             return  # a duplicate: requesting the next page again would duplicate every later page
+        if promise.node != self.node and promise.node not in phase_one.promised:
+            candidacy.has_progressed = True
         if promise.next_page:
             phase_one.next_pages[promise.node] = promise.next_page
-            effects.send(Address(promise.node, Role.ACCEPTOR), Prepare(candidacy.ballot, promise.next_page))
+            effects.send(to_acceptor(promise.node), Prepare(candidacy.ballot, promise.next_page))
             return
         phase_one.promised[promise.node] = None  # only a complete promise counts: any page may hold a chosen value
         if len(phase_one.promised) >= self.quorum:
@@ -479,6 +477,8 @@ class Proposer:
     # --- leader ------------------------------------------------------------------------------------------------------
 
     def _become_leader(self, ballot: Ballot, phase_one: PhaseOne, effects: Effects) -> None:
+        assert (ballot.node, ballot.epoch) == (self.node, self.epoch), "a membership change ends the candidacy"
+        assert len([node for node in phase_one.promised if node in self.members]) >= self.quorum
         entries, sealed = recover_entries(phase_one.votes, phase_one.from_slot)
         assert phase_one.from_slot + len(entries) > self.applied_upto, "phase 1 recovers every untruncated slot"
         self.candidacy = None
@@ -496,7 +496,7 @@ class Proposer:
         self._progress_timeout.start_term(self.now_ms, self._promise_latency_ms)
         self._announce_stage(effects)
 
-    def _step_leader(self, term: LeaderTerm, message: Message, effects: Effects) -> None:
+    def _step_leader(self, term: LeaderTerm, message: ToProposer, effects: Effects) -> None:
         """Handle a message that only a leader acts on."""
         match message:
             case HeartbeatResponse() if message.ballot == term.ballot:
@@ -517,6 +517,8 @@ class Proposer:
                 term.change = term.change or message
 
     def _tick_leader(self, term: LeaderTerm, gap_ms: int, wall_ms: int, effects: Effects) -> None:
+        assert self.candidacy is None
+        assert term.ballot.epoch == self.epoch, "a membership change ends the term"
         now_ms, applied_upto = self.now_ms, self.applied_upto
         stalled = gap_ms > limits.LEADER_STALL_MS
         term.advance_clock(now_ms, gap_ms)
@@ -548,7 +550,8 @@ class Proposer:
         if stalled_ms:
             self._roles.discount_stall(stalled_ms)
         stuck_ms = self._progress_timeout.stuck_ms(self.now_ms, stalled_ms, has_slots_in_flight=bool(term.in_flight))
-        if stuck_ms >= self._progress_timeout.timeout_ms:
+        overdue_ms = stuck_ms - self._progress_timeout.timeout_ms
+        if overdue_ms >= 0 and overdue_ms >= term.transfer_ms:
             return f"no command was decided for {stuck_ms} ms; is its disk hung, or is one of its ports blocked?"
         role = self._roles.hung_role(self.now_ms)
         return f"its {role.name.lower().replace('_', ' ')} is not responding" if role is not None else ""
@@ -560,11 +563,11 @@ class Proposer:
         term.fan_out.flush(self.now_ms, self.applied_upto, effects)
         heartbeat = Heartbeat(term.ballot, self.applied_upto, stepping_down, successor)
         for peer in self.peers:
-            effects.send(Address(peer, Role.PROPOSER), heartbeat)
+            effects.send(to_proposer(peer), heartbeat)
 
     def _ping_roles(self, effects: Effects) -> None:
         for role in self._roles.take_due_pings(self.now_ms) if self.peers else ():
-            effects.send(Address(self.node, role), LivenessCheck())
+            effects.send(Address(self.node, role), LivenessCheck())  # the actor responds
 
     def _step_down(self, term: LeaderTerm, effects: Effects, successor: int = 0) -> None:
         """End the term and tell the followers to elect a leader now. A `successor` campaigns first."""
@@ -584,11 +587,18 @@ class Proposer:
         elif self.candidacy is None:
             if self.now_ms >= self._election_at_ms:
                 self._on_election_timeout(effects)
-        elif self.now_ms >= self.candidacy.give_up_at_ms:
+        else:
+            self._tick_candidate(self.candidacy, effects)
+
+    def _tick_candidate(self, candidacy: Candidacy, effects: Effects) -> None:
+        if candidacy.has_progressed:  # on a slow link, a new ballot would only fetch the same pages again
+            candidacy.has_progressed = False
+            candidacy.give_up_at_ms = max(candidacy.give_up_at_ms, self.now_ms + self._candidacy_timeout_ms())
+        if self.now_ms >= candidacy.give_up_at_ms:
             self._give_up(effects)
             self._apply_backoff()
-        elif self.now_ms >= self.candidacy.resend_at_ms:
-            self._request_votes(self.candidacy, effects)
+        elif self.now_ms >= candidacy.resend_at_ms:
+            self._request_votes(candidacy, effects)
 
     def _update_election_timer(self, effects: Effects) -> None:
         if self._leader_seen_at_ms is None:
@@ -626,7 +636,7 @@ class Proposer:
         return min(limits.ELECTION_BACKOFF_MAX, 1 << max(0, min(failure_count, limits.ELECTION_BACKOFF_MAX)))
 
     def _candidacy_timeout_ms(self) -> int:
-        return min(limits.CANDIDACY_MS_MAX, limits.CANDIDACY_MS * self._backoff_factor())
+        return min(pacing.TRANSFER_MS_MAX, limits.CANDIDACY_MS * self._backoff_factor())
 
     def _next_election_ms(self) -> int:
         return self.now_ms + limits.ELECTION_TIMEOUT_MIN_MS + int(self.random * limits.ELECTION_TIMEOUT_JITTER_MS)

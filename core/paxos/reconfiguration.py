@@ -15,14 +15,14 @@ from typing import Final
 
 from .. import endpoints, limits
 from ..ballot import quorum
-from ..effects import Address, ClientConnection, DirectAddress, Effects, Role
+from ..effects import ClientConnection, DirectAddress, Effects, Role
 from ..errors import BadRequest
 from ..wire import versions
 from ..wire.entries import INITIAL_MEMBERS, Members, Voter
-from ..wire.messages import CatchUpFrom, ChangeCheck, ChangeReport, Probe, RaiseVersion
+from ..wire.messages import CatchUpFrom, ChangeCheck, ChangeReport, Probe, RaiseVersion, Summary
 from ..wire.requests import ChangeKind, ChangeMember
+from ..wire.routing import to_learner, to_proposer
 from .admission import Admission
-from .learner import Summary
 from .membership import format_nodes, is_same_node, plan_change, resolve_voters
 
 PEER_ROLES: Final = (Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
@@ -57,12 +57,12 @@ class Participant:
                     effects.send(DirectAddress(voter.endpoint, role), Probe(settings.node, check.attempt, int(role)))
         is_new = is_subject and subject is not None and subject.since == check.members.epoch
         if is_new and applied_upto < check.applied_upto:
-            effects.send(Address(settings.node, Role.LEARNER), CatchUpFrom(check.node, check.applied_upto))
+            effects.send(to_learner(settings.node), CatchUpFrom(check.node, check.applied_upto))
         state = (settings.incarnation, settings.joined, settings.cluster, membership.epoch, applied_upto)
         others = [voter for voter in check.members.voters if voter.node != settings.node]
         configured = any(settings.endpoints.get(voter.node) == voter.endpoint for voter in others)
         report = ChangeReport(settings.node, check.attempt, *state, tuple(self._probes), configured)
-        effects.send(Address(check.node, Role.PROPOSER), report)
+        effects.send(to_proposer(check.node), report)
 
     def receive_probe(self, probe: Probe) -> None:
         has_room = len(self._probes) < limits.NODES_MAX * len(PEER_ROLES)
@@ -174,7 +174,7 @@ class Coordinator:
             attempt.unblocked_ms = now_ms
         if not attempt.progress:
             attempt.proposed, attempt.progress = True, "the change is being committed"
-            effects.send(Address(self._node, Role.PROPOSER), attempt.members)
+            effects.send(to_proposer(self._node), attempt.members)
         elif (
             now_ms - attempt.unblocked_ms >= limits.CHANGE_BLOCKED_MS
             or now_ms - attempt.started_ms >= limits.CHANGE_MS_MAX
@@ -187,7 +187,7 @@ class Coordinator:
             # A new node binds itself to the cluster's identity, so do not contact it until an upgrade has assigned one.
             planned = [voter.node for voter in members.voters if summary.cluster]
             for node in dict.fromkeys((*self._admission.membership.nodes, *planned)):
-                effects.send(Address(node, Role.PROPOSER), check)
+                effects.send(to_proposer(node), check)
 
     def _fresh_reports(self, attempt: _Attempt) -> dict[int, ChangeReport]:
         """Return the recent reports, ignoring any from a node that is being replaced."""
@@ -211,7 +211,7 @@ class Coordinator:
         reports_overdue = self._now_ms - attempt.started_ms >= limits.CHANGE_REPORT_TIMEOUT_MS
         if summary.version < versions.MEMBERSHIP_CHANGES:
             if reports_overdue and not absent and request.kind in (ChangeKind.REMOVE, ChangeKind.REPLACE):
-                effects.send(Address(self._node, Role.PROPOSER), RaiseVersion(excluded_node=request.node))
+                effects.send(to_proposer(self._node), RaiseVersion(excluded_node=request.node))
             return (
                 f"node {absent or request.node} is down or is running an older release; start it with this release"
                 if absent or request.node in membership.nodes

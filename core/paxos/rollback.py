@@ -26,7 +26,7 @@ from typing import Any, Final
 
 from .. import limits
 from ..ballot import Ballot, quorum
-from ..effects import Address, Effects, Role
+from ..effects import Effects
 from ..errors import LessorError
 from ..wire import versions
 from ..wire.messages import (
@@ -42,7 +42,8 @@ from ..wire.messages import (
     WriteBoots,
     WritePeerPositions,
 )
-from .acceptor import Acceptor
+from ..wire.routing import to_acceptor
+from .acceptor import Acceptor, Message
 
 Peer = tuple[int, int]
 """A node ID and the incarnation of its data directory."""
@@ -206,7 +207,7 @@ class RollbackCheckingAcceptor(Acceptor):
             self.is_checking = bool(self._pending_peers)
         return effects
 
-    def step(self, message: Any) -> Effects:
+    def step(self, message: Message | InboundPositionQuery | PositionReport) -> Effects:
         match message:
             case Accept() | Prepare():
                 if self.is_checking:
@@ -217,12 +218,13 @@ class RollbackCheckingAcceptor(Acceptor):
                 effects = Effects()
                 self._now_ms = message.now_ms
                 self._tick(effects)
+                self._tick_pacers(message.now_ms)
             case PositionReport() if not self.is_voter:
                 return Effects()  # it has no votes to lose, and cannot yet tell current members from former ones
             case InboundPositionQuery(node, incarnation, boot_id):
                 effects = Effects()
                 observations = self.peer_journals.record_boot((node, incarnation), boot_id) if self.is_voter else ()
-                effects.send(Address(node, Role.ACCEPTOR), PositionReport(self.node, boot_id, observations))
+                effects.send(to_acceptor(node), PositionReport(self.node, boot_id, observations))
             case PositionReport():
                 effects = Effects()
                 self._on_position_report(message, effects)
@@ -325,7 +327,7 @@ class RollbackCheckingAcceptor(Acceptor):
             retry_ms = limits.ELECTION_RESEND_MS if self.is_checking else limits.POSITION_QUERY_RETRY_MS
             self._request_at_ms = self._now_ms + retry_ms
             for peer in self._pending_peers:
-                effects.send(Address(peer, Role.ACCEPTOR), PositionQuery(self.node, self.boot_id))
+                effects.send(to_acceptor(peer), PositionQuery(self.node, self.boot_id))
 
     def _start_voting(self, effects: Effects) -> None:
         """Finish the comparison and handle the deferred requests."""

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from operator import attrgetter
 from typing import Any, TypeVar
 
-from .. import limits
+from .. import limits, pacing
 from ..wire.results import ClaimInfo, ClaimPage, ClaimPhase
 from .records import ClaimRecord
 from .work import Meter
@@ -44,11 +44,15 @@ def paginate(
     measure: Callable[[T], int],
     meter: Meter,
     scan_max: int = 0,
+    *,
+    is_listing: bool = True,
 ) -> tuple[list[T], int]:
     """Return a page of the records in `namespace` ("" for all), and the cursor for the next page.
 
     The cursor is 0 on the last page. An earlier page may be empty if the scan reaches its limit without a match.
     """
+    # Every client follows a listing's cursor, so its pages can be small. Other responses may be read only in part.
+    page_bytes = min(limits.PAGE_BYTES, pacing.PAGE_BYTES_FOR_CLIENTS) if is_listing else limits.PAGE_BYTES
     page: list[T] = []
     size = last_scanned = last_included = 0
     for number in itertools.islice(numbers, scan_max or limits.LIST_SEARCH_MAX):
@@ -59,7 +63,7 @@ def paginate(
         record = find(number)
         if record is None or namespace not in ("", record.namespace):
             continue
-        if len(page) >= count_max or size >= limits.PAGE_BYTES:
+        if len(page) >= count_max or size >= page_bytes:
             return page, last_included
         page.append(describe(record))
         size += measure(page[-1])
@@ -74,9 +78,11 @@ def paginate_claims(
     count_max: int,
     describe: Callable[[ClaimRecord], ClaimInfo],
     meter: Meter,
+    *,
+    is_listing: bool = True,
 ) -> ClaimPage:
     """Return a page of the claims in `namespace` ("" for all)."""
-    page, cursor = paginate(numbers, find, namespace, count_max, describe, claim_bytes, meter)
+    page, cursor = paginate(numbers, find, namespace, count_max, describe, claim_bytes, meter, is_listing=is_listing)
     waiting = sum(claim.phase == ClaimPhase.WAITING for claim in page)
     return ClaimPage(tuple(page), waiting, cursor)
 

@@ -176,7 +176,9 @@ class Queries:
     def _describe(self, namespace: str, path: tuple[str, ...]) -> ClaimPage:
         queues = self._claims.queues.get(namespace)
         overlapping: Iterator[int] = iter(()) if queues is None else _unique(queues.overlapping(path))
-        page = paginate_claims(overlapping, self._find_claim, "", limits.LIST_PAGE_MAX, self.claim_info, self._meter)
+        page = paginate_claims(
+            overlapping, self._find_claim, "", limits.LIST_PAGE_MAX, self.claim_info, self._meter, is_listing=False
+        )
         waiting = 0 if queues is None else queues.count_waiters(path)
         tombstone = self._tombstones.find(namespace, path)
         semaphore = self._semaphores.table.lookup((namespace, path))

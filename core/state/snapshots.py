@@ -10,17 +10,19 @@ A *slice* is the bounded amount of work that is done before yielding control to 
 
 from bisect import bisect_right
 from collections.abc import Generator, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
-from .. import limits
-from ..effects import Address, ClientConnection, Effects, Role
+from .. import limits, pacing
+from ..effects import Effects
+from ..pacing import Pacer
 from ..value import value
 from ..wire import versions
 from ..wire.codec import dumps, encode
 from ..wire.events import Event
-from ..wire.messages import FetchSnapshot, SnapshotChunk
-from ..wire.requests import BackupChunk, FetchBackup
+from ..wire.messages import BackupRequest, BackupResponse, FetchSnapshot, SnapshotChunk
+from ..wire.requests import BackupChunk
+from ..wire.routing import to_gateway, to_learner
 from .machine import StateMachine
 from .timeline import SavedRing
 
@@ -43,28 +45,12 @@ BYTES_PER_COST_UNIT = 256
 BACKUP_READER = 0
 """The pseudo node ID shared by all backup clients."""
 
-READER_IDLE_MS = 5 * limits.FETCH_RETRY_MS
+READER_IDLE_MS = 2 * pacing.RETRY_MS_MAX
 """A peer that has sent no request for this long loses its snapshot if another peer is waiting for one."""
 
 SNAPSHOTS_MAX = 2
 """Maximum number of snapshots in memory, including any being built. This allows for one that peers are fetching and a
 newer one for peers that arrive later."""
-
-
-@value
-class BackupRequest:
-    """A client's request for a backup chunk, forwarded by the gateway."""
-
-    connection: ClientConnection
-    request: FetchBackup
-
-
-@value
-class BackupResponse:
-    """A backup chunk for the gateway to forward to a client."""
-
-    connection: ClientConnection
-    chunk: BackupChunk
 
 
 @value
@@ -76,10 +62,10 @@ class Snapshot:
     chunk_bytes: int
     chunks: tuple[bytes, ...]
 
-    def chunk_at(self, offset: int) -> bytes:
-        """Return the bytes from `offset` to the end of the chunk that contains it."""
+    def chunk_at(self, offset: int, size_max: int) -> bytes:
+        """Return the bytes from `offset` to the end of the chunk that contains it, but at most `size_max`."""
         index, start = divmod(offset, self.chunk_bytes)
-        return self.chunks[index][start:]
+        return self.chunks[index][start : start + size_max]
 
 
 SnapshotJob = Generator[Snapshot | None, None, None]
@@ -257,6 +243,7 @@ class _Reader:
     last_seen_ms: int = 0
     backup: BackupRequest | None = None  # the latest request, if this is a backup client
     backup_after: int = 0  # the backup must be newer than this slot
+    pacer: Pacer = field(default_factory=lambda: Pacer(limits.SNAPSHOT_CHUNK_BYTES))
 
     def assign(self, snapshot: Snapshot | None) -> None:
         """Switch to another snapshot, or back to waiting if it is None."""
@@ -364,6 +351,8 @@ class SnapshotSender:
                 self._start_job(state, effects)
             else:
                 self._run_slice(effects)
+        for reader in self._readers.values():
+            reader.pacer.tick(now_ms)
 
     def stop(self) -> None:
         """Abandon the snapshot in progress, if any."""
@@ -415,11 +404,14 @@ class SnapshotSender:
         reader = self._readers[node]
         snapshot = reader.snapshot
         assert snapshot is not None
-        data = snapshot.chunk_at(offset)
+        if reader.pacer.is_in_transit((snapshot.slot, offset)):
+            return
+        data = snapshot.chunk_at(offset, reader.pacer.part_bytes)
+        reader.pacer.record_send((snapshot.slot, offset), (snapshot.slot, offset + len(data)), len(data))
         reader.done = offset + len(data) >= snapshot.total
         if reader.backup is not None:
             backup_chunk = BackupChunk(reader.backup.request.number, snapshot.slot, offset, snapshot.total, data)
-            effects.send(Address(self._node, Role.GATEWAY), BackupResponse(reader.backup.connection, backup_chunk))
+            effects.send(to_gateway(self._node), BackupResponse(reader.backup.connection, backup_chunk))
             return
         chunk = SnapshotChunk(self._node, snapshot.slot, offset, snapshot.total, data)
-        effects.send(Address(node, Role.LEARNER), chunk)
+        effects.send(to_learner(node), chunk)

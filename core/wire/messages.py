@@ -4,11 +4,14 @@ from typing import Annotated
 
 from .. import limits
 from ..ballot import NO_BALLOT, Ballot
-from ..effects import Role
+from ..effects import ClientConnection, Role
 from ..value import value
 from . import versions
 from .codec import MaxBytes, MaxItems, wire
 from .entries import Members, Voter
+from .events import Event
+from .requests import BackupChunk, FetchBackup, Notice
+from .results import Result
 
 EntryBytes = Annotated[bytes, MaxBytes(limits.PACKET_BYTES_MAX)]
 """A log entry as encoded by its leader. Only the learner decodes it."""
@@ -513,6 +516,63 @@ class NextDeadline:
 
     clock_ms: int
     deadline_ms: int
+
+
+@value
+class Applied:
+    """To the gateway: a batch proposed under `ballot` was applied. `responses` are its results, by tag."""
+
+    ballot: Ballot
+    clock_ms: int
+    responses: tuple[tuple[int, Result], ...]
+    notices: tuple[Notice, ...]
+    cluster: int = 0  # the cluster's identity
+    work: tuple[tuple[int, int], ...] = ()  # by tag, for the responses to queries that scan records
+
+
+@value
+class Events:
+    """To the feed: events, in log order."""
+
+    events: tuple[Event, ...]
+
+
+@value
+class Summary:
+    """To the gateway, for `lessor status`."""
+
+    chosen_upto: int
+    applied_upto: int
+    clock_ms: int
+    sessions: int
+    held: int
+    waiting: int
+    revision: int
+    namespaces: int = 0  # explicitly created ones only
+    semaphores: int = 0  # explicitly created ones only
+    pins: int = 0
+    registers: int = 0
+    tombstones: int = 0
+    version: int = versions.FIRST  # the state version
+    cluster: int = 0  # the cluster's identity
+    last_token: int = 0
+    closed_until_ms: int = 0  # after a restore, the time at which leases can be granted again
+
+
+@value
+class BackupRequest:
+    """A client's request for a backup chunk, forwarded by the gateway."""
+
+    connection: ClientConnection
+    request: FetchBackup
+
+
+@value
+class BackupResponse:
+    """A backup chunk for the gateway to forward to a client."""
+
+    connection: ClientConnection
+    chunk: BackupChunk
 
 
 # --- writes requested by a core --------------------------------------------------------------------------------------

@@ -20,9 +20,12 @@ from ..support.timeouts import TEST_CLOSE_TIMEOUT_S
 def test_a_warning_of_the_core_is_counted_once() -> None:
     warnings: list[tuple[str, str]] = []
     shell: Any = LearnerShell.__new__(LearnerShell)
-    shell.core = SimpleNamespace(applied_upto=0, step=lambda _: Effects(), warning="a snapshot is too large")
+    shell.core = SimpleNamespace(
+        applied_upto=0, step=lambda _: Effects(), warning="a snapshot is too large", download_progress=(0, 0)
+    )
     shell.links = SimpleNamespace(counters=SimpleNamespace(warn=lambda *args: warnings.append(args)), context=None)
     shell.inbox, shell._publish_state = SimpleNamespace(), lambda: None
+    shell._download_progress = (0, 0)
     shell.on_receive(Batch([]))
     shell.on_receive(Batch([]))
     assert warnings == [("snapshots_refused", "a snapshot is too large")]

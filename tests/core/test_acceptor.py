@@ -34,7 +34,7 @@ from lessor.core.wire.messages import (
 )
 
 from ..sim.disk import Disk
-from ..support.acceptors import CheckedAcceptor
+from ..support.acceptors import CheckedAcceptor, durable_state
 
 ME = 2
 MEMBERS = (1, 2, 3)
@@ -295,7 +295,7 @@ def test_a_page_of_two_fetched_values_is_the_same_as_one_after_the_other(promise
         assert effects == expected_fetched_effects(promised, local, page), (local, page)
         one, two = (apart.step(Fetched(3, (fetched,), 0)) for fetched in page)
         assert Effects(one.writes + two.writes, one.sends + two.sends) == effects
-        assert vars(together.core) == vars(apart.core)
+        assert durable_state(together.core) == durable_state(apart.core)
 
 
 @pytest.mark.parametrize("upto", [0, 3, 4, 9])

@@ -9,7 +9,6 @@ import pytest
 
 from lessor.core import limits, permissions
 from lessor.core.effects import ClientConnection
-from lessor.core.paxos.learner import Summary
 from lessor.core.permissions import Requirement, is_satisfied
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
@@ -39,7 +38,7 @@ from lessor.core.wire.commands import (
     Validate,
 )
 from lessor.core.wire.events import AUDITED
-from lessor.core.wire.messages import Leadership
+from lessor.core.wire.messages import Leadership, Summary
 from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import (

@@ -9,7 +9,6 @@ from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import ClientConnection
 from lessor.core.gateway import ClientMessage
-from lessor.core.paxos.learner import Summary
 from lessor.core.paxos.membership import Membership
 from lessor.core.wire import versions
 from lessor.core.wire.codec import decode
@@ -25,7 +24,7 @@ from lessor.core.wire.commands import (
     ResizeSemaphore,
 )
 from lessor.core.wire.entries import Voter
-from lessor.core.wire.messages import Leadership, Submit, Tick
+from lessor.core.wire.messages import Leadership, Submit, Summary, Tick
 from lessor.core.wire.requests import (
     Announce,
     Busy,

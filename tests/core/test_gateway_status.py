@@ -9,8 +9,7 @@ from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import ClientConnection, Send
 from lessor.core.gateway import ClientMessage, StatusUpdate
-from lessor.core.paxos.learner import Applied, Summary
-from lessor.core.wire.messages import HandOver, Leadership
+from lessor.core.wire.messages import Applied, HandOver, Leadership, Summary
 from lessor.core.wire.requests import (
     Announce,
     Counter,

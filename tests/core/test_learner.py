@@ -10,20 +10,23 @@ from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.errors import Corrupt
-from lessor.core.paxos.learner import Applied, Events, Learner, Summary
+from lessor.core.paxos.learner import Learner
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, OpenSession
 from lessor.core.wire.entries import Batch, Lead, NoOp
 from lessor.core.wire.messages import (
     Accepted,
+    Applied,
     Chosen,
+    Events,
     Leadership,
     Learn,
     NextDeadline,
     Progress,
     SaveSlice,
     SaveState,
+    Summary,
     Tick,
     Vote,
     Watermark,

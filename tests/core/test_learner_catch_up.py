@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from lessor.core import limits
+from lessor.core import limits, pacing
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.paxos.catch_up import SOURCE_TIMEOUT_MS
@@ -151,9 +151,20 @@ def fetched_from(learner: CheckedLearner, now_ms: int, times: int) -> list[int]:
     """Return the nodes that the learner asks for votes or for a snapshot."""
     requested = []
     for turn in range(times):
-        learner.step(Tick(now_ms + turn * RETRY))
+        learner.step(Tick(now_ms + turn * pacing.RETRY_MS_MAX))
         requested += [send.to.node for send in learner.effects.sends if isinstance(send.message, Fetch | FetchSnapshot)]
     return requested
+
+
+def retries(learner: CheckedLearner, times: int) -> list[tuple[int, list[Send]]]:
+    """End the current turn at 1000 ms. Return when the learner repeats its request, and what it sends."""
+    assert learner.step_without_summary(Tick(1000)).sends == []
+    repeated = []
+    for _ in range(times):
+        at_ms = learner.core._catch_up.wake_at_ms
+        assert learner.step_without_summary(Tick(at_ms - 1)).sends == []
+        repeated.append((at_ms - 1000, learner.step_without_summary(Tick(at_ms)).sends))
+    return repeated
 
 
 def test_each_member_is_asked_in_turn_until_one_answers() -> None:
@@ -162,9 +173,9 @@ def test_each_member_is_asked_in_turn_until_one_answers() -> None:
     learner.step(Watermark(OF_THREE, 9))
     assert fetched_from(learner, 1000, 7) == [3, 1, 4, 5, 3, 1]
     learner.step(Chosen(vote(1)))
-    assert fetched_from(learner, 10_000, 2) == [1, 4], "the one that answers is asked again"
+    assert fetched_from(learner, 20_000, 2) == [1, 4], "the one that answers is asked again"
     learner.step(Watermark(Ballot(9, 5), 9))
-    assert fetched_from(learner, 20_000, 2) == [5, 1], "the new leader comes first"
+    assert fetched_from(learner, 26_000, 2) == [5, 1], "the new leader comes first"
     for slot in range(2, 10):
         learner.step(Chosen(vote(slot)))
     learner.step(Tick(30_000))
@@ -189,7 +200,7 @@ def test_an_unresponsive_peer_is_asked_alternately_with_the_leader() -> None:
     assert fetched_from(learner, 1000, 6) == [3, 1, 3, 1, 3]
     learner.step(CatchUpFrom(3, INT_MAX))
     learner.step(SnapshotNeeded(3))
-    assert set(fetched_from(learner, 10_000, 8)) == {1, 3}
+    assert set(fetched_from(learner, 20_000, 8)) == {1, 3}
 
 
 # --- serving a snapshot ----------------------------------------------------------------------------------------------
@@ -469,18 +480,15 @@ def test_an_unanswered_chunk_request_is_repeated() -> None:
         learner = needing_snapshot()
         learner.step(make_chunk(4, 0, 100))
         learner.step(Watermark(Ballot(6, leader), 12))
-        assert learner.step_and_collect(Tick(999 + RETRY), FetchSnapshot) == []
-        assert learner.step_without_summary(Tick(1000 + RETRY)) == Effects([], chunk_request(4, 100, PEER))
+        assert retries(learner, 2) == [(RETRY, chunk_request(4, 100, PEER)), (3 * RETRY, chunk_request(4, 100, PEER))]
         learner.step(make_chunk(4, 100, 10_000))
         assert learner.applied_upto == 4
 
 
 def test_a_snapshot_is_fetched_from_the_new_leader_at_once_if_nothing_has_arrived_yet() -> None:
-    learner, requested = needing_snapshot(), []
+    learner = needing_snapshot()
     learner.step(Watermark(Ballot(6, 3), 12))
-    for retry in range(1, 4):
-        requested += learner.step_without_summary(Tick(1000 + retry * RETRY)).sends
-    assert requested == 3 * chunk_request(0, 0, 3)
+    assert [sends for _, sends in retries(learner, 2)] == 2 * [chunk_request(0, 0, 3)]
     learner.step(make_chunk(4, 0, 10_000, 3))
     assert learner.applied_upto == 4
 
@@ -488,16 +496,14 @@ def test_a_snapshot_is_fetched_from_the_new_leader_at_once_if_nothing_has_arrive
 @pytest.mark.parametrize("lost", [False, True], ids=["it takes long", "its first piece is lost"])
 def test_a_snapshot_is_fetched_from_another_member_if_the_leader_never_responds(*, lost: bool) -> None:
     """Regression: with a one-way link from the leader, the node asked it forever and refused other snapshots."""
-    learner, requested = CheckedLearner.at(), []
+    learner = CheckedLearner.at()
     learner.step(Watermark(TERM, 9))
     learner.step(Tick(1000))
     assert learner.step(SnapshotNeeded(3)) == chunk_request(0, 0, 3)
     if lost:
-        for retry in range(1, 3 + SOURCE_TIMEOUT_MS // RETRY):
-            requested += learner.step_without_summary(Tick(1000 + retry * RETRY)).sends
-        assert requested[-2:] == chunk_request(0, 0, 3) + chunk_request(0, 0)
+        assert retries(learner, 3)[-1][1] == chunk_request(0, 0, 3) + chunk_request(0, 0)
     else:
-        assert learner.step_without_summary(Tick(1000 + RETRY)).sends == chunk_request(0, 0)
+        assert retries(learner, 1) == [(RETRY, chunk_request(0, 0))]
     learner.step(make_chunk(4, 0, 10_000, 3))
     assert learner.applied_upto == 4
 
@@ -513,15 +519,11 @@ def test_a_node_stops_fetching_once_it_reaches_the_announced_epoch() -> None:
 @pytest.mark.parametrize("returns", [False, True], ids=["the old source stays away", "the old source returns"])
 def test_an_interrupted_transfer_resumes_unless_the_new_leader_responds_first(*, returns: bool) -> None:
     """Received chunks are retained until another node has a snapshot ready."""
-    learner, requested = needing_snapshot(), []
+    learner = needing_snapshot()
     learner.step(make_chunk(4, 0, 50))
     learner.step(Watermark(Ballot(6, 3), 12))
-    for retry in range(1, 7):
-        requested += learner.step_without_summary(Tick(1000 + retry * RETRY)).sends
-    patient = SOURCE_TIMEOUT_MS // RETRY - 1
-    assert requested == patient * chunk_request(4, 50, PEER) + (6 - patient) * (
-        chunk_request(0, 0, 3) + chunk_request(4, 50, PEER)
-    )
+    for after_ms, sends in retries(learner, 4):
+        assert sends == chunk_request(0, 0, 3) * (after_ms >= SOURCE_TIMEOUT_MS) + chunk_request(4, 50, PEER)
     if returns:
         assert learner.step(make_chunk(4, 50, 50)) == chunk_request(4, 100, PEER)
         assert learner.step(make_chunk(5, 0, 50, 3)) == [], "it is not needed any more"
@@ -532,6 +534,18 @@ def test_an_interrupted_transfer_resumes_unless_the_new_leader_responds_first(*,
         assert learner.step(make_chunk(4, 50, 50)) == [], "a chunk of the abandoned transfer"
         learner.step(make_chunk(5, 50, 10_000, 3))
         assert learner.applied_upto == 5
+
+
+def test_a_download_is_not_restarted_by_a_second_node_that_has_the_same_id() -> None:
+    """A node that has missed a replacement sends its requests to both nodes, and would otherwise switch forever."""
+    learner = needing_snapshot()
+    for offset in (0, 50):
+        assert learner.step(make_chunk(4, offset, 50)) == chunk_request(4, offset + 50)
+        learner.step(Tick(1000))
+        assert learner.step(make_chunk(5, 0, 50)) == []
+        assert learner.core.download_progress == (offset + 50, len(snapshot_after(4)))
+    retries(learner, 1)
+    assert learner.step(make_chunk(5, 0, 50)) == chunk_request(5, 50), "the first snapshot is gone"
 
 
 def test_a_large_snapshot_arrives_while_the_state_changes(monkeypatch: pytest.MonkeyPatch) -> None:

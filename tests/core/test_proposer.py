@@ -476,7 +476,8 @@ def test_p1_the_local_acceptor_promises_before_any_peer_is_asked(size: int) -> N
     assert proposer.tick(1) == peers, "asks again"
     if quorum(size) > 2:
         proposer.run(promise(proposer, 1))
-        assert proposer.tick(30) == peers[1:], "asks again those that have not answered"
+        assert proposer.tick(59) == [], "backs off"
+        assert proposer.tick(1) == peers[1:], "asks again those that have not answered"
 
 
 @pytest.mark.parametrize("size", SIZES)

@@ -292,12 +292,13 @@ def test_p1_an_unchosen_accept_is_retransmitted_unchanged() -> None:
         ballot = proposer.core.ballot
         proposer.run(Submit(ballot, (b"x",)))
         first = proposer.tick()
-        sent_at_ms = proposer.now_ms
+        sent_at_ms, timeout_ms = proposer.now_ms, limits.RETRANSMIT_MS
         for gap in gaps:
             sent = [send for send in proposer.tick(gap) if isinstance(send.message, Accept)]
-            due = proposer.now_ms - sent_at_ms >= limits.RETRANSMIT_MS
+            due = proposer.now_ms - sent_at_ms >= timeout_ms
             assert sent == (first if due else []), f"{gaps}"
-            sent_at_ms = proposer.now_ms if due else sent_at_ms
+            if due:
+                sent_at_ms, timeout_ms = proposer.now_ms, 2 * timeout_ms
         apply(proposer, FIRST + 1)
         assert entries(proposer.tick(399)) == {}, "chosen values are not sent again"
 
@@ -312,12 +313,12 @@ def test_p1_each_slot_in_flight_is_retransmitted_separately_with_the_newest_wate
     for after_ms, repeated in (
         (149, []),
         (1, accepts(Accept(ballot, FIRST + 1, first, FIRST))),
-        (99, []),
+        (349, []),  # the timeout has doubled
         (1, accepts(Accept(ballot, FIRST + 2, second, FIRST))),
     ):
         assert [send for send in proposer.tick(after_ms) if isinstance(send.message, Accept)] == repeated
     apply(proposer, FIRST + 1)
-    sent = [send for send in proposer.tick(250) if isinstance(send.message, Accept)]
+    sent = [send for _ in range(2) for send in proposer.tick(250) if isinstance(send.message, Accept)]
     assert sent == accepts(Accept(ballot, FIRST + 2, second, FIRST + 1))
 
 

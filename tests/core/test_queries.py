@@ -168,7 +168,7 @@ def test_deleted_records_are_not_listed_and_leave_nothing_behind() -> None:  # P
 def test_a_page_of_large_records_is_limited_by_size() -> None:  # P10
     service = Service()
     for number in range(12):
-        service.execute(service.anna, CreateSemaphore("n", (str(number),), 1, b"x" * limits.DATA_BYTES_MAX))
+        service.execute(service.anna, CreateSemaphore("n", (str(number),), 1, b"x" * 10_000))
     page = service.execute(0, ListRecords("semaphores", "", 0, 100))
     assert isinstance(page, RecordPage)
     assert 1 < len(page.records) < 8

@@ -5,9 +5,9 @@ from typing import Any
 
 import pytest
 
-from lessor.core import query_limits
+from lessor.core import pacing, query_limits
 from lessor.core.effects import ClientConnection
-from lessor.core.paxos.learner import Applied, Learner
+from lessor.core.paxos.learner import Learner
 from lessor.core.state.query_scheduler import QueryScheduler, Slices
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Right
@@ -15,7 +15,7 @@ from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Claim, Command, Describe, ListClaims, ListRecords, Release, Renew
 from lessor.core.wire.entries import Batch
 from lessor.core.wire.inspection import ReadActivity, ReadTimeline, Scope, Search
-from lessor.core.wire.messages import Chosen, Leadership, Tick, Vote
+from lessor.core.wire.messages import Applied, Chosen, Leadership, Tick, Vote
 from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import ClaimPage, Done, Renewed
@@ -129,7 +129,8 @@ def test_a_hold_that_ends_between_slices_stays_in_the_timeline() -> None:
 
 
 @pytest.mark.usefixtures("small_slices")
-def test_interleaved_queries_keep_their_own_rights() -> None:
+def test_interleaved_queries_keep_their_own_rights(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(pacing, "PAGE_BYTES_FOR_CLIENTS", 10**6)
     service = Service()
     service.run(Allow("guest", b"g" * 32, (Grant(Right.SEE, "tenant-7", ()),)))
     leader, listing = Leader(service), ListRecords("namespaces", "", 0, 500)

@@ -7,11 +7,10 @@ from lessor.core.ballot import Ballot
 from lessor.core.effects import ClientConnection, DirectAddress, Role
 from lessor.core.gateway import ClientMessage, Gateway, StatusUpdate
 from lessor.core.paxos.admission import Admission, NodeSettings
-from lessor.core.paxos.learner import Summary
 from lessor.core.paxos.membership import resolve_membership
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Members, Voter
-from lessor.core.wire.messages import CatchUpFrom, Leadership, RaiseVersion, Tick
+from lessor.core.wire.messages import CatchUpFrom, Leadership, RaiseVersion, Summary, Tick
 from lessor.core.wire.requests import Announce, ChangeKind, ChangeMember
 
 OPERATOR = ClientConnection(b"1", "ann", address="192.0.2.7")

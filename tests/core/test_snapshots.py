@@ -9,18 +9,11 @@ from lessor.core import limits
 from lessor.core.effects import Address, ClientConnection, Effects, Role, Send
 from lessor.core.state import snapshots
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.snapshots import (
-    READER_IDLE_MS,
-    BackupRequest,
-    BackupResponse,
-    Snapshot,
-    SnapshotSender,
-    make_snapshot,
-)
+from lessor.core.state.snapshots import READER_IDLE_MS, Snapshot, SnapshotSender, make_snapshot
 from lessor.core.wire import versions
 from lessor.core.wire.codec import dumps, to_list
 from lessor.core.wire.commands import Ping
-from lessor.core.wire.messages import FetchSnapshot, SnapshotChunk
+from lessor.core.wire.messages import BackupRequest, BackupResponse, FetchSnapshot, SnapshotChunk
 from lessor.core.wire.requests import FetchBackup
 
 from ..support.history_generator import HistoryGenerator
@@ -121,10 +114,10 @@ def test_chunks_of_any_size_add_up_to_the_snapshot(monkeypatch: pytest.MonkeyPat
         assert snapshot is not None
         assert to_bytes(snapshot) == data
         for offset in range(len(data)):
-            chunk = snapshot.chunk_at(offset)
+            chunk = snapshot.chunk_at(offset, 5)
             assert chunk
             assert data[offset:].startswith(chunk)
-            assert len(chunk) <= size
+            assert len(chunk) <= min(size, 5)
 
 
 # --- events in snapshots ---------------------------------------------------------------------------------------------

@@ -124,6 +124,7 @@ class Script:
             self.client([name, *(f"{option}={value}" for option, value in options.items())])
         world.advance(500, world.deliver_all)
         for client in world.clients.values():
+            client.protocol.now_ms = world.now
             client.protocol.call(Ping(()), on_done=lambda _: None)
             world.settle()
             world.deliver_all()

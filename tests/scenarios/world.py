@@ -17,11 +17,10 @@ from lessor.core.effects import Address, ClientConnection, Role, Send
 from lessor.core.expiry_timer import ExpiryTimer
 from lessor.core.gateway import ClientMessage, Gateway, NodeSettings
 from lessor.core.paxos.admission import Admission, SenderKind
-from lessor.core.paxos.learner import Events
 from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.wire.codec import decode
 from lessor.core.wire.entries import Batch
-from lessor.core.wire.messages import LivenessCheck, PeerLost, ReplaceState, Tick, Vote
+from lessor.core.wire.messages import Events, LivenessCheck, PeerLost, ReplaceState, Tick, Vote
 from lessor.core.wire.versions import LATEST
 from lessor.transport.headers import Header
 from lessor.transport.packets import Sender, decode_packet, decode_peer_packet, encode_packet, encode_peer_packet

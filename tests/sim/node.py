@@ -15,10 +15,10 @@ from lessor.core.errors import Malformed
 from lessor.core.expiry_timer import ExpiryTimer
 from lessor.core.gateway import ClientMessage, Gateway
 from lessor.core.paxos.admission import Admission, NodeSettings
-from lessor.core.paxos.learner import Events, Learner
+from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.paxos.rollback import RollbackCheckingAcceptor, load_peer_positions
-from lessor.core.wire.messages import Alive, HandOver, LivenessCheck, Membership, PeerLost, ReplaceState, Tick
+from lessor.core.wire.messages import Alive, Events, HandOver, LivenessCheck, Membership, PeerLost, ReplaceState, Tick
 from lessor.core.wire.requests import Announce, ChangeMember, InitCluster, Redirect, Request, StatusRequest
 from lessor.transport.packets import decode_packet, encode_packet
 

@@ -93,7 +93,22 @@ class FireTimer:
 
 # --- keys ------------------------------------------------------------------------------------------------------------
 
-IGNORED_FIELDS = frozenset({"counters", "_counters", "_abstention", "_unsaved_bytes", "_reports", "_voters", "fan_out"})
+PACING_FIELDS = (
+    "_pacers",
+    "_retry_timer",
+    "_timer",
+    "_grace",
+    "_attempts",
+    "_part_bytes",
+    "_requested_at_ms",
+    "_responded_at_ms",
+    "resend_ms",
+)
+"""These only decide how long a timer takes, and here any timer may fire at any moment."""
+
+IGNORED_FIELDS = frozenset(
+    {"counters", "_counters", "_abstention", "_unsaved_bytes", "_reports", "_voters", "fan_out", *PACING_FIELDS}
+)
 """Fields that do not affect behaviour here: statistics, counts far below their limits, and undelivered responses.
 
 No learner is told that its node is the leader, so leaders send each `Accept` to all peers at once. The network can

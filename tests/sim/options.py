@@ -66,11 +66,22 @@ PER_NODE_LIMITS = (
 """Limits that do not affect the meaning of the log, so they may differ between nodes."""
 
 
-NOT_WITH_CARELESS = ("members", "one_faulty", "older_copy", "replaced", "slewed", "any_order", "damage", "majority")
+NOT_WITH_CARELESS = (
+    "members",
+    "one_faulty",
+    "older_copy",
+    "replaced",
+    "slewed",
+    "any_order",
+    "damage",
+    "majority",
+    "transfer",
+)
 """Options that are off in the worlds of a careless operator."""
 
 BOUNDS: dict[str, tuple[int, int]] = {
     "founding": (0, 2),
+    "transfer": (0, 6),
     "nodes": (1, 5),
     "clients": (1, 50),
     "names": (1, 3),
@@ -148,6 +159,8 @@ class Options:
     uneven: int = 0  # not 0: nodes differ in their limits, and this number selects how
     any_order: int = 0  # 1: at the end, messages arrive in any order, and any node may start an election
     majority: int = 0  # 1: at the end, only a majority heals at first
+    transfer: int = 0  # not 0: at the end, bulk data crosses a slow link; see transfer.py for the kinds
+    bandwidth_kbit: int = 0  # of each machine's uplink and downlink; 0: unlimited
     members: int = 0  # not 0: members change, about every so many milliseconds
     careless: int = 0  # not 0: an operator makes a mistake about every so many milliseconds
     founding: int = 0  # by a careless operator: 0 implicitly, 1 with `lessor init`, 2 by a restore
@@ -262,6 +275,10 @@ class Options:
             later |= {"hurried": int(rng.random() < 0.8), "longer_ms": max(0, 1500 - self.duration_ms)}
         later["majority"] = int(rng.random() < (0.8 if members else 0.5))
         later["limits"] = self._draw_later_limits(_fork_rng(rng), dict(later.get("limits", self.limits)))
+        later["bandwidth_kbit"] = rng.choice((0, 0, 0, 1_000, 10_000))
+        if not (members or self.wide or self.one_faulty or self.older_copy) and rng.random() < 0.15:
+            later |= dict.fromkeys(("replaced", "slewed", "any_order", "careless", "majority"), 0)
+            later["transfer"] = rng.randint(1, 6)
         return self.replace(**later).consistent()
 
     def _draw_later_limits(self, rng: random.Random, small: dict[str, int]) -> tuple[tuple[str, int], ...]:
@@ -291,8 +308,12 @@ class Options:
             "any_order": any_order,
             "majority": majority,
         }
-        calm = {"held_up": 0, "hurried": 0} if self.one_faulty else {}
-        return self.replace(**phases, **calm, members=members, damage=damage, founding=0)
+        has_other_phase = replaced or slewed or any_order or majority or members
+        transfer = self.transfer * (eligible and not has_other_phase and self.nodes >= 3)
+        calm: dict[str, Any] = {"held_up": 0, "hurried": 0} if self.one_faulty else {}
+        if transfer:  # the real limits and timeouts apply, and only one link is slow
+            calm = {"limits": (), "hurried": 0, "uneven": 0, "bandwidth_kbit": 0, "snapshot_every": 32}
+        return self.replace(**(phases | calm), transfer=transfer, members=members, damage=damage, founding=0)
 
     def node_limits(self, node: int) -> dict[str, int]:
         """Return the limits of one node."""

@@ -18,7 +18,8 @@ OFF = (
     "loss repeat slow replay damage repeat_client replay_client slow_commit crash_at_commit "
     "crash_at_install drift_ppm cut split cut_client kill stop stall stall_leader suspend slow_node rotate depose "
     "fail_disk slow_link stall_client suspend_client kill_client try_share detached_share cancel_share ticket_share "
-    "close_share fault_every_ms replaced slewed uneven any_order held_up careless longer_ms majority"
+    "close_share fault_every_ms replaced slewed uneven any_order held_up careless longer_ms majority "
+    "transfer bandwidth_kbit"
 ).split()
 """Options that are disabled by setting them to 0."""
 

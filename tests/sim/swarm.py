@@ -27,7 +27,9 @@ COLLECT_EVERY = 20
 """Worlds between two garbage collections: a world is full of reference cycles and is discarded as a whole."""
 
 MUTANT_DEFAULTS = dict.fromkeys(
-    "replaced slewed uneven any_order members careless hurried longer_ms held_up majority".split(), 0
+    "replaced slewed uneven any_order members careless hurried longer_ms held_up majority transfer "
+    "bandwidth_kbit".split(),
+    0,
 )
 """Options that are off when searching for a mutant, unless the mutant enables them."""
 

@@ -1,4 +1,4 @@
-"""A swarm of simulated worlds, and all worlds that ever failed (P1 to P11). `lessor sim --for` tries new seeds."""
+"""A swarm of simulated worlds, and all worlds that ever failed (P1 to P12). `lessor sim --for` tries new seeds."""
 
 import os
 from pathlib import Path

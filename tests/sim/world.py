@@ -45,6 +45,7 @@ from .replacement import ANOTHER, Replacement
 from .single_fault import TIMEOUT_MS, MachineFault, SingleFaultPhase
 from .slewing import run_with_slewed_clocks
 from .sometimes import Coverage
+from .transfer import TransferPhase, transfer_limits
 
 FIRST_CLIENT = 101
 HEAL_MS = 20_000
@@ -170,6 +171,7 @@ class World:
             overrides.pop("CLAIMS_MAX", None)
         if self.options.hurried:
             overrides |= SHORT_TIMEOUTS
+        overrides |= transfer_limits(self.options.transfer)
         with override_limits(overrides), decode_cache():
             self.careless.begin()
             for node in self.nodes.values():
@@ -188,6 +190,8 @@ class World:
                 kill_leader_with_waiters(self)
             if self.options.majority:
                 MajorityPhase(self).run()
+            if self.options.transfer:
+                TransferPhase(self).run()
             if self.options.replaced:
                 self.replacement.run()
             if self.options.slewed:

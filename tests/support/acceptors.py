@@ -11,10 +11,15 @@ from lessor.core.wire.messages import Accept, Accepted, Chosen, Fetched, Learn, 
 from ..sim.disk import Disk
 
 
+def durable_state(acceptor: Acceptor) -> dict[str, Any]:
+    """Return an acceptor's fields, apart from what it has measured of its links."""
+    return {name: item for name, item in vars(acceptor).items() if name != "_pacers"}
+
+
 def check_durable(acceptor: Acceptor, disk: Disk, sends: Iterable[Send]) -> None:
     """Fail if the acceptor's state or messages rely on anything that is not on disk (P2)."""
     rebuilt = disk.plain_acceptor(acceptor.node, acceptor.members, acceptor.applied_upto)
-    assert vars(rebuilt) == vars(acceptor), "a restart would lead to a different state"
+    assert durable_state(rebuilt) == durable_state(acceptor), "a restart would lead to a different state"
     for send in sends:
         match send.message:
             case Promise(ballot, _, _, votes, _, truncated_upto):

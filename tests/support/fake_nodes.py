@@ -8,12 +8,11 @@ from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import ClientConnection, Send
 from lessor.core.errors import Malformed
 from lessor.core.gateway import ClientMessage, Gateway, NodeSettings
-from lessor.core.paxos.learner import Applied
 from lessor.core.state.machine import StateMachine as State
 from lessor.core.state.records import StateHeader
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Batch, Entry, Lead
-from lessor.core.wire.messages import Leadership, Submit, Tick
+from lessor.core.wire.messages import Applied, Leadership, Submit, Tick
 from lessor.core.wire.requests import Rejected, Request
 from lessor.transport.packets import BadMessage, decode_packet
 

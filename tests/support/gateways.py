@@ -6,7 +6,6 @@ from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, ClientConnection, Effects, Role
 from lessor.core.gateway import ClientMessage, Gateway, NodeSettings
-from lessor.core.paxos.learner import Applied
 from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import (
     FOREVER,
@@ -17,7 +16,7 @@ from lessor.core.wire.commands import (
     Ping,
     Release,
 )
-from lessor.core.wire.messages import Submit, Tick
+from lessor.core.wire.messages import Applied, Submit, Tick
 from lessor.core.wire.requests import (
     Notice,
     Request,

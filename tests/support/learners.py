@@ -7,12 +7,22 @@ from typing import Any
 
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Effects, Role, Send
-from lessor.core.paxos.learner import Applied, Events, Learner, Summary
+from lessor.core.paxos.learner import Learner
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, OpenSession
 from lessor.core.wire.entries import Batch, Entry, Lead
-from lessor.core.wire.messages import NextDeadline, Progress, ReplaceState, SaveState, Tick, Vote
+from lessor.core.wire.messages import (
+    Applied,
+    Events,
+    NextDeadline,
+    Progress,
+    ReplaceState,
+    SaveState,
+    Summary,
+    Tick,
+    Vote,
+)
 
 ME = 2
 MEMBERS = (1, 2, 3)

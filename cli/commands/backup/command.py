@@ -5,6 +5,7 @@ import os
 import sys
 import tempfile
 import time
+from collections.abc import Iterable, Iterator
 from contextlib import closing, redirect_stdout
 from dataclasses import asdict
 from importlib.util import find_spec
@@ -13,7 +14,7 @@ from typing import Final
 
 from ....client.backup import fetch_state, find_source
 from ....client.errors import KeyRefused, Unavailable
-from ....core.diagnostics.diagnosis import RECOVERY_HINT
+from ....core.diagnostics.diagnosis import RECOVERY_HINT, format_progress
 from ....core.errors import BadRequest, LessorError
 from ....core.wire.requests import BackupChunk
 from ... import exit_codes
@@ -22,6 +23,7 @@ from ...errors import MissingExtra, diagnose_outage, guard_server_import
 from ...options import non_empty_str, setup_cluster_command
 from ...output import print_error, print_json
 from ...parser import Commands, Parser
+from ...polling import Progress
 from ...tempdir import temporary_directory
 from ..serve import parse_store_url
 from .archive import BackupHeader
@@ -111,7 +113,14 @@ def _back_up_cluster(options: argparse.Namespace, destination: Destination) -> B
     with connect_client(options) as client:
         _, status = find_source(client, options.endpoints, options.request_timeout)
         with closing(fetch_state(client, options.endpoints, options.request_timeout)) as chunks:
-            return destination.write(_new_header(status.cluster, status.identity), chunks)
+            return destination.write(_new_header(status.cluster, status.identity), _show_progress(chunks))
+
+
+def _show_progress(chunks: Iterable[BackupChunk]) -> Iterator[BackupChunk]:
+    progress = Progress("backup")
+    for chunk in chunks:
+        progress.show(f"the transfer is at {format_progress(chunk.offset + len(chunk.data), max(1, chunk.total))}")
+        yield chunk
 
 
 def _back_up_stopped_node(options: argparse.Namespace, destination: Destination) -> BackupHeader:

@@ -23,7 +23,7 @@ time.time = lambda: time.time_ns() / 1e9
 if "serve" in sys.orig_argv:  # not a health check
     from lessor.core.effects import Effects
     from lessor.core.gateway import Gateway
-    from lessor.core.paxos.learner import Applied
+    from lessor.core.wire.messages import Applied
     from lessor.core.wire.results import ClaimStatus
 
     answer = Gateway._handle_applied

@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from lessor.core.effects import Address, ClientConnection, DirectAddress, Effects, Role, Send
 from lessor.core.gateway import StatusUpdate
-from lessor.core.paxos.learner import Events
-from lessor.core.wire.messages import InboundPositionQuery, LaterEpoch, PeerLost, PositionQuery, Tick
+from lessor.core.wire.messages import Events, InboundPositionQuery, LaterEpoch, PeerLost, PositionQuery, Tick
 
 from ..checkers.base import Checker
 

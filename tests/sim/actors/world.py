@@ -54,7 +54,17 @@ ROOT_NAME = "lessor-sim"
 """Prefix of a world's directory. The process ID follows."""
 
 
-UNSUPPORTED_OPTIONS = ("older_copy", "replaced", "slewed", "uneven", "any_order", "careless", "majority")
+UNSUPPORTED_OPTIONS = (
+    "older_copy",
+    "replaced",
+    "slewed",
+    "uneven",
+    "any_order",
+    "careless",
+    "majority",
+    "transfer",
+    "bandwidth_kbit",
+)
 """Options that production nodes cannot support in the simulator."""
 
 

@@ -103,6 +103,9 @@ class Checker:
     def majority_waits(self, for_us: int, healed: Sequence["Node"]) -> None:
         """Nothing has been granted in the `for_us` since a majority was healed."""
 
+    def transferred(self, description: str, sent_bytes: int, size: int, lost_leases: int) -> None:
+        """A slow link has carried `sent_bytes` for a transfer of `size` bytes."""
+
     def finished(self) -> None:
         """The world has converged, and every client has closed."""
 
@@ -134,6 +137,7 @@ class Hooks:
     second_cluster_survived: list[Checker]
     unavailable: list[Checker]
     majority_waits: list[Checker]
+    transferred: list[Checker]
     finished: list[Checker]
 
     def __init__(self, checkers: Sequence[Checker]) -> None:

@@ -31,6 +31,7 @@ from .p9_definite import DefiniteOutcomes
 from .p10_bounds import ResourceBounds
 from .p11_hostile_input import HostileInput
 from .p12_progress import MajorityProgress
+from .transfers import TransferCost
 
 FULL_MODEL: tuple[type[Checker], ...] = (
     RestoreEquivalence,
@@ -70,6 +71,7 @@ ALL: tuple[type[Checker], ...] = (
     Linearizable,
     NoInternalErrors,
     Availability,
+    TransferCost,
     OperatorSafety,
     *FULL_MODEL,
 )

@@ -4,10 +4,10 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 from lessor.core.effects import Send
-from lessor.core.paxos.learner import Applied
 from lessor.core.state.machine import Outcome
 from lessor.core.wire.commands import IDEMPOTENT, Cancel, Claim, CloseSession, Command, Release, Renew, Transact
 from lessor.core.wire.entries import Entry
+from lessor.core.wire.messages import Applied
 from lessor.core.wire.results import ClaimStatus, Failed, Result
 
 from .base import Checker

@@ -1,0 +1,60 @@
+"""Retries and the data in flight adapt to a slow link, in virtual time."""
+
+from collections.abc import Sequence
+
+from lessor.core.wire.commands import Claim, ListClaims, Operation
+from lessor.core.wire.requests import Request
+
+from ..support.fake_service import Hop, World
+
+LEADER = 1
+
+
+def delay_responses(world: World, delay_ms: float) -> list[Operation]:
+    """Delay every response. Return a list that collects the operations which the leader receives."""
+    received: list[Operation] = []
+
+    def deliver(hop: Hop) -> Sequence[float]:
+        if hop.up and hop.node == LEADER:
+            received.extend(message.operation for message in hop.messages if isinstance(message, Request))
+        return (1.0,) if hop.up or hop.node != LEADER else (delay_ms,)
+
+    world.fate = deliver
+    return received
+
+
+def test_requests_are_sent_only_once_after_a_long_round_trip_has_been_measured() -> None:
+    world = World()
+    client = world.client()
+    received = delay_responses(world, 1_000)
+    for name in "abc":
+        world.finish(client.acquire(name))
+    received.clear()
+    for name in "def":
+        world.finish(client.acquire(name))
+    assert sum(isinstance(operation, Claim) for operation in received) == 3
+
+
+def test_a_query_whose_response_takes_long_is_repeated_with_backoff() -> None:
+    """Each copy would queue another large response behind the first."""
+    world = World()
+    client = world.client()
+    world.finish(client.acquire())
+    received = delay_responses(world, 5_000)
+    world.finish(client.call(ListClaims("", 0, 10)))
+    assert 1 < sum(isinstance(operation, ListClaims) for operation in received) <= 4
+
+
+def test_data_is_held_back_on_a_slow_link_but_not_on_a_fast_one() -> None:
+    for delay_ms, expected in ((500, 1), (1, 8)):
+        world = World()
+        client = world.client()
+        world.finish(client.acquire())
+        received = delay_responses(world, delay_ms)
+        world.finish(*[client.acquire(f"a{number}", size=60_000) for number in range(16)])
+        received.clear()
+        outcomes = [client.acquire(f"b{number}", size=60_000) for number in range(8)]
+        world.until(lambda received=received: any(isinstance(operation, Claim) for operation in received))
+        world.run(0.5)
+        assert sum(isinstance(operation, Claim) for operation in received) == expected
+        world.finish(*outcomes)

@@ -1,0 +1,14 @@
+"""Every kind of bulk transfer over a 1 Mbit/s link moves little more than its size, and costs nobody a lease."""
+
+import pytest
+
+from .mutants.transfer import QUIET
+from .swarm import MUTANT_DEFAULTS, run_seed
+from .transfer import KINDS
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_a_transfer_adapts_to_a_slow_link(kind: int) -> None:
+    verdict = run_seed(kind, changes=MUTANT_DEFAULTS | QUIET | {"wide": 0, "transfer": kind})
+    assert not verdict.failure
+    assert any(fault.startswith("a slow link for") for fault in verdict.faults)
