@@ -372,6 +372,24 @@ def test_a_timeout_is_indefinite_when_a_push_was_lost_with_the_session() -> None
     assert waiting.value.indefinite
 
 
+def test_a_try_is_indefinite_when_its_late_grant_outlives_the_session() -> None:  # P9
+    world = World()
+    client = world.client(session_timeout_ms=1_000)
+    acquired(client, "warm")
+    world.pause_clock(8_500)
+    attempt = client.acquire(ttl_ms=3_000, timeout_ms=0)
+
+    def fate(hop: Hop) -> tuple[float, ...]:
+        if hop.at >= 10_000:
+            return (1.0,) if not hop.up or "Cancel" in str(hop) else ()
+        return (4_000.0,) if not hop.up and "token=2" in str(hop) else ()
+
+    world.fate = fate
+    world.finish(attempt)
+    assert world.claims(attempt.tag)
+    assert attempt.value.indefinite
+
+
 # --- closing ---------------------------------------------------------------------------------------------------------
 
 
