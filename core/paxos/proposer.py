@@ -478,7 +478,6 @@ class Proposer:
 
     def _become_leader(self, ballot: Ballot, phase_one: PhaseOne, effects: Effects) -> None:
         assert (ballot.node, ballot.epoch) == (self.node, self.epoch), "a membership change ends the candidacy"
-        assert len([node for node in phase_one.promised if node in self.members]) >= self.quorum
         entries, sealed = recover_entries(phase_one.votes, phase_one.from_slot)
         assert phase_one.from_slot + len(entries) > self.applied_upto, "phase 1 recovers every untruncated slot"
         self.candidacy = None

@@ -73,9 +73,9 @@ class MajorityPhase:
                     node.lose_peer(node.proposer.leader.node)
         world.run_until(world.now_us + int(rng.choice((5, 400, 400, 400)) * MS * (1 + rng.random())))
         for node in world.all_nodes:
+            if node.up and not campaigns and rng.random() < (0.9 if node.lost_types else 0.3):
+                node.crash()  # it forgets the planned change, and the new node's address with it
             node.lost_types = ()
-            if node.up and rng.random() < 0.4:  # it forgets the planned change, and the new node's address with it
-                node.crash()
 
     def _extend(self) -> bool:
         """Add nodes until the conditions of P12 hold for the current members. Return False if they cannot."""

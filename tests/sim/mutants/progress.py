@@ -22,7 +22,7 @@ def _learns_only_from_members() -> Iterator[None]:
         yield
 
 
-@_mutant("a hello does not say where its sender can be reached", MajorityProgress, 60, changes=MAJORITY)
+@_mutant("a hello does not say where its sender can be reached", MajorityProgress, 150, changes=MAJORITY)
 def _hello_without_addresses() -> Iterator[None]:
     with mock.patch.object(Admission, "addresses", ()):
         yield
