@@ -5,33 +5,8 @@ fixed part size, heartbeats and renewals wait behind each part for seconds. Noth
 """
 
 from collections.abc import Hashable
-from typing import Final
 
 from . import limits
-
-RETRY_MS_MAX: Final = 2_400
-"""Retry timeouts follow the round trip and back off, up to this: more than two one-second round trips. A longer one
-would only delay recovery after an outage."""
-
-TRANSFER_MS_MAX: Final = 10_000
-"""The most that a timeout is extended for the bytes in transit: twice what the largest slot takes on a slow link."""
-
-SLOW_LINK_BYTES_S: Final = 125_000
-"""The bandwidth that timeouts assume until they have measured it: 1 Mbit/s."""
-
-SMALL_MESSAGE_BYTES: Final = 16 * 1024
-"""Messages up to this size need no longer timeout. On a slow link, they take less than half of the shortest one."""
-
-PART_BYTES_MIN: Final = 8 * 1024
-"""The size of a transfer's first pages or chunks. Later ones grow for as long as the link keeps up."""
-
-QUEUE_DELAY_MS: Final = 50
-"""The parts of a transfer grow while they add no more than this to a round trip, and shrink if they add three times as
-much. Heartbeats and renewals share the link, and must not wait for long."""
-
-PAGE_BYTES_FOR_CLIENTS: Final = 32 * 1024
-"""A page of a listing ends with the item that takes it past this much data. The client's renewals wait behind it, for
-a quarter of a second on a slow link."""
 
 
 class RetryTimer:
@@ -50,26 +25,26 @@ class RetryTimer:
 
     def timeout_ms(self, size: int = 0) -> int:
         """Return how long to wait for an exchange that moves `size` bytes."""
-        latency_ms = min(max(self._minimum_ms, 2 * self.round_trip_ms) * self._factor, RETRY_MS_MAX)
-        return max(self._minimum_ms, latency_ms) + min(self.transfer_ms(size) * self._factor, TRANSFER_MS_MAX)
+        latency_ms = min(max(self._minimum_ms, 2 * self.round_trip_ms) * self._factor, limits.RETRY_MS_MAX)
+        return max(self._minimum_ms, latency_ms) + min(self.transfer_ms(size) * self._factor, limits.TRANSFER_MS_MAX)
 
     def transfer_ms(self, size: int) -> int:
         """Return how much longer than a round trip `size` bytes may take: twice the estimate."""
-        if size <= SMALL_MESSAGE_BYTES:
+        if size <= limits.SMALL_MESSAGE_BYTES:
             return 0
-        ns_per_byte = 10**9 // SLOW_LINK_BYTES_S if self._ns_per_byte is None else self._ns_per_byte
-        return min(2 * size * ns_per_byte // 10**6, TRANSFER_MS_MAX)
+        ns_per_byte = 10**9 // limits.SLOW_LINK_BYTES_S if self._ns_per_byte is None else self._ns_per_byte
+        return min(2 * size * ns_per_byte // 10**6, limits.TRANSFER_MS_MAX)
 
     def record(self, elapsed_ms: int, size: int = 0) -> None:
         """Record an exchange that succeeded at the first attempt."""
         self._factor = 1
-        if size <= SMALL_MESSAGE_BYTES:
+        if size <= limits.SMALL_MESSAGE_BYTES:
             self.round_trip_ms = _follow(self.round_trip_ms, elapsed_ms)
-        if size >= PART_BYTES_MIN:  # the time of a smaller exchange says nothing about the bandwidth
+        if size >= limits.PART_BYTES_MIN:  # the time of a smaller exchange says nothing about the bandwidth
             self._ns_per_byte = _follow(self._ns_per_byte or 0, elapsed_ms * 10**6 // size)
 
     def back_off(self) -> None:
-        self._factor = min(2 * self._factor, RETRY_MS_MAX)
+        self._factor = min(2 * self._factor, limits.RETRY_MS_MAX)
 
     def reset_backoff(self) -> None:
         self._factor = 1
@@ -89,13 +64,13 @@ class Window:
 
     def record(self, elapsed_ms: int, size: int) -> None:
         """Record how long an exchange took while `size` bytes were in transit."""
-        if size <= SMALL_MESSAGE_BYTES and (self._latency_ms is None or elapsed_ms < self._latency_ms):
+        if size <= limits.SMALL_MESSAGE_BYTES and (self._latency_ms is None or elapsed_ms < self._latency_ms):
             self._latency_ms = elapsed_ms
         latency_ms = self._latency_ms or 0
         # On a long link, TCP needs an extra round trip whenever the window grows, so the thresholds grow with it.
-        if elapsed_ms - latency_ms <= max(QUEUE_DELAY_MS, latency_ms // 4):
+        if elapsed_ms - latency_ms <= max(limits.QUEUE_DELAY_MS, latency_ms // 4):
             self.size = min(max(self.size, 2 * size), self._maximum)
-        elif elapsed_ms - latency_ms > 3 * QUEUE_DELAY_MS + latency_ms:
+        elif elapsed_ms - latency_ms > 3 * limits.QUEUE_DELAY_MS + latency_ms:
             self.size = max(min(self.size, size // 2), self._minimum)
 
 
@@ -109,7 +84,7 @@ class Pacer:
     """
 
     def __init__(self, part_bytes_max: int) -> None:
-        self._window = Window(min(PART_BYTES_MIN, part_bytes_max), part_bytes_max)
+        self._window = Window(min(limits.PART_BYTES_MIN, part_bytes_max), part_bytes_max)
         self._timer = RetryTimer(limits.FETCH_RETRY_MS)
         self._start: Hashable = None  # the position of the last part, and of the one after it
         self._end: Hashable = None
@@ -134,13 +109,13 @@ class Pacer:
 
         `senders` is how many nodes may be sending such a part to the same receiver.
         """
-        is_large = self._size > SMALL_MESSAGE_BYTES
+        is_large = self._size > limits.SMALL_MESSAGE_BYTES
         return is_large and start == self._start and self.idle_ms < self._timer.timeout_ms(senders * self._size)
 
     def record_send(self, start: Hashable, end: Hashable, size: int) -> None:
         if start == self._start:
             self._timer.back_off()
-            self._window.record(TRANSFER_MS_MAX, self._size)
+            self._window.record(limits.TRANSFER_MS_MAX, self._size)
         elif start == self._end and not self._is_repeat and self._sent_at_ms is not None:
             self._acknowledged = self._sent_at_ms, self._size
         self._is_repeat = start == self._start
@@ -152,6 +127,6 @@ class Pacer:
             self._sent_at_ms = now_ms
         if self._acknowledged is not None:
             (sent_at_ms, size), self._acknowledged = self._acknowledged, None
-            if now_ms - sent_at_ms <= TRANSFER_MS_MAX:  # otherwise the receiver has paused
+            if now_ms - sent_at_ms <= limits.TRANSFER_MS_MAX:  # otherwise the receiver has paused
                 self._timer.record(now_ms - sent_at_ms, size)
                 self._window.record(now_ms - sent_at_ms, size)

@@ -12,7 +12,7 @@ Invariants:
 from collections.abc import Iterable
 from typing import assert_never
 
-from .. import limits, pacing
+from .. import limits
 from ..ballot import NO_BALLOT, Ballot, first_ballot
 from ..effects import Effects
 from ..pacing import Pacer
@@ -271,7 +271,7 @@ class Acceptor:
         if self._pacers:
             for pacer in self._pacers.values():
                 pacer.tick(now_ms)
-            idle_ms_max = 2 * pacing.TRANSFER_MS_MAX
+            idle_ms_max = 2 * limits.TRANSFER_MS_MAX
             self._pacers = {key: pacer for key, pacer in self._pacers.items() if pacer.idle_ms < idle_ms_max}
 
     def _write_vote(self, vote: Vote, effects: Effects) -> None:

@@ -7,7 +7,7 @@ affect only how fast a node catches up.
 from dataclasses import dataclass, field
 from typing import Final
 
-from .. import limits, pacing
+from .. import limits
 from ..ballot import NO_BALLOT, Ballot
 from ..effects import Effects
 from ..errors import Malformed
@@ -127,7 +127,7 @@ class CatchUp:
 
     def _retry_votes(self, now_ms: int, peers: list[int], effects: Effects) -> None:
         # A peer that has sent a full page may now be sending the largest slot. Another one would send it again.
-        is_full_page = self._part_bytes >= pacing.PART_BYTES_MIN
+        is_full_page = self._part_bytes >= limits.PART_BYTES_MIN
         if is_full_page and now_ms - self._responded_at_ms < self._timer.transfer_ms(limits.BATCH_BYTES_MAX):
             self._timer.back_off()
         elif self._attempts:

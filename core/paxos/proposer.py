@@ -15,7 +15,7 @@ import enum
 from dataclasses import dataclass, field
 from typing import assert_never
 
-from .. import limits, pacing
+from .. import limits
 from ..ballot import NO_BALLOT, Ballot, first_ballot, next_ballot, quorum
 from ..effects import Address, Effects
 from ..wire import versions
@@ -389,7 +389,7 @@ class Proposer:
                     effects.send(to_proposer(peer), PreVote(candidacy.ballot, self.node))
         elif phase_one.has_own_promise:
             candidacy.resend_at_ms = self.now_ms + phase_one.resend_ms
-            phase_one.resend_ms = min(2 * phase_one.resend_ms, pacing.RETRY_MS_MAX)
+            phase_one.resend_ms = min(2 * phase_one.resend_ms, limits.RETRY_MS_MAX)
             for peer in self.peers:
                 if peer not in phase_one.promised:
                     effects.send(to_acceptor(peer), Prepare(candidacy.ballot, phase_one.next_pages[peer]))
@@ -635,7 +635,7 @@ class Proposer:
         return min(limits.ELECTION_BACKOFF_MAX, 1 << max(0, min(failure_count, limits.ELECTION_BACKOFF_MAX)))
 
     def _candidacy_timeout_ms(self) -> int:
-        return min(pacing.TRANSFER_MS_MAX, limits.CANDIDACY_MS * self._backoff_factor())
+        return min(limits.TRANSFER_MS_MAX, limits.CANDIDACY_MS * self._backoff_factor())
 
     def _next_election_ms(self) -> int:
         return self.now_ms + limits.ELECTION_TIMEOUT_MIN_MS + int(self.random * limits.ELECTION_TIMEOUT_JITTER_MS)

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
 
-from .. import limits, pacing
+from .. import limits
 from ..wire.commands import ReadEvents
 from ..wire.events import Event
 from ..wire.results import EventPage
@@ -64,7 +64,7 @@ class History:
         events: list[Event] = []
         cursor, size = max(query.after, missed_upto), 0
         for event in islice(self._events, start, start + limits.LIST_SEARCH_MAX):
-            if len(events) >= query.limit or size >= pacing.PAGE_BYTES_FOR_CLIENTS:
+            if len(events) >= query.limit or size >= limits.PAGE_BYTES_FOR_CLIENTS:
                 break
             if event.concerns(query.namespace, query.path, below=query.below) and any(
                 can_see(event.namespace, path) for path in (event.path, *event.others)

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from operator import attrgetter
 from typing import Any, TypeVar
 
-from .. import limits, pacing
+from .. import limits
 from ..wire.results import ClaimInfo, ClaimPage, ClaimPhase
 from .records import ClaimRecord
 from .work import Meter
@@ -52,7 +52,7 @@ def paginate(
     The cursor is 0 on the last page. An earlier page may be empty if the scan reaches its limit without a match.
     """
     # Every client follows a listing's cursor, so its pages can be small. Other responses may be read only in part.
-    page_bytes = min(limits.PAGE_BYTES, pacing.PAGE_BYTES_FOR_CLIENTS) if is_listing else limits.PAGE_BYTES
+    page_bytes = min(limits.PAGE_BYTES, limits.PAGE_BYTES_FOR_CLIENTS) if is_listing else limits.PAGE_BYTES
     page: list[T] = []
     size = last_scanned = last_included = 0
     for number in itertools.islice(numbers, scan_max or limits.LIST_SEARCH_MAX):

@@ -13,7 +13,7 @@ from collections.abc import Generator, Iterable
 from dataclasses import dataclass, field
 from typing import Any
 
-from .. import limits, pacing
+from .. import limits
 from ..effects import Effects
 from ..pacing import Pacer
 from ..value import value
@@ -45,7 +45,7 @@ BYTES_PER_COST_UNIT = 256
 BACKUP_READER = 0
 """The pseudo node ID shared by all backup clients."""
 
-READER_IDLE_MS = 2 * pacing.RETRY_MS_MAX
+READER_IDLE_MS = 2 * limits.RETRY_MS_MAX
 """A peer that has sent no request for this long loses its snapshot if another peer is waiting for one."""
 
 SNAPSHOTS_MAX = 2

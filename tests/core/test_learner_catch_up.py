@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from lessor.core import limits, pacing
+from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.paxos.catch_up import SOURCE_TIMEOUT_MS
@@ -151,7 +151,7 @@ def fetched_from(learner: CheckedLearner, now_ms: int, times: int) -> list[int]:
     """Return the nodes that the learner asks for votes or for a snapshot."""
     requested = []
     for turn in range(times):
-        learner.step(Tick(now_ms + turn * pacing.RETRY_MS_MAX))
+        learner.step(Tick(now_ms + turn * limits.RETRY_MS_MAX))
         requested += [send.to.node for send in learner.effects.sends if isinstance(send.message, Fetch | FetchSnapshot)]
     return requested
 

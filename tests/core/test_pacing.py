@@ -2,7 +2,7 @@
 
 import pytest
 
-from lessor.core import pacing
+from lessor.core import limits
 from lessor.core.pacing import Pacer, RetryTimer
 
 KB = 1024
@@ -13,7 +13,7 @@ def test_a_timeout_doubles_up_to_a_limit_and_is_reset_by_a_clean_exchange() -> N
     for _ in range(40):
         timeouts.append(timer.timeout_ms())
         timer.back_off()
-    assert timeouts == [300, 600, 1200, *37 * [pacing.RETRY_MS_MAX]]
+    assert timeouts == [300, 600, 1200, *37 * [limits.RETRY_MS_MAX]]
     timer.record(1)
     assert timer.timeout_ms() == 300
 
@@ -32,7 +32,7 @@ def test_a_timeout_follows_the_round_trip_up_at_once_and_down_gradually() -> Non
 def test_a_link_is_assumed_to_be_slow_until_its_bandwidth_has_been_measured() -> None:
     timer = RetryTimer(300)
     timer.record(1, 100)
-    assert timer.timeout_ms(500 * KB) > 1000 * 500 * KB // pacing.SLOW_LINK_BYTES_S
+    assert timer.timeout_ms(500 * KB) > 1000 * 500 * KB // limits.SLOW_LINK_BYTES_S
     timer.record(1, 100 * KB)
     assert timer.timeout_ms(500 * KB) < 320
 

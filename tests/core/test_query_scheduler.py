@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from lessor.core import pacing, query_limits
+from lessor.core import limits, query_limits
 from lessor.core.effects import ClientConnection
 from lessor.core.paxos.learner import Learner
 from lessor.core.state.query_scheduler import QueryScheduler, Slices
@@ -130,7 +130,7 @@ def test_a_hold_that_ends_between_slices_stays_in_the_timeline() -> None:
 
 @pytest.mark.usefixtures("small_slices")
 def test_interleaved_queries_keep_their_own_rights(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pacing, "PAGE_BYTES_FOR_CLIENTS", 10**6)
+    monkeypatch.setattr(limits, "PAGE_BYTES_FOR_CLIENTS", 10**6)
     service = Service()
     service.run(Allow("guest", b"g" * 32, (Grant(Right.SEE, "tenant-7", ()),)))
     leader, listing = Leader(service), ListRecords("namespaces", "", 0, 500)

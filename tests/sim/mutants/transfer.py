@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 from unittest import mock
 
-from lessor.core import limits, pacing
+from lessor.core import limits
 from lessor.core.pacing import Pacer, RetryTimer, Window
 
 from ..checkers.transfers import TransferCost
@@ -65,5 +65,5 @@ def _no_data_window() -> Iterator[None]:
 
 @_mutant("a page of a listing takes seconds", TransferCost, 3, changes=QUIET | {"transfer": LISTING})
 def _large_pages_for_clients() -> Iterator[None]:
-    with mock.patch.object(pacing, "PAGE_BYTES_FOR_CLIENTS", limits.PAGE_BYTES):
+    with mock.patch.object(limits, "PAGE_BYTES_FOR_CLIENTS", limits.PAGE_BYTES):
         yield
