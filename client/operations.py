@@ -33,6 +33,7 @@ from ..core.wire.commands import (
     PurgeRegisters,
     PutRegister,
     ReadEvents,
+    ReadRegisters,
     RegisterHasVersion,
     Release,
     Renew,
@@ -53,6 +54,7 @@ from ..core.wire.results import (
     NamespaceInfo,
     PinInfo,
     Purged,
+    RecordInfo,
     RecordPage,
     RegisterInfo,
     Result,
@@ -62,7 +64,7 @@ from ..core.wire.results import (
 )
 from ..core.wire.validation import check_flag, check_operation, check_transaction_part
 from .durations import Duration, to_milliseconds, ttl_to_milliseconds
-from .errors import check_result, expect
+from .errors import ServiceBusy, check_result, expect
 from .normalization import normalize
 from .resources import Name, to_path
 
@@ -71,6 +73,9 @@ InfoT = TypeVar("InfoT")
 
 Steps: TypeAlias = Generator[Operation, Result, T]
 """A call made of several requests: it yields each operation, receives its result, and returns the outcome."""
+
+_READ_ATTEMPTS_MAX: Final = 6
+"""How often a listing that spans several responses is fetched before giving up on two equal results in a row."""
 
 _UNREACHABLE_REVISION: Final = KEEP - 1
 """A revision that is never reached. Reading from it returns the latest revision and no events."""
@@ -165,13 +170,17 @@ class Pinned:
 
 @frozen
 class RegisterView:
-    """A register in a listing, without its data. `token` is the fencing token of the lease that wrote it."""
+    """A register in a listing.
+
+    `token` is the fencing token of the lease that wrote it. `data` is None unless the listing asked for it.
+    """
 
     name: str
     path: tuple[str, ...]
     namespace: str
     version: int
     token: int
+    data: bytes | None = None
 
 
 @frozen
@@ -354,8 +363,43 @@ def purge_registers(namespace: str, path: tuple[str, ...], *, below: bool, versi
             return count
 
 
-def to_register_view(info: RegisterInfo) -> RegisterView:
-    return RegisterView("/".join(info.path), info.path, info.namespace, info.version, info.token)
+def list_registers(namespace: str, name: Name | None, *, data: bool) -> Steps[list[RegisterView]]:
+    def to_view(info: RegisterInfo) -> RegisterView:
+        contents = info.data if data else None
+        return RegisterView("/".join(info.path), info.path, info.namespace, info.version, info.token, contents)
+
+    check_flag("data", data)
+    if name is None and not data:  # every release supports this
+        return (yield from list_records("registers", namespace, RegisterInfo, view=to_view))
+    records = yield from _read_registers(namespace, () if name is None else to_path(name), data=data)
+    return [to_view(expect(record, RegisterInfo)) for record in records]
+
+
+def _read_registers(namespace: str, path: tuple[str, ...], *, data: bool) -> Steps[tuple[RecordInfo, ...]]:
+    """Read the registers at or below a path as they were at one instant, although each request scans only a slice.
+
+    A new register is numbered after all others, so a scan has seen every register that exists when it reaches the end.
+    It remains to confirm that those on earlier pages had not changed by then.
+    """
+    previous: tuple[RecordInfo, ...] = ()
+    for _ in range(_READ_ATTEMPTS_MAX):
+        earlier: tuple[RecordInfo, ...] = ()
+        cursor = 0
+        while (page := expect((yield ReadRegisters(namespace, path, data, cursor)), RecordPage)).cursor:
+            earlier, cursor = earlier + page.records, page.cursor
+        records = earlier + page.records
+        if not earlier or records == previous:  # versions never repeat, so nothing changed between two equal scans
+            return records
+        if len(records) <= limits.LIST_PAGE_MAX:
+            numbers = tuple([record.number for record in earlier])
+            page = expect((yield ReadRegisters(namespace, path, data, cursor, numbers)), RecordPage)
+            if not page.cursor:
+                return page.records
+        previous = records
+    raise ServiceBusy(
+        f"the registers under {'/'.join(path)!r} do not fit in one response, and change too often to be read "
+        "consistently; list a longer path, or try again"
+    )
 
 
 def namespace_filter(namespace: str, *, all_namespaces: bool) -> str:

@@ -271,6 +271,7 @@ DECLARATIONS: Final[dict[type, Declaration]] = {
     commands.Validate: _any_key,
     commands.ListClaims: _any_key,
     commands.ListRecords: _any_key,
+    commands.ReadRegisters: _any_key,
     commands.ReadEvents: _any_key,
     inspection.Search: _any_key,
     inspection.ListBlockers: _any_key,

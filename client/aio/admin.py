@@ -4,7 +4,7 @@ from functools import partial
 
 from ...core.errors import BadRequest, LessorError
 from ...core.wire.commands import KEEP, Operation
-from ...core.wire.results import NamespaceInfo, PinInfo, RegisterInfo, Result, SemaphoreInfo, SessionInfo
+from ...core.wire.results import NamespaceInfo, PinInfo, Result, SemaphoreInfo, SessionInfo
 from ...core.wire.validation import check_operation
 from .. import access, holders, operations
 from ..access import KeyRule
@@ -420,13 +420,37 @@ class AdminClient:
             operations.list_records("pins", namespace, PinInfo, view=operations.to_pinned), to_deadline(timeout)
         )
 
-    async def registers(self, *, all_namespaces: bool = False, timeout: Duration | None = None) -> list[RegisterView]:
-        """Return the registers in this namespace, or in all namespaces, without their data."""
+    async def registers(
+        self,
+        name: Name | None = None,
+        *,
+        data: bool = False,
+        all_namespaces: bool = False,
+        timeout: Duration | None = None,
+    ) -> list[RegisterView]:
+        """Return the registers at or below `name`, or else all those in this namespace or in all namespaces.
+
+        With `name` or `data`, the result is one consistent read: it shows all the registers at a single instant. That
+        needs lessor 0.4.0 on every node. Otherwise, a long listing may reflect only some of the concurrent writes.
+
+        Args:
+            name: the path to list. Pass `()` for the whole namespace.
+            data: include the contents of each register.
+            all_namespaces: list every namespace. This cannot be combined with a name.
+            timeout: how long to wait for the whole listing.
+
+        Raises:
+            ServiceBusy: the registers do not fit in one response (500 of them, or 256 kB), and kept changing.
+
+        >>> async def example(client):
+        ...     async with client.lock("cluster") as lease:
+        ...         _ = await lease.write(b"db-1", ("cluster", "leader"))
+        ...     print([(register.name, register.data) for register in await client.registers("cluster", data=True)])
+        >>> run(example)
+        [('cluster/leader', b'db-1')]
+        """
         namespace = operations.namespace_filter(self.namespace, all_namespaces=all_namespaces)
-        return await self._run_steps(
-            operations.list_records("registers", namespace, RegisterInfo, view=operations.to_register_view),
-            to_deadline(timeout),
-        )
+        return await self._run_steps(operations.list_registers(namespace, name, data=data), to_deadline(timeout))
 
     async def namespaces(self, *, timeout: Duration | None = None) -> list[Namespace]:
         """Return all namespaces, including those that are in use but were never explicitly created."""

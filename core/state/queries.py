@@ -25,6 +25,7 @@ from ..wire.commands import (
     ListRecords,
     Query,
     ReadEvents,
+    ReadRegisters,
     Validate,
 )
 from ..wire.inspection import ListBlockers, QueueInfo, ReadActivity, ReadTimeline, Search, SortKey
@@ -143,6 +144,8 @@ class Queries:
                 return (yield from self._list_namespaces(query))
             case ListRecords():
                 return self._list(query)
+            case ReadRegisters():
+                return self._read_registers(query)
             case ReadEvents():
                 batch_event_count = len(self._context.outcome.events)
                 page = self.history.page(query, self._context.header.revision, batch_event_count, can_see)
@@ -242,6 +245,21 @@ class Queries:
             return record if record is not None and self._is_record_visible(record) else None
 
         return self._paginate(table.numbers_after(query.after), find_visible, query.namespace, query.limit, describe)
+
+    def _read_registers(self, query: ReadRegisters) -> RecordPage:
+        table, depth = self._registers.table, len(query.path)
+
+        def find(number: int) -> RegisterRecord | None:
+            record = table.record(number)
+            is_match = record is not None and record.path[:depth] == query.path and self._is_record_visible(record)
+            return record if is_match else None
+
+        def describe(record: RegisterRecord) -> RegisterInfo:
+            return _register_info(record, record.data if query.with_data else b"")
+
+        numbers = itertools.chain(query.numbers, table.numbers_after(query.after))
+        scan_max = len(query.numbers) + limits.LIST_SEARCH_MAX
+        return self._paginate(numbers, find, query.namespace, limits.LIST_PAGE_MAX, describe, scan_max)
 
     def _paginate(
         self,
@@ -503,5 +521,5 @@ def _pin_info(record: PinRecord) -> PinInfo:
     return PinInfo(record.number, record.namespace, record.path, record.entities)
 
 
-def _register_info(record: RegisterRecord) -> RegisterInfo:
-    return RegisterInfo(record.number, record.namespace, record.path, record.version, record.token)
+def _register_info(record: RegisterRecord, data: bytes = b"") -> RegisterInfo:
+    return RegisterInfo(record.number, record.namespace, record.path, record.version, record.token, data)

@@ -467,6 +467,22 @@ class ListRecords:
     limit: int
 
 
+@wire(210)
+@value
+class ReadRegisters:
+    """Return a page of the registers at or below `path`: those with these `numbers`, then those numbered after `after`.
+
+    A client passes the numbers that earlier pages found, so that a single response shows all of them at one instant.
+    The namespace "" selects all namespaces.
+    """
+
+    namespace: Namespace
+    path: Path
+    with_data: bool
+    after: int
+    numbers: Annotated[tuple[int, ...], MaxItems(limits.LIST_PAGE_MAX)] = ()
+
+
 @wire(166)
 @value
 class ReadEvents:
@@ -499,7 +515,7 @@ class Upgrade:
     voters: Annotated[tuple[Voter, ...], MaxItems(limits.NODES_MAX)] = ()
 
 
-Query = Describe | ListClaims | Validate | GetRegister | DescribeNamespace | ListRecords | ReadEvents
+Query = Describe | ListClaims | Validate | GetRegister | DescribeNamespace | ListRecords | ReadRegisters | ReadEvents
 Inspection = Search | ListBlockers | ReadTimeline | ReadActivity
 Operation = (
     OpenSession
@@ -534,13 +550,14 @@ Operation = (
     | GetRegister
     | DescribeNamespace
     | ListRecords
+    | ReadRegisters
     | ReadEvents
     | Inspection
     | Allow
     | Revoke
     | ListKeys
 )
-SCANS: Final = (Describe, ListClaims, ListRecords, ReadEvents, ListKeys, *INSPECTIONS)
+SCANS: Final = (Describe, ListClaims, ListRecords, ReadRegisters, ReadEvents, ListKeys, *INSPECTIONS)
 """The queries whose cost depends on the state. They yield to all other operations; see `query_scheduler`."""
 QUERIES: Final = (Validate, GetRegister, DescribeNamespace, *SCANS)
 """Read-only operations."""
@@ -611,6 +628,8 @@ def required_version(operation: Operation, *, restricted: bool) -> int:
     match operation:
         case _ if downgrade_to_v4(operation) is not operation:
             return versions.CONFIRMED_GRANTS if isinstance(operation, Claim) else versions.HOLDER_IDENTITY
+        case ReadRegisters():
+            return versions.REGISTER_READS
         case PurgeRegisters():
             return versions.SPACE_RECLAMATION
         case _ if isinstance(operation, INSPECTIONS):

@@ -364,16 +364,17 @@ class PinInfo:
     entities: Annotated[tuple[Name, ...], MaxItems(limits.PINS_PER_NAME_MAX)]
 
 
-@wire(144)
+@wire(144, added=1)
 @value
 class RegisterInfo:
-    """A register, without its data."""
+    """A register in a listing. `data` is filled in only if `ReadRegisters` asks for it."""
 
     number: int
     namespace: Namespace
     path: Path
     version: int
     token: int
+    data: Annotated[bytes, MaxBytes(limits.DATA_BYTES_MAX)] = b""
 
 
 RecordInfo = NamespaceInfo | SessionInfo | SemaphoreInfo | PinInfo | RegisterInfo

@@ -46,6 +46,7 @@ from .commands import (
     PurgeRegisters,
     PutRegister,
     ReadEvents,
+    ReadRegisters,
     RegisterHasVersion,
     Release,
     Renew,
@@ -134,6 +135,12 @@ def check_operation(operation: Operation) -> None:
         case ListRecords(kind, namespace, after, limit):
             _check_choice("record kind", kind, RECORD_KINDS)
             _check_page(namespace, after, limit)
+        case ReadRegisters(namespace, path, with_data, after, numbers):
+            _check_optional_location(namespace, path)
+            check_flag("data", with_data)
+            _check_range("number of registers", len(numbers), 0, limits.LIST_PAGE_MAX)
+            for number in (after, *numbers):
+                _check_number("register", number)
         case ReadEvents(namespace, path, _, after, limit):
             _check_optional_location(namespace, path)
             _check_number("revision", after)

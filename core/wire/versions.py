@@ -66,6 +66,9 @@ that outlives its session remembers that session."""
 CONFIRMED_GRANTS: Final = 5
 """A claim may ask that a grant from the queue end with its session, unless it has been renewed or taken over."""
 
+REGISTER_READS: Final = 5
+"""The log may contain `ReadRegisters`."""
+
 JOB_MARKER_RIGHTS: Final = 5
 """A right on a name also applies to NAME.started, the lease that records when the job of that name last started."""
 

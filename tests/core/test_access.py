@@ -32,6 +32,7 @@ from lessor.core.wire.commands import (
     Ping,
     PutRegister,
     ReadEvents,
+    ReadRegisters,
     Release,
     Renew,
     Transact,
@@ -63,6 +64,7 @@ LISTINGS = {
     "ListClaims",
     "ListRecords",
     "ReadEvents",
+    "ReadRegisters",
     "Validate",
     "Search",
     "ListBlockers",
@@ -407,3 +409,14 @@ def test_a_key_with_any_quota_leaves_sessions_for_the_others(monkeypatch: pytest
     service.execute(service.admin, Allow("ann", b"", (), Quota(0, 100, 0)))
     opened = [service.execute_as("ann", OpenSession(bytes([key]) * 16, 9_000, "", "n")) for key in range(100, 103)]
     assert [type(result) for result in opened] == [SessionOpened, SessionOpened, Failed]
+
+
+def test_a_register_listing_shows_only_the_data_that_the_client_may_see() -> None:
+    service = Service()
+    for path in (("a", "b"), ("a", "c")):
+        token = service.execute(service.admin, claim(*path)).token
+        service.execute(service.admin, PutRegister("n", path, token, 0, b"x"))
+    for query in (ReadRegisters("", (), True, 0), ReadRegisters("n", ("a",), True, 99, tuple(range(99)))):
+        assert [record.path for record in service.execute_as("ann", query).records] == [("a", "b")]
+    everything = service.execute(service.admin, ReadRegisters("", (), True, 0)).records
+    assert {record.namespace for record in everything} == {"n"}, "the access rules are registers too"

@@ -159,7 +159,7 @@ hold_until_ms chain watermark owner last_session last_attach unconfirmed
 141 SessionInfo number namespace description timeout_ms expires_at_ms attach held waiting
 142 SemaphoreInfo number namespace path limit units waiting data
 143 PinInfo number namespace path entities
-144 RegisterInfo number namespace path version token
+144 RegisterInfo number namespace path version token data
 145 RecordPage records cursor
 146 EventPage events cursor missed_upto
 147 Transacted results
@@ -203,6 +203,7 @@ hold_until_ms chain watermark owner last_session last_attach unconfirmed
 197 Quota sessions claims requests
 200 PurgeRegisters namespace path below version after
 201 Purged count cursor
+210 ReadRegisters namespace path with_data after numbers
 220 Condition name level node cause remedy
 230 SortKey number words record
 231 Search kind sort descending namespace text holder mode state session after before cursor limit
