@@ -4,7 +4,6 @@ A node never listens on more than it was told to, because nothing is authenticat
 once, so it follows a change of address by exiting and being restarted.
 """
 
-import ipaddress
 from collections.abc import Iterable, Sequence
 
 from .value import value
@@ -17,8 +16,8 @@ class AddressProblem:
 
 
 def is_loopback(addresses: Iterable[str]) -> bool:
-    """Return whether none of these IP addresses can be reached from another machine."""
-    return all(ipaddress.ip_address(address).is_loopback for address in addresses)
+    """Return whether none of these IP addresses, given in canonical form, can be reached from another machine."""
+    return all(address.startswith("127.") or address == "::1" for address in addresses)
 
 
 def describe_loopback(host: str, listening: Sequence[str], remote_peer: int) -> str:
