@@ -73,6 +73,7 @@ COMMAND_MODULES: Final = {
 READ_ONLY_COMMANDS: Final = frozenset(
     {"ls", "show", "watch", "backup", "status", "top", "doctor", "ping", "sessions", "namespaces", "semaphores", "pins"}
     | {"namespace describe", "semaphore show", "register ls", "register get", "keys list", "member list"}
+    | {"member can-stop"}
 )
 """Commands without side effects. Their errors omit the warning that the request may have taken effect."""
 

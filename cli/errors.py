@@ -68,8 +68,7 @@ def explain_error(error: Exception, endpoints: Sequence[str] = (), *, read_only:
 def diagnose_outage(endpoints: Sequence[str], *, suggest_recovery: bool = True) -> str:
     """Query the nodes for their status and explain why the service is unavailable. Return "" if it is available.
 
-    `suggest_recovery` adds disaster recovery advice if there is no majority. Turn it off in progress messages, because
-    a routine restart also loses the majority for a moment.
+    `suggest_recovery` passes on the disaster recovery advice that the nodes give once the majority has long been lost.
     """
     try:
         cluster = query_status(endpoints, STATUS_TIMEOUT_S)
@@ -81,8 +80,7 @@ def diagnose_outage(endpoints: Sequence[str], *, suggest_recovery: bool = True) 
         outage = find_outage(cluster.conditions, leader=0)
         if outage is not None and outage.name not in (ConditionKind.NO_MAJORITY, ConditionKind.NO_LEADER):
             return printable(str(outage))
-        lacks_majority = outage is not None and outage.name == ConditionKind.NO_MAJORITY
-        advice = f". {RECOVERY_HINT}" if suggest_recovery and lacks_majority else ""
+        advice = f". {RECOVERY_HINT}" if suggest_recovery and outage and RECOVERY_HINT in outage.remedy else ""
         down = [node.endpoint for node in cluster.nodes if node.response is None]
         detail = f", and {', '.join(down)} {'is' if len(down) == 1 else 'are'} not responding" if down else ""
         return f"no leader is known{detail} (is a majority of the nodes running?){advice}"

@@ -14,6 +14,8 @@ POLL_TIMEOUT_S: Final = 2.0
 
 PROGRESS_INTERVAL_S: Final = 3.0
 
+REMINDER_INTERVAL_S: Final = 10.0
+
 
 def poll_members(endpoints: list[str]) -> ClusterStatus:
     """Fetch the status from these endpoints and from any other members listed in their responses."""
@@ -40,7 +42,8 @@ class Progress:
         return time.monotonic() >= self._next_report_at
 
     def show(self, text: str) -> None:
-        """Print the text if it has changed, at most once every `PROGRESS_INTERVAL_S`."""
-        if text != self._last_text and self.is_due:
+        """Print the text at most once every `PROGRESS_INTERVAL_S`, and less often if it has not changed."""
+        delay_s = REMINDER_INTERVAL_S - PROGRESS_INTERVAL_S if text == self._last_text else 0
+        if time.monotonic() >= self._next_report_at + delay_s:
             self._last_text, self._next_report_at = text, time.monotonic() + PROGRESS_INTERVAL_S
             print_error(self._command, f"waiting: {text}")

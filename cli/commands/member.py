@@ -14,6 +14,7 @@ from ..options import add_group, positive_int, setup_cluster_command
 from ..output import print_error, print_json
 from ..parser import Commands, Parser
 from ..polling import POLL_INTERVAL_S, POLL_TIMEOUT_S, Progress, poll_members
+from . import member_can_stop
 from .status import describe_non_members, explain_unhealthy, find_cluster_conflict, format_members
 
 SUMMARY: Final = "List the cluster's members, or change them one at a time, for example after losing a disk."
@@ -29,6 +30,7 @@ lessor member replace 2                    node 2 was started with --join on an 
 lessor member add 4 tcp://10.0.0.4:7411
 lessor member update 3 tcp://10.0.1.3:7411   node 3 has moved and kept its data directory
 lessor member remove 4
+lessor member can-stop 2                   wait until the others can do without node 2
 """
 SUBCOMMANDS: Final = {
     "list": (
@@ -97,6 +99,7 @@ def register(commands: "Commands[Parser]") -> None:
             parser.add_argument("endpoint", metavar="ENDPOINT", type=_parse_endpoint, help=endpoint_help, **optional)
         setup_cluster_command(parser, run, timeout=30.0)
         parser.set_defaults(kind=kind)
+    member_can_stop.register(group)
 
 
 def _parse_endpoint(text: str) -> str:

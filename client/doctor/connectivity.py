@@ -2,6 +2,7 @@
 
 from ...core import limits
 from ...core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_condition
+from ...core.diagnostics.diagnosis import find_restore_advice
 from ...core.effects import Role
 from ...core.endpoints import is_valid, parse
 from ...transport.resolver import parse_host
@@ -100,8 +101,9 @@ def check_identity(cluster: ProbedCluster) -> list[Finding]:
         name = node.response.cluster
         detail = " of the same name, created separately" if name == first.cluster else f", {name!r}"
         text = f"{node.endpoint} belongs to another cluster{detail}"
+        advice = find_restore_advice([first, node.response]) or remedy
         findings.append(
-            Finding(FAULT, "identity", text, remedy, node.response.node, node.endpoint, ConditionKind.TWO_CLUSTERS)
+            Finding(FAULT, "identity", text, advice, node.response.node, node.endpoint, ConditionKind.TWO_CLUSTERS)
         )
     if findings or find_condition(
         cluster.conditions, ConditionKind.WAITING_FOR_ADMISSION, ConditionKind.WAITING_FOR_INIT

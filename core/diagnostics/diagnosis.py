@@ -8,6 +8,7 @@ same rules and passes all others through.
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
+from .. import limits
 from ..ballot import quorum
 from ..effects import Role
 from ..value import value
@@ -47,6 +48,7 @@ class Vitals:
     unresponsive: tuple[tuple[Role, int], ...] = ()  # (role, seconds without a response)
     new_leader: bool = False  # a leader is known, but this node has not yet seen its term begin
     behind: bool = False  # more than a second behind the log
+    long_outage: bool = False  # no leader has been known for longer than a restart or a reboot explains
 
 
 @value
@@ -58,6 +60,7 @@ class Observations:
     contacted: bool = False  # whether an existing cluster has contacted this node
     mismatch_reported_by: int = 0  # a peer that recently reported a different data directory for this node
     closed_until_ms: int = 0  # after a restore, the lease clock time at which grants resume
+    listening: str = ""  # the addresses that it has bound
 
 
 # --- one node --------------------------------------------------------------------------------------------------------
@@ -73,7 +76,7 @@ def diagnose_node(status: StatusResponse, observations: Observations) -> tuple[C
         conditions.append(_diagnose_non_voter(status, contacted=observations.contacted))
     else:
         hung = [node] if vitals.unresponsive else []
-        conditions += _check_availability([status], hung, size=len(status.members) or 1)
+        conditions += _check_availability([status], hung, size=len(status.members) or 1, long_outage=vitals.long_outage)
         conditions += _check_progress(status, observations)
         conditions += _check_configuration(status, observations)
     return sort_by_severity(conditions)
@@ -148,6 +151,8 @@ def _check_configuration(status: StatusResponse, observations: Observations) -> 
         remedy = "two clusters use its address: stop the nodes of the obsolete one, or correct their --cluster"
         if not status.leader:  # a replaced node is ignored by all its peers
             remedy = f"if node {node} was replaced, stop it; otherwise {remedy}"
+        if not status.leader and status.revision >= limits.RESTORE_COUNTER_GAP:
+            remedy = f"check that all directories come from the same run of `lessor restore`; {remedy}"
         cause = f"node {observations.mismatch_reported_by} has a different data directory on record for node {node}"
         yield ConditionKind.INCARNATION_MISMATCH.create(node, cause, remedy)
     for member in status.members:
@@ -174,12 +179,13 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
     clusters = {status.identity: endpoint for endpoint, status in responses.items() if status and status.identity}
     if len(clusters) > 1:  # any further diagnosis would confuse nodes with the same ID
         cause = f"{' and '.join(clusters.values())} belong to different clusters"
-        return (ConditionKind.TWO_CLUSTERS.create(0, cause, "correct --endpoints, or stop the wrong node"),)
+        remedy = find_restore_advice(statuses) or "correct --endpoints, or stop the wrong node"
+        return (ConditionKind.TWO_CLUSTERS.create(0, cause, remedy),)
     newest = newest_status(statuses)
     members = filter_members(statuses)
     conditions = _collect_reported(statuses, members)
     if all(map(_is_empty, statuses)):
-        conditions += _diagnose_uninitialized(statuses)
+        conditions += _diagnose_uninitialized(statuses, responses)
     else:
         members_epoch = max((status.epoch for status in members), default=newest.epoch)
         conditions += [
@@ -192,11 +198,26 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
         unreachable = [endpoint for endpoint, status in responses.items() if status is None]
         if members:
             waiting = [status.node for status in statuses if _is_empty(status) and status not in members]
-            availability = _check_availability(members, hung, unreachable, size=len(newest.members) or len(responses))
+            size = len(newest.members) or len(responses)
+            long_outage = any(RECOVERY_HINT in condition.remedy for condition in reported)
+            availability = list(_check_availability(members, hung, unreachable, size=size, long_outage=long_outage))
+            if find_condition(availability, ConditionKind.NO_MAJORITY):
+                conditions = [_without_admission_advice(condition) for condition in conditions]
             # Omit a down member whose replacement awaits admission: the replacement's condition says what to do.
             conditions += [condition for condition in availability if condition.node not in waiting]
             conditions += _check_leader_agreement(members)
     return sort_by_severity(dict.fromkeys(conditions))
+
+
+def find_restore_advice(statuses: Sequence[StatusResponse]) -> str:
+    """Return a remedy if nodes of different clusters look as if each had been restored by itself, or else ""."""
+    layouts = {(status.cluster, *[member.endpoint for member in status.members]) for status in statuses}
+    if len(layouts) > 1 or any(status.revision < limits.RESTORE_COUNTER_GAP for status in statuses):
+        return ""
+    return (
+        "their directories come from separate runs of `lessor restore`, each of which creates a new cluster; give all "
+        "nodes their directories from the same run"
+    )
 
 
 def newest_status(statuses: Iterable[StatusResponse]) -> StatusResponse:
@@ -224,12 +245,25 @@ def _collect_reported(statuses: Sequence[StatusResponse], members: Sequence[Stat
     ]
 
 
-def _diagnose_uninitialized(statuses: Sequence[StatusResponse]) -> list[Condition]:
+def _diagnose_uninitialized(
+    statuses: Sequence[StatusResponse], responses: Mapping[str, StatusResponse | None]
+) -> list[Condition]:
     awaiting_admission = [find_condition(status.conditions, ConditionKind.WAITING_FOR_ADMISSION) for status in statuses]
     remedy = "create a new cluster with `lessor init`, or start the existing one"
+    if None in responses.values() or len(statuses) < len(newest_status(statuses).members):
+        remedy = "start and query the other nodes, which may hold an existing cluster's data"
     return list(filter(None, awaiting_admission)) or [
         ConditionKind.WAITING_FOR_INIT.create(0, "the nodes that responded have no data", remedy)
     ]
+
+
+def _without_admission_advice(condition: Condition) -> Condition:
+    """Reword a request to admit a node, which is impossible without a majority."""
+    if condition.name != ConditionKind.WAITING_FOR_ADMISSION:
+        return condition
+    cause = f"node {condition.node} is running on a new data directory, so it has no vote"
+    remedy = "if it has the wrong --data, correct that; admitting it needs a majority of nodes that have their data"
+    return ConditionKind.WAITING_FOR_ADMISSION.create(condition.node, cause, remedy)
 
 
 def _check_leader_agreement(members: Sequence[StatusResponse]) -> Iterator[Condition]:
@@ -282,7 +316,12 @@ def _admission_condition(node: int, command: str) -> Condition:
 
 
 def _check_availability(
-    statuses: Sequence[StatusResponse], hung: Sequence[int], unreachable: Sequence[str] = (), *, size: int
+    statuses: Sequence[StatusResponse],
+    hung: Sequence[int],
+    unreachable: Sequence[str] = (),
+    *,
+    size: int,
+    long_outage: bool,
 ) -> Iterator[Condition]:
     """Yield conditions for a missing leader and for members that are down.
 
@@ -298,9 +337,9 @@ def _check_availability(
     count = (len(members) - len(down) if members else len(running)) - len(set(hung))
     if not leader and count < needed:
         verb = "are" if needed > 1 else "is"
-        cause = f"no leader is known: {count} of {size} nodes responded, and {needed} {verb} needed"
+        cause = f"no leader is known: {count} of {size} nodes can vote, and {needed} {verb} needed"
         remedy = "bring the others back; until then leases cannot be renewed, and holders stop when their leases expire"
-        yield ConditionKind.NO_MAJORITY.create(0, cause, f"{remedy}. {RECOVERY_HINT}")
+        yield ConditionKind.NO_MAJORITY.create(0, cause, f"{remedy}. {RECOVERY_HINT}" if long_outage else remedy)
     elif not leader:
         remedy = "check again, as an election takes about a second; then check the ports between the nodes"
         activity = "responded" if len(statuses) >= count else "were seen in the last few seconds"
@@ -313,6 +352,5 @@ def _check_availability(
         yield ConditionKind.MEMBER_DOWN.create(
             member.node,
             f"member node {member.node} is unreachable at {member.endpoint}",
-            "start it, or check the network; if its data is lost, start it with --join on an empty directory, and run "
-            f"`lessor member replace {member.node}`",
+            "start it, or check its log and the network",
         )

@@ -21,6 +21,9 @@ STARTUP_TIMEOUT_S: Final = 900
 """How long a node may take to open its data. This is much longer than the other timeouts, because the node reads and
 verifies all its data at startup."""
 
+LONG_OUTAGE_S: Final = 600
+"""How long a node must be without a leader before it mentions disaster recovery: longer than servers take to reboot."""
+
 
 @value
 class ReplicationProgress:
@@ -41,6 +44,7 @@ class HealthTracker:
         self._unresponsive_s: dict[Role, int | None] = dict.fromkeys(ROLES)  # None until the role has started
         self._probe_pending = dict.fromkeys(ROLES, False)
         self._recent_chosen: deque[int] = deque(maxlen=2)  # the chosen slot one second ago, and now
+        self._leaderless_s = 0
 
     @property
     def started(self) -> bool:
@@ -61,6 +65,8 @@ class HealthTracker:
             self._recent_chosen.append(progress.watermark[1])
         else:
             self._recent_chosen.clear()
+        is_leaderless = progress is not None and progress.leader == NO_BALLOT
+        self._leaderless_s = self._leaderless_s + 1 if is_leaderless else 0
         to_probe = [role for role in ROLES if not self._probe_pending[role]]
         for role in to_probe:
             self._probe_pending[role] = True
@@ -76,7 +82,7 @@ class HealthTracker:
         if progress is None or not self.started:
             return Vitals(starting=True, unresponsive=unresponsive)
         if progress.leader == NO_BALLOT:
-            return Vitals(unresponsive=unresponsive)
+            return Vitals(unresponsive=unresponsive, long_outage=self._leaderless_s >= LONG_OUTAGE_S)
         in_touch = self._is_in_touch_with_leader(progress)
         # Copy first, because another thread may be in `tick`.
         previously_chosen = next(iter(self._recent_chosen.copy()), progress.watermark[1])

@@ -341,7 +341,7 @@ class Learner:
             len(state.semaphores.table),
             len(state.pins.table),
             len(state.registers.table) - len(state.access.rules),
-            len(state.tombstones),
+            state.tombstones.lease_count,
             state.header.version,
             state.header.cluster,
             state.header.last_token,

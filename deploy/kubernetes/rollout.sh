@@ -3,8 +3,9 @@
 #
 #   deploy/kubernetes/rollout.sh [options of kubectl, such as --namespace locks]
 #
-# A pod that is ready is restarted only while all are. Pods are evicted, not deleted, so the disruption budget also keeps
-# this apart from a drain or a second rollout. It is safe to interrupt this and to run it again.
+# A pod that is ready is restarted only while all are, and once `lessor member can-stop` agrees. Pods are evicted, not
+# deleted, so the disruption budget also keeps this apart from a drain or a second rollout. It is safe to interrupt this
+# and to run it again.
 # TIMEOUT: how many seconds to wait for each step.
 set -eu
 timeout=${TIMEOUT:-900}
@@ -13,6 +14,17 @@ SET='{.metadata.namespace} {.spec.replicas} {.metadata.generation} {.status.obse
 # One line for each pod that is not being deleted: its name, its revision, and True if it is ready.
 PODS='{{range .items}}{{if not .metadata.deletionTimestamp}}{{.metadata.name}} {{index .metadata.labels "controller-revision-hash"}}
 {{- range .status.conditions}}{{if eq .type "Ready"}} {{.status}}{{end}}{{end}}{{"\n"}}{{end}}{{end}}'
+
+# Asks the cluster whether it can do without the pod $next, and sets $reason if not. A pod's readiness is seconds old.
+can_stop() {
+  # Prefer an updated pod, since the command may be missing from an older release. Readiness then has to do.
+  asked=$(echo "$pods" | awk -v revision="$revision" -v name="$next" '$2 == revision {name = $1} END {print name}')
+  reason=$(kubectl "$@" exec "$asked" -- lessor member can-stop $((${next##*-} + 1)) --request-timeout 2 2>&1) && return
+  case $reason in
+    *"unknown command 'can-stop'"* | *"invalid choice: 'can-stop'"*) ;;
+    *) reason=$(echo "$reason" | grep -v -e ': waiting: ' -e '^command terminated' || true) && return 1 ;;
+  esac
+}
 
 deadline=$(($(date +%s) + timeout))
 shown=
@@ -29,6 +41,8 @@ END
 
   if [ "$generation" != "$observed" ]; then
     reason='Kubernetes has not seen the new template yet'
+  elif [ -n "$next" ] && [ "$ready" -ge "$replicas" ] && ! can_stop "$@"; then
+    reason="$next cannot be restarted: $reason"
   elif [ -n "$next" ]; then
     if reason=$(printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' "$next" |
       kubectl "$@" create --raw "/api/v1/namespaces/$namespace/pods/$next/eviction" --filename - 2>&1); then

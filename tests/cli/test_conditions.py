@@ -117,6 +117,12 @@ def test_a_client_without_a_leader_leaves_recovery_advice_to_doctor(deployment: 
     assert "backup" not in message
 
 
+@pytest.fixture
+def long_outage(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("lessor.core.diagnostics.health.LONG_OUTAGE_S", 1)
+
+
+@pytest.mark.usefixtures("long_outage")
 def test_lock_gives_no_recovery_advice_while_it_is_still_trying(deployment: Deployment) -> None:
     deployment.start(1)
     deployment.expect_condition(1, "no_majority", "`lessor backup FILE --from-data DIR`", ready=False)
@@ -127,6 +133,7 @@ def test_lock_gives_no_recovery_advice_while_it_is_still_trying(deployment: Depl
     assert "backup" not in progress
 
 
+@pytest.mark.usefixtures("long_outage")
 @pytest.mark.parametrize("command", ["ls", "backup"])
 def test_a_failed_command_gives_recovery_advice_once(deployment: Deployment, tmp_path: Path, command: str) -> None:
     deployment.start(1)
@@ -155,6 +162,7 @@ def test_replacement_waiting_for_admission(deployment: Deployment) -> None:
 
 
 @pytest.mark.deep
+@pytest.mark.usefixtures("long_outage")
 def test_a_removed_node_and_then_a_lost_majority(deployment: Deployment) -> None:
     deployment.bootstrap()
     leader = until(lambda: query_status(deployment.endpoints).leader, "a leader")

@@ -165,6 +165,14 @@ def test_a_feed_port_is_not_mistaken_for_another_program() -> None:
     expect_problem(result, FAULT, "endpoints", "the feed port of node 1", ENDPOINTS[1])
 
 
+def test_two_wrong_data_directories_get_consistent_advice() -> None:
+    empty: dict[str, Any] = {"joined_as": 9, "incarnation": 9, "applied_upto": 0, "identity": 0, "leader": 0}
+    findings = str(run_checks(probe(status(1, leader=0, unseen=(2, 3)), status(2, **empty), status(3, **empty))))
+    assert "1 of 3 nodes can vote" in findings
+    assert "wrong --data" in findings
+    assert [text for text in ("all nodes belong", "member replace", "--from-data") if text in findings] == []
+
+
 def test_two_endpoints_of_one_node_are_a_warning() -> None:
     healthy = probe(status(1), status(2), status(3))
     duplicate = dataclasses.replace(healthy.nodes[0], endpoint="tcp://again:7411")
@@ -197,7 +205,7 @@ def test_without_a_majority_the_number_of_needed_nodes_is_reported() -> None:
     alone = status(1, leader=0, role="candidate", unseen=[2, 3])
     reported = problems(probe(alone, UNREACHABLE_ERROR, UNREACHABLE_ERROR))
     assert [finding.check for finding in reported] == ["endpoints", "endpoints", "leader"]
-    assert "1 of 3 nodes responded, and 2 are needed" in reported[2].text
+    assert "1 of 3 nodes can vote, and 2 are needed" in reported[2].text
 
 
 def test_a_majority_without_a_leader_is_a_fault() -> None:
@@ -392,9 +400,7 @@ def test_real_clusters_with_all_nodes_one_down_and_no_majority(doctor: Callable[
         expect_output(cluster.endpoints, exit_codes.FAILED, "node 3 is not responding", "only 2 of 3 nodes are running")
         expect_output(cluster.endpoints, exit_codes.FAILED, " [no_fault_tolerance]\n")
         with paused(cluster.pid(2)):
-            expect_output(
-                cluster.endpoints, exit_codes.FAILED, "no leader is known: 1 of 3 nodes responded", "3 faults"
-            )
+            expect_output(cluster.endpoints, exit_codes.FAILED, "no leader is known: 1 of 3 nodes can vote", "3 faults")
 
 
 def test_json_has_the_findings_and_the_nodes(service: str, doctor: Callable[..., CliResult]) -> None:

@@ -1,6 +1,7 @@
 """`lessor init`, and in-process nodes that bootstrap a cluster by mistake."""
 
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from unittest.mock import Mock
 
@@ -11,6 +12,7 @@ from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.client.status import change_member, query_status
 from lessor.core import limits
+from lessor.core.effects import Role
 from lessor.core.errors import ForeignDatabase
 from lessor.core.wire.requests import ChangeKind, ChangeMember
 
@@ -75,7 +77,7 @@ def test_waiting_nodes_become_a_cluster_once_and_a_lost_one_waits_to_be_replaced
     early = deployment.run("init", timeout=0.5)
     assert early.code == exit_codes.FAILED
     assert "has not heard from node" in early.err
-    assert "lessor init" in deployment.run("status").err
+    assert "start and query the other nodes" in deployment.run("status").err
     deployment.start(3, joins=True)
     first = deployment.run("init", "--tokens-above", "5000", "--json").json
     assert (first["founded"], first["members"]) == (
@@ -170,3 +172,39 @@ def test_init_says_what_it_is_waiting_for_without_a_terminal(run, monkeypatch):
     )
     result = run("init", "--endpoints", DEAD_ENDPOINT)
     assert result.err.startswith("lessor init: waiting: no node is responding")
+
+
+def test_an_empty_node_is_no_follower_and_no_spare(deployment, run, caplog, monkeypatch):
+    monkeypatch.setattr("lessor.core.diagnostics.maintenance.PEER_DISCOVERY_US", 0)
+    for node in (1, 2, 3):
+        deployment.start(node, joins=True)
+    assert deployment.run("init").code == exit_codes.OK
+    assert deployment.run("member", "can-stop", "1").out == "node 1 can be stopped\n"
+    assert [text for text in ("member replace", "new data directory") if text in caplog.text] == []
+    one = run("status", "--endpoints", deployment.addresses[1], "--request-timeout", "60").out
+    assert f"node 3 at {deployment.addresses[3]} is also a member" in one
+    assert f"node 1 listens on {deployment.addresses[1].removeprefix('tcp://')}" in one
+
+    deployment.wipe(3)
+    until(lambda: "node 3 is unreachable" in deployment.run("init").err, "init names the missing node")
+    deployment.start(3, joins=True)
+    assert deployment.run("status", "--json").json["nodes"][2]["role"] == "non-voter"
+    assert " non-voter " in deployment.run("status").out
+    refused = deployment.run("member", "can-stop", "1", timeout=0.1)
+    assert (refused.code, "node 1 must keep running" in refused.err) == (exit_codes.FAILED, True)
+    assert "replaced node 3" in deployment.run("member", "replace", "3").err
+    assert deployment.run("member", "can-stop", "1", "--json").json == {"node": 1, "can_stop": True}
+
+
+def test_a_restarting_node_never_looks_empty(deployment):
+    """A request that arrives while the node loads its data is the first thing that its gateway sees."""
+    deployment.start(1, [1], joins=True)
+    assert deployment.run("init").code == exit_codes.OK
+    deployment.nodes[1].stop()
+    address = deployment.addresses[1]
+    with Node(NodeConfig(1, {1: address}, deployment.root / "1", joins=True)) as node, ThreadPoolExecutor() as pool:
+        early = pool.submit(query_status, [address], 60)
+        assert node._ports[Role.GATEWAY].poll(60_000)
+        node.start()
+        (status,) = early.result().responses
+    assert (status.applied_upto > 0, status.includes(status)) == (True, True)

@@ -137,6 +137,7 @@ def test_read_only_commands_change_nothing(service: str, client: lessor.Client, 
         for command in sorted(READ_ONLY_COMMANDS - {"watch"}):
             name = ["x"] if command in ("show", "semaphore show", "register get") else []
             name = ["default"] if command == "namespace describe" else name
+            name = ["1"] if command == "member can-stop" else name
             name = [str(tmp_path / "file")] if command == "backup" else name
             assert run(*command.split(), *name, "--endpoints", service).code in (exit_codes.OK, exit_codes.FAILED)
         assert run("show", "x", "--endpoints", service, "--json").json["token"] == before

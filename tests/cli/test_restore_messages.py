@@ -2,14 +2,17 @@
 
 import errno
 import os
+from contextlib import ExitStack
 from pathlib import Path
 from typing import NoReturn
 
 import pytest
 
+import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 
+from ..support.sockets import free_endpoints
 from .commands import Run, run_process
 
 
@@ -60,3 +63,29 @@ def test_restore_lists_all_missing_options_at_once(run: Run) -> None:
     result = run("restore", "backup")
     assert result.code == exit_codes.USAGE
     assert "--into (or LESSOR_INTO), --longest-lease (or LESSOR_LONGEST_LEASE)" in result.err
+
+
+@pytest.mark.system
+def test_the_pause_is_not_counted_as_a_lapsed_lease(
+    restore: list[str], endpoint: str, run: Run, tmp_path: Path
+) -> None:
+    with lessor.embedded() as empty:
+        assert run("backup", restore[1] + "2", "--endpoints", empty.endpoints).code == exit_codes.OK
+    assert run("restore", restore[1] + "2", *restore[2:]).code == exit_codes.OK
+    with Node(NodeConfig(1, {1: endpoint}, tmp_path / "node1")).start():
+        status = run("status", "--endpoints", endpoint, "--request-timeout", "60")
+    assert "restored from a backup" in status.out
+    assert "0 leases lapsed recently" in status.out
+
+
+@pytest.mark.system
+def test_doctor_names_separate_restores(restore: list[str], run: Run, tmp_path: Path) -> None:
+    endpoints = free_endpoints(2)
+    members = ",".join(f"{node}={endpoint}" for node, endpoint in endpoints.items())
+    with ExitStack() as stack:
+        for node in endpoints:
+            into = tmp_path / f"host{node}"
+            assert run(*restore, "--cluster", members, "--into", str(into)).code == exit_codes.OK
+            stack.enter_context(Node(NodeConfig(node, endpoints, into / f"node{node}"))).start()
+        result = run("doctor", "--endpoints", ",".join(endpoints.values()), "--request-timeout", "60")
+    assert "come from separate runs of `lessor restore`" in result.out

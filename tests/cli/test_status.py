@@ -36,11 +36,12 @@ def test_status_of_a_healthy_node_is_complete(service: str, run: Run) -> None:
 
 def test_status_prints_a_line_for_each_endpoint(service: str, run: Run) -> None:
     result = run("status", "--endpoints", f"{service},{DEAD_ENDPOINT}")
-    header, responsive, unresponsive, stored, _lapsed, version, *_conditions = result.out.splitlines()
+    header, responsive, unresponsive, listening, stored, _lapsed, version, *_conditions = result.out.splitlines()
     assert header.split()[:5] == ["NODE", "ENDPOINT", "ROLE", "BALLOT", "LEADER"]
     assert responsive.split()[:3] == ["1", service, "leader"]
     assert unresponsive.split()[:2] == ["?", DEAD_ENDPOINT]
     assert "cannot be reached" in unresponsive
+    assert listening == f"node 1 listens on {service.removeprefix('tcp://')}"
     assert stored.startswith("also stored: ")
     assert version.startswith("state version ")
 

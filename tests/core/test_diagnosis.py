@@ -10,7 +10,9 @@ from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.diagnostics.conditions import ConditionKind, find_outage, prevents_readiness
 from lessor.core.diagnostics.diagnosis import Observations, Vitals, diagnose_cluster, diagnose_node
+from lessor.core.diagnostics.maintenance import find_stop_blocker
 from lessor.core.effects import Role
+from lessor.core.errors import LessorError
 from lessor.core.wire import versions
 from lessor.core.wire.codec import decode, encode, to_list
 from lessor.core.wire.compat import downgrade_to_v1
@@ -96,8 +98,11 @@ def test_peers_are_not_reported_missing_before_they_have_had_time_to_connect() -
     assert cluster_conditions(new, None) == [("member_down", 2), ("no_fault_tolerance", 0)]
 
 
-def test_a_lost_majority_comes_with_a_recovery_hint() -> None:
-    alone = status(leader=0, unheard=(2, 3))
+def test_only_a_long_outage_comes_with_a_recovery_hint() -> None:
+    restarting = status(leader=0, unheard=(2, 3))
+    assert "`lessor" not in str([restarting.conditions, diagnose_cluster({"a": restarting, "b": None})])
+    alone = status(leader=0, unheard=(2, 3), vitals=Vitals(long_outage=True))
+    assert "--from-data" in diagnose_cluster({"a": alone, "b": None})[0].remedy
     assert cluster_conditions(alone, None, None) == [("no_majority", 0), ("member_down", 2), ("member_down", 3)]
     assert "`lessor backup FILE --from-data DIR`" in alone.conditions[0].remedy
 
@@ -108,6 +113,7 @@ def test_a_wrong_data_directory_is_suggested_before_replacing_a_node() -> None:
     assert waiting.name == "waiting_for_admission"
     assert waiting.remedy.startswith("if it has the wrong --data")
     assert "needs a majority" in waiting.remedy
+    assert "member replace" not in str(waiting), "it could not succeed"
 
 
 def test_hung_or_non_voting_nodes_do_not_count_as_spares() -> None:
@@ -135,6 +141,59 @@ def test_empty_nodes_are_not_told_to_found_a_cluster_if_one_has_contacted_them()
     assert cluster_conditions(status(1, **EMPTY), status(2, **EMPTY, contacted=True)) == [("waiting_for_admission", 2)]
 
 
+def test_init_is_suggested_only_if_every_node_is_known_to_be_empty() -> None:
+    responses = {f"tcp://h{node}:1": status(node, **EMPTY) for node in (1, 2, 3)}
+    assert "`lessor init`" in diagnose_cluster(responses)[0].remedy
+    assert "`lessor init`" not in diagnose_cluster(responses | {"tcp://h3:1": None})[0].remedy
+    assert "`lessor init`" not in diagnose_cluster({"tcp://h1:1": responses["tcp://h1:1"]})[0].remedy
+
+
+@pytest.mark.parametrize(("revision", "is_restored"), [(limits.RESTORE_COUNTER_GAP, True), (5, False)])
+def test_separate_restores_are_recognized(revision: int, *, is_restored: bool) -> None:
+    nodes = {str(n): status(n, identity=n, revision=revision, leader=0, mismatch_reported_by=3) for n in (1, 2)}
+    assert ("separate runs of `lessor restore`" in diagnose_cluster(nodes)[0].remedy) == is_restored
+    assert ("`lessor restore`" in nodes["1"].conditions[0].remedy) == is_restored
+
+
+STOP_CASES = [
+    ({}, ""),
+    (None, "node 3 is down or has no vote"),
+    (EMPTY, "node 3 is down or has no vote"),
+    ({"vitals": HUNG}, "node 3 is not ready (role_unresponsive)"),
+    ({"uptime_us": 1}, "node 3 has only just started"),
+    ({"leader": 2, "ballot": Ballot(2, 2)}, "node 3 does not follow the leader"),
+    ({"applied_upto": 69}, "node 3 is catching up"),
+    ({"unheard": (2,)}, "the other nodes cannot reach each other; run `lessor doctor`"),
+]
+
+
+@pytest.mark.parametrize(("third", "reason"), STOP_CASES)
+def test_a_node_can_be_stopped_only_if_a_majority_works_without_it(third: dict[str, Any] | None, reason: str) -> None:
+    responses = {"a": status(1), "b": status(2), "c": None if third is None else status(3, **third)}
+    assert find_stop_blocker(1, responses, 70) == (reason and f"2 other nodes are needed, but {reason}")
+    assert find_stop_blocker(3, responses, 70) == ""
+
+
+def test_five_nodes_can_spare_two_but_not_three() -> None:
+    responses: dict[str, StatusResponse | None] = {str(node): status(node, size=5) for node in range(1, 5)}
+    assert find_stop_blocker(1, responses, 70) == ""
+    assert "3 other nodes are needed" in find_stop_blocker(1, responses | {"4": None}, 70)
+    assert find_stop_blocker(1, {"a": None}, 0) == "no node is responding"
+
+
+@pytest.mark.parametrize(
+    ("node", "changes", "error"),
+    [
+        (7, {}, "not a member"),
+        (1, {"size": 2, "epoch": 2}, "needs every node"),
+        (1, {"identity": 5}, "different clusters"),
+    ],
+)
+def test_waiting_to_stop_a_node_fails_if_it_cannot_help(node: int, changes: dict[str, Any], error: str) -> None:
+    with pytest.raises(LessorError, match=error):
+        find_stop_blocker(node, {"a": status(1), "b": status(2, **changes)}, 70)
+
+
 def test_a_cluster_wide_condition_is_reported_once_from_the_most_advanced_member() -> None:
     closed = [status(node, closed_until_ms=9_000, clock_ms=1_000 * node) for node in (1, 2, 3)]
     assert cluster_conditions(*closed) == [("paused_after_restore", 0)]
@@ -151,6 +210,12 @@ def test_a_waiting_node_explains_an_outage_only_if_no_member_answers() -> None:
     waits = status(2, **EMPTY, contacted=True)
     assert find_outage(diagnose_cluster({"a": waits}), leader=0) == waits.conditions[0]
     assert find_outage(diagnose_cluster({"a": waits, "b": status(unheard=(2,))}), leader=1) is None
+
+
+def test_older_clients_get_no_listening_addresses() -> None:
+    full = status(listening="10.0.0.1:7411")
+    assert full.for_version(versions.LISTENING_ADDRESSES) == full
+    assert full.for_version(versions.INCARNATIONS) == status()
 
 
 def test_older_clients_get_no_conditions() -> None:

@@ -8,6 +8,7 @@ from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.diagnostics.diagnosis import Vitals
 from lessor.core.diagnostics.health import (
     LIVENESS_TIMEOUT_S,
+    LONG_OUTAGE_S,
     READINESS_TIMEOUT_S,
     ROLES,
     HealthTracker,
@@ -85,3 +86,13 @@ def test_a_busy_node_is_ready_while_it_lags_by_less_than_a_second() -> None:
             assert health.vitals(busy) == Vitals()
     late = ReplicationProgress(NOW, NOW, (NOW, 1000), applied_upto=799)
     assert health.vitals(late).behind
+
+
+def test_an_outage_is_long_only_while_no_leader_interrupts_it() -> None:
+    health, leaderless = started(), replace(FOLLOWS, leader=NO_BALLOT)
+    for _ in range(LONG_OUTAGE_S):
+        assert not health.vitals(leaderless).long_outage
+        health.tick(leaderless)
+    assert health.vitals(leaderless).long_outage
+    health.tick(FOLLOWS)
+    assert not health.vitals(leaderless).long_outage

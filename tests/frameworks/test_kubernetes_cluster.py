@@ -188,7 +188,7 @@ def test_neither_a_repair_nor_an_upgrade_takes_the_majority_down(cluster: Kubern
     assert uids("lessor-1", "lessor-2") == healthy
     tokens.append(token("lessor-1"))
 
-    run(lose[-1], replace)
+    run(lose[-1], replace, "kubectl exec lessor-0 -- lessor member can-stop 3")
     ready_pods(cluster)
     assert uids("lessor-1", "lessor-2") == healthy
 
@@ -206,6 +206,15 @@ def test_neither_a_repair_nor_an_upgrade_takes_the_majority_down(cluster: Kubern
     assert len({pod.revision for pod in ready_pods(cluster).values()}) == 1
     tokens.append(token("lessor-2"))
     assert tokens == sorted(set(tokens)), "it is still the same cluster"
+
+
+def test_a_rollout_repairs_a_cluster_in_which_no_pod_is_ready(cluster: Kubernetes, tmp_path: Path) -> None:
+    broken = tmp_path / "broken.yaml"
+    broken.write_text(MANIFEST.replace("exec lessor serve", "trap exit TERM; sleep 600 & wait #"))
+    apply, *wait, _, _ = commands("Kubernetes")
+    cluster.shell("\n".join([f"kubectl apply -f {broken}", *wait, apply]), ROOT)
+    waiting_for_init = cluster.shell("TIMEOUT=5 deploy/kubernetes/rollout.sh", ROOT, check=False)
+    assert waiting_for_init.stdout.count("restarting") == 3, waiting_for_init
 
 
 def test_jobs_take_turns_however_they_are_terminated(cluster: Kubernetes) -> None:
