@@ -109,28 +109,26 @@ def fill_histories(client: lessor.Client, claims: int) -> None:
 class Flood(threading.Thread):
     """Sends one query at a fixed rate on its own connection, without waiting for the responses."""
 
-    def __init__(self, endpoint: str, query: commands.Operation, rate: int, seconds: float) -> None:
+    def __init__(self, socket: sockets.Dealer, query: commands.Operation, rate: int, seconds: float) -> None:
         super().__init__()
-        self._endpoint, self._query, self._rate, self._seconds = endpoint, query, rate, seconds
+        self._socket, self._query, self._burst = socket, query, max(1, rate // BURSTS_PER_S)
+        self._count = self._burst * round(seconds * BURSTS_PER_S)
         self._packets: list[bytes] = []
 
     def run(self) -> None:
-        context = sockets.make_context()
-        socket = sockets.connect_dealer(context, self._endpoint)
-        socket.poll(200)
-        burst = max(1, self._rate // BURSTS_PER_S)
-        for first in range(1, 1 + burst * round(self._seconds * BURSTS_PER_S), burst):
-            requests = [Request(0, number, 0, self._query) for number in range(first, first + burst)]
-            socket.send(encode_packet([Announce(versions.LATEST), *requests]))
+        for first in range(1, 1 + self._count, self._burst):
+            requests = [Request(0, number, 0, self._query) for number in range(first, first + self._burst)]
+            self._socket.send(encode_packet([Announce(versions.LATEST), *requests]))
             time.sleep(1 / BURSTS_PER_S)
-            while socket.poll(0):
-                self._packets.append(socket.recv_multipart()[-1])
-        socket.close(0)
-        sockets.terminate_context(context)
+            while self._socket.poll(0):  # decoding now would slow down this process's renewals
+                self._packets.append(self._socket.recv_multipart()[-1])
 
-    def count_answers(self) -> int:
-        """Decode the responses. Doing that during the flood would slow down this process's renewals."""
-        return sum(isinstance(message, Response) for packet in self._packets for message in decode_packet(packet))
+    def drain(self) -> int:
+        """Wait for the remaining responses, and return how many queries were answered instead of refused as busy."""
+        messages = [type(message) for packet in self._packets for message in decode_packet(packet)]
+        while len(messages) < self._count and self._socket.poll(10_000):
+            messages += map(type, decode_packet(self._socket.recv_multipart()[-1]))
+        return messages.count(Response)
 
 
 def measure(client: lessor.Client, flood: Flood) -> tuple[bool, float]:
@@ -165,14 +163,18 @@ def main() -> int:
         cluster.start()
         cluster.wait_for_leader(600)
         endpoint = cluster.endpoint_of[1]
-        with lessor.connect(endpoint, request_timeout=60) as client:
+        with (
+            sockets.make_context() as context,
+            sockets.connect_dealer(context, endpoint) as socket,
+            lessor.connect(endpoint, request_timeout=60) as client,
+        ):
             fill_histories(client, claims)
             for name, query in make_queries(claims).items():
-                flood = Flood(endpoint, query, options.rate, options.seconds)
+                flood = Flood(socket, query, options.rate, options.seconds)
                 survived, slowest = measure(client, flood)
                 survived_all &= survived
                 print(
-                    f"{name}: {flood.count_answers()} answered, slowest renewal {slowest * 1000:.0f} ms, "
+                    f"{name}: {flood.drain()} answered, slowest renewal {slowest * 1000:.0f} ms, "
                     f"lease {'kept' if survived else 'LOST'}",
                     flush=True,
                 )

@@ -98,7 +98,7 @@ class AdminClient:
     async def pin(self, name: Name, entity: str, *, timeout: Duration | None = None) -> bool:
         """Prevent the leases on a name from expiring until `entity` unpins it.
 
-        Return False if `entity` had already pinned the name.
+        Leases below the name are not affected. Return False if `entity` had already pinned the name.
 
         Raises:
             ServiceBusy: a service limit has been reached.
@@ -174,7 +174,7 @@ class AdminClient:
         return lease.token
 
     async def revoke(self, name: Name, holder: str, *, timeout: Duration | None = None) -> bool:
-        """Revoke `holder`'s lease, as in Juju. Return False if the name is not held.
+        """Revoke `holder`'s lease, as in Juju. Return False if nobody holds the name exclusively.
 
         Raises:
             NotHeldError: the name is held by someone else.

@@ -10,13 +10,17 @@ Work is counted instead of timed, because a core has no clock. One unit takes ro
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import dataclass
+from typing import Final
 
-from .. import query_limits
+from .. import limits
 from ..wire.commands import Command
-from ..wire.results import Result
+from ..wire.results import TOO_MANY, Failed, Result
 
 Slices = Iterator[tuple[int, Result | None]]
 """A query in progress. Each step runs one slice and yields its work, along with the result if it was the last."""
+
+SHED: Final = Failed(TOO_MANY, "")
+"""The result of a query that waited too long to be started. The gateway responds with Busy instead."""
 
 
 @dataclass(slots=True)
@@ -24,12 +28,14 @@ class _Job:
     tag: int
     slices: Slices
     work: int = 0
+    queued_ms: int = 0
 
 
 class QueryScheduler:
     def __init__(self) -> None:
         self._jobs: dict[tuple[str, str], deque[_Job]] = {}  # by client, in arrival order
         self._clients: deque[tuple[str, str]] = deque()  # those with jobs, in the order in which they are served
+        self._arrived: list[_Job] = []  # queued since the last tick, which will give them their time
         self._spent = 0  # since the last tick
         self._now_ms = self._resume_at_ms = 0
         self._work: list[tuple[int, int]] = []
@@ -45,20 +51,24 @@ class QueryScheduler:
             self._jobs[client] = deque()
             self._clients.append(client)
         self._jobs[client].append(job)
+        self._arrived.append(job)
         return None
 
     def tick(self, now_ms: int) -> list[tuple[int, Result]]:
         """Start a new turn, run the waiting queries if their pause is over, and return their results by tag."""
-        if self._spent >= query_limits.QUERY_WORK_PER_TURN:
+        if self._spent >= limits.QUERY_WORK_PER_TURN:
             # The pause starts only now, so that it is not used up by the work itself on a slow machine.
-            self._resume_at_ms = now_ms + self._spent // query_limits.QUERY_WORK_PER_MS
+            self._resume_at_ms = now_ms + self._spent // limits.QUERY_WORK_PER_MS
         self._spent, self._now_ms = 0, now_ms
+        while self._arrived:
+            self._arrived.pop().queued_ms = now_ms
         responses = []
         while self._clients and self._can_run:
             client = self._clients.popleft()
             jobs = self._jobs[client]
-            if (result := self._run_slice(jobs[0])) is None:
-                self._clients.insert(query_limits.QUERIES_STARTED_MAX - 1, client)
+            is_stale = not jobs[0].work and now_ms - jobs[0].queued_ms > limits.QUERY_WAIT_MS_MAX
+            if (result := SHED if is_stale else self._run_slice(jobs[0])) is None:
+                self._clients.insert(limits.QUERIES_STARTED_MAX - 1, client)
                 continue
             responses.append((jobs.popleft().tag, result))
             if jobs:
@@ -74,13 +84,13 @@ class QueryScheduler:
 
     @property
     def wake_at_ms(self) -> int | None:
-        if self._spent >= query_limits.QUERY_WORK_PER_TURN:
+        if self._spent >= limits.QUERY_WORK_PER_TURN:
             return self._now_ms
         return max(self._now_ms, self._resume_at_ms) if self._clients else None
 
     @property
     def _can_run(self) -> bool:
-        return self._spent < query_limits.QUERY_WORK_PER_TURN and self._now_ms >= self._resume_at_ms
+        return self._spent < limits.QUERY_WORK_PER_TURN and self._now_ms >= self._resume_at_ms
 
     def _run_slice(self, job: _Job) -> Result | None:
         work, result = next(job.slices)

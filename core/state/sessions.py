@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
-from .. import limits, query_limits
+from .. import limits
 from ..wire import versions
 from ..wire.codec import INT_MAX
 from ..wire.commands import REQUEST_NUMBERS_PER_ATTACH, AttachSession, OpenSession, derive_proof
@@ -260,7 +260,7 @@ class Sessions:
         The limits per session are not enough, because a key can open thousands of sessions.
         """
         context = self._context
-        allowance = limits.KEY_RESERVE_BYTES + query_limits.REPLY_BYTES_TYPICAL * self.count_by_owner[owner]
+        allowance = limits.KEY_RESERVE_BYTES + limits.REPLY_BYTES_TYPICAL * self.count_by_owner[owner]
         return (
             self._cached_bytes_by_owner[owner] > allowance
             and context.header.version >= versions.STRICT_BYTE_QUOTAS

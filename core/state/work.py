@@ -3,7 +3,7 @@
 from collections.abc import Generator, Iterator, Sequence
 from typing import Final, TypeAlias, TypeVar
 
-from .. import query_limits
+from .. import limits
 
 T = TypeVar("T")
 
@@ -31,11 +31,11 @@ class Meter:
 
     def is_exhausted(self) -> bool:
         """Return whether a scan should end its page early, even though it has not reached its limit of records."""
-        return self.work >= query_limits.QUERY_SLICE_WORK_MAX
+        return self.work >= limits.QUERY_SLICE_WORK_MAX
 
     def split(self, items: Sequence[T], cost: int = 1) -> Iterator[Sequence[T]]:
         """Split the items into slices, charging `cost` for each item. The caller should yield after each slice."""
-        size = max(1, query_limits.QUERY_WORK_PER_TURN // cost)
+        size = max(1, limits.QUERY_WORK_PER_TURN // cost)
         for start in range(0, len(items), size):
             chunk = items[start : start + size]
             self.work += cost * len(chunk)

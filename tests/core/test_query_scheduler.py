@@ -5,10 +5,10 @@ from typing import Any
 
 import pytest
 
-from lessor.core import limits, query_limits
+from lessor.core import limits
 from lessor.core.effects import ClientConnection
 from lessor.core.paxos.learner import Learner
-from lessor.core.state.query_scheduler import QueryScheduler, Slices
+from lessor.core.state.query_scheduler import SHED, QueryScheduler, Slices
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Right
 from lessor.core.wire.codec import encode
@@ -83,15 +83,16 @@ def query(tag: int, operation: Any = TIMELINE, client: str = "flood") -> Command
 
 @pytest.fixture
 def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(query_limits, "QUERY_WORK_PER_TURN", 20)
-    monkeypatch.setattr(query_limits, "QUERY_WORK_PER_MS", 4)
+    monkeypatch.setattr(limits, "QUERY_WORK_PER_TURN", 20)
+    monkeypatch.setattr(limits, "QUERY_WORK_PER_MS", 4)
+    monkeypatch.setattr(limits, "QUERY_WAIT_MS_MAX", 10**6)
 
 
 @pytest.mark.parametrize("operation", SLICED, ids=lambda operation: type(operation).__name__)
 def test_slicing_does_not_change_the_result(operation: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     queries = Service().state.queries
     whole = queries.evaluate(operation)
-    monkeypatch.setattr(query_limits, "QUERY_WORK_PER_TURN", 20)
+    monkeypatch.setattr(limits, "QUERY_WORK_PER_TURN", 20)
     slices = list(queries.run(operation))
     assert len(slices) > 10
     assert slices[-1][1] == whole
@@ -151,7 +152,7 @@ def test_a_deposed_leader_drops_its_queries() -> None:
 
 
 def test_a_page_ends_early_if_its_claims_are_expensive_to_check(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(query_limits, "QUERY_SLICE_WORK_MAX", 100)
+    monkeypatch.setattr(limits, "QUERY_SLICE_WORK_MAX", 100)
     service = Service()
     for number in range(10):
         service.hold("wide", *[f"{number}-{part}" for part in range(64)])
@@ -171,7 +172,7 @@ def slices_of(*work: int) -> Slices:
 
 def test_queries_pause_for_as_long_as_they_have_run() -> None:
     scheduler = QueryScheduler()
-    assert scheduler.submit(query(1), slices_of(20 * query_limits.QUERY_WORK_PER_MS)) is not None
+    assert scheduler.submit(query(1), slices_of(20 * limits.QUERY_WORK_PER_MS)) is not None
     assert scheduler.submit(query(2), slices_of(1)) is None
     assert scheduler.tick(1_000) == []
     assert scheduler.wake_at_ms == 1_020
@@ -180,12 +181,22 @@ def test_queries_pause_for_as_long_as_they_have_run() -> None:
     assert scheduler.wake_at_ms is None
 
 
+def test_a_query_that_has_waited_too_long_is_shed_unless_it_has_started(gateway: GatewayHarness) -> None:
+    scheduler = QueryScheduler()
+    for tag in (1, 2):
+        assert scheduler.submit(query(tag), slices_of(limits.QUERY_WORK_PER_TURN, 1)) is None
+    scheduler.tick(50_000)
+    assert scheduler.tick(50_001 + limits.QUERY_WAIT_MS_MAX) == [(1, Done(changed=False)), (2, SHED)]
+    gateway.send_requests(request(5, operation=SCAN))
+    assert gateway.apply([(gateway.last_tag(), SHED)]) == [(ALICE, Busy(5))]
+
+
 def test_only_a_few_queries_are_in_progress_at_once() -> None:
     scheduler, running, most = QueryScheduler(), set(), 0
 
     def slices(tag: int) -> Slices:
         running.add(tag)
-        yield from [(query_limits.QUERY_WORK_PER_TURN, None)] * 3
+        yield from [(limits.QUERY_WORK_PER_TURN, None)] * 3
         running.remove(tag)
         yield 1, Done(changed=False)
 
@@ -195,7 +206,7 @@ def test_only_a_few_queries_are_in_progress_at_once() -> None:
     while (now_ms := scheduler.wake_at_ms) is not None:
         finished += scheduler.tick(now_ms)
         most = max(most, len(running))
-    assert (len(finished), most) == (50, query_limits.QUERIES_STARTED_MAX)
+    assert (len(finished), most) == (50, limits.QUERIES_STARTED_MAX)
 
 
 # --- the gateway -----------------------------------------------------------------------------------------------------
@@ -213,8 +224,8 @@ def gateway() -> GatewayHarness:
 
 
 def test_waiting_scans_leave_room_for_other_requests(gateway: GatewayHarness, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(query_limits, "SCANS_PER_CLIENT_MAX", 2)
-    monkeypatch.setattr(query_limits, "SCANS_IN_FLIGHT_MAX", 3)
+    monkeypatch.setattr(limits, "SCANS_PER_CLIENT_MAX", 2)
+    monkeypatch.setattr(limits, "SCANS_IN_FLIGHT_MAX", 3)
     scans = [request(number, operation=SCAN) for number in (1, 2, 3)]
     assert gateway.send_requests(*scans, request(4)) == [(ALICE, Busy(3))]
     assert gateway.send_requests(*scans[:2], request(4), connection=BOB) == [(BOB, Busy(2))]
@@ -226,7 +237,7 @@ def test_waiting_scans_leave_room_for_other_requests(gateway: GatewayHarness, mo
 def test_a_key_pays_for_the_work_of_its_scans_but_can_still_renew(gateway: GatewayHarness) -> None:
     guest = ClientConnection(b"guest", "guest", restricted=True, requests_max=100)
     assert gateway.send_requests(request(1, operation=SCAN), connection=guest) == []
-    tag, three_seconds = gateway.last_tag(), 300 * query_limits.QUERY_WORK_PER_REQUEST
+    tag, three_seconds = gateway.last_tag(), 300 * limits.QUERY_WORK_PER_REQUEST
     gateway.step(Applied(OWN_BALLOT, 4_000, ((tag, EMPTY),), (), work=((tag, three_seconds),)))
     gateway.now_ms += 1_900
     gateway.step()
