@@ -49,6 +49,11 @@ NODE_CASES = [
     ({"vitals": HUNG, "size": 5}, "role_unresponsive", "for 7 s: the disk or database holding its journal is hung"),
     ({"vitals": Vitals(new_leader=True)}, "new_leader", "node 1 has only just become the leader"),
     ({"vitals": Vitals(behind=True), "applied_upto": 60}, "catching_up", "60 of 70 slots"),
+    (
+        {"vitals": Vitals(behind=True), "snapshot_received_bytes": 10**6, "snapshot_total_bytes": 4 * 10**6},
+        "catching_up",
+        "has received 25% (1.0 of 4.0 MB) of a snapshot",
+    ),
     (EMPTY, "waiting_for_init", "`lessor init`"),
     (EMPTY | {"contacted": True}, "waiting_for_admission", "`lessor member replace 1`"),
     ({"node": 4}, "removed", "`lessor member add 4 ENDPOINT`"),

@@ -54,7 +54,7 @@ def _deaf_node_let_try_first() -> Iterator[None]:
 QUEUES: dict[str, Any] = ONE_FAULTY | {"nodes": 3, "careless": 0, "duration_ms": 1, "commit_us": 2000}
 
 
-@_mutant("a stored response that says that a claim waits is trusted", Availability, 20, changes=QUEUES)
+@_mutant("a stored response that says that a claim waits is trusted", Availability, 100, changes=QUEUES)
 def _stale_waiting_trusted() -> Iterator[None]:
     with mock.patch.object(PingScheduler, "poll_soon"):
         yield
