@@ -18,7 +18,7 @@ from lessor.core.wire.requests import ChangeKind, ChangeMember
 
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
-from .commands import DEAD_ENDPOINT
+from .commands import DEAD_ENDPOINT, lessor_process
 
 pytestmark = pytest.mark.system
 
@@ -208,3 +208,14 @@ def test_a_restarting_node_never_looks_empty(deployment):
         node.start()
         (status,) = early.result().responses
     assert (status.applied_upto > 0, status.includes(status)) == (True, True)
+
+
+def test_watch_describes_a_membership_change_in_words(deployment):
+    deployment.start(1, [1])
+    deployment.start(2, [1, 2], joins=True)
+    assert deployment.run("member", "add", "2", deployment.addresses[2]).code == exit_codes.OK
+    arguments = ("--all", "--since", "0", "--endpoints", deployment.addresses[1])
+    with lessor_process("watch", *arguments) as process:
+        line = next((line for line in process.stdout if "members_changed" in line), "")
+        process.terminate()
+    assert line.endswith("the members are now 1, 2\n")
