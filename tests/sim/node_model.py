@@ -107,7 +107,17 @@ PACING_FIELDS = (
 """These only decide how long a timer takes, and here any timer may fire at any moment."""
 
 IGNORED_FIELDS = frozenset(
-    {"counters", "_counters", "_abstention", "_unsaved_bytes", "_reports", "_voters", "fan_out", *PACING_FIELDS}
+    {
+        "counters",
+        "_counters",
+        "_abstention",
+        "_unsaved_bytes",
+        "_reports",
+        "_voters",
+        "_queries",
+        "fan_out",
+        *PACING_FIELDS,
+    }
 )
 """Fields that do not affect behaviour here: statistics, counts far below their limits, and undelivered responses.
 
