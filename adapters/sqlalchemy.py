@@ -5,25 +5,38 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast, overload
 
-from sqlalchemy import VARBINARY, BigInteger, Column, Connection, Engine, MetaData, Table, Text, text
+from sqlalchemy import (
+    VARBINARY,
+    BigInteger,
+    Column,
+    Connection,
+    Engine,
+    MetaData,
+    Table,
+    Text,
+    event,
+    literal_column,
+    text,
+)
 from sqlalchemy.engine import TwoPhaseTransaction
 from sqlalchemy.orm import Session, scoped_session
 from sqlalchemy.util import await_only
 
-from ..client.aio import default_client as aio_default
+from ..client.aio import default_client as aio_default_client
 from ..client.aio.lease import Lease as AsyncLease
 from ..client.durations import Duration
 from ..client.errors import BadRequest, LockMisused
 from ..client.resources import ResourceSpec
 from ..client.shared.lease import was_released
-from ..client.sync.default_client import DEFAULT_CLIENT
+from ..client.sync import default_client
 from ..client.sync.lease import Lease
 from ..core import limits
 from ..core.wire.resources import Resource
-from ..fencing import NoTransaction, SqlGuard, StaleSnapshot
+from ..fencing import NoTransaction, SqlGuard
+from ..fencing.connections import find_sessions
 from ..fencing.gate import NAME_BYTES_MAX
 from ..fencing.sql import TABLE
-from .transactions import TransactionLeases, exclusive_resources, fence, fence_name, make_guard
+from .transactions import Fences, TransactionLeases, exclusive_resources, make_guard
 
 if TYPE_CHECKING:  # importing these requires greenlet
     from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession, async_scoped_session
@@ -38,13 +51,18 @@ _SETUP: Final = "add lessor.adapters.sqlalchemy.fence_table(metadata) to your sc
 def fence_table(metadata: MetaData) -> Table:
     """Add the fence table to `metadata`, so that `create_all` and Alembic create it along with your own tables."""
     name_type = Text().with_variant(VARBINARY(NAME_BYTES_MAX), "mysql", "mariadb")
-    return Table(
+    if TABLE in metadata.tables:
+        return metadata.tables[TABLE]
+    table = Table(
         TABLE,
         metadata,
         Column("name", name_type, primary_key=True),
         Column("token", BigInteger, nullable=False),
-        keep_existing=True,
     )
+    # The floor row, which the first transactions would otherwise compete to add.
+    add_floor = table.insert().values(name=literal_column("''"), token=0)
+    event.listen(table, "after_create", lambda _, connection, **__: connection.execute(add_floor))
+    return table
 
 
 @overload
@@ -95,24 +113,37 @@ def lock_transaction(
     if hasattr(session, "registry"):  # a scoped_session or an async_scoped_session
         session = session()
     if hasattr(session, "run_sync"):
-        return _lock_async(session, resources, ttl, timeout, bind and bind.sync_engine)
+        return _start_async(session, resources, ttl, timeout, bind and bind.sync_engine)
     leases = _get_leases(session)
     if _get_bind(session, bind).dialect.is_async:
         raise BadRequest("this call would block the event loop; await it with the AsyncSession or AsyncConnection")
     missing = leases.find_missing(resources)
-    acquired = DEFAULT_CLIENT.get().acquire(missing, ttl, timeout=timeout) if missing else None
+    acquired = default_client.acquire(missing, ttl, timeout) if missing else None
     lease: Lease = _protect(session, bind, leases, resources, acquired, Lease.release)
     return lease
 
 
-async def _lock_async(
+def _start_async(
     session: Any, resources: tuple[Resource, ...], ttl: Duration | None, wait: Duration | None, bind: Engine | None
-) -> AsyncLease:
-    leases = await session.run_sync(_get_leases)
-    missing = leases.find_missing(resources)
-    acquired = await aio_default.DEFAULT_CLIENT.get().acquire(missing, ttl, timeout=wait) if missing else None
-    lease: AsyncLease = await session.run_sync(_protect, bind, leases, resources, acquired, _release_async)
-    return lease
+) -> Coroutine[Any, Any, AsyncLease]:
+    """Return the coroutine that takes the lock. Until it starts, the session refuses to commit."""
+
+    def refuse(*_: object) -> None:
+        raise LockMisused("lock_transaction was not awaited, so nothing is locked; write `await lock_transaction(...)`")
+
+    is_session = hasattr(session, "sync_session")
+    hook = (session.sync_session, "before_commit") if is_session else (session.sync_connection, "before_execute")
+    event.listen(*hook, refuse)
+
+    async def lock_transaction() -> AsyncLease:
+        event.remove(*hook, refuse)
+        leases = await session.run_sync(_get_leases)
+        missing = leases.find_missing(resources)
+        acquired = await aio_default_client.acquire(missing, ttl, wait) if missing else None
+        lease: AsyncLease = await session.run_sync(_protect, bind, leases, resources, acquired, _release_async)
+        return lease
+
+    return lock_transaction()
 
 
 def _release_async(lease: AsyncLease) -> None:
@@ -125,7 +156,7 @@ def prune(connection: Connection, keep: int = limits.FENCE_ROWS_KEPT) -> int:
     This commits, so pass a connection from `engine.connect()`. In asyncio, use `await connection.run_sync(prune)`.
     """
     if not isinstance(cast(object, connection), Connection) or connection.in_transaction():
-        raise BadRequest("prune commits in batches; pass a new connection from engine.connect()")
+        raise BadRequest("prune commits in batches; pass a new connection, or use `await connection.run_sync(prune)`")
     return _make_guard(connection).prune(_DbApiConnection(connection), keep)
 
 
@@ -136,10 +167,16 @@ def _get_bind(session: Session | Connection, bind: Engine | None) -> Engine | Co
 def _get_leases(session: object) -> TransactionLeases[Any]:
     if not isinstance(session, Session | Connection):
         raise BadRequest(f"expected a SQLAlchemy session or connection, got {type(session).__name__}")
-    # A session that is bound to a connection can end while the connection's transaction goes on.
-    owner = session.bind if isinstance(session, Session) and isinstance(session.bind, Connection) else session
+    owner: Session | Connection = next(iter(_sessions_of(session)), session)
+    if isinstance(owner, Session) and isinstance(owner.bind, Connection):
+        owner = owner.bind  # the session can end while the connection's transaction goes on
     leases: TransactionLeases[Any] = vars(owner).setdefault("_lessor_leases", TransactionLeases())
     return leases
+
+
+def _sessions_of(session: Session | Connection) -> list[Session]:
+    """Return the session itself, or the sessions that are using a connection."""
+    return [session] if isinstance(session, Session) else find_sessions(session.connection)
 
 
 def _protect(
@@ -157,11 +194,11 @@ def _protect(
         if isinstance(connection.get_transaction(), TwoPhaseTransaction):
             raise BadRequest("lock_transaction does not support two-phase transactions")
         transaction = vars(connection).get("_lessor_transaction") or _LockedTransaction(connection, release)
-        transaction.fence(pairs)
+        transaction.fences.add(pairs)
         transaction.users.append((leases, key))
-    if isinstance(session, Session):
-        session.flush()
-        session.expire_all()  # these objects were read without the lock
+    for each in _sessions_of(session):
+        each.flush()
+        each.expire_all()  # these objects were read without the lock
     return pairs[0][1] if acquired is None else acquired
 
 
@@ -174,23 +211,12 @@ class _LockedTransaction(Generic[L]):
 
     def __init__(self, connection: Connection, release: Callable[[L], object]) -> None:
         self._connection = connection
-        self._guard = _make_guard(connection)
         self._release = release
         self._commit, self._rollback = connection._commit_impl, connection._rollback_impl  # noqa: SLF001 - see above
-        self._fences: dict[tuple[Resource, L], int] = {}  # with the token that each one replaced
+        self.fences: Fences[L] = Fences(_make_guard(connection), _DbApiConnection(connection), setup=_SETUP)
         self.users: list[tuple[TransactionLeases[L], object]] = []
         self._finalizer = weakref.finalize(self, _end, self.users, _release_in_background)  # for an abandoned session
         vars(connection).update(_lessor_transaction=self, _commit_impl=self.commit, _rollback_impl=self.rollback)
-
-    def fence(self, pairs: list[tuple[Resource, L]]) -> None:
-        """Lock the fence rows. Doing so again is harmless, unless another holder has committed in between."""
-        fences = {}
-        for resource, lease in pairs:
-            newest = fence(self._guard, _DbApiConnection(self._connection), resource, lease, setup=_SETUP)
-            fences[resource, lease] = previous = self._fences.get((resource, lease), newest)
-            if newest not in (lease.token, previous):
-                raise StaleSnapshot(fence_name(resource, lease))
-        self._fences |= fences
 
     def commit(self) -> None:
         try:
@@ -204,14 +230,16 @@ class _LockedTransaction(Generic[L]):
             self._finish()
 
     def _check(self) -> None:
-        for _, lease in self._fences:
+        if not getattr(self._connection.connection.driver_connection, "in_transaction", True):
+            return  # releasing a savepoint has committed, as it does if sqlite3 had not issued BEGIN before it
+        for lease in self.fences.leases:
             if was_released(lease):
                 raise LockMisused(
                     f"{lease.name!r} was released before the commit; call lock_transaction without `with`, and let the "
                     "transaction release the lease"
                 )
-        # The rows may have been unlocked: by a rollback to a savepoint, a deadlock, or a statement that commits.
-        self.fence(list(self._fences))
+            lease.check()
+        self.fences.verify()
 
     def rollback(self) -> None:
         try:

@@ -7,7 +7,7 @@ newer token, which stops this one before its first read.
 
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Any, Final, Generic, TypeVar
+from typing import Final, Generic, TypeVar
 
 from ..client.aio.lease import Lease as AsyncLease
 from ..client.errors import BadRequest, LessorError, LockMisused
@@ -15,9 +15,10 @@ from ..client.resources import ResourceSpec, format_resources, to_resources
 from ..client.shared.lease import BaseLease
 from ..client.sync.lease import Lease
 from ..core.wire.resources import WRITE, Resource, covers
-from ..fencing import GuardBusy, PoisonedFence, SqlGuard, StaleSnapshot, StaleToken
+from ..fencing import SqlGuard, StaleSnapshot, StaleToken
 from ..fencing.connections import DbApiConnection
 from ..fencing.dialects import Dialect
+from ..fencing.driver_errors import is_missing_table, translate_contention
 from ..fencing.gate import namespace_prefix
 from ..fencing.sql import TABLE, Paramstyle
 
@@ -30,10 +31,10 @@ _DIALECTS: Final[dict[str, Dialect]] = {
     "mariadb": "mariadb",
 }
 
-# The error codes of PostgreSQL, MariaDB and SQLite.
-_STALE_SNAPSHOT: Final = frozenset({"40001", 1020, "SQLITE_BUSY_SNAPSHOT"})
-_DEADLOCK_OR_TIMEOUT: Final = frozenset({"40P01", "55P03", 1205, 1213, "SQLITE_BUSY", "SQLITE_LOCKED_SHAREDCACHE"})
-_MISSING_TABLE: Final = frozenset({"42P01", 1146})
+_OTHER_CLUSTER: Final = (
+    "If new leases keep failing like this, the database was used with another cluster, such as an earlier development "
+    "server. Stop the programs that use that cluster, then run: DELETE FROM lessor_fencing"
+)
 
 
 def make_guard(database: str, paramstyle: Paramstyle, *, is_mariadb: bool) -> SqlGuard:
@@ -45,6 +46,8 @@ def make_guard(database: str, paramstyle: Paramstyle, *, is_mariadb: bool) -> Sq
 
 def exclusive_resources(name: ResourceSpec) -> tuple[Resource, ...]:
     """Return the resources to lock, in the order in which all transactions lock their fence rows."""
+    if isinstance(name, list) and not all(isinstance(item, Resource) for item in name):
+        raise BadRequest('a path must be a tuple; for several names, pass [lessor.write("a"), lessor.write("b", 1)]')
     resources = to_resources(name)
     if any(resource.mode != WRITE or not resource.path for resource in resources):
         raise BadRequest(
@@ -61,6 +64,7 @@ class TransactionLeases(Generic[L]):
 
     def __init__(self) -> None:
         self._users: dict[L, set[Hashable]] = {}
+        self._committed: set[tuple[L, Hashable]] = set()
 
     def find_missing(self, resources: tuple[Resource, ...]) -> list[Resource]:
         """Return the resources that must still be acquired.
@@ -77,6 +81,9 @@ class TransactionLeases(Generic[L]):
                 )
         return missing
 
+    def blocking_leases(self) -> list[BaseLease]:
+        return list(self._users)
+
     @contextmanager
     def sharing(
         self, transaction: Hashable, resources: tuple[Resource, ...], acquired: L | None
@@ -86,6 +93,13 @@ class TransactionLeases(Generic[L]):
             if acquired is not None:
                 self._users[acquired] = set()
             pairs = [(resource, lease) for resource in resources if (lease := self._find(resource)) is not None]
+            for _, lease in pairs:
+                # Its second commit would leave the fence row unchanged, so a successor could miss it.
+                if (lease, transaction) in self._committed:
+                    raise LockMisused(  # noqa: TRY301
+                        f"{lease.name!r} is held for a transaction in another database, and this database has already "
+                        "committed under that lease; make the changes to this database in a single transaction"
+                    )
             yield pairs
             for _, lease in pairs:
                 self._users[lease].add(transaction)
@@ -95,11 +109,14 @@ class TransactionLeases(Generic[L]):
                 acquired._release_in_background()  # noqa: SLF001 - package-private
             raise
 
-    def end(self, transaction: Hashable, release: Callable[[L], object]) -> None:
+    def end(self, transaction: Hashable, release: Callable[[L], object], *, committed: bool = False) -> None:
         """Release the leases that only this transaction depended on."""
-        for users in self._users.values():
+        for lease, users in self._users.items():
+            if committed and transaction in users:
+                self._committed.add((lease, transaction))
             users.discard(transaction)
         unused = [lease for lease, users in self._users.items() if not users]
+        self._committed = {entry for entry in self._committed if entry[0] not in unused}
         try:
             for lease in unused:
                 # The outcome of the transaction is final, and must not look like a failure.
@@ -114,48 +131,48 @@ class TransactionLeases(Generic[L]):
         return next((lease for lease in self._users if any(covers(held, resource) for held in lease.resources)), None)
 
 
-def fence(guard: SqlGuard, connection: DbApiConnection, resource: Resource, lease: BaseLease, *, setup: str) -> int:
-    """Lock the resource's fence row and record the lease's token. Return the token that was the newest before.
+class Fences(Generic[L]):
+    """The fence rows that one transaction has locked."""
 
-    `setup` tells the user how to create the fence table.
-    """
-    lease.check()
-    name = fence_name(resource, lease)
-    try:
-        return guard._admit_compared(connection, name, lease.token)  # noqa: SLF001 - package-private
-    except StaleToken as error:
-        if not lease.held:
+    def __init__(self, guard: SqlGuard, connection: DbApiConnection, *, setup: str) -> None:
+        """`setup` tells the user how to create the fence table."""
+        self._guard = guard
+        self._connection = connection
+        self._setup = setup
+        self._replaced: dict[tuple[Resource, L], int] = {}  # the newest token before each fence
+
+    @property
+    def leases(self) -> set[L]:
+        return {lease for _, lease in self._replaced}
+
+    def add(self, pairs: list[tuple[Resource, L]]) -> None:
+        """Lock each resource's row, and record its lease's token."""
+        for _, lease in pairs:
+            lease.check()
+        self._replaced |= {pair: self._lock(*pair) for pair in pairs}
+
+    def verify(self) -> None:
+        """Lock the rows again before a commit, and fail if another holder has committed in the meantime.
+
+        They may have been unlocked by a rollback to a savepoint, by a deadlock, or by a statement that commits.
+        """
+        for resource, lease in self._replaced:
+            self._lock(resource, lease)
+
+    def _lock(self, resource: Resource, lease: L) -> int:
+        name = namespace_prefix(lease.namespace) + "/".join(resource.path)  # as in `resource_of`
+        try:
+            with translate_contention(name):
+                newest = self._guard._admit_compared(self._connection, name, lease.token)  # noqa: SLF001 - package-private
+        except StaleToken as error:
+            if lease.held:  # it has just been broken, its row was pruned, or the tokens are another cluster's
+                error.add_note(_OTHER_CLUSTER)
             raise
-        raise _ForeignToken(name, lease.token, error.newest) from None
-    except LessorError:
-        raise
-    except Exception as error:
-        cause = getattr(error, "orig", None) or error.__cause__ or error  # both frameworks wrap the driver's error
-        code = _get_error_code(cause)
-        if code in _STALE_SNAPSHOT:
-            raise StaleSnapshot(name) from error
-        if code in _DEADLOCK_OR_TIMEOUT:
-            raise GuardBusy(f"could not lock the fence row of {name!r}: {cause}; retry the transaction") from error
-        if code in _MISSING_TABLE or f"no such table: {TABLE}" in str(cause):
-            raise BadRequest(f"the table {TABLE} does not exist; {setup}") from error
-        raise
-
-
-def fence_name(resource: Resource, lease: BaseLease) -> str:
-    """Return the name of the fence row. For a lease on a single name, this equals `resource_of(lease)`."""
-    return namespace_prefix(lease.namespace) + "/".join(resource.path)
-
-
-class _ForeignToken(PoisonedFence):
-    def __str__(self) -> str:
-        return (
-            f"token {self.token} for {self.name!r} is older than token {self.newest} in the database. "  # noqa: S608
-            "If this happens again with a new lease, the database was used with another cluster, such as an earlier "
-            f"development server; stop the programs that use that cluster, then run: DELETE FROM {TABLE}"
-        )
-
-
-def _get_error_code(error: Any) -> object:
-    if error.args and isinstance(error.args[0], int):  # MariaDB's drivers, whose SQLSTATE is less specific
-        return error.args[0]
-    return next(filter(None, [getattr(error, name, None) for name in ("sqlstate", "pgcode", "sqlite_errorname")]), None)
+        except Exception as error:
+            if is_missing_table(error):
+                raise BadRequest(f"the table {TABLE} does not exist; {self._setup}") from error
+            raise
+        replaced = self._replaced.get((resource, lease), newest)
+        if newest not in (lease.token, replaced):
+            raise StaleSnapshot(name)
+        return replaced

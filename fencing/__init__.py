@@ -10,10 +10,11 @@ lessor.fencing.gate.StaleToken: token 6 for 'nightly-report' is stale: the newes
 
 from .confirm import LeaseValidator, PoisonedFence, TokenNotHeld
 from .connections import NoTransaction
+from .driver_errors import StaleSnapshot
 from .file import FileGate, FileGuard, guarded_write
 from .gate import Gate, GuardBusy, StaleToken, TokenGate, resource_of
 from .http import TOKEN_HEADER, AsyncFencingMiddleware, FencingMiddleware, Presented, parse_token, token_headers
-from .sql import SqlGate, SqlGuard, StaleSnapshot
+from .sql import SqlGate, SqlGuard
 
 __all__ = [
     "TOKEN_HEADER",

@@ -35,7 +35,7 @@ class DbApiConnection(Protocol):
     def close(self) -> Any: ...
 
 
-def check_connection(connection: Any, dialect: Dialect) -> None:
+def check_connection(connection: Any, dialect: Dialect, *, for_fencing: bool = True) -> None:
     """Reject anything that is clearly not a blocking DB-API connection to the guard's kind of database."""
     driver = type(_unwrap(connection))
     got = f"{driver.__module__}.{driver.__name__}"
@@ -48,7 +48,7 @@ def check_connection(connection: Any, dialect: Dialect) -> None:
     actual = next((_DRIVERS[package] for package in packages if package in _DRIVERS), dialect)
     if actual != dialect:
         remedy = f"for {_DATABASES[actual]}, use SqlGuard.{actual}()"
-    elif dialect == "sqlite" and not hasattr(connection, "in_transaction"):
+    elif for_fencing and dialect == "sqlite" and not hasattr(connection, "in_transaction"):
         remedy = "for PostgreSQL, use SqlGuard.postgresql()"
         if "django" in packages:
             remedy = "with Django, use lessor.adapters.django.locked_transaction"
@@ -107,8 +107,9 @@ def _end_explicit_transaction(connection: Any, statement: str) -> None:
     """End a transaction that was begun with BEGIN in autocommit mode, where sqlite3 and psycopg2 ignore the methods."""
     if getattr(connection, "autocommit", None) is not True:
         return
-    status = getattr(getattr(_unwrap(connection), "info", None), "transaction_status", True)  # libpq's 0 means idle
-    if getattr(connection, "in_transaction", status):
+    driver = connection.connection if hasattr(connection, "vendor") else _unwrap(connection)  # Django has `vendor`
+    status = getattr(getattr(driver, "info", None), "transaction_status", True)  # libpq's 0 means idle
+    if getattr(driver, "in_transaction", status):
         execute(connection, statement)
 
 
@@ -150,10 +151,10 @@ def including_orm_changes(connection: DbApiConnection) -> Iterator[None]:
     """
     try:
         yield
-        for session in _find_sessions(connection):
+        for session in find_sessions(connection):
             session.flush()
     except BaseException:
-        for session in _find_sessions(connection):
+        for session in find_sessions(connection):
             for instance in list(session.new):
                 session.expunge(instance)
             for instance in list(session.deleted):
@@ -162,7 +163,7 @@ def including_orm_changes(connection: DbApiConnection) -> Iterator[None]:
         raise
 
 
-def _find_sessions(connection: DbApiConnection) -> list[Any]:
+def find_sessions(connection: object) -> list[Any]:
     """Return the sessions that are using the connection. SQLAlchemy has no public API for this."""
     orm = sys.modules.get("sqlalchemy.orm.session")
     sessions = [] if orm is None else [reference() for reference in orm._sessions.valuerefs()]  # noqa: SLF001

@@ -27,7 +27,10 @@ class Statements:
 
     schema: str
     create: tuple[str, ...]
-    """Creates the table, even if other connections do so at the same time."""
+    """Creates the table, even if other connections do so at the same time.
+
+    Also adds the floor, because transactions on different names would block each other while one of them adds it.
+    """
     lock: str
     """Locks the row until the transaction ends, inserting it with token 0 if necessary."""
     read_locked: str
@@ -35,6 +38,8 @@ class Statements:
     read_floor: tuple[str, ...]
     """The last statement returns the latest floor, if any. It must not return an outdated one from a snapshot."""
     store: str
+    limit_lock_waits: tuple[str, str]
+    """Runs at the start and end of a transaction, so that it waits at most a second for each lock."""
 
 
 _SCHEMA: Final = "CREATE TABLE IF NOT EXISTS {table} (name TEXT NOT NULL PRIMARY KEY, token BIGINT NOT NULL)"
@@ -62,12 +67,17 @@ STATEMENTS: Final[dict[Dialect, Statements]] = {
         read_locked="SELECT token, 1 FROM {table} WHERE name = {name}",
         read_floor=(_READ_FLOOR,),
         store=_UPSERT,
+        limit_lock_waits=("", ""),  # there is only one lock
     ),
     "postgresql": Statements(
         schema=_SCHEMA,
         # IF NOT EXISTS does not see a table that another transaction is still creating.
         create=(
-            f"DO 'BEGIN {_SCHEMA}; EXCEPTION WHEN unique_violation OR duplicate_table OR duplicate_object THEN END'",
+            (
+                "DO $$ BEGIN IF to_regclass('{table}') IS NULL THEN "  # noqa: S608 - the table's name is validated
+                f"{_SCHEMA}; INSERT INTO {{table}} VALUES ('', 0); END IF; "
+                "EXCEPTION WHEN unique_violation OR duplicate_table OR duplicate_object THEN END $$"
+            ),
         ),
         lock=_LOCK,
         # An old snapshot shows a pruned row next to the one just inserted, hence `min`. A transaction ID is assigned on
@@ -82,6 +92,7 @@ STATEMENTS: Final[dict[Dialect, Statements]] = {
             ),
         ),
         store=_UPSERT,
+        limit_lock_waits=("SET LOCAL lock_timeout = 1000", ""),
     ),
     "mariadb": Statements(
         schema=_MARIADB_SCHEMA,
@@ -92,5 +103,9 @@ STATEMENTS: Final[dict[Dialect, Statements]] = {
         read_floor=(_MARIADB_ADD_FLOOR, f"{_READ_FLOOR} LOCK IN SHARE MODE"),
         store="INSERT INTO {table} (name, token) VALUES ({name}, {token}) "
         "ON DUPLICATE KEY UPDATE token = VALUES(token)",
+        limit_lock_waits=(
+            "SET @lessor_timeout = @@innodb_lock_wait_timeout, innodb_lock_wait_timeout = 1",
+            "SET innodb_lock_wait_timeout = @lessor_timeout",
+        ),
     ),
 }

@@ -11,7 +11,8 @@ from . import connections
 from .confirm import LeaseValidator, Name, PoisonedFence, check_validator, confirm, to_row_name
 from .connections import DbApiConnection, NoTransaction, check_connection, commit_or_roll_back
 from .dialects import DELETE, FLOOR, PRUNE_BATCH, PRUNE_CUTOFF, READ, STATEMENTS, Dialect
-from .gate import GuardBusy, reject_if_stale, validate
+from .driver_errors import StaleSnapshot, translate_contention
+from .gate import reject_if_stale, validate
 
 Paramstyle = Literal["qmark", "format", "pyformat", "numeric", "named"]
 
@@ -25,20 +26,6 @@ _PLACEHOLDERS: Final[dict[str, str]] = {
     "named": ":{name}",
 }
 _TABLE_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)?")
-
-
-class StaleSnapshot(GuardBusy):
-    """The transaction's snapshot may lack a previous holder's writes. Roll it back, and retry it from the start."""
-
-    def __init__(self, name: str) -> None:
-        super().__init__(name)  # pass the argument through so that the error can be pickled
-        self.name = name
-
-    def __str__(self) -> str:
-        return (
-            f"this transaction may not see what the previous holder of {self.name!r} committed; roll it back and retry "
-            "it, preferably taking the lock before its first query"
-        )
 
 
 class SqlGuard:
@@ -111,7 +98,7 @@ class SqlGuard:
 
     def create_table(self, connection: DbApiConnection) -> None:
         """Create the table if it does not exist, and commit. Several processes may do this at the same time."""
-        check_connection(connection, self._dialect)
+        check_connection(connection, self._dialect, for_fencing=False)
         with commit_or_roll_back(connection):
             for statement in self._statements.create:
                 self._execute(connection, statement)
@@ -183,6 +170,7 @@ class SqlGuard:
         can include a long-standing holder's token, unless the guard has `confirm_with`. It commits in batches.
 
         Raises:
+            GuardBusy: a row is in use. Try again later.
             NoTransaction: the connection is in autocommit mode.
             BadRequest: `keep` is invalid, or the guard cannot use this kind of connection.
         """
@@ -202,13 +190,25 @@ class SqlGuard:
             rows = connections.query(connection, select)
         if rows:
             # The rows and the floor change together, so that any snapshot that lacks a row's last token is outdated.
-            with commit_or_roll_back(connection):
+            with commit_or_roll_back(connection), translate_contention("an old name"), self._brief_waits(connection):
                 self._lock_row(connection, rows[0][0])  # fails in autocommit mode, before anything is deleted
                 for name, token in rows:
                     self._execute(connection, DELETE, name=name, token=token)
                 floor = max(self._lock_row(connection, FLOOR), rows[-1][1])
                 self._execute(connection, self._statements.store, name=FLOOR, token=floor)
         return len(rows)
+
+    @contextmanager
+    def _brief_waits(self, connection: DbApiConnection) -> Iterator[None]:
+        """Limit lock waits. A row's owner may be waiting for a lease whose holder needs a row that is locked here."""
+        before, after = self._statements.limit_lock_waits
+        if before:
+            self._execute(connection, before)
+        try:
+            yield
+        finally:
+            if after:
+                self._execute(connection, after)
 
     def _admit_compared(self, connection: DbApiConnection, name: str, token: int) -> int:
         """Record the token unless it is stale. Return the newest token before this call."""

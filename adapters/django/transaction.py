@@ -6,27 +6,27 @@ import weakref
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from types import TracebackType
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, ParamSpec, TypeVar
 
+from django.apps import apps
+from django.core.exceptions import ImproperlyConfigured
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
 
 from ...client.durations import Duration
 from ...client.errors import BadRequest
 from ...client.resources import ResourceSpec
+from ...client.shared import task_leases
 from ...client.shared.acquire_options import parse_acquire_options
 from ...client.shared.functions import check_decorated, ensure_finished
 from ...client.shared.name_function import NameFunction
-from ...client.sync.default_client import DEFAULT_CLIENT
+from ...client.sync import default_client
 from ...client.sync.lease import Lease
 from ...client.sync.task_id import current_task_id
-from ..transactions import TransactionLeases, exclusive_resources, fence
+from ..transactions import Fences, TransactionLeases, exclusive_resources
 from .connection import DbApiConnection, guard_for
 
 P = ParamSpec("P")
 R = TypeVar("R")
-
-_ENDS_TRANSACTION: Final = ("commit", "rollback", "close")
-_ENDS_SAVEPOINT: Final = ("savepoint_commit", "savepoint_rollback")
 
 
 def locked_transaction(
@@ -106,46 +106,73 @@ class LockedTransaction:
 def _block(name: ResourceSpec, using: str, ttl: Duration | None, wait: Duration | None) -> Iterator[Lease]:
     resources, connection = exclusive_resources(name), connections[using]
     connection.ensure_connection()  # in an event loop, this raises before the wait for the lock can block it
-    guard = guard_for(connection)
-    # Each thread has its own connection objects. The default one keeps the leases for all its databases.
-    leases: TransactionLeases[Lease] = vars(connections[DEFAULT_DB_ALIAS]).setdefault("_lessor", TransactionLeases())
-    _release_after_transactions(connection, leases)
-    missing = leases.find_missing(resources)
-    acquired = DEFAULT_CLIENT.get().acquire(missing, ttl, timeout=wait) if missing else None
-    setup = f'add "lessor.adapters.django" to INSTALLED_APPS, and run: manage.py migrate --database {using}'
+    hooks: _ConnectionHooks = vars(connection).get("_lessor_hooks") or _ConnectionHooks(connection)
+    missing = hooks.leases.find_missing(resources)
+    acquired = default_client.acquire(missing, ttl, wait) if missing else None
     with ExitStack() as stack:
-        with leases.sharing(id(connection), resources, acquired) as pairs:
+        with hooks.leases.sharing(id(connection), resources, acquired) as pairs:
             stack.enter_context(transaction.atomic(using))
-            for resource, lease in pairs:
-                fence(guard, DbApiConnection(connection), resource, lease, setup=setup)
+            hooks.fences.add(pairs)
         yield pairs[0][1] if acquired is None else acquired
         for _, lease in pairs:
             lease.check()
 
 
-def _release_after_transactions(connection: Any, leases: TransactionLeases[Lease]) -> None:
-    """Wrap the methods that end a transaction. `on_commit` would not do: it has no counterpart for rollbacks."""
-    if vars(connection).get("_lessor_wrapped"):
-        return
-    key = id(connection)
+class _ConnectionHooks:
+    """Verifies the fences before a connection commits, and releases the leases after its transaction has ended.
 
-    def wrap(name: str) -> Callable[..., None]:
-        method = getattr(connection, name)
+    This wraps the connection's methods, because `on_commit` has no counterpart for rollbacks.
+    """
 
-        def wrapper(*args: Any, **kwargs: Any) -> None:
-            try:
-                method(*args, **kwargs)
-            except BaseException:
-                if name == "close":  # after the others, Django goes on to roll back or close
-                    leases.end(key, Lease.release)
-                raise
-            # A TestCase runs inside atomic blocks that never commit, so there the outermost block is a savepoint.
-            blocks = connection.atomic_blocks
-            if name in _ENDS_TRANSACTION or (blocks and all(block._from_testcase for block in blocks)):  # noqa: SLF001
-                leases.end(key, Lease.release)
+    def __init__(self, connection: Any) -> None:
+        if not apps.is_installed(__package__):  # the LESSOR setting would be ignored
+            raise ImproperlyConfigured(f'add "{__package__}" to INSTALLED_APPS, and run: manage.py migrate')
+        self._connection = connection
+        self._guard = guard_for(connection)
+        # Each thread has its own connection objects. The default one keeps the leases for all its databases.
+        shared = vars(connections[DEFAULT_DB_ALIAS])
+        self.leases: TransactionLeases[Lease] = shared.setdefault("_lessor_leases", TransactionLeases())
+        self._registration = task_leases.register(current_task_id(), self.leases)
+        self.fences = self._make_fences()
+        names = ("commit", "rollback", "close", "savepoint_commit", "savepoint_rollback")
+        wrappers = {name: functools.partial(getattr(self, name), getattr(connection, name)) for name in names}
+        vars(connection).update(wrappers, _lessor_hooks=self)
+        # A thread can exit in the middle of a transaction if autocommit is off.
+        weakref.finalize(connection, self.leases.end, id(connection), functools.partial(Lease.release, wait=False))
 
-        return wrapper
+    def commit(self, original: Callable[[], None]) -> None:
+        self._connection.validate_no_atomic_block()
+        try:
+            self.fences.verify()
+        except BaseException:
+            self._connection.rollback()  # `atomic` does that only after a DatabaseError
+            raise
+        original()
+        self._end(committed=True)
 
-    vars(connection).update({name: wrap(name) for name in _ENDS_TRANSACTION + _ENDS_SAVEPOINT}, _lessor_wrapped=True)
-    # A thread can exit in the middle of a transaction if autocommit is off.
-    weakref.finalize(connection, leases.end, key, lambda lease: lease.release(wait=False))
+    def rollback(self, original: Callable[[], None]) -> None:
+        original()  # if this fails, Django closes the connection
+        self._end()
+
+    def close(self, original: Callable[[], None]) -> None:
+        try:
+            original()
+        finally:
+            self._end()
+
+    def savepoint_commit(self, original: Callable[[str], None], sid: str) -> None:
+        original(sid)
+        # A TestCase runs inside atomic blocks that never commit, so there the outermost block is a savepoint.
+        blocks = self._connection.atomic_blocks
+        if blocks and all(block._from_testcase for block in blocks):  # noqa: SLF001 - as in `atomic(durable=True)`
+            self._end()
+
+    savepoint_rollback = savepoint_commit
+
+    def _end(self, *, committed: bool = False) -> None:
+        self.fences = self._make_fences()
+        self.leases.end(id(self._connection), Lease.release, committed=committed)
+
+    def _make_fences(self) -> Fences[Lease]:
+        setup = f"run: manage.py migrate --database {self._connection.alias}"
+        return Fences(self._guard, DbApiConnection(self._connection), setup=setup)

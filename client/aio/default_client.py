@@ -2,12 +2,14 @@
 
 import functools
 from collections.abc import Awaitable, Callable
-from typing import Final, Literal, NoReturn, ParamSpec, TypeVar, overload
+from typing import Literal, NoReturn, ParamSpec, TypeVar, overload
 
+from ...core.wire.resources import Resource
 from ...core.wire.validation import check_flag
 from ..durations import Duration
 from ..errors import BadRequest
 from ..resources import ResourceSpec
+from ..shared import task_leases
 from ..shared.acquire_options import parse_acquire_options
 from ..shared.client import check_claim
 from ..shared.client_ref import ClientRef
@@ -17,11 +19,17 @@ from ..shared.notify import LossAction
 from .lease import Lease
 from .lease_client import LeaseClient
 from .lock import Lock
+from .task_id import current_task_id
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
-DEFAULT_CLIENT: Final = ClientRef(LeaseClient)
+
+async def acquire(resources: list[Resource], ttl: Duration | None, wait: Duration | None) -> Lease:
+    """Acquire a lease with the default client, on behalf of an adapter."""
+    if wait is None:
+        task_leases.check_wait(current_task_id(), resources)
+    return await ClientRef(LeaseClient).get().acquire(resources, ttl, timeout=wait)
 
 
 class _NamedByArguments:
@@ -31,7 +39,11 @@ class _NamedByArguments:
         self._name = name
         self._make_lock = make_lock
 
-    def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
+    def __call__(
+        self, function: Callable[P, Awaitable[R]] | None = None, /, *_: object, **__: object
+    ) -> Callable[P, Awaitable[R]]:
+        if not callable(function):  # the name function is really the function that was meant to be decorated
+            raise BadRequest('the decorator needs a name, as in @lessor.aio.lock("report")')
         check_decorated(function, allow_async=True)
         name_of, make_lock = NameFunction(self._name, function), self._make_lock
 

@@ -1,6 +1,7 @@
 """References to clients, which let a lock be defined at import time and be sent to another process."""
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any, Generic, Protocol, TypeVar
 
 from ..errors import BadRequest
@@ -46,7 +47,8 @@ class ClientRef(Generic[C_co]):
         """Send settings instead of the client, so that the receiver uses the same cluster and namespace."""
         if self._client is not None:
             return self._class, Settings(**self._client._config.to_settings()), True  # noqa: SLF001 - package-private
-        return self._class, self.settings, self._explicit
+        settings = self.settings
+        return self._class, replace(settings, sender_namespace=settings.with_environment().namespace), self._explicit
 
     def __setstate__(self, state: tuple[type[C_co], Settings, bool]) -> None:
         self._class, self._sender_settings, self._explicit = state

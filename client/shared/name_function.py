@@ -2,64 +2,71 @@
 
 import inspect
 from collections.abc import Callable
+from functools import partial
+from inspect import Parameter
 from typing import Any, Generic, TypeVar
 
 from ..errors import BadRequest
 
 N = TypeVar("N")
 
-_NAMED = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
+_VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 
 
 class NameFunction(Generic[N]):
-    """Calls `compute` with a call's arguments, so that the name does not depend on how the caller passed them.
+    """Calls `compute` with the arguments that its parameters name, with defaults filled in.
 
-    If the decorated function has a parameter for each of `compute`'s, those are passed by name. Otherwise `compute`
-    receives all arguments. Either way, defaults are filled in.
+    Matching by position would silently lock the wrong thing if the two functions list their parameters differently.
+    Only a function without named parameters, such as `lambda *args: args`, receives all arguments.
     """
 
     def __init__(self, compute: Callable[..., N], function: Callable[..., object]) -> None:
         self._compute = compute
+        self._function_name = getattr(function, "__qualname__", "the function")
         self._signature = _get_signature(function)
-        self._selected: list[str] | None = None
-        own = _get_signature(compute)
-        if own is None or self._signature is None:
-            return
-        parameters, available = list(own.parameters.values()), self._signature.parameters
-        required = [each.name for each in parameters if each.default is each.empty]
-        if all(each.kind in _NAMED for each in parameters) and set(required) <= set(available):
-            self._selected = [each.name for each in parameters if each.name in available]
-        elif all(each.kind in _NAMED for each in available.values()):
-            args, kwargs = _split(self._signature.bind(**dict.fromkeys(available)))
-            try:
-                own.bind(*args, **kwargs)
-            except TypeError:
-                name = getattr(function, "__qualname__", "the function")
-                raise BadRequest(
-                    f"the name function takes ({', '.join(own.parameters)}), but {name} takes "
-                    f"({', '.join(available)}); give its parameters the same names"
-                ) from None
+        parameters = _get_signature(compute).parameters.values()
+        self._wanted = [each for each in parameters if each.kind not in _VARIADIC]
+        self._takes_all = bool(parameters) and not self._wanted
+        available = self._signature.parameters
+        if all(each.kind is not Parameter.VAR_KEYWORD for each in available.values()):
+            for each in self._wanted:
+                if each.name not in available and each.default is each.empty:
+                    raise self._missing_error(each.name)
 
     def __call__(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> N:
-        if self._signature is None:
-            return self._compute(*args, **kwargs)
         try:
             bound = self._signature.bind(*args, **kwargs)
         except TypeError:  # another decorator supplies some of the arguments, or the call is about to fail anyway
+            values = kwargs
+        else:
+            bound.apply_defaults()
+            args, kwargs = bound.args, bound.kwargs
+            values = bound.arguments | kwargs
+        if self._takes_all:
             return self._compute(*args, **kwargs)
-        args, kwargs = _split(bound)
-        if self._selected is None:
-            return self._compute(*args, **kwargs)
-        return self._compute(**{name: bound.arguments[name] for name in self._selected})
+        positional, keywords = [], {}
+        for each in self._wanted:
+            if each.name not in values and (each.default is each.empty or each.name in self._signature.parameters):
+                raise self._missing_error(each.name)
+            value = values.get(each.name, each.default)
+            if each.kind is Parameter.KEYWORD_ONLY:
+                keywords[each.name] = value
+            else:
+                positional.append(value)
+        return self._compute(*positional, **keywords)
+
+    def _missing_error(self, name: str) -> BadRequest:
+        return BadRequest(
+            f"the name function needs the argument {name!r}, which {self._function_name}"
+            f"({', '.join(self._signature.parameters)}) did not get; its parameters are matched by name"
+        )
 
 
-def _split(bound: inspect.BoundArguments) -> tuple[tuple[Any, ...], dict[str, Any]]:
-    bound.apply_defaults()
-    return bound.args, bound.kwargs
-
-
-def _get_signature(function: Callable[..., object]) -> inspect.Signature | None:
+def _get_signature(function: Callable[..., object]) -> inspect.Signature:
+    inner = inspect.unwrap(function, stop=lambda each: isinstance(each, partial) or inspect.ismethod(each))
+    if isinstance(inner, partial):  # Django's `method_decorator` makes one claim the signature of the unbound method
+        inner = partial(inner.func, *inner.args, **inner.keywords)
     try:
-        return inspect.signature(function)
+        return inspect.signature(inner)
     except (TypeError, ValueError):  # many builtins have no signature
-        return None
+        return inspect.signature(lambda *args, **kwargs: (args, kwargs))

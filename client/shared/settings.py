@@ -24,12 +24,14 @@ class Settings:
     namespace: str | None = None
     key: str | None = None
     options: tuple[tuple[str, Any], ...] = ()
+    sender_namespace: str | None = None
+    """In settings from another process, the namespace that its environment selected."""
 
     def with_environment(self) -> "Settings":
         """Fill in whatever was not set in code. The endpoints stay None if the environment has none either."""
         return Settings(
             self.endpoints or os.environ.get(ENDPOINTS_VARIABLE, "").strip() or None,
-            self.namespace or os.environ.get(NAMESPACE_VARIABLE) or DEFAULT_NAMESPACE,
+            self.namespace or self.sender_namespace or os.environ.get(NAMESPACE_VARIABLE) or DEFAULT_NAMESPACE,
             os.environ.get(KEY_VARIABLE, "") if self.key is None else self.key,
             self.options,
         )
@@ -59,7 +61,8 @@ def configure(
 
     Call this once, when the program starts. It does not connect. A later call replaces all settings for the locks that
     are acquired after it. See `Client` for the arguments; `endpoints`, `namespace` and `key` default to
-    LESSOR_ENDPOINTS, LESSOR_NAMESPACE and LESSOR_KEY.
+    LESSOR_ENDPOINTS, LESSOR_NAMESPACE and LESSOR_KEY. A `singleton` without a client also uses these settings, but
+    not LESSOR_NAMESPACE.
 
     Raises:
         BadRequest: an argument is invalid.

@@ -3,7 +3,6 @@
 
 import functools
 import logging
-import weakref
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from types import TracebackType
@@ -15,6 +14,7 @@ from ...core.wire.validation import check_flag
 from ..durations import Duration
 from ..errors import AcquireTimeout, ClientClosed, LockMisused, ServiceBusy, Unavailable
 from ..resources import format_resources
+from ..shared import task_leases
 from ..shared.acquire_options import AcquireOptions
 from ..shared.client_ref import ClientRef, PooledClient
 from ..shared.connection import to_deadline
@@ -30,13 +30,6 @@ log = logging.getLogger("lessor.client.lock")
 
 P = ParamSpec("P")
 R = TypeVar("R")
-
-
-_entered: "weakref.WeakValueDictionary[tuple[int, tuple[Resource, ...]], Acquisition]" = weakref.WeakValueDictionary()
-"""The `with` blocks on the default client, by task and name.
-
-Each use of `lessor.lock` creates a new object, so the object's own acquisitions would not reveal a self-deadlock.
-"""
 
 
 class LockClient(PooledClient, Protocol):
@@ -62,6 +55,7 @@ class Acquisition:
         self.call_site = call_site
         self.manual = manual  # `__enter__` was called directly
         self.exited = False
+        self.registration: object = None
         self._lease: Lease | None = None
         self._release_permit = [None]  # only one caller can take it, because `list.pop` is atomic
         self._exit_claims: list[int] = []  # IDs of the competing exit calls; the first one wins
@@ -85,6 +79,10 @@ class Acquisition:
     def is_releasable(self) -> bool:
         """Whether the lease still has to be released, even if it has been lost."""
         return self.is_active and bool(self._release_permit) and not was_released(self.lease)
+
+    def blocking_leases(self) -> list[Lease]:
+        """Return the lease if the current thread is executing its block. Other blocks may be exited from elsewhere."""
+        return [self.lease] if self.is_releasable and self.call_site and self.call_site.is_on_stack() else []
 
     def claim_release(self) -> bool:
         """Atomically claim the right to release the lease. Only one caller gets True."""
@@ -324,7 +322,7 @@ class Lock:
         self._waits.append(wait)
         lease = client._acquire(options, on_acquired=acquisition.set_lease, wait=wait)  # noqa: SLF001 - package-private
         if acquisition.scoped and self._client.client is None:
-            _entered[acquisition.task_id, options.resources] = acquisition
+            acquisition.registration = task_leases.register(acquisition.task_id, acquisition)
         self._prune()
         return lease
 
@@ -377,10 +375,11 @@ class Lock:
         If `scoped`, the caller is a `with` statement. It is allowed to wait for a block that this thread
         entered but is not currently executing, because that block may be exited from elsewhere.
         """
-        candidates = list(self._acquisitions)
-        if self._client.client is None and (other := _entered.get((current_task_id(), self._options.resources))):
-            candidates.append(other)
-        own = [entry for entry in candidates if entry.is_releasable and entry.task_id == current_task_id()]
+        if forever and self._client.client is None:
+            task_leases.check_wait(current_task_id(), self._options.resources)
+        own = [
+            entry for entry in list(self._acquisitions) if entry.is_releasable and entry.task_id == current_task_id()
+        ]
         exclusive = Mode.WRITE in [resource.mode for resource in self._options.resources]
         for acquisition in own:
             if not acquisition.lease.held:

@@ -1,5 +1,8 @@
 """Thread and greenlet IDs, used to track which of them owns a lease."""
 
+import functools
+import logging
+import sys
 import threading
 import weakref
 
@@ -25,4 +28,16 @@ def current_task_id() -> int:
 
 def client_scope() -> EventLoop | None:
     """Return what the threads that can share a client have in common: nothing, since any of them can."""
+    asyncio = sys.modules.get("asyncio")
+    if asyncio is not None and asyncio._get_running_loop() is not None:  # noqa: SLF001 - exported despite the underscore
+        _warn_about_event_loop()
     return None
+
+
+@functools.cache
+def _warn_about_event_loop() -> None:
+    """Warn once instead of raising, because notebooks run all their code inside an event loop."""
+    logging.getLogger("lessor.client.lock").warning(
+        "lessor.lock blocks the event loop while it waits, and hangs if the holder is a task of the same loop; "
+        "in a coroutine, use `async with lessor.aio.lock(...)`"
+    )

@@ -3,6 +3,7 @@
 import io
 import unittest
 from contextlib import closing, nullcontext
+from types import SimpleNamespace
 
 import pytest
 from django.core.exceptions import ImproperlyConfigured
@@ -10,6 +11,8 @@ from django.core.handlers.base import BaseHandler
 from django.core.management import call_command
 from django.db import connections, transaction
 from django.test import TestCase, override_settings
+from django.utils.decorators import method_decorator
+from django.views import View
 
 import lessor
 from lessor.adapters.django import locked_transaction
@@ -92,6 +95,8 @@ def test_one_lease_covers_several_databases_until_the_last_commit(request, alias
         with locked_transaction("x", using=other) as first, locked_transaction("x", using=alias) as second:
             assert first is second
         assert first.held
+        with pytest.raises(lessor.LockMisused, match="already committed"), locked_transaction("x", using=other):
+            pass
     assert observer.leases() == []
 
 
@@ -161,6 +166,30 @@ def test_settings_configure_the_default_client(alias, default_node):
     for invalid in ("tcp://127.0.0.1:1", {"endpoints": "tcp://127.0.0.1:1"}, {"SESSION_TIMEOUT": "soon"}):
         with pytest.raises(ImproperlyConfigured), override_settings(LESSOR=invalid):
             pass
+
+
+def test_a_name_function_works_on_class_based_views(alias, observer):
+    locked = locked_transaction(lambda pk: ("account", pk), using=alias)
+
+    class Deposit(View):
+        def post(self, request, pk):
+            return observer.leases()[0].path
+
+    views = [method_decorator(locked, name)(type("Locked", (Deposit,), {})).as_view() for name in ("dispatch", "post")]
+    request = SimpleNamespace(method="POST")
+    assert [view(request, pk=7) for view in [*views, locked(Deposit.as_view())]] == [("account", "7")] * 3
+
+
+def test_a_plain_lock_and_a_transaction_do_not_wait_for_each_other_forever(alias):
+    with lessor.lock("x"), pytest.raises(lessor.LockMisused), locked_transaction("x", using=alias):
+        pass
+    with locked_transaction("x", using=alias), pytest.raises(lessor.LockMisused), lessor.lock("x"):
+        pass
+
+
+def test_a_guard_can_create_its_table_on_djangos_connection(database):
+    SqlGuard.sqlite().create_table(connections[add_django_database(database)])
+    assert database.run("SELECT * FROM lessor_fencing") == []
 
 
 def test_misuse_is_refused():

@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 
 import lessor
-from lessor.fencing import GuardBusy, PoisonedFence, SqlGuard, StaleSnapshot, StaleToken
+from lessor.fencing import GuardBusy, SqlGuard, StaleSnapshot, StaleToken
 
 from ..support import databases
 from ..support.waiting import until
@@ -149,6 +149,26 @@ def test_an_older_snapshot_is_never_read(site, transaction, observer, history):
     assert transaction.read() == before + 1
 
 
+def test_nothing_read_in_a_savepoint_that_was_rolled_back_overwrites_a_successor(site, transaction, observer):
+    if site.database.kind != "postgresql":
+        pytest.skip("the other databases keep their locks")
+    transaction.read()
+    lease, balance = transaction.roll_back_savepoint(lambda: (transaction.lock(NAME, ttl=600), transaction.read()))
+    observer.break_lease(lease.token, "stands for a pause")
+    site.deposit().result(60)
+    with pytest.raises(Exception, match=r"stale|no longer held|serialize"):  # noqa: PT012
+        transaction.write(balance + 10)
+        transaction.commit()
+    assert site.database.balance() == 1
+
+
+def test_transactions_on_different_names_do_not_wait_for_each_other(site, transaction):
+    if site.database.kind == "sqlite":
+        pytest.skip("it has only one writer")
+    transaction.lock("other", ttl=600)
+    site.deposit().result(60)
+
+
 def test_the_lock_outlasts_a_savepoint_that_is_rolled_back(site, transaction, observer):
     transaction.read()
     lease = transaction.roll_back_savepoint(lambda: transaction.lock(NAME, ttl=600))
@@ -179,7 +199,7 @@ def test_failures_name_their_remedy_and_hold_no_lock(site, transaction, observer
         transaction.lock(lessor.read("x"))
     transaction.rollback()
     site.database.run(f"INSERT INTO lessor_fencing VALUES ('{observer.namespace}/account/1', 1000000)")
-    with pytest.raises(PoisonedFence, match="DELETE FROM lessor_fencing"):
+    with pytest.raises(StaleToken, match="DELETE FROM lessor_fencing"):
         transaction.lock(NAME, ttl=600)
     transaction.rollback()
     site.database.run("DROP TABLE lessor_fencing")

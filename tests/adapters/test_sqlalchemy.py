@@ -45,12 +45,14 @@ def session(engine):
         yield session
 
 
-def test_objects_are_read_again_and_pending_changes_are_kept(database, session):
+@pytest.mark.parametrize("through_connection", [False, True])
+def test_objects_are_read_again_and_pending_changes_are_kept(database, session, through_connection):
     account = session.get(Account, 1)
     session.add(Account(id=2, balance=7))
     database.run("UPDATE account SET balance = 5")
-    lock_transaction(session, "x")
+    lease = lock_transaction(session.connection() if through_connection else session, "x")
     account.balance += 1
+    assert lock_transaction(session, "x", timeout=60) is lease
     session.commit()
     assert database.run("SELECT * FROM account") == [(1, 6), (2, 7)]
 
@@ -64,6 +66,29 @@ def test_a_lost_lease_rolls_the_commit_back(database, engine, observer):
         assert lease.lost.wait(60)
     with engine.begin() as connection:
         lock_transaction(connection, "x")
+    assert database.balance() == 0
+
+
+def test_no_error_follows_a_savepoint_that_sqlite3_has_committed(database, session, observer):
+    with session.begin_nested():
+        lease = lock_transaction(session, "x")
+        session.get(Account, 1).balance = 1
+    observer.break_lease(lease.token, "for a test")
+    assert lease.lost.wait(60)
+    session.commit()
+    assert database.balance() == 1
+
+
+@pytest.mark.parametrize("use_session", [False, True])
+def test_a_forgotten_await_commits_nothing(database, use_session):
+    async def main():
+        engine = make_engine(database, "aiosqlite")
+        async with AsyncSession(engine) if use_session else engine.connect() as target, target.begin():
+            lock_transaction(target, "x").close()
+            await target.execute(text("UPDATE account SET balance = 1"))
+
+    with pytest.raises(lessor.LockMisused, match="not awaited"):
+        asyncio.run(main())
     assert database.balance() == 0
 
 

@@ -19,6 +19,7 @@ import pytest
 import lessor
 from lessor.client.shared import client as client_module
 from lessor.client.shared import client_ref, settings
+from lessor.client.sync import task_id
 from lessor.recipes import SKIPPED, job_lease, singleton
 from lessor.testing.admin import end_session
 
@@ -102,11 +103,22 @@ def test_a_default_client_that_has_failed_is_replaced():
         assert lease.held
 
 
-def test_taking_the_same_name_twice_is_refused_instead_of_waiting_forever():
-    with lessor.lock("x"), pytest.raises(lessor.LockMisused), lessor.lock("x"):
+@pytest.mark.parametrize("inner", [("x", 1), "x", ("x", 1, "below"), lessor.read("x")])
+def test_a_conflicting_lock_inside_the_block_is_refused_instead_of_waiting_forever(inner):
+    with lessor.lock(("x", 1)), lessor.lock(("x", 2)), pytest.raises(lessor.LockMisused), lessor.lock(inner):
         pass
-    with lessor.lock("x"):
+    with lessor.lock(inner), lessor.lock(lessor.read("y")), lessor.lock(lessor.read("y")):
         pass
+
+
+def test_the_blocking_lock_warns_inside_an_event_loop(caplog):
+    async def endpoint():
+        with lessor.lock("x"):
+            pass
+
+    task_id._warn_about_event_loop.cache_clear()
+    asyncio.run(endpoint())
+    assert "lessor.aio.lock" in caplog.text
 
 
 def test_a_wait_can_be_cancelled(client):
@@ -142,7 +154,8 @@ def test_a_value_without_a_single_spelling_is_refused(segment):
     [
         lambda day: ("import", day),
         lambda force, day: ("import", day),
-        lambda shop, date, force: ("import", date),
+        lambda day, *args, **kwargs: ("import", day),
+        lambda day=0, /, prefix="import": (prefix, day),
         lambda *args, **kwargs: ("import", args[1]),
     ],
 )
@@ -157,8 +170,12 @@ def test_the_name_does_not_depend_on_how_arguments_are_passed(client, name):
 
 
 def test_a_name_function_that_does_not_fit_is_refused():
-    with pytest.raises(lessor.BadRequest, match=r"takes \(date\), but .* takes \(shop, day\)"):
-        lessor.lock(lambda date: date)(lambda shop, day: None)
+    with pytest.raises(lessor.BadRequest, match="needs the argument 'date'"):
+        lessor.lock(lambda date: date)(lambda day: None)
+    with pytest.raises(lessor.BadRequest, match="needs the argument 'date'"):
+        lessor.lock(lambda date: date)(lambda **options: None)(day=1)
+    with pytest.raises(lessor.BadRequest, match="needs a name"):
+        lessor.lock(lambda day: None)(1)
     with pytest.raises(lessor.BadRequest, match="only be used as a decorator"), lessor.lock(lambda: "x"):
         pass
 
@@ -257,7 +274,8 @@ print(*[asyncio.run(each("x")) if inspect.iscoroutinefunction(each) else each("x
 """
 
 
-def test_functions_sent_by_value_lock_in_the_senders_namespace(node, client):
+@pytest.mark.parametrize("configured", [True, False])
+def test_functions_sent_by_value_lock_in_the_senders_namespace(node, client, configured):
     """Dask and Ray use cloudpickle, and their workers never run the program's `configure`."""
     cloudpickle = pytest.importorskip("cloudpickle")
     endpoints, namespace = node.endpoints, client.namespace
@@ -269,11 +287,11 @@ def test_functions_sent_by_value_lock_in_the_senders_namespace(node, client):
     async def count_async(name):
         return count(name)
 
-    lessor.configure(endpoints, namespace)
+    lessor.configure(endpoints, namespace if configured else None)
     functions = []
     for api, recipes, body in ((lessor, lessor.recipes, count), (lessor.aio, lessor.recipes.aio, count_async)):
         explicit = api.connect(endpoints, namespace)
-        decorators = [api.lock("x"), api.lock(lambda name: name), recipes.singleton(lambda name: name)]
+        decorators = [api.lock("x"), api.lock(lambda name: name), *[recipes.singleton(lambda name: name)] * configured]
         decorators += [explicit.lock("x"), explicit.semaphore("x", 1), explicit.reentrant_lock("x")]
         functions += [decorate(body) for decorate in [*decorators, explicit.singleton("x")]]
     done = subprocess.run(

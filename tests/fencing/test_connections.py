@@ -14,7 +14,7 @@ from sqlalchemy.ext.asyncio import AsyncSession
 
 import lessor
 from lessor.core import limits
-from lessor.fencing import NoTransaction, SqlGate, SqlGuard, StaleSnapshot, StaleToken
+from lessor.fencing import GuardBusy, NoTransaction, SqlGate, SqlGuard, StaleSnapshot, StaleToken
 
 from ..adapters.stacks import Account, make_engine
 from ..support import databases, postgres
@@ -133,7 +133,7 @@ def test_asyncio_connections_are_refused_with_the_adapter_as_the_remedy(database
         async with AsyncSession(make_engine(database, driver)) as session:
             connection = await session.connection()
             proxy = await connection.get_raw_connection()
-            unusable_proxy = [proxy] * (driver in ("asyncpg", "aiosqlite"))
+            unusable_proxy = [proxy] * (driver == "asyncpg")
             for wrapper in (session, connection, proxy.driver_connection, *unusable_proxy):
                 assert_refused(guard, wrapper, "lock_transaction")
 
@@ -206,6 +206,18 @@ def test_pruning_never_admits_a_token_that_was_stale(database, guard, monkeypatc
         with pytest.raises(StaleToken):
             write(database, guard, f"row-{token}", token - 1)
         write(database, guard, f"row-{token}", 18)
+
+
+@pytest.mark.parametrize("database", KINDS[1:], indirect=True)
+def test_pruning_gives_way_to_an_open_transaction(database, guard):
+    """That transaction may be waiting for a lease whose holder needs a row that pruning has locked."""
+    for token, name in enumerate("yx", start=1):
+        write(database, guard, name, token)
+    with closing(database.connect()) as holder, closing(database.connect()) as pruner:
+        guard.admit(holder, "x", 3)
+        with pytest.raises(GuardBusy):
+            guard.prune(pruner, keep=0)
+        write(database, guard, "y", 1)
 
 
 def test_a_confirmed_holder_survives_pruning(database, guard, node):

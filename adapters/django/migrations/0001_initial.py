@@ -11,6 +11,8 @@ def create_table(apps: Any, schema_editor: Any) -> None:
     model = apps.get_model("lessor", "Fence")
     if "lessor_fencing" not in schema_editor.connection.introspection.table_names():
         schema_editor.create_model(model)
+        # The floor row, which the first transactions would otherwise compete to add.
+        schema_editor.execute("INSERT INTO lessor_fencing (name, token) VALUES ('', 0)")
 
 
 class Migration(migrations.Migration):

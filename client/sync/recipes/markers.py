@@ -2,8 +2,8 @@
 """Job markers: the leases that keep a job from starting twice within its `min_hold`.
 
 A marker expires by the lease clock, which stops during an outage, so it can outlast `min_hold` and block the next run.
-That run then releases it. Wall clocks can be wrong, so two of them must agree that the time has passed: those of the
-hosts that run the job, and that of the cluster.
+That run then releases it. Wall clocks can be wrong, so there must have been an election since the grant, and two of
+them must agree that the time has passed: those of the hosts that run the job, and that of the cluster.
 """
 
 import re
@@ -29,18 +29,18 @@ def release_overdue_marker(client: LeaseClient, path: tuple[str, ...]) -> None:
         if stamp is None or view.waiting or not view.detached or path not in [each.path for each in view.resources]:
             continue
         duration_ms = 1000 * (view.held_for + view.expires_in)  # longer than the TTL if someone has extended it
-        if (
-            time.time_ns() // 1_000_000 - int(stamp[1]) >= duration_ms
-            and _read_age_ms(client, view, path) >= duration_ms
-        ):
+        elapsed_ms = time.time_ns() // 1_000_000 - int(stamp[1])
+        if elapsed_ms >= duration_ms and _read_age_ms(client, view, path, elapsed_ms) >= duration_ms:
             client.release(view.token)
 
 
-def _read_age_ms(client: LeaseClient, marker: LeaseView, path: tuple[str, ...]) -> int:
-    """Return the time since the marker's grant on the cluster's wall clock, or 0 if it is unknown."""
+def _read_age_ms(client: LeaseClient, marker: LeaseView, path: tuple[str, ...], window_ms: int) -> int:
+    """Return the time since the marker's grant on the cluster's wall clock, or 0 if no outage can have affected it."""
     try:
-        timeline = Inspector(client).timeline(ReadTimeline(Scope(client.namespace, path, 1000), lanes=1))
+        timeline = Inspector(client).timeline(ReadTimeline(Scope(client.namespace, path, window_ms), lanes=1))
     except ClusterTooOld:
         return 0
     holds = [each for lane in timeline.lanes for each in lane.intervals if each.is_hold and each.token == marker.token]
-    return timeline.range.now_ms - holds[0].start_ms if holds else 0
+    if not holds or not any(change.time_ms >= holds[0].start_ms for change in timeline.leader_changes):
+        return 0
+    return timeline.range.now_ms - holds[0].start_ms

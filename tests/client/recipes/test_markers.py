@@ -7,14 +7,14 @@ from collections.abc import Iterator
 import pytest
 
 import lessor
-from lessor.actors.embedded import Embedded
 from lessor.client.sync.recipes import markers
+from lessor.testing import Cluster
 
 HOUR = 3600
 
 
 class WallClock:
-    """Moves the wall clock, but not the lease clock, which is what an outage does."""
+    """Moves the wall clock, but not the lease clock. Together with an election, that is what an outage does."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         self.seconds, real = 0, time.time_ns
@@ -27,13 +27,13 @@ def wall(monkeypatch: pytest.MonkeyPatch) -> WallClock:
 
 
 @pytest.fixture
-def service() -> Iterator[Embedded]:
-    with lessor.embedded() as node:
-        yield node
+def service() -> Iterator[Cluster]:
+    with Cluster(1) as cluster:
+        yield cluster
 
 
 @pytest.fixture
-def client(service: Embedded) -> Iterator[lessor.Client]:
+def client(service: Cluster) -> Iterator[lessor.Client]:
     with lessor.connect(service.endpoints, request_timeout=60) as client:
         yield client
 
@@ -42,15 +42,16 @@ def run(client: lessor.Client) -> bool:
     return bool(client.singleton("job", min_hold=HOUR)(lambda: True)())
 
 
-def test_the_run_after_an_outage_starts_once(client: lessor.Client, wall: WallClock) -> None:
+def test_the_run_after_an_outage_starts_once(service: Cluster, client: lessor.Client, wall: WallClock) -> None:
     assert run(client)
     wall.seconds = HOUR // 2
+    service.restart(1)
     assert not run(client)
     wall.seconds = HOUR + 1
     assert (run(client), run(client)) == (True, False)
 
 
-def test_an_asyncio_run_after_an_outage_starts(service: Embedded, wall: WallClock) -> None:
+def test_an_asyncio_run_after_an_outage_starts(service: Cluster, wall: WallClock) -> None:
     async def main() -> None:
         async with lessor.aio.connect(service.endpoints, request_timeout=60) as client:
 
@@ -60,28 +61,42 @@ def test_an_asyncio_run_after_an_outage_starts(service: Embedded, wall: WallCloc
 
             assert await job()
             wall.seconds = HOUR + 1
+            service.restart(1)
             assert (await job(), await job()) == (True, lessor.recipes.SKIPPED)
 
     asyncio.run(main())
 
 
-def test_one_wrong_clock_does_not_repeat_the_job(client: lessor.Client) -> None:
+def test_one_wrong_clock_does_not_repeat_the_job(service: Cluster, client: lessor.Client) -> None:
     """The first host's clock is decades behind."""
     client.acquire("job.started", HOUR, data=b"started_ms=1", detached=True, auto_renew=False)
+    service.restart(1)
     assert not run(client)
 
 
-def test_a_jump_of_the_clusters_clock_does_not_repeat_the_job(client: lessor.Client, wall: WallClock) -> None:
+def test_a_jump_of_the_clusters_clock_does_not_repeat_the_job(
+    service: Cluster, client: lessor.Client, wall: WallClock
+) -> None:
     wall.seconds = 2 * HOUR
     data, wall.seconds = markers.make_marker_data(), 0  # the hosts will see no time pass
     client.acquire("job.started", HOUR, data=data, detached=True, auto_renew=False)
     wall.seconds = 2 * HOUR
+    service.restart(1)
     assert not run(client)
 
 
-def test_a_pinned_or_extended_marker_stays(client: lessor.Client, wall: WallClock) -> None:
+def test_without_an_election_a_jump_of_all_clocks_does_not_repeat_the_job(
+    client: lessor.Client, wall: WallClock
+) -> None:
     assert run(client)
     wall.seconds = HOUR + 1
+    assert not run(client)
+
+
+def test_a_pinned_or_extended_marker_stays(service: Cluster, client: lessor.Client, wall: WallClock) -> None:
+    assert run(client)
+    wall.seconds = HOUR + 1
+    service.restart(1)
     client.pin("job.started", "operator")
     assert not run(client)
     client.unpin("job.started", "operator")

@@ -6,7 +6,7 @@ from typing import Any
 from django.core.management.base import BaseCommand, CommandError
 from django.db import DEFAULT_DB_ALIAS, connections
 
-from .....client.errors import BadRequest
+from .....client.errors import LessorError
 from .....core import limits
 from ...connection import DbApiConnection, guard_for
 
@@ -26,7 +26,7 @@ class Command(BaseCommand):
         connection.set_autocommit(False)
         try:
             count = guard_for(connection).prune(DbApiConnection(connection), keep)
-        except BadRequest as error:
+        except LessorError as error:
             raise CommandError(error) from error
         finally:
             connection.set_autocommit(autocommit)
