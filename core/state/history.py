@@ -12,6 +12,7 @@ from .. import limits
 from ..wire.commands import ReadEvents
 from ..wire.events import Event
 from ..wire.results import EventPage
+from .size import FRAME_BYTES
 
 
 class History:
@@ -72,5 +73,6 @@ class History:
                 events.append(event)
                 paths = (event.path, *event.others)
                 size += sum(len(segment.encode()) for path in paths for segment in path) + len(event.why.encode())
+                size += FRAME_BYTES * len(event.others)  # many short paths are slow to encode
             cursor = event.revision
         return EventPage(tuple(events), min(cursor, latest), missed_upto)
