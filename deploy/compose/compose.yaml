@@ -2,7 +2,7 @@
 # Then bootstrap the cluster, once and on any host: `docker compose exec lessor lessor init`.
 services:
   lessor:
-    image: ${IMAGE:-registry.example.com/lessor:0.3.0}
+    image: ${IMAGE:-registry.example.com/lessor:0.4.0}
     network_mode: host # clients and the other nodes reach all its ports at the host's name
     restart: unless-stopped
     init: true

@@ -58,7 +58,7 @@ spec:
                 matchLabels: {app: lessor}
       containers:
         - name: lessor
-          image: registry.example.com/lessor:0.3.0
+          image: registry.example.com/lessor:0.4.0
           # pods count from 0, nodes from 1
           command: [sh, -c, 'exec lessor serve --node-id $((${HOSTNAME##*-} + 1))']
           env:

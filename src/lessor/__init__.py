@@ -70,7 +70,7 @@ if TYPE_CHECKING:
     from .storage.failures import DirectoryInUse, StorageFailed
     from .transport.ports import AddressInUse
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 __all__ = [
     "DATA_CHANGED",

@@ -23,6 +23,7 @@ def test_the_examples_run(page: str, monkeypatch: pytest.MonkeyPatch) -> None:
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
         monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints)
         monkeypatch.setattr("lessor.client.shared.client_ref._pool", {})
+        monkeypatch.setattr("lessor.client.shared.settings._configured", None)
         names = {"client": client, "lessor": lessor, "endpoints": node.endpoints}
         for block in found:
             exec(block.replace("tcp://127.0.0.1:7411", node.endpoints), names)
