@@ -144,6 +144,22 @@ def test_a_node_that_cannot_decode_the_holder_gets_the_token_alone() -> None:
     assert finished(world, client.release(lease)).value == Released()
 
 
+@pytest.mark.parametrize("action", [FakeClient.renew, FakeClient.release])
+def test_the_leader_learns_the_holder_even_if_an_older_node_was_tried_first(action: Callable[..., Outcome]) -> None:
+    world, owner, lease, taken = superseded(auto_renew=False)
+    world.elect(2, notify=False)
+
+    def reject_new_fields(node: int, request: Request) -> Rejected | None:
+        is_unreadable = node == 1 and getattr(request.operation, "session", 0)
+        return Rejected(request.number, "wrong number of fields") if is_unreadable else None
+
+    world.set_known_leader(1, 2)
+    world.service.reply = reject_new_fields
+    world.finish(action(owner, lease))
+    assert lease.has_ended
+    assert [claim.token for claim in world.claims()] == [taken.token]
+
+
 def test_a_version_4_log_never_contains_the_holder() -> None:
     world = World(version=VERSION_4)
     client = world.client()
