@@ -334,6 +334,8 @@ class StateMachine:
         if exactly_once:
             # The reply cache is replicated, so a retry finds the original result even under a new leader (P6).
             result = sessions.find_reply(session, number)
+            if result is None and session.record.owner:
+                result = sessions.check_hoarding(session, number, operation)
             if result is None:
                 self._strict = command.strict
                 context = self.context

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from .. import limits
 from ..wire import versions
 from ..wire.codec import INT_MAX
-from ..wire.commands import REQUEST_NUMBERS_PER_ATTACH, AttachSession, OpenSession, derive_proof
+from ..wire.commands import REQUEST_NUMBERS_PER_ATTACH, AttachSession, Cancel, OpenSession, Release, Renew, derive_proof
 from ..wire.results import (
     OUT_OF_SEQUENCE,
     SESSION_EXPIRED,
@@ -58,6 +58,14 @@ def adjust_count(usage: Counter[str], owner: str, delta: int) -> None:
         usage[owner] += delta
         if not usage[owner]:
             del usage[owner]
+
+
+def _refuse_uncached(session: Session, number: int) -> Result:
+    # There is no room to cache the refusal, so remember its number instead: the client now believes that the request
+    # had no effect, and a delayed duplicate must not execute (P9).
+    record = session.record
+    record.refused_below = max(record.refused_below, min(number + 1, INT_MAX))
+    return failed(TOO_MANY, "answers", len(session.replies), session.cached_bytes)
 
 
 class Sessions:
@@ -246,13 +254,19 @@ class Sessions:
                 len(replies) >= limits.REPLIES_WHEN_FULL_MAX
                 and (context.size.is_full or (record.owner and context.check_byte_quota(record.owner, 0, reserve=True)))
             )
-            or (record.owner and self._is_hoarding_replies(record.owner))
         ):
-            # There is no room to cache the refusal, so remember its number instead: the client now believes that the
-            # request had no effect, and a delayed duplicate must not execute (P9).
-            record.refused_below = max(record.refused_below, min(number + 1, INT_MAX))
-            return failed(TOO_MANY, "answers", len(session.replies), session.cached_bytes)
+            return _refuse_uncached(session, number)
         return None
+
+    def check_hoarding(self, session: Session, number: int, operation: object) -> Result | None:
+        """Return a refusal for a new request if the session's key has too many unacknowledged replies.
+
+        Another session may be to blame, even a dead one, so a session within its own share can still renew and release.
+        """
+        share = limits.REPLY_BYTES_TYPICAL * (1 + len(session.claims))
+        if isinstance(operation, Renew | Release | Cancel) and session.cached_bytes < share:
+            return None
+        return _refuse_uncached(session, number) if self._is_hoarding_replies(session.record.owner) else None
 
     def _is_hoarding_replies(self, owner: str) -> bool:
         """Return whether a key is over its quota and leaves far more replies unacknowledged than working clients do.

@@ -9,9 +9,9 @@ from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Right
-from lessor.core.wire.commands import AttachSession, Claim, OpenSession, Pin, PutRegister, Release
+from lessor.core.wire.commands import AttachSession, Claim, OpenSession, Pin, Ping, PutRegister, Release, Renew
 from lessor.core.wire.resources import Resource
-from lessor.core.wire.results import Failed, Register, Released, SessionOpened
+from lessor.core.wire.results import Failed, Register, Released, Renewed, SessionOpened
 
 from ..support.leases import StateDriver, replay_log
 
@@ -63,6 +63,27 @@ def test_unacknowledged_replies_are_bounded_across_sessions() -> None:
     for session in sessions[1:]:
         service.run(Release(10**6), session)
     assert service.run(Release(token), sessions[0]) == Released(), "acknowledging the replies ends the refusals"
+
+
+def test_one_sessions_hoard_does_not_cost_another_its_leases() -> None:
+    service = Service()
+    worker, *others = [service.open(number) for number in range(20)]
+    tokens = [service.hold(worker, f"shard-{number}", 60_000) for number in range(10)]
+    service.hoard_replies(others)
+    service.run(Ping(()), worker)
+    assert {type(service.run(Renew(token, 0), worker, acknowledge=False)) for token in tokens} == {Renewed}
+    assert service.run(Release(tokens[0]), worker) == Released()
+    service.check_replicas()
+
+
+def test_unacknowledged_renewals_are_bounded_too() -> None:
+    service = Service()
+    sessions = [service.open(number) for number in range(20)]
+    service.hoard_replies(sessions)
+    before = service.usage
+    for session in sessions * limits.REPLIES_WHEN_FULL_MAX:
+        service.run(Renew(10**6, 0), session, acknowledge=False)
+    assert service.usage - before <= 2 * limits.REPLY_BYTES_TYPICAL * len(sessions)
 
 
 def test_the_bound_on_replies_waits_for_its_state_version() -> None:
