@@ -1,13 +1,14 @@
 """Links track membership changes. The admission rules themselves are tested in tests/core/test_admission.py."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
-from lessor.actors.links import STALE_ROUTE_S
+from lessor.actors.links import STALE_ROUTE_S, STALE_ROUTES_MAX
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, DirectAddress, Role, Send
-from lessor.core.paxos.admission import JOINING
+from lessor.core.paxos.admission import JOINING, Origin
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import Accepted, FetchSnapshot, Heartbeat, Membership, SnapshotChunk
 from lessor.transport.headers import Header, encode_header
@@ -46,6 +47,26 @@ def test_removed_members_are_notified_before_their_connections_close(
     assert former.socket.closed
     assert node1.remote(PEER, Role.PROPOSER) is current
     assert set(node1.links.routes) == {PEER}
+
+
+def test_addresses_that_keep_changing_do_not_accumulate(node1: NodeLinks, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Every route costs file descriptors, and any hello from a later epoch can announce new addresses (P11)."""
+    remotes: list[Mock] = []
+
+    def connect(*_: object) -> Mock:
+        remotes.append(Mock())
+        return remotes[-1]
+
+    monkeypatch.setattr("lessor.actors.links.RemoteRef", connect)
+    links, hello = node1.links, node1.links.headers.bootstrapper.hello(PEER, 0)
+    links.admission.bind(99)
+    for number in range(200):
+        origin = Origin(4, 44, 99, epoch=1, addresses=(f"tcp://127.0.0.1:{10 * number + 10}",))
+        assert links.admission.receive_hello(origin, hello)
+        links.connect(Role.PROPOSER)
+    assert sum(not remote.close.called for remote in remotes) <= 3 + STALE_ROUTES_MAX
+    assert links.routes[4][0] == origin.addresses[0]
+    assert links.routes[PEER] == (node1.endpoints[PEER],)
 
 
 def test_message_is_sent_to_both_the_stored_and_the_configured_address(node1: NodeLinks) -> None:
