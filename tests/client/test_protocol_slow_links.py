@@ -35,6 +35,25 @@ def test_requests_are_sent_only_once_after_a_long_round_trip_has_been_measured()
     assert sum(isinstance(operation, Claim) for operation in received) == 3
 
 
+def test_a_long_timeout_does_not_keep_a_renewal_from_failing_over() -> None:
+    """Responses also look slow if the process was paused, or if a query had to wait for its turn."""
+    world = World()
+    client = world.client(session_timeout_ms=30_000)
+    world.finish(client.acquire("first"))
+    for delay_ms in (600, 1_100, 2_100):
+        delay_responses(world, delay_ms)
+        world.finish(client.call(ListClaims("", 0, 10)))
+    world.heal()
+    short = client.acquire("short", 3_000)
+    world.finish(short)
+    world.run(900)
+    world.fate = lambda hop: () if hop.node == LEADER else (1.0,)
+    world.run(800)
+    world.elect(2)
+    world.run(4_000)
+    assert client.holds(short.lease)
+
+
 def test_a_query_whose_response_takes_long_is_repeated_with_backoff() -> None:
     """Each copy would queue another large response behind the first."""
     world = World()
