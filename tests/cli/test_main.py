@@ -97,17 +97,16 @@ def test_a_node_reports_that_its_address_belongs_to_another_machine(bind: str, t
 
 
 @pytest.mark.parametrize("command", ["demo", "bench", "serve"])
-def test_commands_that_need_the_server_report_how_to_install_it(
-    command: str, run: Run, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    for name in [name for name in sys.modules if name.startswith("lessor.actors")]:
-        monkeypatch.delitem(sys.modules, name)
-    monkeypatch.setitem(sys.modules, "pykka", None)
+def test_commands_that_need_the_server_report_how_to_install_it(command: str, tmp_path: Path) -> None:
+    # Importing `lessor.actors` again in this process would leave later tests with two copies of it.
+    program = "import sys; sys.modules['pykka'] = None; from lessor.cli.main import main; sys.exit(main())"
     arguments = ("--node-id", "1", "--cluster", "1=tcp://127.0.0.1:7411", "--data", "x") if command == "serve" else ()
-    result = run(command, *arguments)
-    assert (result.code, result.out) == (exit_codes.USAGE, "")
-    assert 'pip install ".[server]"' in result.err
-    assert "pykka" in result.err
+    result = subprocess.run(
+        [sys.executable, "-c", program, command, *arguments], cwd=tmp_path, capture_output=True, text=True, check=False
+    )
+    assert (result.returncode, result.stdout) == (exit_codes.USAGE, "")
+    assert 'pip install ".[server]"' in result.stderr
+    assert "pykka" in result.stderr
 
 
 @pytest.mark.deep
