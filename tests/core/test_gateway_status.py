@@ -146,3 +146,29 @@ def test_announcements_are_forgotten_beyond_a_limit(
     monkeypatch.setattr(limits, "CONNECTIONS_TRACKED_MAX", 10)
     leader.step(*[ClientMessage(ClientConnection(bytes([number])), Announce(2)) for number in range(11)])
     assert len(leader.gateway._announced) == 10
+
+
+def pass_sweeps(harness: GatewayHarness, count: int) -> None:
+    for _ in range(count):
+        harness.now_ms += limits.CONNECTION_SWEEP_MS
+        harness.step()
+
+
+def test_a_departed_client_is_forgotten_and_an_active_one_is_not(leader: GatewayHarness) -> None:  # P10
+    leader.step(ClientMessage(ALICE, Announce(2)), ClientMessage(BOB, Announce(2)))
+    leader.bind_session(8, BOB)
+    for _ in range(2):
+        leader.bind_session(7, ALICE)
+        pass_sweeps(leader, limits.CONNECTION_IDLE_SWEEPS - 1)
+    assert (len(leader.gateway._announced), len(leader.gateway._connections)) == (1, 1)
+    notices = (Notice(7, 4_000, status(1)), Notice(8, 4_000, status(2)))
+    assert leader.step(Applied(OWN_BALLOT, 4_000, (), notices, 77)) == [(ALICE, Notice(7, 4_000, status(1), 77))]
+
+
+def test_a_silent_client_is_remembered_for_as_long_as_its_session_can_last(leader: GatewayHarness) -> None:
+    leader.step(ClientMessage(ALICE, Announce(2)))
+    leader.bind_session(7, ALICE)
+    leader.now_ms += 10**9  # a pause of the node, or a long time without a tick, counts as one sweep
+    pass_sweeps(leader, 1 + limits.SESSION_TIMEOUT_MS_MAX // limits.CONNECTION_SWEEP_MS)
+    notices = (Notice(7, 4_000, status(1)),)
+    assert leader.step(Applied(OWN_BALLOT, 4_000, (), notices, 77)) == [(ALICE, Notice(7, 4_000, status(1), 77))]
