@@ -1,6 +1,7 @@
 """Decides whether a node can be stopped without losing the majority."""
 
 from collections.abc import Mapping, Sequence
+from itertools import combinations
 
 from ..ballot import quorum
 from ..errors import LessorError
@@ -12,8 +13,9 @@ from .diagnosis import PEER_DISCOVERY_US, diagnose_cluster, filter_members, newe
 def find_stop_blocker(node: int, responses: Mapping[str, StatusResponse | None], applied_upto: int) -> str:
     """Return why `node` cannot be stopped yet, or "" if a majority of the members can carry on without it.
 
-    A member counts if it votes, follows the leader, is connected to the others, and has applied the log up to
-    `applied_upto`. The caller passes what the cluster had applied at an earlier poll, so a busy cluster can qualify.
+    A member counts if it votes, follows the leader, is connected to the others, and has applied the latest membership
+    change and the log up to `applied_upto`. The caller passes what the cluster had applied at an earlier poll, so a
+    busy cluster can qualify.
 
     Raises:
         LessorError: waiting cannot help.
@@ -26,17 +28,19 @@ def find_stop_blocker(node: int, responses: Mapping[str, StatusResponse | None],
     if outage := find_outage(conditions, leader=leader):
         return outage.cause
     voters = {status.node: status for status in filter_members(statuses)}
-    listed = [member.node for member in newest_status(statuses).members]  # version 0.1.0 lists no members
+    newest = newest_status(statuses)
+    listed = [member.node for member in newest.members]  # version 0.1.0 lists no members
     if listed and node not in listed and all(status.node != node for status in statuses):
         raise LessorError(f"node {node} is not a member; `lessor member list` shows the node IDs")
     size = len(listed) or len(responses)
     if size <= 2 and node in (listed or [node]):
         raise LessorError(f"a cluster of {size} needs every node; it is unavailable while node {node} is stopped")
     others = [member for member in listed or voters if member != node]
-    problems = {member: _find_problem(voters.get(member), leader, applied_upto) for member in others}
+    problems = {member: _find_problem(voters.get(member), leader, applied_upto, newest.epoch) for member in others}
     working = [voters[member] for member in others if not problems[member]]
-    groups = [[other for other in working if _are_connected(status, other)] for status in working]
-    if any(len(group) >= quorum(size) for group in groups):
+    if any(
+        all(_are_connected(*pair) for pair in combinations(group, 2)) for group in combinations(working, quorum(size))
+    ):
         return ""
     reasons = [f"node {member} {problem}" for member, problem in problems.items() if problem]
     if len(working) >= quorum(size):
@@ -44,7 +48,7 @@ def find_stop_blocker(node: int, responses: Mapping[str, StatusResponse | None],
     return f"{quorum(size)} other nodes are needed, but {', and '.join(reasons) or 'too few responded'}"
 
 
-def _find_problem(status: StatusResponse | None, leader: int, applied_upto: int) -> str:
+def _find_problem(status: StatusResponse | None, leader: int, applied_upto: int, epoch: int) -> str:
     if status is None:
         return "is down or has no vote"
     if condition := next(filter(prevents_readiness, status.conditions), None):
@@ -53,7 +57,7 @@ def _find_problem(status: StatusResponse | None, leader: int, applied_upto: int)
         return "has only just started"
     if status.leader != leader:
         return "does not follow the leader"
-    return "is catching up" if status.applied_upto < applied_upto else ""
+    return "is catching up" if status.applied_upto < applied_upto or status.epoch < epoch else ""
 
 
 def _are_connected(first: StatusResponse, second: StatusResponse) -> bool:

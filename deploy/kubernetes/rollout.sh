@@ -3,9 +3,9 @@
 #
 #   deploy/kubernetes/rollout.sh [options of kubectl, such as --namespace locks]
 #
-# A pod that is ready is restarted only while all are, and once `lessor member can-stop` agrees. Pods are evicted, not
-# deleted, so the disruption budget also keeps this apart from a drain or a second rollout. It is safe to interrupt this
-# and to run it again.
+# A pod that is ready is restarted only while all are. Unless the cluster is down, `lessor member can-stop` must agree
+# too. Pods are evicted, not deleted, so the disruption budget also keeps this apart from a drain or a second rollout.
+# It is safe to interrupt this and to run it again.
 # TIMEOUT: how many seconds to wait for each step.
 set -eu
 timeout=${TIMEOUT:-900}
@@ -15,13 +15,29 @@ SET='{.metadata.namespace} {.spec.replicas} {.metadata.generation} {.status.obse
 PODS='{{range .items}}{{if not .metadata.deletionTimestamp}}{{.metadata.name}} {{index .metadata.labels "controller-revision-hash"}}
 {{- range .status.conditions}}{{if eq .type "Ready"}} {{.status}}{{end}}{{end}}{{"\n"}}{{end}}{{end}}'
 
-# Asks the cluster whether it can do without the pod $next, and sets $reason if not. A pod's readiness is seconds old.
+# Sets $asked to a pod that sees a working cluster, and fails if there is none.
+find_witness() {
+  # Prefer an updated pod, since an older release may lack `can-stop`.
+  asked=$(echo "$pods" | awk -v revision="$revision" \
+    '$3 == "True" && ($2 == revision || !updated) {name = $1; updated = $2 == revision} END {print name}')
+  [ -z "$asked" ] || return 0
+  for asked in $(echo "$pods" | awk '{print $1}'); do # only the readiness probe may be broken
+    kubectl "$@" exec "$asked" -- lessor status --request-timeout 2 >/dev/null 2>&1 && return
+  done
+  return 1
+}
+
+# Asks the cluster whether it can do without the pod $next, and sets $reason if not. Readiness does not tell: it is
+# seconds old, and a pod that is catching up is not ready but votes.
 can_stop() {
-  # Prefer an updated pod, since the command may be missing from an older release. Readiness then has to do.
-  asked=$(echo "$pods" | awk -v revision="$revision" -v name="$next" '$2 == revision {name = $1} END {print name}')
+  find_witness "$@" || return 0 # there is no majority to lose
+  reason='another pod is terminating or missing'
+  [ "$(echo "$pods" | grep -c .)" -ge "$replicas" ] || return 1
   reason=$(kubectl "$@" exec "$asked" -- lessor member can-stop $((${next##*-} + 1)) --request-timeout 2 2>&1) && return
   case $reason in
-    *"unknown command 'can-stop'"* | *"invalid choice: 'can-stop'"*) ;;
+    *"needs every node"*) ;; # one or two nodes cannot be updated without an outage
+    *"unknown command 'can-stop'"* | *"invalid choice: 'can-stop'"* | *"is not a member"*) # readiness has to do
+      reason="only $ready of $replicas pods are ready" && [ $((2 * ready)) -gt "$replicas" ] ;;
     *) reason=$(echo "$reason" | grep -v -e ': waiting: ' -e '^command terminated' || true) && return 1 ;;
   esac
 }
@@ -41,7 +57,7 @@ END
 
   if [ "$generation" != "$observed" ]; then
     reason='Kubernetes has not seen the new template yet'
-  elif [ -n "$next" ] && [ "$ready" -ge "$replicas" ] && ! can_stop "$@"; then
+  elif [ -n "$next" ] && ! can_stop "$@"; then
     reason="$next cannot be restarted: $reason"
   elif [ -n "$next" ]; then
     if reason=$(printf '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "%s"}}' "$next" |

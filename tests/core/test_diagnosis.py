@@ -168,6 +168,7 @@ STOP_CASES = [
     ({"uptime_us": 1}, "node 3 has only just started"),
     ({"leader": 2, "ballot": Ballot(2, 2)}, "node 3 does not follow the leader"),
     ({"applied_upto": 69}, "node 3 is catching up"),
+    ({"epoch": 0}, "node 3 is catching up"),
     ({"unheard": (2,)}, "the other nodes cannot reach each other; run `lessor doctor`"),
 ]
 
@@ -184,6 +185,12 @@ def test_five_nodes_can_spare_two_but_not_three() -> None:
     assert find_stop_blocker(1, responses, 70) == ""
     assert "3 other nodes are needed" in find_stop_blocker(1, responses | {"4": None}, 70)
     assert find_stop_blocker(1, {"a": None}, 0) == "no node is responding"
+
+
+def test_every_pair_in_the_remaining_majority_must_be_connected() -> None:  # P12 promises nothing for less
+    responses = {str(node): status(node, size=5) for node in range(1, 4)} | {"4": status(4, size=5, unheard=(3,))}
+    assert "cannot reach each other" in find_stop_blocker(1, responses, 70)
+    assert find_stop_blocker(1, responses | {"5": status(5, size=5)}, 70) == ""
 
 
 @pytest.mark.parametrize(

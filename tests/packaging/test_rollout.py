@@ -10,37 +10,62 @@ import yaml
 from ..support.project import ROOT
 
 KUBECTL = """#!/bin/sh
-case "$1 $2" in
-  "get statefulset") echo locks 3 1 1 new ;;
-  "get pods") [ -e evicted ] && state="new True" || state="old $READY"
-    echo lessor-0 new True; echo lessor-1 $state; echo lessor-2 new True ;;
+case "$*" in
+  "get statefulset"*) echo locks 3 1 1 new ;;
+  "get pods"*) [ -e evicted ] && STATES="new True,new True,new True"
+    echo "$STATES" | tr , '\\n' | awk 'NF {print "lessor-" NR - 1, $0}' ;;
+  exec*status*) [ "$2" = "$SERVING" ] ;;
   exec*) echo "$*" >asked; echo "$ANSWER" >&2; [ -z "$ANSWER" ] ;;
   create*) echo "$3" >evicted ;;
 esac
 """
+UNSAFE, OLD_RELEASE = "node 2 must keep running", "lessor member: unknown command 'can-stop'"
+
+
+def roll_out(directory: Path, pods: str, answer: str, serving: str = "") -> tuple[str, bool]:
+    """Return the pod that was asked about lessor-1, and whether lessor-1 was evicted."""
+    (directory / "kubectl").write_text(KUBECTL)
+    (directory / "kubectl").chmod(0o755)
+    variables = {"PATH": f"{directory}:{os.environ['PATH']}", "TIMEOUT": "0"}
+    variables |= {"STATES": pods, "ANSWER": answer, "SERVING": serving}
+    script = ROOT / "deploy/kubernetes/rollout.sh"
+    result = subprocess.run(["sh", script], cwd=directory, env=variables, capture_output=True, text=True, check=False)
+    asked, evicted = (
+        path.read_text() if path.exists() else "" for path in map(directory.joinpath, ("asked", "evicted"))
+    )
+    assert (result.returncode == 0) == ("/lessor-1/" in evicted) == bool(evicted)
+    assert evicted or "lessor-1 cannot be restarted" in result.stderr
+    assert not asked or " -- lessor member can-stop 2 " in asked
+    assert not asked or answer != UNSAFE or answer in result.stderr
+    return asked and asked.split()[1], bool(evicted)
 
 
 @pytest.mark.parametrize(
-    ("ready", "answer", "is_asked", "is_evicted"),
-    [
-        pytest.param("True", "", True, True, id="safe"),
-        pytest.param("True", "node 2 must keep running", True, False, id="unsafe"),
-        pytest.param("True", "lessor member: unknown command 'can-stop'", True, True, id="an older release"),
-        pytest.param("False", "node 2 must keep running", False, True, id="not ready"),
-    ],
+    ("answer", "is_evicted"),
+    [("", True), (UNSAFE, False), (OLD_RELEASE, True), ("a cluster of 1 needs every node", True)],
 )
 def test_a_ready_pod_is_evicted_only_if_the_cluster_can_do_without_it(
-    tmp_path: Path, ready: str, answer: str, *, is_asked: bool, is_evicted: bool
+    tmp_path: Path, answer: str, *, is_evicted: bool
 ) -> None:
-    (tmp_path / "kubectl").write_text(KUBECTL)
-    (tmp_path / "kubectl").chmod(0o755)
-    variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "TIMEOUT": "0", "READY": ready, "ANSWER": answer}
-    script = ROOT / "deploy/kubernetes/rollout.sh"
-    result = subprocess.run(["sh", script], cwd=tmp_path, env=variables, capture_output=True, text=True, check=False)
-    assert ((tmp_path / "asked").exists(), (tmp_path / "evicted").exists()) == (is_asked, is_evicted)
-    assert (result.returncode == 0) == is_evicted
-    assert is_evicted or answer in result.stderr
-    assert not is_asked or "exec lessor-2 -- lessor member can-stop 2 " in (tmp_path / "asked").read_text()
+    assert roll_out(tmp_path, "new True,old True,new True", answer) == ("lessor-2", is_evicted)
+
+
+@pytest.mark.parametrize(
+    ("pods", "answer", "serving", "expected"),
+    [
+        pytest.param("new True,old False,old True", "", "", ("lessor-0", True), id="spare"),
+        pytest.param("old True,old False,new False", UNSAFE, "", ("lessor-0", False), id="it votes while catching up"),
+        pytest.param("old True,old False,new False", OLD_RELEASE, "", ("lessor-0", False), id="on an older release"),
+        pytest.param("old True,old False,old True", OLD_RELEASE, "", ("lessor-2", True), id="spare, older release"),
+        pytest.param("old True,old False,", "", "", ("", False), id="another pod is terminating"),
+        pytest.param("old False,old False,new False", UNSAFE, "lessor-1", ("lessor-1", False), id="a broken probe"),
+        pytest.param("old False,old False,new False", UNSAFE, "", ("", True), id="the cluster is down"),
+    ],
+)
+def test_an_unready_pod_is_not_evicted_while_a_working_cluster_needs_its_vote(
+    tmp_path: Path, pods: str, answer: str, serving: str, expected: tuple[str, bool]
+) -> None:
+    assert roll_out(tmp_path, pods, answer, serving) == expected
 
 
 def test_the_disruption_budget_lets_unready_pods_go() -> None:
