@@ -250,7 +250,10 @@ class Embedded:
     def _start_service(self, stack: ExitStack, config: NodeConfig, port: int | None) -> Service:
         def start(endpoints: dict[int, str]) -> Service:
             service = run_service(
-                replace(config, endpoints=endpoints), self._record_failure, http_address=self._http_address
+                replace(config, endpoints=endpoints),
+                self._record_failure,
+                http_address=self._http_address,
+                is_supervised=False,
             )
             return stack.enter_context(service)
 

@@ -36,6 +36,7 @@ def run_service(
     *,
     http_address: tuple[str, int] | None = None,
     notify_socket: str = "",
+    is_supervised: bool = True,
 ) -> Iterator[Service]:
     """Run a node for the duration of the `with` block. Raises the same errors as `Node` and `Node.start`.
 
@@ -45,6 +46,7 @@ def run_service(
             the `with` block or the process.
         http_address: the host and port at which to serve the health and metrics pages.
         notify_socket: the address at which to notify systemd.
+        is_supervised: whether the node can count on being restarted after `on_fatal`.
     """
     node: Node | None = None
 
@@ -56,7 +58,7 @@ def run_service(
     with ExitStack() as stack:
         watchdog = stack.enter_context(Watchdog(config.node, Notifier(notify_socket), on_hang))
         node = stack.enter_context(_open_node(config, on_fatal))
-        addresses = AddressWatch(config, [address for address, _ in node.addresses])
+        addresses = AddressWatch(config, [address for address, _ in node.addresses], is_supervised=is_supervised)
         addresses.check_at_startup()
         monitor = Monitor(node)
         watchdog.watch(monitor, addresses)

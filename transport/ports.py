@@ -108,13 +108,13 @@ def listen(host: str, port: int, hint: str, backlog: int = 100) -> socket.socket
         raise AddressInUse(f"cannot listen on {host} port {port}: {reason}; {hint}") from None
 
 
-def is_local_address(address: str) -> bool:
-    """Return whether an IP address belongs to this machine. If that cannot be determined, assume that it does."""
+def is_local_address(address: str, *, default: bool) -> bool:
+    """Return whether an IP address belongs to this machine, or `default` if that cannot be determined."""
     try:
         with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as probe:
             probe.bind((address, 0))
     except OSError as error:
-        return error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EINVAL)
+        return default and error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.EINVAL)
     return True
 
 

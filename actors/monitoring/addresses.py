@@ -22,8 +22,9 @@ log = logging.getLogger("lessor.actors.watchdog")
 class AddressWatch:
     """Compares a node's listening addresses with what its host name resolves to."""
 
-    def __init__(self, config: NodeConfig, listening: Sequence[str]) -> None:
-        """`listening` holds the IP addresses that the node has bound."""
+    def __init__(self, config: NodeConfig, listening: Sequence[str], *, is_supervised: bool) -> None:
+        """`listening` holds the IP addresses that the node has bound. `is_supervised` means that it gets restarted."""
+        self._is_supervised = is_supervised
         endpoint = f"tcp://{config.bind}:1" if config.bind else config.endpoints[config.node]
         self._host = parse_host(endpoint)
         self._is_literal = is_ip_literal(endpoint)
@@ -46,6 +47,8 @@ class AddressWatch:
         self._check_count += 1
         if self._check_count % CHECKS_PER_POLL:
             return
+        # Stopping a reachable node that nothing restarts would turn a short outage into a permanent one.
+        is_ready = is_ready or not self._is_supervised
         problem = self._find_change(is_ready=is_ready) or self._find_remote_peer(_get_cached_addresses)
         if problem is None and self._problem is not None and self._streak >= CONFIRMATIONS:
             log.info("the node listens on the addresses of %s again", self._host)
@@ -61,13 +64,13 @@ class AddressWatch:
             return None
         resolved = self._listening if self._is_literal else _get_cached_addresses(self._host)
         resolved = [address.strip("[]") for address in resolved]
-        available = [address for address in resolved if is_local_address(address)]
+        available = [address for address in resolved if is_local_address(address, default=address in self._listening)]
         return check_addresses(self._host, self._listening, available, is_ready=is_ready) if resolved else None
 
     def _find_remote_peer(self, resolve: Callable[[str], list[str]]) -> AddressProblem | None:
         for node, host in self._peers.items():
             addresses = resolve(host)
-            if addresses and not any(is_local_address(address.strip("[]")) for address in addresses):
+            if addresses and not any(is_local_address(address.strip("[]"), default=True) for address in addresses):
                 return AddressProblem(describe_loopback(self._host, self._listening, node), must_exit=True)
         return None
 
