@@ -35,6 +35,6 @@ def _read_variable(match: re.Match[str]) -> str:
 
 def _is_in_use(path: Path) -> bool:
     try:
-        return any(path.iterdir()) if path.is_dir() else path.exists()
+        return any(path.iterdir()) if path.is_dir() else os.path.lexists(path)  # a link's volume may be unmounted
     except OSError:  # it cannot be inspected, so do not pass over what it may hold
         return os.path.lexists(path)

@@ -160,3 +160,13 @@ def test_a_path_that_cannot_be_expanded_is_rejected(tmp_path: Path, run: Run, te
     (tmp_path / "lessor.toml").write_text(f'[serve]\ndata = "{text}"\n')
     result = run("serve", "--config", str(tmp_path / "lessor.toml"))
     assert (result.code, problem in result.err) == (exit_codes.USAGE, True)
+
+
+def test_a_literal_path_that_links_to_a_missing_volume_is_not_passed_over(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "lessor.toml").write_text('[serve]\nnode-id = 1\ncluster = "1=h1"\ndata = "~/data"\n')
+    Path("~").mkdir()
+    Path("~/data").symlink_to(tmp_path / "not-mounted")
+    assert parse(tmp_path / "lessor.toml", "serve").data == Path("~/data")
