@@ -107,7 +107,7 @@ class SessionManager:
         self.current: Session | None = None
         self.closed = False
         self.failure = ""  # the fatal error that closed the client, if any
-        self.timeout_ms = timeout_ms
+        self.timeout_ms = requests.session_timeout_ms = timeout_ms
         self._requests = requests
         self._namespace = namespace
         self._description = description

@@ -77,3 +77,20 @@ def test_data_is_held_back_on_a_slow_link_but_not_on_a_fast_one() -> None:
         world.run(0.5)
         assert sum(isinstance(operation, Claim) for operation in received) == expected
         world.finish(*outcomes)
+
+
+def test_a_long_timeout_does_not_keep_a_ping_from_failing_over() -> None:
+    world = World()
+    client = world.client(session_timeout_ms=3_000)
+    tied_to_session = client.acquire("x", 0)
+    world.finish(tied_to_session)
+    for delay_ms in (600, 1_100):
+        delay_responses(world, delay_ms)
+        world.finish(client.call(ListClaims("", 0, 10)))
+    world.heal()
+    world.fate = lambda hop: () if hop.node == LEADER else (1.0,)
+    world.run(800)
+    world.elect(2)
+    for _ in range(40):
+        world.run(100)
+        assert client.holds(tied_to_session.lease)

@@ -287,7 +287,7 @@ def _order_of_a_set() -> Iterator[None]:
 @_mutant("stragglers are applied, with the highest stamp found as the new leader's base", MinimumDuration, 600)
 def _stragglers_applied() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def apply(self: StateMachine, slot: int, entry: Any, *, responding: bool = True) -> Any:
+        def apply(self: StateMachine, slot: int, entry: Any, **options: Any) -> Any:
             header = self.header
             if isinstance(entry, Batch) and entry.term != header.term != NO_BALLOT:
                 # treat its stamp as if it belonged to this leader's time
@@ -295,7 +295,7 @@ def _stragglers_applied() -> Iterator[None]:
                 entry = Batch(header.term, elapsed, entry.commands)
             elif isinstance(entry, Batch) and header.base_ms + entry.elapsed_ms < header.clock_ms:
                 entry = Batch(entry.term, header.clock_ms - header.base_ms, entry.commands)
-            return original(self, slot, entry, responding=responding)
+            return original(self, slot, entry, **options)
 
         return apply
 
