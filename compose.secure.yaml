@@ -1,6 +1,6 @@
-# Gives the cluster of compose.yaml keys: `make up SECURE=1` uses both files.
+# Enables keys for the cluster in compose.yaml. `make up SECURE=1` uses both files.
 #
-# All keys are in one volume, which every container can read. On separate hosts each node has only its own: docs/security.md.
+# All containers share one volume of keys. On separate hosts, give each node only its own key; see docs/security.md.
 
 x-secure: &secure
   environment:
@@ -12,7 +12,7 @@ x-secure: &secure
       condition: service_completed_successfully
 
 services:
-  keys: # makes them once; the public file of `client` is written last
+  keys: # generates the keys once; the client's public key is written last
     image: ${LESSOR_IMAGE:-lessor:latest}
     build:
       context: .

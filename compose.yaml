@@ -1,20 +1,20 @@
-# A cluster of three nodes on one machine: `make up`, then `docker compose run --rm client status`, then `make down`.
+# A three-node cluster on one machine: `make up`, then `docker compose run --rm client status`, then `make down`.
 #
-# Programs on this machine reach it at tcp://127.0.0.1:7411,tcp://127.0.0.1:7421,tcp://127.0.0.1:7431. Of each node two
-# ports are published: the one for clients, and four above it the event feed. LESSOR_PORTS=81 makes them 8111, 8121 and
-# 8131. The service `client` is the command inside the nodes' network, where they are node1, node2 and so on.
+# The endpoints on this machine are tcp://127.0.0.1:7411,tcp://127.0.0.1:7421,tcp://127.0.0.1:7431. Each node publishes
+# its client port and its event feed (client port + 4). LESSOR_PORTS=81 changes the client ports to 8111, 8121 and
+# 8131. The `client` service runs the CLI inside the cluster's network, where the nodes are node1, node2 and so on.
 #
-# `make up NODES=5` turns on the profile `five` and tells the nodes of the two members more.
+# `make up NODES=5` enables the `five` profile and adds two members.
 #
-# A node that lost its volume waits without a vote: `docker compose run --rm client member replace 2` admits it again.
+# A node that has lost its volume does not vote until you run `docker compose run --rm client member replace 2`.
 
 x-node: &node
   image: ${LESSOR_IMAGE:-lessor:latest}
   build:
     context: .
-    network: host # pip reaches a package index wherever this machine does
-  restart: unless-stopped # a node in doubt ends itself, and counts on being started again
-  init: true # hands signals on, and reaps what is left behind
+    network: host # lets pip use this machine's package index
+  restart: unless-stopped # a node exits on any internal error, and must be restarted
+  init: true # forwards signals and reaps zombie processes
   stop_grace_period: 5s
 
 x-endpoints: &endpoints
@@ -22,7 +22,7 @@ x-endpoints: &endpoints
 
 x-environment: &environment
   <<: *endpoints # for `docker compose exec node1 lessor ...`
-  LESSOR_JOIN: "yes" # on an empty volume, wait for `init`, or to be replaced
+  LESSOR_JOIN: "yes" # on an empty volume, wait for `init` or `member replace`
   LESSOR_CLUSTER: 1=tcp://node1:7411,2=tcp://node2:7411,3=tcp://node3:7411${LESSOR_MORE_MEMBERS:-}
   LESSOR_DATA: /data
   LESSOR_BIND: 0.0.0.0
@@ -70,7 +70,7 @@ services:
     ports: ["127.0.0.1:${LESSOR_PORTS:-74}51:7411", "127.0.0.1:${LESSOR_PORTS:-74}55:7415"]
     volumes: ["node5:/data"]
 
-  init: # founds the cluster and ends. If the cluster exists, it changes nothing
+  init: # bootstraps the cluster and exits; does nothing if the cluster already exists
     <<: *node
     restart: "no"
     depends_on:
@@ -91,7 +91,7 @@ services:
       disable: true
     command: ["status"]
 
-# `down --volumes` ends the cluster: the next `up` founds a new one, whose fencing tokens start again.
+# `down --volumes` deletes the cluster. The next `up` creates a new one, whose fencing tokens start over.
 volumes:
   node1:
   node2:

@@ -3,7 +3,7 @@
 services:
   lessor:
     image: ${IMAGE:-registry.example.com/lessor:0.4.0}
-    network_mode: host # clients and the other nodes reach all its ports at the host's name
+    network_mode: host # exposes all of the node's ports under the host's name
     restart: unless-stopped
     init: true
     stop_grace_period: 30s
@@ -18,6 +18,6 @@ services:
       nofile: 65536
     volumes: ["data:/data"]
 
-# Keep this volume. A node that lost it has no vote until it is replaced.
+# Keep this volume. A node that loses it does not vote until it is replaced.
 volumes:
   data:

@@ -1,4 +1,4 @@
-# The cluster of lessor.yaml with keys, which are in the secret `lessor-keys`: `kubectl apply -k deploy/kubernetes`.
+# Enables keys for lessor.yaml, using the secret `lessor-keys`. Apply it with `kubectl apply -k deploy/kubernetes`.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [lessor.yaml]
@@ -22,4 +22,4 @@ patches:
               - name: keys
                 secret:
                   secretName: lessor-keys
-                  defaultMode: 0400 # a private key that everybody can read is refused
+                  defaultMode: 0400 # a world-readable private key is rejected

@@ -1,7 +1,7 @@
-# A cluster of three nodes. Clients in the same namespace reach it at
+# A three-node cluster. Clients in the same namespace connect to
 # tcp://lessor-0.lessor:7411,tcp://lessor-1.lessor:7411,tcp://lessor-2.lessor:7411
 #
-# The nodes wait until `lessor init` founds the cluster. docs/deployment.md has the commands.
+# The nodes wait until `lessor init` bootstraps the cluster; see docs/deployment.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -9,7 +9,7 @@ metadata:
   labels: {app: lessor}
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true # a node is ready once one leads, and for that the nodes must find each other
+  publishNotReadyAddresses: true # readiness requires a leader, so the nodes must resolve each other before they are ready
   selector: {app: lessor}
   ports:
     - {name: clients, port: 7411}
@@ -25,7 +25,7 @@ metadata:
   name: lessor
 spec:
   maxUnavailable: 1
-  unhealthyPodEvictionPolicy: AlwaysAllow # or rollout.sh could not repair a cluster in which no pod is ready
+  unhealthyPodEvictionPolicy: AlwaysAllow # lets rollout.sh repair a cluster in which no pod is ready
   selector:
     matchLabels: {app: lessor}
 ---
@@ -35,13 +35,13 @@ metadata:
   name: lessor
 spec:
   serviceName: lessor
-  replicas: 3 # as many as LESSOR_CLUSTER names
-  podManagementPolicy: Parallel # one node alone would never become ready
+  replicas: 3 # must match LESSOR_CLUSTER
+  podManagementPolicy: Parallel # a single node would never become ready
   # A rolling update ignores the disruption budget, and deletes a healthy pod even while one with a lower number is down.
-  # So a change of the template restarts nothing: rollout.sh does.
+  # Template changes therefore restart nothing; use rollout.sh.
   updateStrategy:
     type: OnDelete
-    rollingUpdate: null # removes the default from a set that had rolling updates
+    rollingUpdate: null # clears the default if the StatefulSet previously used rolling updates
   selector:
     matchLabels: {app: lessor}
   template:
@@ -59,7 +59,7 @@ spec:
       containers:
         - name: lessor
           image: registry.example.com/lessor:0.4.0
-          # pods count from 0, nodes from 1
+          # pod ordinals start at 0, node IDs at 1
           command: [sh, -c, 'exec lessor serve --node-id $((${HOSTNAME##*-} + 1))']
           env:
             - name: LESSOR_CLUSTER
@@ -71,7 +71,7 @@ spec:
             - {name: LESSOR_BIND, value: 0.0.0.0}
             - {name: LESSOR_HTTP_PORT, value: "7416"}
             - {name: LESSOR_HTTP_HOST, value: 0.0.0.0}
-          startupProbe: # a node first reads and checks its whole data, which can take minutes on a slow disk
+          startupProbe: # a node verifies all its data at startup, which can take minutes on a slow disk
             httpGet: {path: /livez, port: 7416}
             periodSeconds: 2
             failureThreshold: 300

@@ -1,11 +1,11 @@
 #!/bin/sh
-# Restarts the pods that run an outdated template, one at a time, and ends when all are up to date and ready.
+# Restarts the pods that run an outdated template, one at a time, and exits when all are up to date and ready.
 #
 #   deploy/kubernetes/rollout.sh [options of kubectl, such as --namespace locks]
 #
-# A pod that is ready is restarted only while all are. Unless the cluster is down, `lessor member can-stop` must agree
-# too. Pods are evicted, not deleted, so the disruption budget also keeps this apart from a drain or a second rollout.
-# It is safe to interrupt this and to run it again.
+# A ready pod is restarted only while all pods are ready and, unless the cluster is down, `lessor member can-stop`
+# agrees. Pods are evicted rather than deleted, so the disruption budget also covers a concurrent drain or rollout.
+# It is safe to interrupt this script and run it again.
 # TIMEOUT: how many seconds to wait for each step.
 set -eu
 timeout=${TIMEOUT:-900}
@@ -27,8 +27,8 @@ find_witness() {
   return 1
 }
 
-# Asks the cluster whether it can do without the pod $next, and sets $reason if not. Readiness does not tell: it is
-# seconds old, and a pod that is catching up is not ready but votes.
+# Checks that the cluster keeps its majority without the pod $next, and sets $reason if not. Readiness is not enough: it
+# is seconds old, and a pod that is catching up votes although it is not ready.
 can_stop() {
   find_witness "$@" || return 0 # there is no majority to lose
   reason='another pod is terminating or missing'
@@ -36,7 +36,7 @@ can_stop() {
   reason=$(kubectl "$@" exec "$asked" -- lessor member can-stop $((${next##*-} + 1)) --request-timeout 2 2>&1) && return
   case $reason in
     *"needs every node"*) ;; # one or two nodes cannot be updated without an outage
-    *"unknown command 'can-stop'"* | *"invalid choice: 'can-stop'"* | *"is not a member"*) # readiness has to do
+    *"unknown command 'can-stop'"* | *"invalid choice: 'can-stop'"* | *"is not a member"*) # fall back to readiness
       reason="only $ready of $replicas pods are ready" && [ $((2 * ready)) -gt "$replicas" ] ;;
     *) reason=$(echo "$reason" | grep -v -e ': waiting: ' -e '^command terminated' || true) && return 1 ;;
   esac
