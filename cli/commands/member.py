@@ -19,11 +19,17 @@ from .status import describe_non_members, explain_unhealthy, find_cluster_confli
 
 SUMMARY: Final = "List the cluster's members, or change them one at a time, for example after losing a disk."
 NOTES: Final = """
-The command waits for a new node to start. The change is not applied until the node has caught up and all members,
-including that node, can reach each other at the resulting addresses. Grants then pause briefly, as they do after an
-election, and no leases are lost. The command returns once every responding member has applied the change. It is safe to
-retry, and succeeds if the change has already been made.
+Grants pause briefly, as they do after an election, and no leases are lost. The command returns once every responding
+member has applied the change. It is safe to retry, and succeeds if the change has already been made.
 """
+NEW_NODE_NOTES: Final = """
+The command waits for the new node to start. The change is not applied until the node has caught up and all members,
+including that node, can reach each other at the resulting addresses.
+"""
+UPDATE_NOTES: Final = """
+The change is not applied until the other members can reach the node at its new address.
+"""
+CONDITIONS: Final = {"add": NEW_NODE_NOTES, "replace": NEW_NODE_NOTES, "update": UPDATE_NOTES}
 EXAMPLES: Final = """
 lessor member list
 lessor member replace 2                    node 2 was started with --join on an empty directory
@@ -45,7 +51,7 @@ SUBCOMMANDS: Final = {
     ),
     "remove": (
         "remove a node",
-        "Remove a node. You can stop it before or after the removal. Its data directory cannot be reused.",
+        "Remove a node. You can stop it before or after the removal.",
         "lessor member remove 4",
     ),
     "replace": (
@@ -87,7 +93,7 @@ def register(commands: "Commands[Parser]") -> None:
             kind,
             help=help_,
             summary=summary,
-            notes="" if kind == "list" else NOTES,
+            notes="" if kind == "list" else CONDITIONS.get(kind, "") + NOTES,
             examples=examples,
             failure="no node responded" if kind == "list" else "the change was refused or did not propagate in time",
         )
@@ -133,6 +139,7 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
     leader, leader_endpoint = _wait_for_leader(options.endpoints, deadline, ignore_node=options.node)
     request, initial_epoch = _build_request(options, leader, deadline, progress), leader.epoch
     endpoints = [*dict.fromkeys([*options.endpoints, leader_endpoint, *filter(None, [request.endpoint])])]
+    download = ""
     while True:  # the request is idempotent, so it is safe to resend
         result = change_member(leader_endpoint, request, POLL_TIMEOUT_S)
         status = result.response
@@ -149,7 +156,8 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
         message = leader.progress or "the membership has not changed"
         is_overdue = time.monotonic() >= deadline
         if request.endpoint and "catching up" in message and (progress.is_due or is_overdue):
-            message = _describe_download(request) or message
+            download = _describe_download(request, download)
+            message = download or message
         if is_overdue:
             raise _MemberError(
                 f"timed out after {options.request_timeout:g} s: {message}. "
@@ -168,10 +176,15 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
     return leader
 
 
-def _describe_download(request: ChangeMember) -> str:
-    """Ask the new node for its progress. The leader knows only its slot, which stays the same during a snapshot."""
+def _describe_download(request: ChangeMember, previous: str = "") -> str:
+    """Ask the new node for its progress. The leader knows only its slot, which stays the same during a snapshot.
+
+    Return `previous` if the node does not respond in time, as happens when the snapshot fills a slow link.
+    """
     status = query_status([request.endpoint], POLL_TIMEOUT_S).nodes[0].response
-    download = status and describe_download(status)
+    if status is None:
+        return previous
+    download = describe_download(status)
     return f"node {request.node} is catching up and {download}" if download else ""
 
 

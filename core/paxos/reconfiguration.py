@@ -27,6 +27,8 @@ from .membership import format_nodes, is_same_node, plan_change, resolve_voters
 
 PEER_ROLES: Final = (Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
 
+_CHECKING: Final = "the nodes are checking the change"
+
 
 class Participant:
     """Responds to a `ChangeCheck`. Runs on every node: the leader, the other members and the new node."""
@@ -94,7 +96,9 @@ class _Attempt:
     target_ms: int = 0  # when `target` was set
     arrived: list[ChangeReport] = field(default_factory=list)  # reports received since the last tick
     reports: dict[int, tuple[ChangeReport, int]] = field(default_factory=dict)  # node -> (report, arrival time)
-    progress: str = "the nodes are checking the change"
+    is_blocked: bool = False  # as of the last tick
+    is_wanted: bool = True  # whether the client has polled since the change was last blocked
+    progress: str = _CHECKING
     refusal: str = ""
     proposed: bool = False
 
@@ -124,7 +128,7 @@ class Coordinator:
             node = request.node
             raise BadRequest(f"no public key found for node {node}; copy node-{node}.pub to every node first")
         if attempt is not None and attempt.request == request:
-            attempt.requested = True
+            attempt.requested, attempt.is_wanted = True, not attempt.is_blocked
             if attempt.refusal:
                 self._attempt = None
                 raise BadRequest(attempt.refusal)
@@ -170,8 +174,16 @@ class Coordinator:
         reports = self._fresh_reports(attempt)
         blocker = self._describe_blocker(attempt, reports, summary, effects)
         attempt.progress = blocker or self._describe_lag(attempt, reports, summary.applied_upto)
-        if not blocker:
+        attempt.is_blocked = bool(blocker)
+        if blocker:
+            attempt.is_wanted = False
+        else:
             attempt.unblocked_ms = now_ms
+        if not attempt.is_wanted:  # a client that gave up on an unsafe change does not expect it to happen later
+            if self._is_abandoned(attempt):
+                self._attempt = None
+                return
+            attempt.progress = attempt.progress or _CHECKING
         if not attempt.progress:
             attempt.proposed, attempt.progress = True, "the change is being committed"
             effects.send(to_proposer(self._node), attempt.members)
@@ -181,7 +193,7 @@ class Coordinator:
         ):
             attempt.refusal = attempt.progress
         elif now_ms >= attempt.check_at_ms:
-            attempt.check_at_ms = now_ms + limits.CHANGE_CHECK_INTERVAL_MS
+            attempt.check_at_ms = now_ms + _check_interval_ms(now_ms - attempt.target_ms)
             members = Members(attempt.members.epoch, attempt.members.voters)
             check = ChangeCheck(self._node, attempt.number, members, attempt.request.node, summary.applied_upto)
             # A new node binds itself to the cluster's identity, so do not contact it until an upgrade has assigned one.
@@ -243,10 +255,15 @@ class Coordinator:
         """Return why the changed node and another member could not communicate, or "" if all could."""
         report, name = reports.get(subject.node), self._admission.settings.cluster
         if report is None:
-            options = "this release and --join on an empty directory" if is_new else "this endpoint in its --cluster"
+            # A new node has already told the client its incarnation, so it was started correctly.
+            remedy = (
+                "check that it is still running, on this release"
+                if is_new
+                else "start it there with this endpoint in its --cluster"
+            )
             return (
-                f"node {subject.node} is not responding to node {self._node} at {subject.endpoint}; start it there "
-                f"with {options}, and check that the two can reach each other"
+                f"node {subject.node} is not responding to node {self._node} at {subject.endpoint}; {remedy}, and "
+                "check that the two can reach each other"
             )
         if report.cluster_name != name:
             return (
@@ -283,6 +300,16 @@ class Coordinator:
                 attempt.target, attempt.target_ms = applied_upto, self._now_ms
                 done = report.applied_upto >= applied_upto
         return "" if done else f"node {request.node} is catching up: slot {report.applied_upto} of {applied_upto}"
+
+
+def _check_interval_ms(waited_ms: int) -> int:
+    """Return the time until the next check, which grows while the change is waiting.
+
+    Each check makes every member probe three ports of the new node. At the full rate, that alone fills a slow link, and
+    leaves no room for the state that the node has to copy.
+    """
+    longest_ms = limits.CHANGE_REPORT_TIMEOUT_MS // limits.CHANGE_CHECKS_PER_TIMEOUT
+    return max(limits.CHANGE_CHECK_INTERVAL_MS, min(waited_ms // 2, longest_ms))
 
 
 def _find_unprobed_role(report: ChangeReport, sender: int) -> Role | None:

@@ -31,3 +31,8 @@ def test_a_membership_change_shows_how_much_the_new_node_has_received(
     status = replace(Gateway(NodeSettings(2, "test", "0", {2: "tcp://b:1"})).status(1), counters=counters)
     monkeypatch.setattr(member, "query_status", lambda endpoints, _: ClusterStatus((NodeStatus(*endpoints, status),)))
     assert member._describe_download(ChangeMember(1, ChangeKind.ADD, 2, "tcp://b:1", 22, 1)) == expected
+
+
+def test_progress_does_not_go_back_when_the_new_node_responds_late(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(member, "query_status", lambda endpoints, _: ClusterStatus((NodeStatus(*endpoints, None),)))
+    assert member._describe_download(ChangeMember(1, ChangeKind.ADD, 2, "tcp://b:1", 22, 1), "66%") == "66%"

@@ -10,7 +10,7 @@ from lessor.core.paxos.admission import Admission, NodeSettings
 from lessor.core.paxos.membership import resolve_membership
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Members, Voter
-from lessor.core.wire.messages import CatchUpFrom, Leadership, RaiseVersion, Summary, Tick
+from lessor.core.wire.messages import CatchUpFrom, Leadership, Probe, RaiseVersion, Summary, Tick
 from lessor.core.wire.requests import Announce, ChangeKind, ChangeMember
 
 OPERATOR = ClientConnection(b"1", "ann", address="192.0.2.7")
@@ -171,6 +171,40 @@ def test_a_cached_refusal_is_not_returned_to_a_much_later_request():
     network.run(limits.CHANGE_BLOCKED_MS + 1_000)
     network.start(4, 4)
     assert isinstance(network.outcome(ADD), Members)
+
+
+@pytest.mark.parametrize("delay_ms", [0, 1_000, limits.CHANGE_ABANDONED_MS + 500])
+def test_a_blocked_change_does_not_happen_after_its_client_has_given_up(delay_ms):
+    network, request = Network(), ChangeMember(1, ChangeKind.REMOVE, 3, "", 0, 0)
+    stopped = network.hosts.pop(at(2))
+    assert "start node 2 first" in network.outcome(request, 3_000)
+    network.run(delay_ms)
+    network.hosts[at(2)] = stopped
+    network.run(20_000)
+    assert not network.to_proposer
+    assert len(network.outcome(request).voters) == 2
+
+
+def test_checks_leave_the_link_to_a_node_that_is_catching_up():
+    network, probes = Network(), []
+    network.start(4, 4)
+    network.copies = False
+    network.outcome(ADD, 2_000)
+    step = network.step
+    network.step = lambda gateway, message: (probes.append(isinstance(message, Probe)), step(gateway, message))
+    assert "catching up" in network.outcome(ADD, 10_000)
+    assert 0 < sum(probes) <= 20 * 18, "two checks a second, each with nine probes in either direction"
+
+
+def test_a_new_node_that_falls_silent_is_not_to_be_emptied():
+    network = Network()
+    network.start(4, 4)
+    network.copies = False
+    network.outcome(ADD, 1_000)
+    del network.hosts[at(4)]
+    refusal = network.outcome(ADD)
+    assert "check that it is still running" in refusal
+    assert "empty" not in refusal
 
 
 def test_a_change_ends_with_the_term():
