@@ -20,6 +20,7 @@ COMMAND_EQUIVALENTS: Final = {
     "lessor describe": "show",
     "lessor events": "watch",
     "lessor health": "status",
+    "lessor member move": "member update",
     "lessor namespace list": "namespaces",
     "lessor namespace ls": "namespaces",
     "lessor semaphore list": "semaphores",

@@ -161,7 +161,14 @@ class DataDirectory:
         if stored_owner is None:
             return self._create_owner()
         owner = Owner(self.identity.cluster, self.identity.node, stored_owner.incarnation)
-        self._database.verify_owner(owner)
+        try:
+            self._database.verify_owner(owner)
+        except ForeignDatabase as error:
+            if stored_owner.node != owner.node or self._read_cluster()[0] != JOINED:
+                raise
+            raise ForeignDatabase(
+                f"{error}. If the node has never been initialized or admitted, deleting {self.path} is enough"
+            ) from None
         return owner
 
     # --- initialization ----------------------------------------------------------------------------------------------

@@ -17,7 +17,9 @@ def check_endpoints(cluster: ProbedCluster) -> list[Finding]:
         if node.endpoint in cluster.probe.user_endpoints
         else _diagnose_member(cluster, node)
         for node in dict.fromkeys(cluster.probe.nodes)
+        # A removed node may have listed addresses that no longer belong to a member.
         if node.response is None
+        and (node.endpoint in cluster.probe.user_endpoints or cluster.node_id_at(node.endpoint))
     ]
     endpoints_by_node: dict[int, list[str]] = {}
     for node in cluster.nodes:

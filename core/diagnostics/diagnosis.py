@@ -106,7 +106,8 @@ def _diagnose_non_voter(status: StatusResponse, *, contacted: bool) -> Condition
         return _diagnose_non_member(status, status)
     node = status.node
     if contacted:  # a cluster contacts only its members' addresses, unless it is currently adding one
-        return _admission_condition(node, f"lessor member replace {node}")
+        alternative = f" (or `lessor member add {node} ENDPOINT`, if it is not a member yet)"
+        return _admission_condition(node, f"lessor member replace {node}", alternative)
     remedy = f"run it once all nodes are up; to join an existing cluster, run `lessor member add {node} ENDPOINT` there"
     return ConditionKind.WAITING_FOR_INIT.create(node, f"node {node} is empty and waiting for `lessor init`", remedy)
 
@@ -200,7 +201,9 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
             waiting = [status.node for status in statuses if _is_empty(status) and status not in members]
             size = len(newest.members) or len(responses)
             long_outage = any(RECOVERY_HINT in condition.remedy for condition in reported)
-            availability = list(_check_availability(members, hung, unreachable, size=size, long_outage=long_outage))
+            availability = list(
+                _check_availability(members, hung, unreachable, waiting, size=size, long_outage=long_outage)
+            )
             if find_condition(availability, ConditionKind.NO_MAJORITY):
                 conditions = [_without_admission_advice(condition) for condition in conditions]
             # Omit a down member whose replacement awaits admission: the replacement's condition says what to do.
@@ -309,8 +312,8 @@ def _diagnose_non_member(status: StatusResponse, newest: StatusResponse, *, is_n
     return ConditionKind.REMOVED.create(node, f"node {node} is no longer a member and can be stopped", remedy)
 
 
-def _admission_condition(node: int, command: str) -> Condition:
-    cause = f"node {node} is waiting for `{command}`: its directory is new, so it has no vote"
+def _admission_condition(node: int, command: str, alternative: str = "") -> Condition:
+    cause = f"node {node} is waiting for `{command}`{alternative}: its directory is new, so it has no vote"
     remedy = "if it has the wrong --data, correct that; otherwise run that command, which needs a majority"
     return ConditionKind.WAITING_FOR_ADMISSION.create(node, cause, remedy)
 
@@ -319,6 +322,7 @@ def _check_availability(
     statuses: Sequence[StatusResponse],
     hung: Sequence[int],
     unreachable: Sequence[str] = (),
+    waiting: Sequence[int] = (),
     *,
     size: int,
     long_outage: bool,
@@ -326,7 +330,7 @@ def _check_availability(
     """Yield conditions for a missing leader and for members that are down.
 
     The cluster has `size` members, and `statuses` come from the ones that responded. `hung` lists the nodes with an
-    unresponsive role, and `unreachable` the endpoints that did not respond.
+    unresponsive role, `unreachable` the endpoints that did not respond, and `waiting` the nodes awaiting admission.
     """
     members, leader, needed = newest_status(statuses).members, _latest_leader(statuses), quorum(size)
     running = {status.node for status in statuses}
@@ -346,7 +350,8 @@ def _check_availability(
         cause = f"no leader is known, though {count} of {size} nodes {activity}"
         yield ConditionKind.NO_LEADER.create(0, cause, remedy)
     elif count == needed < size:
-        cause = f"only {count} of {size} nodes are running: if one more fails, nothing can be acquired"
+        state = "can vote" if hung or any(member.node in waiting for member in down) else "are running"
+        cause = f"only {count} of {size} nodes {state}: if one more fails, nothing can be acquired"
         yield ConditionKind.NO_FAULT_TOLERANCE.create(0, cause, "bring the others back")
     for member in down:
         yield ConditionKind.MEMBER_DOWN.create(

@@ -84,6 +84,12 @@ def expect_problem(result: ProbeResult, level: str, check: str, *fragments: str)
     return finding
 
 
+def test_an_address_that_only_a_removed_node_lists_is_not_reported() -> None:
+    healthy = probe(status(1), status(2), status(3))
+    former = NodeStatus("tcp://h5:7411", None, UNREACHABLE_ERROR)
+    assert not problems(dataclasses.replace(healthy, nodes=(*healthy.nodes, former)))
+
+
 def test_a_healthy_cluster_has_a_good_line_for_each_check() -> None:
     reported = run_checks(probe(status(1), status(2), status(3)))
     assert {finding.level for finding in reported} == {GOOD}

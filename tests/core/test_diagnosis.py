@@ -56,6 +56,7 @@ NODE_CASES = [
     ),
     (EMPTY, "waiting_for_init", "`lessor init`"),
     (EMPTY | {"contacted": True}, "waiting_for_admission", "`lessor member replace 1`"),
+    (EMPTY | {"contacted": True}, "waiting_for_admission", "`lessor member add 1 ENDPOINT`"),
     ({"node": 4}, "removed", "`lessor member add 4 ENDPOINT`"),
     ({"mismatch_reported_by": 2}, "incarnation_mismatch", "node 2 has a different data directory on record for node 1"),
     ({"configured": ((2, "tcp://new:1"),)}, "address_mismatch", "`lessor member update 2 tcp://new:1`"),
@@ -129,6 +130,7 @@ def test_hung_or_non_voting_nodes_do_not_count_as_spares() -> None:
     waits = status(3, **EMPTY)
     members = [status(node, unheard=(3,)) for node in (1, 2)]
     assert cluster_conditions(*members, waits) == [("waiting_for_admission", 3), ("no_fault_tolerance", 0)]
+    assert "only 2 of 3 nodes can vote" in str(diagnose_cluster(dict(zip("abc", [*members, waits], strict=True))))
     assert cluster_conditions(status(leader=0, unheard=(2, 3)), None, waits)[:2] == [
         ("waiting_for_admission", 3),
         ("no_majority", 0),

@@ -395,6 +395,16 @@ def test_after_a_change_the_command_line_may_name_other_members(tmp_path: Path) 
         assert not directory.joined
 
 
+@pytest.mark.parametrize("joins", [False, True])
+def test_only_a_joining_node_is_told_that_it_may_delete_its_directory(tmp_path: Path, *, joins: bool) -> None:
+    DataDirectory(tmp_path, ALICE, joins=joins).close()
+    with pytest.raises(ForeignDatabase) as renamed:
+        DataDirectory(tmp_path, replace(ALICE, cluster="other"), joins=True)
+    assert (f"never been initialized or admitted, deleting {tmp_path} is enough" in str(renamed.value)) == joins
+    with pytest.raises(ForeignDatabase, match=r"another directory$"):
+        DataDirectory(tmp_path, replace(ALICE, node=2), joins=True)
+
+
 def test_a_directory_that_joined_a_cluster_remembers_it(tmp_path: Path) -> None:
     with DataDirectory(tmp_path, ALICE, joins=True) as directory:
         directory.mark_members_changed()
