@@ -71,7 +71,11 @@ class Window:
         if elapsed_ms - latency_ms <= max(limits.QUEUE_DELAY_MS, latency_ms // 4):
             self.size = min(max(self.size, 2 * size), self._maximum)
         elif elapsed_ms - latency_ms > 3 * limits.QUEUE_DELAY_MS + latency_ms:
-            self.size = max(min(self.size, size // 2), self._minimum)
+            self.shrink(size)
+
+    def shrink(self, size: int) -> None:
+        """Record that `size` bytes were late or lost, which says nothing about the latency."""
+        self.size = max(min(self.size, size // 2), self._minimum)
 
 
 class Pacer:
@@ -115,7 +119,7 @@ class Pacer:
     def record_send(self, start: Hashable, end: Hashable, size: int) -> None:
         if start == self._start:
             self._timer.back_off()
-            self._window.record(limits.TRANSFER_MS_MAX, self._size)
+            self._window.shrink(self._size)
         elif start == self._end and not self._is_repeat and self._sent_at_ms is not None:
             self._acknowledged = self._sent_at_ms, self._size
         self._is_repeat = start == self._start

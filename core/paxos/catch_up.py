@@ -46,6 +46,7 @@ class CatchUp:
         self._received_bytes: int | None = None  # since the last tick; None if no response has arrived
         self._part_bytes = 0  # the size of the last response
         self._responded_at_ms = 0
+        self._chunk_interval_ms = 0  # between the last two chunks of a download, including any retries
         self._requested_at_ms = 0
         self._attempts = 0  # requests since the last response
         self._timeout_count = 0  # selects the source, so that each timeout moves on to the next peer
@@ -106,6 +107,8 @@ class CatchUp:
             self.wake_at_ms = now_ms + self._timer.timeout_ms(self._part_bytes)
 
     def _measure(self, now_ms: int) -> None:
+        follows_chunk = self.download is not None and self._part_bytes > 0
+        self._chunk_interval_ms = now_ms - self._responded_at_ms if follows_chunk else 0
         self._part_bytes, self._received_bytes = self._received_bytes or 0, None
         self._responded_at_ms = now_ms
         self._grace.reset_backoff()
@@ -181,7 +184,9 @@ class CatchUp:
 
     def _retry_download(self, now_ms: int, download: SnapshotDownload, peers: list[int], effects: Effects) -> None:
         self._timer.back_off()
-        late_ms = now_ms - self._responded_at_ms - self._timer.transfer_ms(self._part_bytes)
+        # Another source would start over. The timer alone underestimates a link on which every request is repeated.
+        usual_ms = 2 * min(self._chunk_interval_ms, limits.RETRY_MS_MAX)
+        late_ms = now_ms - self._responded_at_ms - max(self._timer.transfer_ms(self._part_bytes), usual_ms)
         if late_ms >= SOURCE_TIMEOUT_MS:
             self._prefers_leader = not self._prefers_leader
         others = [peer for peer in peers if peer != download.source]

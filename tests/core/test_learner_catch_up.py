@@ -566,3 +566,15 @@ def test_a_large_snapshot_arrives_while_the_state_changes(monkeypatch: pytest.Mo
 def test_a_learner_must_be_a_member_of_its_cluster() -> None:
     with pytest.raises(AssertionError):
         Learner(9, MEMBERS, state_after(0))
+
+
+def test_a_source_whose_chunks_are_always_slow_is_not_replaced() -> None:
+    """Another source would start from the beginning, and share the slow link with the first."""
+    learner = needing_snapshot()
+    learner.step(make_chunk(4, 0, 10))
+    learner.step(Tick(1_000))
+    for now_ms in range(1_100, 3_000, 100):
+        learner.step(Tick(now_ms))
+    learner.step(make_chunk(4, 10, 10))
+    sends = [send for now_ms in range(3_000, 8_000, 100) for send in learner.step(Tick(now_ms))]
+    assert {send.to.node for send in sends if isinstance(send.message, FetchSnapshot)} == {PEER}

@@ -62,3 +62,15 @@ def test_a_large_part_is_sent_again_only_once_it_has_had_time_to_arrive() -> Non
         assert (pacer.is_in_transit(1), pacer.is_in_transit(2)) == (is_in_transit, False)
     pacer.record_send(2, 3, 100)
     assert not pacer.is_in_transit(2), "a small one costs little"
+
+
+def test_parts_do_not_grow_on_a_link_that_needs_repeats() -> None:
+    pacer, now_ms, offset = Pacer(256 * KB), 0, 0
+    for part in range(20):
+        size = pacer.part_bytes
+        assert size <= 16 * KB
+        for _ in range(1 + (part % 3 != 2)):
+            pacer.record_send(offset, offset + size, size)
+            pacer.tick(now_ms)
+            now_ms += size // 16
+        offset += size
