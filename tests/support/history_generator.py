@@ -44,6 +44,7 @@ from lessor.core.wire.commands import (
     PurgeRegisters,
     PutRegister,
     ReadEvents,
+    ReadRegisters,
     RegisterHasVersion,
     Release,
     Renew,
@@ -337,7 +338,7 @@ class HistoryGenerator:
 
     def query(self) -> Operation:
         pick, location = self.rng.choice, (self.rng.choice(NAMESPACES), self.rng.choice(PATHS))
-        return pick(
+        query = pick(
             (
                 Describe(*location),
                 Describe(*location),
@@ -350,3 +351,6 @@ class HistoryGenerator:
                 *[random_inspection(self.rng, *location, list(self.state.claims.by_number)) for _ in range(4)],
             )
         )
+        if isinstance(query, GetRegister) and len(self.entries) % 2:
+            return ReadRegisters(query.namespace, query.path[:1], with_data=True, after=0)
+        return query
