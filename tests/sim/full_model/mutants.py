@@ -43,6 +43,7 @@ from lessor.core.wire.results import (
 
 from ..checkers.base import Checker
 from ..checkers.p1_agreement import Agreement
+from ..checkers.p4_duration import MinimumDuration
 from ..checkers.p10_bounds import ResourceBounds
 from ..mutants.registry import MUTANTS, Mutant, _replacing
 from . import tasks
@@ -506,7 +507,7 @@ def _hold_without_end() -> Iterator[None]:
         yield
 
 
-@_mutant("a renewal makes a lease shorter", NamespaceSettings, 150, PinnedLeases)
+@_mutant("a renewal makes a lease shorter", NamespaceSettings, 150, PinnedLeases, MinimumDuration)
 def _renewal_that_shortens() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def renew(self: Claims, operation: Renew, session: int) -> Any:
