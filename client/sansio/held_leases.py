@@ -3,7 +3,7 @@
 Invariants:
 - A lease is reported lost no later than its deadline on the client's own clock, whatever the network does (P8).
 - Every loss has a reason. If a suspend or stall lasts past the deadline, the loss is the first thing reported.
-- Only a renewal that identifies its holder extends a deadline, so a takeover is noticed by the deadline at the latest.
+- From state version 5, renewals identify their holder, so a takeover is noticed by the deadline at the latest.
 - A lease is *in doubt* while this client has a pending request that may end it, such as a transaction. While in
   doubt, it does not count as held (P3), but it can still expire or be lost.
 """
