@@ -1,10 +1,10 @@
 """Drives a headless Chromium, if one is installed, over the DevTools protocol."""
 
 import json
-import os
 import re
 import shutil
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -18,6 +18,11 @@ CHROMIUM = shutil.which("chromium")
 
 LOOPBACK_ONLY = "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"
 """Restricts the browser to loopback connections."""
+
+NO_SANDBOX = "--no-sandbox"
+"""Chromium's sandbox does not run as root, and its setuid helper does not run under a seccomp filter."""
+
+WITHOUT_NETLINK = (sys.executable, "-I", str(Path(__file__).with_name("without_netlink.py")))
 
 HEADLESS_FLAGS = (
     "--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking "
@@ -141,9 +146,8 @@ class Page:
 def launch_browser(directory: Path) -> Iterator[Page]:
     """Start the browser with a fresh profile in `directory`."""
     assert CHROMIUM is not None
-    root_flags = ["--no-sandbox"] if os.geteuid() == 0 else []  # Chromium refuses to run its sandbox as root
-    command = [CHROMIUM, *HEADLESS_FLAGS, LOOPBACK_ONLY, *root_flags, f"--user-data-dir={directory}", "about:blank"]
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+    command = [CHROMIUM, *HEADLESS_FLAGS, LOOPBACK_ONLY, NO_SANDBOX, f"--user-data-dir={directory}", "about:blank"]
+    process = subprocess.Popen([*WITHOUT_NETLINK, *command], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         port_file = directory / "DevToolsActivePort"
         port, path = until(
