@@ -21,6 +21,7 @@ from lessor.core.diagnostics.health import LIVENESS_TIMEOUT_S, READINESS_TIMEOUT
 from lessor.core.wire.commands import Describe
 from lessor.core.wire.requests import Busy, Request
 
+from ..docs.manual import page_with
 from ..support.project import ROOT
 from ..support.sockets import RawClient, make_context
 from ..support.waiting import until
@@ -31,7 +32,7 @@ Samples = dict[str, float]
 """Sample values, keyed by metric name and labels."""
 
 FAMILY = re.compile(r"^# HELP (lessor_\S+) (.*)\n# TYPE \1 (\w+)$", re.MULTILINE)
-DOCUMENTED = (ROOT / "docs/monitoring.md").read_text(encoding="utf-8")
+DOCUMENTED = page_with("| reason |").text
 LABELLED = re.compile(r"(\w+){(\w+)=")
 
 DASHBOARD = json.loads((ROOT / "examples/monitoring/dashboard.json").read_text(encoding="utf-8"))

@@ -19,6 +19,7 @@ from lessor.core.wire.commands import Renew
 from lessor.testing import Cluster
 from lessor.transport.packets import decode_packet
 
+from ..docs.manual import example
 from ..support.project import ROOT
 from ..support.timeouts import extended_close_timeouts
 from ..support.waiting import until
@@ -71,8 +72,7 @@ def test_the_upstream_tooz_suite_passes() -> None:
 
 @pytest.mark.deep
 def test_the_documented_example_runs(node: Embedded, capsys: pytest.CaptureFixture[str]) -> None:
-    page = (ROOT / "docs" / "tooz.md").read_text(encoding="utf-8")
-    [block] = re.findall(r"^```python\n(.*?)^```$", page, re.DOTALL | re.MULTILINE)
+    block = example("from tooz import", language="python").text
     exec(re.sub(r'"lessor://[^"?]+', f'"{tooz_url(node.endpoints)}', block), {})
     assert capsys.readouterr().out == "only here\n"
 

@@ -1,6 +1,5 @@
 """The documented way to read `leases.db` sees what a running node has written."""
 
-import re
 import shutil
 import sqlite3
 import subprocess
@@ -11,7 +10,7 @@ import pytest
 
 import lessor
 
-from ..support.project import ROOT
+from ..docs.manual import example
 from ..support.waiting import until
 from .test_serve import serving
 
@@ -19,9 +18,7 @@ from .test_serve import serving
 @pytest.mark.deep
 @pytest.mark.skipif(not shutil.which("sqlite3"), reason="sqlite3 is not installed")
 def test_the_documented_copy_has_the_newest_leases(arguments: list[str], endpoint: str, tmp_path: Path) -> None:
-    page = (ROOT / "docs/operations/storage.md").read_text(encoding="utf-8")
-    assert "NFS" in page
-    (command,) = re.findall(r"^sqlite3 .*$", page, re.MULTILINE)
+    command = example("sqlite3 ", "leases.db").text
     copy = tmp_path / "copy.db"
 
     def copied() -> bool:

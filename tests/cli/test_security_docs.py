@@ -15,11 +15,10 @@ import lessor
 from lessor.client.status import query_status
 from lessor.transport.security.keys import read_client_credentials, read_private
 
-from ..support.project import ROOT
+from ..docs.manual import example
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until
-from .test_docs import BLOCK
 
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
@@ -30,11 +29,15 @@ scp() { local to=${!#}; cp "${@:1:$#-1}" "$HOSTS/${to/:/}"; }
 """
 
 
-def blocks(heading: str, page: str = "docs/security.md") -> list[str]:
-    section = (ROOT / page).read_text(encoding="utf-8").partition(f"# {heading}\n")[2]
-    matches = BLOCK.findall(re.split(r"^##+ ", section, flags=re.MULTILINE)[0])
-    assert matches, heading
-    return matches
+def steps(*snippets: str) -> list[str]:
+    """Return the commands of the section that has an example with these snippets."""
+    return [block.text for block in example(*snippets).section()]
+
+
+def setup_steps() -> tuple[str, str, str]:
+    """Return the commands that make the keys, start a node, and use the cluster."""
+    make = example("lessor keys new service node-1 node-2 node-3 alice")
+    return make.text, example("lessor serve --keys").text, example("keys/alice.key", "lessor init").text
 
 
 class Deployment:
@@ -106,7 +109,7 @@ def deployment(tmp_path: Path) -> Iterator[Deployment]:
 @pytest.mark.timeout(300)
 def test_keys_are_set_up_changed_and_rotated_as_documented(deployment: Deployment) -> None:
     keys = deployment.root / "keys"
-    make, serve, use = blocks("Setup")
+    make, serve, use = setup_steps()
     deployment.run_block(make)
     assert sorted(path.name for path in deployment.root.glob("h2/etc/lessor/keys/*.key")) == [
         "node-2.key",
@@ -115,17 +118,17 @@ def test_keys_are_set_up_changed_and_rotated_as_documented(deployment: Deploymen
     deployment.restart(serve)
     deployment.run_block(use)
 
-    for block in (*blocks("Permissions"), *blocks("Quotas"), *blocks("Revoking access")):
-        deployment.run_block(block)
+    for snippet in ("lessor keys new bob", "lessor keys allow bob --sessions", "lessor keys revoke bob"):
+        deployment.run_block(example(snippet).text)
 
-    add, remove = blocks("Managing keys")
+    add, remove = example("lessor keys new carl").text, example("rm keys/carl.pub").text
     deployment.run_block(add)
     assert deployment.count_accepting("carl") == 3
     deployment.run_block(remove)
     until(lambda: not deployment.count_accepting("carl"), "carl is refused")
 
     old = read_private(keys / "service.key").public
-    for step in blocks("Rotating the service key"):
+    for step in steps("lessor keys new service --replace"):
         deployment.run_block(step)
         deployment.restart(serve)
     deployment.run_block(use)
@@ -137,7 +140,7 @@ def test_keys_are_set_up_changed_and_rotated_as_documented(deployment: Deploymen
 
 
 def test_a_node_is_replaced_and_a_backup_is_restored_as_documented(deployment: Deployment) -> None:
-    make, serve, use = blocks("Setup")
+    make, serve, use = setup_steps()
     deployment.run_block(make)
     deployment.restart(serve)
     deployment.run_block(use)
@@ -145,7 +148,7 @@ def test_a_node_is_replaced_and_a_backup_is_restored_as_documented(deployment: D
         lease = client.acquire("report", ttl=120, detached=True)
         lease.write(b"saved")
 
-    start, admit = blocks("Replace a lost node", "docs/operations/members.md")
+    start, admit = example("lessor serve --node-id 2", "--join").text, example("lessor member replace 2\n").text
     deployment.destroy(2)
     deployment.start(2, f"{start} --keys /etc/lessor/keys")
     deployment.run_block(admit)
@@ -153,10 +156,10 @@ def test_a_node_is_replaced_and_a_backup_is_restored_as_documented(deployment: D
     with deployment.connect() as client:
         assert client.validate(lease.token)
 
-    deployment.run_block(*blocks("Back up", "docs/operations/backup.md"))
+    deployment.run_block(example("lessor backup monday.lessor").text)
     deployment.kill(1)  # leaves its write-ahead logs behind
     deployment.destroy(2)
-    for block in blocks("Restore", "docs/operations/backup.md"):
+    for block in steps("lessor restore monday.lessor"):
         deployment.run_block(block)
     assert [path.stat().st_mode & 0o777 for path in deployment.root.glob("h?/var/lib/lessor")] == [0o700] * 3
     deployment.restart(serve)

@@ -18,7 +18,7 @@ from lessor.core.wire.codec import decode, encode, to_list
 from lessor.core.wire.compat import downgrade_to_v1
 from lessor.core.wire.requests import Counter, MemberStatus, StatusResponse
 
-from ..support.project import ROOT
+from ..docs.manual import manual_text
 
 MIB = 1024 * 1024
 HUNG = Vitals(unresponsive=((Role.ACCEPTOR, 7),))
@@ -246,7 +246,7 @@ def test_a_node_of_an_older_release_is_diagnosed_from_its_counters() -> None:
 
 
 def test_every_condition_is_documented_with_its_level_and_readiness() -> None:
-    text = (ROOT / "docs/conditions.md").read_text(encoding="utf-8")
+    text = manual_text()
     rows = re.findall(r"^\| `(\w+)` \| (fault|warning) \| (\w*) ?\|", text, re.MULTILINE)
     documented = {name: (level, ready == "no") for name, level, ready in rows}
     assert documented == {kind: (kind.level, prevents_readiness(kind.create(1, "", ""))) for kind in ConditionKind}

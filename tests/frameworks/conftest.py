@@ -12,12 +12,12 @@ from .recipe import Recipe
 
 @pytest.fixture
 def recipe(tmp_path: Path) -> Iterator[Callable[[str], Recipe]]:
-    """Return a factory that sets up a page's recipe with its own service."""
+    """Return a factory that sets up the recipe that has a file of the given name, with its own service."""
     recipes: list[Recipe] = []
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
 
-        def make(page: str) -> Recipe:
-            recipes.append(Recipe(page, tmp_path, node.endpoints, client))
+        def make(file_name: str) -> Recipe:
+            recipes.append(Recipe(file_name, tmp_path, node.endpoints, client))
             return recipes[-1]
 
         yield make

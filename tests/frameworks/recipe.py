@@ -13,11 +13,11 @@ from typing import NamedTuple
 
 import lessor
 
+from ..docs.manual import example
 from ..support.children import default_signal_handling
 from ..support.project import ROOT
 from ..support.waiting import until
 
-BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 STUB_APP = ROOT / "tests/support/orders.py"
 SOON_S = 60.0
 
@@ -33,8 +33,8 @@ class Note(NamedTuple):
 class Recipe:
     """The files extracted from a page and the processes started from them."""
 
-    def __init__(self, page: str, folder: Path, endpoints: str, client: lessor.Client) -> None:
-        """Write the page's files, plus a stub module for the application code."""
+    def __init__(self, file_name: str, folder: Path, endpoints: str, client: lessor.Client) -> None:
+        """Write the files of the page that defines `file_name`, plus a stub module for the application code."""
         self.folder = folder
         self.client = client
         self.commands: list[str] = []
@@ -48,15 +48,13 @@ class Recipe:
         self._environment["UVICORN_PORT"] = "0"  # any free port
         self._environment["PYTEST_ADDOPTS"] = "-p no:hypothesispytest"  # it takes a second to load
         self._environment["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-        for language, text in BLOCK.findall((ROOT / "docs/frameworks" / f"{page}.md").read_text(encoding="utf-8")):
-            if not language:
-                variables = dict(re.findall(r"^export (\w+)=(.*)$", text, re.MULTILINE))
+        for block in example(f"# {file_name}\n").siblings():
+            if block.language in ("", "sh"):
+                variables = dict(re.findall(r"^export (\w+)=(.*)$", block.text, re.MULTILINE))
                 self._environment = variables | self._environment
-                self.commands += [line for line in text.splitlines() if not line.startswith("export ")]
-                continue
-            name = re.match(r"# ([\w./-]+)\n", text)
-            assert name, f"the first line does not name the file: {text}"
-            self.write(name[1], text)
+                self.commands += [line for line in block.text.splitlines() if not line.startswith("export ")]
+            elif block.file_name:
+                self.write(block.file_name, block.text)
         self.write("shop/__init__.py", "")
         self.write("shop/orders.py", STUB_APP.read_text(encoding="utf-8"))
 

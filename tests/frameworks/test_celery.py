@@ -28,7 +28,7 @@ worker_concurrency = worker_prefetch_multiplier = 1
 
 
 def test_a_task_sent_twice_runs_once_although_workers_stop_or_are_killed(recipe: Callable[[str], Recipe]) -> None:
-    site = recipe("celery")
+    site = recipe("tasks.py")
     site.write("celeryconfig.py", SETTINGS)
     (site.folder / "broker").mkdir()
     site.start(CALL)
@@ -51,7 +51,7 @@ def test_a_task_sent_twice_runs_once_although_workers_stop_or_are_killed(recipe:
 
 
 def test_a_duplicate_is_skipped_and_recorded_as_a_success(recipe: Callable[[str], Recipe]) -> None:
-    site = recipe("celery")
+    site = recipe("tasks.py")
     results = 'result_backend = f"file://{folder}/results"\nimports = ["jobs"]\nworker_concurrency = 2\n'
     site.write("celeryconfig.py", SETTINGS + results)
     (site.folder / "broker/results").mkdir(parents=True)
@@ -65,7 +65,7 @@ def test_a_duplicate_is_skipped_and_recorded_as_a_success(recipe: Callable[[str]
 
 
 def test_one_of_several_schedulers_runs_at_a_time(recipe: Callable[[str], Recipe]) -> None:
-    site = recipe("celery")
+    site = recipe("tasks.py")
     schedule = {"day": {"task": "tasks.import_day", "args": ["2027-01-31"], "schedule": 0.1}}
     site.write("celeryconfig.py", f"{SETTINGS}beat_schedule = {schedule}")
     (site.folder / "broker").mkdir()

@@ -14,7 +14,7 @@ from .recipe import SOON_S, Recipe, check_turns
 
 @pytest.fixture
 def site(recipe: Callable[[str], Recipe]) -> Recipe:
-    site = recipe("django")
+    site = recipe("shop/management/commands/import_orders.py")
     call_command("startproject", "site_of_the_shop", site.folder)
     settings = site.folder / "site_of_the_shop/settings.py"
     settings.write_text(settings.read_text() + '\nINSTALLED_APPS += ["shop"]\n')

@@ -15,12 +15,12 @@ import pytest
 
 import lessor
 
+from ..docs.manual import example
 from ..support.children import default_signal_handling
 from ..support.http_client import get
-from ..support.project import ROOT
 from ..support.sockets import HOST, free_endpoints, free_ports
 from ..support.waiting import until
-from .recipe import BLOCK, SOON_S
+from .recipe import SOON_S
 
 pytestmark = pytest.mark.deep
 
@@ -68,9 +68,7 @@ class Gunicorn:
             )
 
     def write_documented_hooks(self) -> None:
-        blocks = BLOCK.findall((ROOT / "docs/embedding.md").read_text(encoding="utf-8"))
-        [config] = [text for _, text in blocks if text.startswith("# gunicorn.conf.py")]
-        (self.folder / "gunicorn.conf.py").write_text(config)
+        (self.folder / "gunicorn.conf.py").write_text(example("# gunicorn.conf.py\n").text)
 
     def request(self) -> Any:
         return json.loads(get(f"http://{HOST}:{self.port}/")[1])

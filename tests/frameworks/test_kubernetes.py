@@ -32,14 +32,14 @@ def container_command(site: Recipe, manifest: str) -> str:
 
 @pytest.mark.deep
 def test_jobs_take_turns_when_one_stops_and_when_one_is_killed(recipe: Callable[[str], Recipe]) -> None:
-    site = recipe("kubernetes")
+    site = recipe("import-orders.yaml")
     last = check_turns(site, container_command(site, "import-orders.yaml"), stopped=128 + signal.SIGTERM)
     site.finish_work()
     assert last.wait(SOON_S) == 0
 
 
 def test_no_job_starts_during_maintenance(recipe: Callable[[str], Recipe]) -> None:
-    site = recipe("kubernetes")
+    site = recipe("import-orders.yaml")
     maintenance = site.start(container_command(site, "no-imports.yaml"))
     until(lambda: "holding" in site.read_output(maintenance), "it holds the lock")
     job = site.start(container_command(site, "import-orders.yaml"))
@@ -53,7 +53,7 @@ def test_no_job_starts_during_maintenance(recipe: Callable[[str], Recipe]) -> No
 
 @pytest.mark.deep
 def test_maintenance_is_not_started_again_after_its_hour(recipe: Callable[[str], Recipe]) -> None:
-    site = recipe("kubernetes")
+    site = recipe("import-orders.yaml")
     manifest = site.folder / "no-imports.yaml"
     manifest.write_text(manifest.read_text().replace("--max-hold, 1h", "--max-hold, 5s"))
     maintenance = site.start(container_command(site, manifest.name))

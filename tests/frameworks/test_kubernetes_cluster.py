@@ -13,17 +13,17 @@ from typing import NamedTuple
 import pytest
 import yaml
 
+from ..docs.manual import example
 from ..support.kubernetes import NODES, SOON_S, Kubernetes, Process, kubernetes, missing
 from ..support.project import ROOT
 from ..support.waiting import until
-from .recipe import BLOCK
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.deep]  # building images takes longer than any other test may
 
-PAGE = (ROOT / "docs/frameworks/kubernetes.md").read_text(encoding="utf-8")
-DEPLOYMENT = (ROOT / "docs/deployment.md").read_text(encoding="utf-8")
+JOBS = [example(f"# {name}.yaml\n").text for name in ("import-orders", "no-imports")]
 MANIFEST = (ROOT / "deploy/kubernetes/lessor.yaml").read_text(encoding="utf-8")
 
+INSTALL = "kubectl apply -f deploy/kubernetes/lessor.yaml"
 WORK = ["python", "-m", "shop.orders"]
 SHOP = """
 FROM {lessor}
@@ -45,7 +45,7 @@ class Shop:
 
     def __init__(self, cluster: Kubernetes) -> None:
         self._cluster = cluster
-        jobs = [yaml.safe_load(block) for language, block in BLOCK.findall(PAGE) if language == "yaml"]
+        jobs = [yaml.safe_load(block) for block in JOBS]
         self._jobs = {job["metadata"]["name"]: job for job in jobs}
         (variable,) = jobs[0]["spec"]["template"]["spec"]["containers"][0]["env"]
         self._endpoints = variable["value"]
@@ -117,9 +117,9 @@ def ready_pods(cluster: Kubernetes) -> dict[str, Pod]:
     return until(ready, "three pods are ready", timeout=SOON_S, interval=0.5)
 
 
-def commands(heading: str) -> list[str]:
-    """Return the first command block under a heading of the deployment guide."""
-    return str(BLOCK.findall(DEPLOYMENT.partition(f"# {heading}\n")[2])[0][1]).splitlines()
+def commands(snippet: str) -> list[str]:
+    """Return the lines of the documented example that contains the snippet."""
+    return example(snippet).text.splitlines()
 
 
 @pytest.fixture(scope="module")
@@ -127,7 +127,7 @@ def machines() -> Iterator[Kubernetes]:
     """Kubernetes with the images that the manifests name. The tests share it, and the last one kills a node."""
     if reason := missing():
         pytest.skip(reason)
-    lessor, shop = (re.findall(r"image: (.*)", text)[0] for text in (MANIFEST, PAGE))
+    lessor, shop = (re.findall(r"image: (.*)", text)[0] for text in (MANIFEST, JOBS[0]))
     build = ["docker", "build", "--quiet", "--network=host", "--tag"]
     subprocess.run([*build, lessor, ROOT], check=True, timeout=400)
     context = ["--file=-", ROOT / "tests/support"]
@@ -159,9 +159,9 @@ def test_neither_a_repair_nor_an_upgrade_takes_the_majority_down(cluster: Kubern
     """Runs with keys. Pods that must stay up are tracked by UID, which a restart would change."""
     shutil.copytree(ROOT / "deploy", tmp_path / "deploy")
     manifest = tmp_path / "deploy/kubernetes/lessor.yaml"
-    *_, apply = with_keys = commands("Kubernetes with keys")
-    (rollout,) = commands("Upgrades")
-    *lose, replace = commands("A lost volume")
+    *_, apply = with_keys = commands("kubectl create secret")
+    (rollout,) = commands("deploy/kubernetes/rollout.sh")
+    *lose, replace = commands("kubectl delete persistentvolumeclaim")
 
     def run(*lines: str, check: bool = True) -> subprocess.CompletedProcess[str]:
         return cluster.shell("\n".join(lines), tmp_path, check=check)
@@ -173,7 +173,7 @@ def test_neither_a_repair_nor_an_upgrade_takes_the_majority_down(cluster: Kubern
     def uids(*names: str) -> list[str]:
         return [pod.uid for name, pod in list_pods(cluster).items() if name in names]
 
-    run(*with_keys, *commands("Kubernetes")[1:])
+    run(*with_keys, *commands(INSTALL)[1:])
     stranger = run("kubectl exec lessor-0 -- env --unset LESSOR_KEY lessor ls", check=False)
     assert "accepts only clients with a key" in stranger.stderr
     first, tokens = ready_pods(cluster), [token("lessor-0")]
@@ -211,14 +211,14 @@ def test_neither_a_repair_nor_an_upgrade_takes_the_majority_down(cluster: Kubern
 def test_a_rollout_repairs_a_cluster_in_which_no_pod_is_ready(cluster: Kubernetes, tmp_path: Path) -> None:
     broken = tmp_path / "broken.yaml"
     broken.write_text(MANIFEST.replace("exec lessor serve", "trap exit TERM; sleep 600 & wait #"))
-    apply, *wait, _, _ = commands("Kubernetes")
+    apply, *wait, _, _ = commands(INSTALL)
     cluster.shell("\n".join([f"kubectl apply -f {broken}", *wait, apply]), ROOT)
     waiting_for_init = cluster.shell("TIMEOUT=5 deploy/kubernetes/rollout.sh", ROOT, check=False)
     assert waiting_for_init.stdout.count("restarting") == 3, waiting_for_init
 
 
 def test_jobs_take_turns_however_they_are_terminated(cluster: Kubernetes) -> None:
-    assert "leader" in cluster.shell("\n".join(commands("Kubernetes")), ROOT).stdout, "the last command shows the nodes"
+    assert "leader" in cluster.shell("\n".join(commands(INSTALL)), ROOT).stdout, "the last command shows the nodes"
 
     shop = Shop(cluster)
     shop.start("no-imports")

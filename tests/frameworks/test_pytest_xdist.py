@@ -15,7 +15,7 @@ COMMAND = "pytest -n 2"
 
 
 def test_workers_take_turns_when_one_is_killed_and_when_the_run_is_stopped(recipe: Callable[[str], Recipe]) -> None:
-    site = recipe("pytest-xdist")
+    site = recipe("test_orders.py")
     run = site.start(COMMAND)
     work = site.wait_for_start(1)
     until(lambda: len(site.client.leases()) == 2, "the other worker waits")
@@ -30,7 +30,7 @@ def test_workers_take_turns_when_one_is_killed_and_when_the_run_is_stopped(recip
 
 
 def test_workers_share_their_own_node(recipe: Callable[[str], Recipe]) -> None:
-    site = recipe("pytest-xdist")
+    site = recipe("test_orders.py")
     site.finish_work()
     run = site.start(COMMAND, {"LESSOR_ENDPOINTS": ""})
     assert run.wait(SOON_S) == 0, site.read_output(run)

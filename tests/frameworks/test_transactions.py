@@ -1,4 +1,4 @@
-"""Runs the examples of docs/transactions.md."""
+"""Runs the documented examples of locked transactions."""
 
 from django.core.management import call_command
 
@@ -60,7 +60,7 @@ def run(site, command):
 
 
 def test_the_django_example_loses_no_deposit(recipe):
-    site = recipe("../transactions")
+    site = recipe("shop/accounts.py")
     call_command("startproject", "site_of_the_shop", site.folder)
     with (site.folder / "site_of_the_shop/settings.py").open("a") as settings:
         settings.write(f'INSTALLED_APPS = ["shop"]\n{(site.folder / "settings.py").read_text()}')
@@ -71,7 +71,7 @@ def test_the_django_example_loses_no_deposit(recipe):
 
 
 def test_the_sqlalchemy_example_loses_no_deposit(recipe):
-    site = recipe("../transactions")
+    site = recipe("bank.py")
     site.write("models.py", SQLALCHEMY_MODELS)
     site.write("run.py", SQLALCHEMY_RUN)
     assert run(site, "python run.py") == "balance 100\n"

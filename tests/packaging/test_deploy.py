@@ -18,6 +18,7 @@ from lessor.core.diagnostics.capacity import DISK_LOW_BYTES
 from lessor.core.effects import Role
 from lessor.transport.security.keys import KeyDirectory, read_client_credentials
 
+from ..docs.manual import page_with
 from ..support.project import ROOT
 
 DEPLOY = ROOT / "deploy"
@@ -113,7 +114,7 @@ def test_the_recommended_disk_never_raises_the_alert() -> None:
     rules = yaml.safe_load((ROOT / "examples/monitoring/alerts.yml").read_text())["groups"][0]["rules"]
     (rule,) = (rule for rule in rules if rule["alert"] == "LessorDiskNearlyFull")
     assert (rule["expr"], DISK_LOW_BYTES) == ("lessor_disk_free_bytes < 1024 ^ 3", 1024**3)
-    page = (ROOT / "docs/deployment.md").read_text()
+    page = page_with("GiB for each node is enough").text
     ((enough, used),) = re.findall(r"(\d+) GiB for each node is enough. A node uses at most (\d+) GiB", page)
     assert int(used) * 1024**3 >= 400e6 + 3 * limits.STATE_BYTES_MAX  # docs/operations/storage.md, "Disk space"
     assert (int(enough) - int(used)) * 1024**3 > DISK_LOW_BYTES

@@ -18,6 +18,7 @@ from lessor.cli import exit_codes
 from lessor.testing import Cluster
 
 from ..cli.commands import run_process
+from ..docs.manual import example, inline_command
 from ..support import postgres
 from ..support.http_client import get
 from ..support.project import ROOT
@@ -25,7 +26,6 @@ from ..support.sockets import free_endpoints, free_ports
 from ..support.waiting import until
 
 FILES = ROOT / "deploy/systemd"
-PAGE = (ROOT / "docs/deployment.md").read_text(encoding="utf-8")
 
 
 def read_settings(text: str) -> dict[str, str]:
@@ -71,7 +71,7 @@ class Host:
         for file in files:
             shutil.copy(file, self.root / "keys")
         (self.root / "deploy").symlink_to(ROOT / "deploy")
-        commands = self._local(PAGE.partition("### systemd with keys")[2].split("```")[1])
+        commands = self._local(example("install -d", "/etc/lessor/keys").text)
         subprocess.run(["sh", "-ec", commands.replace("-o lessor", f"-o {os.geteuid()}")], cwd=self.root, check=True)
 
     def start(self) -> None:
@@ -122,7 +122,7 @@ def test_a_node_that_lost_its_disk_waits_to_be_replaced(
     keys = tmp_path / "keys"
     key = keys / "operator.key" if secure else None
     if secure:
-        assert run_process(*re.findall(r"`lessor (keys new .*?)`", PAGE)[0].split(), cwd=tmp_path).code == 0
+        assert run_process(*inline_command("lessor keys new service node-1").split()[1:], cwd=tmp_path).code == 0
         for node, host in enumerate(hosts, start=1):
             host.install_keys([keys / "service.key", keys / f"node-{node}.key", *keys.glob("*.pub")])
 

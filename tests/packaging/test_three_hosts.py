@@ -1,27 +1,18 @@
 """Follows the deployment guide as typed: with keys, under systemd, on three hosts with Debian's /etc/hosts."""
 
-import re
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from ..docs.manual import example, inline_command
 from ..support.hosts import SystemdHosts, missing_for_systemd
-from ..support.project import ROOT
 from ..support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.timeout(600)]
 
 SERVERS = ("h1", "h2", "h3")
 KEY = "export LESSOR_KEY=keys/operator.key\n"
-
-
-def read_section(page: str, heading: str) -> str:
-    return (ROOT / "docs" / page).read_text(encoding="utf-8").partition(f"# {heading}\n")[2].partition("\n##")[0]
-
-
-def read_commands(page: str, heading: str) -> list[str]:
-    return re.findall(r"^```\w*\n(.*?)^```", read_section(page, heading), re.DOTALL | re.MULTILINE)
 
 
 @pytest.fixture
@@ -33,12 +24,15 @@ def hosts(tmp_path: Path) -> Iterator[SystemdHosts]:
 
 
 def test_install_bootstrap_reboot_replace_and_restore(hosts: SystemdHosts) -> None:
-    install, start, bootstrap = read_commands("deployment.md", "systemd")
-    (make_keys,) = re.findall(r"`(lessor keys new .*?)`", read_section("deployment.md", "systemd with keys"))
-    (install_keys,) = read_commands("deployment.md", "systemd with keys")
-    (replace,) = read_commands("deployment.md", "systemd and lost data")
-    (back_up,) = read_commands("operations/backup.md", "Back up")
-    restore, copy = read_commands("operations/backup.md", "Restore")
+    install = example("python3 -m venv /opt/lessor").text
+    start = example("systemctl enable --now lessor").text
+    bootstrap = example("lessor init --config /etc/lessor.toml").text
+    make_keys = inline_command("lessor keys new service node-1")
+    install_keys = example("install -d", "/etc/lessor/keys").text
+    replace = example("systemctl stop lessor", "member replace").text
+    back_up = example("lessor backup monday.lessor").text
+    restore = example("lessor restore monday.lessor").text
+    copy = example("/var/lib/lessor.old").text
     tokens = []
 
     def operate(script: str) -> str:

@@ -1,7 +1,6 @@
 """Subscribers on several nodes get the same events, even if nodes and the subscribers themselves are killed."""
 
 import random
-import re
 import subprocess
 import sys
 from pathlib import Path
@@ -11,17 +10,16 @@ import pytest
 from lessor.client.sync.client import Client
 from lessor.testing import Cluster
 
-from ..support.project import ROOT
+from ..docs.manual import example
 from ..support.waiting import until
 
 pytestmark = pytest.mark.deep
 
-PAGE = (ROOT / "docs" / "feed.md").read_text(encoding="utf-8")
-_, SUBSCRIBER = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
+SUBSCRIBER = example("itertools.cycle(sys.argv", language="python").text
 
 
 class Subscriber:
-    """The complete subscriber of docs/feed.md, at one node. After a restart it continues after its last line."""
+    """The documented reliable subscriber, at one node. After a restart it continues after its last line."""
 
     def __init__(self, directory: Path, endpoint: str, since: int) -> None:
         directory.mkdir()

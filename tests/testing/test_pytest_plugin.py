@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.deep
+from ..docs.manual import example
 
-DOCS = Path(__file__).resolve().parents[2] / "docs" / "testing.md"
+pytestmark = pytest.mark.deep
 
 
 class Project:
@@ -47,9 +47,9 @@ def project(tmp_path: Path) -> Project:
 
 
 def test_the_documented_example_passes(project: Project) -> None:
-    [example] = re.findall(r"```python\n(.*?)```", DOCS.read_text(encoding="utf-8"), re.DOTALL)
-    counts, output = project.run(example)
-    assert counts == {"passed": example.count("def test_")}, output
+    source = example("def test_", "TokenGate", language="python").text
+    counts, output = project.run(source)
+    assert counts == {"passed": source.count("def test_")}, output
     assert list(project.temporary.iterdir()) == []
 
 

@@ -1,4 +1,4 @@
-"""The example subscribers in docs/feed.md work as written, and its tables are complete."""
+"""The example subscribers of the event feed work as written, and its tables are complete."""
 
 import dataclasses
 import re
@@ -19,12 +19,12 @@ from lessor.core.endpoints import for_role
 from lessor.core.wire import causes
 from lessor.core.wire.events import KINDS, Event
 
-from ..support.project import ROOT
+from ..docs.manual import example, page_with
 from ..support.waiting import until
 
-PAGE = (ROOT / "docs" / "feed.md").read_text(encoding="utf-8")
-LIVE, COMPLETE = re.findall(r"^```python\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
-(JAVASCRIPT,) = re.findall(r"^```js\n(.*?)^```$", PAGE, re.DOTALL | re.MULTILINE)
+LIVE = example("feed.connect(sys.argv[1])", language="python").text
+COMPLETE = example("itertools.cycle(sys.argv", language="python").text
+JAVASCRIPT = example('require("zeromq")', language="js").text
 
 
 @pytest.fixture(scope="module")
@@ -60,8 +60,7 @@ def check_live(node: Embedded, output: Path, *command: str) -> None:
     assert [int(line.split()[0]) for line in lines] == list(range(last - len(lines) + 1, last + 1))
 
 
-def test_the_subscriber_in_ten_lines_prints_events(node: Embedded, tmp_path: Path) -> None:
-    assert len([line for line in LIVE.splitlines() if line]) <= 10
+def test_the_minimal_subscriber_prints_events(node: Embedded, tmp_path: Path) -> None:
     check_live(node, tmp_path / "output", sys.executable, "-c", LIVE)
 
 
@@ -103,10 +102,11 @@ def test_the_complete_subscriber_prints_the_events_that_it_missed(
 
 
 def test_the_tables_contain_every_field_kind_and_cause() -> None:
-    rows = re.findall(r"^\| (\d+) \| `(\w+)` \|", PAGE, re.MULTILINE)
+    page = page_with("## Kinds").text
+    rows = re.findall(r"^\| (\d+) \| `(\w+)` \|", page, re.MULTILINE)
     assert rows == [(str(item), field.name) for item, field in enumerate(dataclasses.fields(Event), start=1)]
-    kinds = PAGE[PAGE.index("## Kinds") : PAGE.index("## Reliable delivery")]
+    kinds = page.partition("## Kinds")[2].partition("\n## ")[0]
     documented = re.findall(r"`(\w+)`", kinds)
     codes = {value for name, value in vars(causes).items() if name.isupper()}
     assert {*documented} == {*KINDS} | codes - {causes.TAKEN_OVER}, "nobody is taken over without keeping it"
-    assert f"{limits.EVENTS_RETAINED:,} events" in PAGE
+    assert f"{limits.EVENTS_RETAINED:,} events" in page

@@ -1,24 +1,21 @@
-"""Mounting the application in another application, using the example in docs/web.md."""
+"""Mounting the application in another application, using the documented example."""
 
 import json
-import re
 import threading
 
 import uvicorn
 
 import lessor
 
-from ..support.project import ROOT
+from ..docs import manual
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
 from .conftest import WebClient
 
 
 def test_the_application_can_be_mounted_in_another_one(service: str) -> None:
-    text = (ROOT / "docs" / "web.md").read_text(encoding="utf-8")
-    (example,) = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
     names: dict[str, object] = {}
-    exec(example.replace("tcp://127.0.0.1:7411", service), names)
+    manual.run([manual.example("from starlette", "Mount(")], names, service)
     port = free_port()
     server = uvicorn.Server(uvicorn.Config(names["app"], HOST, port, log_config=None, lifespan="on"))  # type: ignore[arg-type]
     thread = threading.Thread(target=server.run)

@@ -1,4 +1,4 @@
-"""`lessor web` under a path prefix and behind nginx, both with nginx's defaults and as configured in docs/web.md."""
+"""`lessor web` under a path prefix and behind nginx, both with nginx's defaults and as documented."""
 
 import json
 import os
@@ -19,7 +19,7 @@ import pytest
 import lessor
 from lessor.web import make_app
 
-from ..support.project import ROOT
+from ..docs.manual import example
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
 from .conftest import WebClient, run_app
@@ -94,7 +94,7 @@ def test_events_pass_through_a_default_nginx(web: WebClient, service: str, tmp_p
 
 @needs_nginx
 def test_everything_works_behind_the_documented_nginx(service: str, loop: str, tmp_path: Path) -> None:
-    (location,) = re.findall(r"```nginx\n(.*?)```", (ROOT / "docs" / "web.md").read_text(encoding="utf-8"), re.DOTALL)
+    location = example("proxy_pass", language="nginx").text
     with (
         run_app(service, loop, access_token=TOKEN) as web,
         nginx(tmp_path, location.replace("127.0.0.1:9009", web.address)) as proxy,

@@ -1,4 +1,4 @@
-"""Runs docs/tutorial.md as written, in one shell. Only the ports differ."""
+"""Runs the tutorial as written, in one shell. Only the ports differ."""
 
 import os
 import re
@@ -12,13 +12,12 @@ from pathlib import Path
 import pytest
 
 from ..support.children import default_signal_handling
-from ..support.project import ROOT
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
+from .manual import example
 
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
-BLOCK = re.compile(r"^```(\w*)\n(.*?)^```$", re.DOTALL | re.MULTILINE)
 END_OF_BLOCK = "--- end of block ---"
 
 # `lessor doctor` is expected to fail: the tutorial runs it while a node is down. `wait` reports the killed processes.
@@ -77,19 +76,18 @@ def terminal(tmp_path: Path) -> Iterator[Terminal]:
     terminal.close()
 
 
-def with_free_ports(page: str) -> str:
-    endpoints = free_endpoints(3)
-    page = page.replace("serve --dev", f"serve --dev --port {endpoints[1].rpartition(':')[2]}")
-    return re.sub(r"tcp://127\.0\.0\.1:74(\d)1", lambda match: endpoints[int(match[1])], page)
+def with_ports(text: str, endpoints: dict[int, str]) -> str:
+    text = text.replace("serve --dev", f"serve --dev --port {endpoints[1].rpartition(':')[2]}")
+    return re.sub(r"tcp://127\.0\.0\.1:74(\d)1", lambda match: endpoints[int(match[1])], text)
 
 
 def test_the_tutorial_works_as_written(terminal: Terminal, tmp_path: Path) -> None:
-    blocks = BLOCK.findall(with_free_ports((ROOT / "docs/tutorial.md").read_text(encoding="utf-8")))
-    assert {language for language, _ in blocks} == {"python", "sh", "text"}
-    for language, text in blocks:
-        if language == "python":
-            (tmp_path / text.partition("\n")[0].removeprefix("# ")).write_text(text, encoding="utf-8")
-        elif language == "sh":
+    endpoints = free_endpoints(3)
+    for block in example("python worker.py alice").siblings():
+        text = with_ports(block.text, endpoints)
+        if block.language == "python":
+            (tmp_path / block.file_name).write_text(text, encoding="utf-8")
+        elif block.language == "sh":
             terminal.run(text)
         else:
             for line in text.splitlines():

@@ -9,18 +9,22 @@ from pathlib import Path
 import pytest
 
 from ..support.project import ROOT
-
-BLOCK = re.compile(r"^```python\n(.*?)^```$", re.DOTALL | re.MULTILINE)
+from .manual import MANUAL, Page
 
 GIVEN = """\
+import typing
 import lessor
 endpoints: str
 client: lessor.Client
 """
 """What the pages take for granted."""
 
-GIVEN_BY_PAGE = {"fencing.md": "import typing\ndsn: str\naddress: str\napp: typing.Any\n"}
-GIVEN_BY_PAGE["transactions.md"] = "INSTALLED_APPS: list[str]\n"
+GIVEN_IF_USED = {
+    "connect(dsn)": "dsn: str",
+    "Request(address": "address: str",
+    "FencingMiddleware(app": "app: typing.Any",
+    "INSTALLED_APPS +=": "INSTALLED_APPS: list[str]",
+}
 
 CONFIG = """
 [mypy]
@@ -49,17 +53,18 @@ node: lessor.Embedded = lessor.embedded()
 """
 
 
-def build_program(page: Path) -> str:
-    """Return the examples of a page as one program."""
-    return GIVEN + GIVEN_BY_PAGE.get(page.name, "") + "\n".join(BLOCK.findall(page.read_text(encoding="utf-8")))
+def build_program(page: Page) -> str:
+    """Return the Python examples of a page as one program, or an empty string if there are none."""
+    code = "\n".join(block.text for block in page.examples if block.language == "python")
+    given = "".join(f"{line}\n" for snippet, line in GIVEN_IF_USED.items() if snippet in code)
+    return code and GIVEN + given + code
 
 
 @pytest.mark.deep
 def test_the_examples_pass_mypy(tmp_path: Path) -> None:
-    pages = [page for page in [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")] if "```python" in page.read_text()]
-    assert len(pages) > 10
-    for page in pages:
-        (tmp_path / f"page_{page.stem.replace('-', '_')}.py").write_text(build_program(page), encoding="utf-8")
+    for page in MANUAL:
+        if program := build_program(page):
+            (tmp_path / (re.sub(r"\W", "_", page.name) + ".py")).write_text(program, encoding="utf-8")
     (tmp_path / "narrowing.py").write_text(GIVEN + NARROWING, encoding="utf-8")
     (tmp_path / "mypy.ini").write_text(CONFIG, encoding="utf-8")
     done = subprocess.run(

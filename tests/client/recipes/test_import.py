@@ -1,0 +1,10 @@
+"""`import lessor` does not pay for the recipes."""
+
+import subprocess
+import sys
+
+
+def test_recipes_are_imported_on_first_use() -> None:
+    code = "import sys, lessor; print('lessor.recipes' in sys.modules, lessor.recipes.job_lease.__name__)"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert (done.stdout, done.stderr) == ("False job_lease\n", "")
