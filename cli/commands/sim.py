@@ -1,27 +1,19 @@
 """`lessor sim`: run seeded simulations of a cluster under faults and check every guarantee.
 
 A world is one simulated cluster with its clients and faults, generated from a seed. A swarm runs many worlds, and a
-mutant is a known bug that is injected to test the checks.
+mutant is a known bug that is injected to test the checks. The command itself is in tests/sim/command.py.
 """
 
 import argparse
 import importlib
-import os
-import secrets
 import sys
-import time
 import types
-from collections.abc import Iterable
-from itertools import count
 from pathlib import Path
-from random import Random
-from typing import Any, Final
+from typing import Final
 
 from ...core.errors import LessorError
-from .. import exit_codes
 from ..errors import guard_server_import
 from ..options import add_json, duration, non_empty_str, positive_int
-from ..output import format_duration, print_json, print_json_line
 from ..parser import Commands, Parser
 
 SUMMARY = "Simulate clusters and their clients under faults, and check every guarantee."
@@ -50,8 +42,6 @@ lessor sim --exhaustive --mutant no_phase_1        find the shortest trace that 
 """
 
 DEFAULT_WORLDS: Final = 200
-FIRST_SEED: Final = 1
-"""The first seed to try when testing a mutant. Matches tests/sim/test_mutants.py."""
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 
@@ -101,36 +91,8 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    mutants = _load_swarm(options).MUTANTS
-    if options.mutant == "list":
-        for mutant in mutants.values():
-            print(f"{mutant.name:26} {mutant.checker.guarantee:4} in {mutant.worlds:4} worlds  {mutant.description}")
-        return exit_codes.OK
-    if options.mutant and options.mutant not in mutants:
-        options.parser.error(f"unknown mutant {options.mutant!r}; see `lessor sim --mutant list`")
-    if options.shells and options.shrink:
-        options.parser.error("--shrink cannot be used with --shells")
-    if not __debug__:
-        options.parser.error("the simulator requires assertions to be enabled; run Python without -O or PYTHONOPTIMIZE")
-    if options.depth and not options.exhaustive:
-        options.parser.error("--depth requires --exhaustive")
-    if options.json and options.shrink:
-        options.parser.error("--shrink cannot be used with --json")
-    if options.exhaustive:
-        for name in ("worlds", "seed", "for", "set", "shells", "trace", "shrink"):
-            if vars(options)[name] not in (None, False, []):
-                options.parser.error(f"--{name} cannot be used with --exhaustive")
-        return _run_exhaustive(options)
-    is_single_world = options.seed is not None and options.worlds is None and vars(options)["for"] is None
-    if options.trace and not is_single_world:
-        options.parser.error("--trace requires --seed and cannot be used with --worlds or --for")
-    return _run_one(options) if is_single_world else _run_many(options)
-
-
-def _load(name: str) -> Any:
-    """Import a module from tests/sim, which exists only in a source checkout."""
     tests = ROOT / "tests"
-    if not (tests / "sim" / "world.py").is_file():
+    if not (tests / "sim" / "command.py").is_file():
         raise SourcesMissing(
             "the simulator is not part of the installed package; run `lessor sim` in a source checkout "
             "(pip install -e '.[server]')"
@@ -139,155 +101,11 @@ def _load(name: str) -> Any:
         package = types.ModuleType("tests")
         package.__path__ = [str(tests)]
         sys.modules["tests"] = package
-    return importlib.import_module(f"tests.sim.{name}")
-
-
-def _load_swarm(options: argparse.Namespace) -> Any:
     with guard_server_import("lessor sim"):
-        return _load("actors.swarm" if options.shells else "swarm")
-
-
-def _report_failure(options: argparse.Namespace, verdict: Any, overrides: dict[str, Any]) -> None:
-    """Print a failure and the command that reproduces it, then shrink the failing world if requested."""
-    mutant = options.mutant or ""
-    command = _load("actors.swarm" if options.shells else "shrink").command(verdict.seed, overrides, mutant)
-    print(f"FAILED  {verdict.failure}\nreproduce: {command}")
-    if options.shrink:
-        _shrink(verdict, mutant)
-
-
-def _run_one(options: argparse.Namespace) -> int:
-    swarm = _load_swarm(options)
-    overrides = _parse_overrides(options)
-    trace: list[str] = []
-    verdict = swarm.run_seed(options.seed, swarm.ALL, options.mutant or "", overrides, trace if options.trace else None)
-    stats = swarm.Stats()
-    stats.add(verdict)
-    if options.json:
-        print_json(_stats_to_json(stats, 0.0) | {"options": verdict.options, "trace": trace})
-        return exit_codes.FAILED if verdict.failure else exit_codes.OK
-    print(f"world {options.seed}: {verdict.options}")
-    for line in trace:
-        print(line)
-    if verdict.failure:
-        _report_failure(options, verdict, overrides)
-        return exit_codes.FAILED
-    print(_format_stats(stats, 0.0))
-    return exit_codes.OK
-
-
-def _run_many(options: argparse.Namespace) -> int:
-    swarm = _load_swarm(options)
-    overrides = _parse_overrides(options)
-    seconds: float | None = vars(options)["for"]
-    first_seed, default_worlds = secrets.randbelow(1_000_000_000), DEFAULT_WORLDS
-    if options.mutant and not options.worlds and not seconds:
-        first_seed, default_worlds = FIRST_SEED, swarm.MUTANTS[options.mutant].worlds
-    first_seed = first_seed if options.seed is None else options.seed
-    worlds = options.worlds or (None if seconds else default_worlds)
-    seeds: Iterable[int] = range(first_seed, first_seed + worlds) if worlds else count(first_seed)
-    if seconds:
-        seeds = swarm.until(seconds, seeds)
-    if not options.json:
-        print(f"running worlds from seed {first_seed}", flush=True)
-    stats = swarm.Stats()
-    start = time.monotonic()
-    last_redraw = 0.0
-    for verdict in swarm.run_seeds(seeds, options.jobs, options.mutant or "", overrides):
-        stats.add(verdict)
-        if verdict.failure:
-            break
-        now = time.monotonic()
-        if now - last_redraw > 0.2 and sys.stderr.isatty() and not options.json:
-            last_redraw = now
-            _show_progress(stats.worlds, worlds, now - start, seconds)
-    elapsed = time.monotonic() - start
-    if sys.stderr.isatty() and not options.json:
-        print("\r\x1b[K", end="", file=sys.stderr)
-    missed_states = [] if options.mutant or overrides or stats.failures else stats.missed
-    failed = bool(stats.failures or missed_states)
-    if options.json:
-        print_json(_stats_to_json(stats, elapsed))
-        return exit_codes.FAILED if failed else exit_codes.OK
-    print(_format_stats(stats, elapsed))
-    for verdict in stats.failures:
-        _report_failure(options, verdict, overrides)
-    if options.mutant and not stats.failures:
-        print(f"{options.mutant} was not caught")
-    if missed_states:
-        print(f"FAILED  never reached: {'; '.join(missed_states)}")
-    return exit_codes.FAILED if failed else exit_codes.OK
-
-
-def _run_exhaustive(options: argparse.Namespace) -> int:
-    exhaustive = _load("exhaustive")
-    if options.mutant and not exhaustive.can_expose(options.mutant):
-        options.parser.error(f"--exhaustive cannot expose the mutant {options.mutant!r}")
-    failed = False
-    for report in exhaustive.explore_all(options.depth, options.mutant or ""):
-        failed = failed or bool(report.problem)
-        if options.json:
-            print_json_line(report.as_json())
-        else:
-            print(report, flush=True)
-    return exit_codes.FAILED if failed else exit_codes.OK
-
-
-def _shrink(verdict: Any, mutant: str) -> None:
-    shrink = _load("shrink")
-    result = shrink.shrink(_load("options").Options.draw(Random(verdict.seed)), verdict, mutant=mutant)  # noqa: S311
-    print(f"shrunk in {result.runs} runs: {result.verdict.failure}")
-    print(f"reproduce: {shrink.command(result.verdict.seed, result.changes, mutant)}")
+        command = importlib.import_module("tests.sim.command")
+    exit_code: int = command.run(options)
+    return exit_code
 
 
 def _split_commas(text: str) -> list[str]:
     return non_empty_str(text).split(",")
-
-
-def _parse_overrides(options: argparse.Namespace) -> dict[str, Any]:
-    overrides: dict[str, Any] = {}
-    try:
-        overrides = _load("options").parse(",".join(options.set))
-    except ValueError as error:
-        options.parser.error(f"argument --set: {error}")
-    return overrides
-
-
-def _show_progress(done: int, worlds: int | None, elapsed: float, seconds: float | None) -> None:
-    fraction = done / worlds if worlds else elapsed / (seconds or 1)
-    width = max(10, min(40, os.get_terminal_size(sys.stderr.fileno()).columns - 45))
-    filled = int(width * min(fraction, 1))
-    bar = "#" * filled + "-" * (width - filled)
-    print(
-        f"\r[{bar}] {done} worlds, {done / max(elapsed, 0.001):.1f}/s, {format_duration(elapsed)}\x1b[K",
-        end="",
-        file=sys.stderr,
-    )
-
-
-def _format_stats(stats: Any, elapsed: float) -> str:
-    rate = f", {stats.worlds / elapsed:.1f} worlds/s" if elapsed else ""
-    total_states = len(_load("sometimes").ALL_STATES)
-    return (
-        f"{stats.worlds} worlds, {stats.virtual_s / 3600:.2f} virtual hours, {stats.packets} packets, "
-        f"{stats.slots} slots, {stats.calls} calls, {sum(stats.faults.values())} faults, "
-        f"{total_states - len(stats.unreached)} of {total_states} interesting states reached; "
-        f"{len(stats.failures)} failed{rate}"
-    )
-
-
-def _stats_to_json(stats: Any, elapsed: float) -> dict[str, Any]:
-    return {
-        "worlds": stats.worlds,
-        "seconds": round(elapsed, 3),
-        "virtual_hours": round(stats.virtual_s / 3600, 4),
-        "packets": stats.packets,
-        "slots": stats.slots,
-        "calls": stats.calls,
-        "faults": dict(sorted(stats.faults.items())),
-        "sometimes": dict(sorted(stats.coverage.items())),
-        "never": stats.unreached,
-        "failures": [
-            {"seed": verdict.seed, "promise": verdict.guarantee, "what": verdict.failure} for verdict in stats.failures
-        ],
-    }
