@@ -148,12 +148,21 @@ class Claims:
         if claim.chain and (deadlock := self.find_deadlock(claim)) is not None:
             return deadlock
         self._context.header.last_claim = claim.claim
+        if not claim.watermark and self._context.reports_contention:
+            self._notify_contended(claim)
         self.add(claim)
         status = self.status(claim)
         if not claim.watermark:
             self._context.emit_claim("queued", claim)
             self._context.stats.queue_positions.observe(status.waiters_ahead)
         return status
+
+    def _notify_contended(self, waiter: ClaimRecord) -> None:
+        """Notify the holders that had no conflicting waiter until now. Any beyond the limit find out by polling."""
+        for number in self.queues[waiter.namespace].newly_contended(waiter.resources, limits.CONTENTION_SEARCH_MAX):
+            holder = self.by_number.get(number)  # None for a tombstone
+            if holder is not None and holder.session:
+                self._context.notify(holder.session, replace(self.status(holder), waiters_ahead=1))
 
     def _block_after_restore(self, namespace: str) -> None:
         """Block a namespace on first use if leases from before a restore may still be held (P3)."""
@@ -457,7 +466,7 @@ class Claims:
             if claim.token or not queues.is_ready(claim.claim, claim.resources):
                 continue
             self._grant(claim, waited=True)
-            self._context.notify(claim.session, self.status(claim))  # a waiting claim always has a session
+            self._context.notify(claim.session, self._add_contention(self.status(claim), claim))  # it has a session
             if any(resource.mode != WRITE for resource in claim.resources):  # the next in line may be able to share
                 for candidate in queues.grant_candidates(claim.resources):
                     heapq.heappush(candidates, candidate)
@@ -617,13 +626,23 @@ class Claims:
         return ClaimStatus(claim.claim, ClaimPhase.WAITING, 0, 0, ahead, claim.ttl_ms)
 
     def status_for(self, number: int, session: Session, count_max: int) -> ClaimStatus:
-        """Return a claim's status as seen by a session. Other sessions' claims are reported as gone."""
+        """Return a claim's status as seen by a session. Other sessions' claims are reported as gone.
+
+        Contention is reported for those too, because a lease that has outlived its session gets no notices.
+        """
         claim = self.by_number.get(number)
         if claim is None or claim.session != session.record.session:
             tombstone = self._tombstones.for_claim(number)
             cause, reason = ("", "") if tombstone is None else (tombstone.cause, tombstone.why)
-            return ClaimStatus(number, ClaimPhase.GONE, 0, 0, 0, reason=reason, cause=cause)
-        return self.status(claim, count_max)
+            status = ClaimStatus(number, ClaimPhase.GONE, 0, 0, 0, reason=reason, cause=cause)
+        else:
+            status = self.status(claim, count_max)
+        return self._add_contention(status, claim) if claim is not None and claim.token else status
+
+    def _add_contention(self, status: ClaimStatus, grant: ClaimRecord) -> ClaimStatus:
+        if self._context.reports_contention and self.queues[grant.namespace].is_contended(grant.resources):
+            return replace(status, waiters_ahead=1)
+        return status
 
     def numbers_after(self, number: int) -> Iterator[int]:
         """Yield the claim numbers above `number` in ascending order. Some may belong to ended claims."""

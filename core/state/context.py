@@ -121,6 +121,11 @@ class Context:
         """Whether a holder is notified when another client modifies its lease."""
         return self.header.version >= versions.HOLDER_NOTIFICATIONS
 
+    @property
+    def reports_contention(self) -> bool:
+        """Whether a holder is told that a conflicting claim is waiting."""
+        return self.header.version >= versions.CONTENTION_NOTICES
+
     # --- notices and events ------------------------------------------------------------------------------------------
 
     def notify(self, session: int, status: ClaimStatus) -> None:

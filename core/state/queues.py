@@ -28,6 +28,10 @@ NO_BLOCKER = 0
 _EMPTY: Final[Any] = OrderedDict()
 """Shared empty dict, replaced before the first insertion. This saves allocations, since most paths are uncontended."""
 
+_NOBODY, _READERS, _WRITERS = range(3)
+"""The demand for a path: who is waiting for it. Waiting readers conflict with the holders that are not readers. Any
+other waiter counts as a writer, and conflicts with all holders."""
+
 
 class _Node:
     """One path in the trie. The `below_*` fields cover its descendants only.
@@ -42,6 +46,7 @@ class _Node:
         "below_observers",
         "below_shared",
         "below_waiting",
+        "below_writers",
         "children",
         "claim_limits",
         "held",
@@ -51,6 +56,7 @@ class _Node:
         "shared",
         "units",
         "waiting",
+        "writers",
     )
 
     def __init__(self, segment: str) -> None:
@@ -62,11 +68,13 @@ class _Node:
         self.observers: ResourceByClaim = _EMPTY
         self.units = 0  # units held by READ and COUNT claims
         self.shared = 0  # number of readers in `held`
+        self.writers = 0  # number of claims in `waiting` that are not readers
         self.claim_limits: dict[int, int] = {}  # the semaphore limit that each claim specified (all are equal)
         self.limited_held = 0  # number of holders that specified a limit
         self.below_held = 0
         self.below_shared = 0
         self.below_observers = 0
+        self.below_writers = 0
         self.below_waiting: OrderedDict[int, int] = _EMPTY  # how many descendants each claim is waiting for
 
 
@@ -91,6 +99,7 @@ class Queues:
             *ancestors, node = nodes = self._ensure_nodes(resource.path)
             node.waiting = node.waiting or OrderedDict()
             node.waiting[claim] = resource
+            _count_waiting(nodes, resource, 1)
             if resource.limit:
                 node.claim_limits[claim] = resource.limit
             for ancestor in ancestors:
@@ -167,6 +176,9 @@ class Queues:
         if held:
             _count_held(nodes, old, -1)
             _count_held(nodes, new, 1)
+        else:
+            _count_waiting(nodes, old, -1)
+            _count_waiting(nodes, new, 1)
         entries = node.held if held else node.waiting
         entries[claim] = new
 
@@ -352,6 +364,58 @@ class Queues:
                 return _head(node.waiting)
         return 0
 
+    # --- contention --------------------------------------------------------------------------------------------------
+
+    def is_contended(self, resources: tuple[Resource, ...]) -> bool:
+        """Return whether a waiting claim conflicts with any of these held resources."""
+        for resource in resources:
+            node, above = self._root, _NOBODY
+            for segment in resource.path:
+                node, above = node.children[segment], _demand_on(node, above)
+            if self._demand(node, resource.path, above) > (_READERS if resource.mode == READ else _NOBODY):
+                return True
+        return False
+
+    def newly_contended(self, resources: tuple[Resource, ...], budget: int) -> list[int]:
+        """Return the holders of the resources that a claim about to be queued is the first to conflict with.
+
+        At most `budget` items are examined. A partial result can differ between replicas, so it must not affect the
+        state (P1).
+        """
+        items = (holder for resource in resources for holder in self._newly_contended(resource))
+        holders = dict.fromkeys(itertools.islice(items, budget))
+        holders.pop(NO_BLOCKER, None)
+        return sorted(holders)
+
+    def _newly_contended(self, resource: Resource) -> Iterator[int]:
+        node, above = self._root, _NOBODY
+        demand = _READERS if resource.mode == READ else _WRITERS
+        for depth, segment in enumerate(resource.path):
+            if node.held:
+                yield from _holders_between(node, self._demand(node, resource.path[:depth], above), demand)
+            child = node.children.get(segment)
+            if child is None:
+                return
+            node, above = child, _demand_on(node, above)
+        own_demand = _WRITERS if resource.path in self.limits else demand
+        yield from _holders_between(node, self._demand(node, resource.path, above), own_demand)
+        yield from self._newly_contended_below(node, resource.path, _demand_on(node, above), demand)
+
+    def _newly_contended_below(self, node: _Node, path: tuple[str, ...], above: int, demand: int) -> Iterator[int]:
+        if above >= demand or node.below_held == (node.below_shared if demand == _READERS else 0):
+            return
+        for segment, child in node.children.items():
+            child_path = (*path, segment)
+            yield NO_BLOCKER
+            yield from _holders_between(child, self._demand(child, child_path, above), demand)
+            yield from self._newly_contended_below(child, child_path, _demand_on(child, above), demand)
+
+    def _demand(self, node: _Node, path: tuple[str, ...], above: int) -> int:
+        """Return the strongest demand on a node's holders, given that of the waiters on its ancestors."""
+        if node.below_writers or (node.waiting and path in self.limits):  # a semaphore's readers compete for units
+            return _WRITERS
+        return max(_demand_on(node, above), _READERS if node.below_waiting else _NOBODY)
+
     # --- claims to recheck after a change ----------------------------------------------------------------------------
 
     def grant_candidates(self, resources: tuple[Resource, ...], *, ended: bool = False) -> Iterator[int]:
@@ -494,7 +558,7 @@ def _walk_up(nodes: NodePath) -> Iterator[tuple[_Node, _Node]]:
 
 def _stop_waiting(nodes: NodePath, claim: int) -> None:
     *ancestors, node = nodes
-    del node.waiting[claim]
+    _count_waiting(nodes, node.waiting.pop(claim), -1)
     for ancestor in ancestors:
         remaining = ancestor.below_waiting[claim] - 1
         if remaining:
@@ -515,6 +579,13 @@ def _count_held(nodes: NodePath, resource: Resource, delta: int) -> None:
             node.shared += delta
             for ancestor in nodes[:-1]:
                 ancestor.below_shared += delta
+
+
+def _count_waiting(nodes: NodePath, resource: Resource, delta: int) -> None:
+    if resource.mode != READ:
+        nodes[-1].writers += delta
+        for ancestor in nodes[:-1]:
+            ancestor.below_writers += delta
 
 
 def _mark_active(nodes: NodePath) -> None:
@@ -539,6 +610,19 @@ def _prune(nodes: NodePath) -> None:
     while nodes and not (node.children or node.held or node.waiting or node.observers):
         segment, node = node.segment, nodes.pop()
         del node.children[segment]
+
+
+def _demand_on(node: _Node, above: int) -> int:
+    """Return the strongest demand on a node or its ancestors."""
+    return _WRITERS if node.writers else max(above, _READERS) if node.waiting else above
+
+
+def _holders_between(node: _Node, old_demand: int, new_demand: int) -> Iterator[int]:
+    """Yield the holders that conflict only with the new demand, and `NO_BLOCKER` for every other item examined."""
+    readers, others = old_demand < new_demand == _WRITERS, old_demand == _NOBODY
+    if (readers and node.shared) or (others and len(node.held) > node.shared):
+        for holder, resource in node.held.items():
+            yield holder if (readers if resource.mode == READ else others) else NO_BLOCKER
 
 
 def _claims_below(node: _Node) -> Iterator[int]:

@@ -84,12 +84,13 @@ class Redactor:
         return can_see(link.namespace, link.path) or _is_visible(self._claims.find_grant(link.token), can_see)
 
     def _redact_status(self, status: ClaimStatus, can_see: Visibility) -> ClaimStatus:
-        """Hide how a claim ended if the client may not see that claim.
+        """Hide how a claim ended, or that it is contended, if the client may not see that claim.
 
-        A ping may ask about any claim. Live claims are reported only to their own session, but tombstones are reported
-        to every session.
+        A ping may ask about any claim. Live claims are reported only to their own session, but tombstones and
+        contention are reported to every session.
         """
-        if status.phase != ClaimPhase.GONE or _is_visible(self._tombstones.for_claim(status.claim), can_see):
+        record = self._claims.record(status.claim) or self._tombstones.for_claim(status.claim)
+        if status.phase != ClaimPhase.GONE or _is_visible(record, can_see):
             return status
         return ClaimStatus(status.claim, ClaimPhase.GONE, 0, 0, 0)
 

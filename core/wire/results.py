@@ -41,6 +41,9 @@ class ClaimStatus:
     `reason` is the reason that a user gave, and `taken_over_by` is the session that adopted the claim. A `pinned` claim
     does not expire, regardless of its deadline, until its last pin is removed. In the response to a claim for all free
     units, `units` is the number granted.
+
+    Only a WAITING claim has waiters ahead of it. In any other phase, a notice or a pong sets `waiters_ahead` to 1 if
+    the claim is granted and a conflicting claim is waiting. Clients of every release can decode that.
     """
 
     claim: int
@@ -55,6 +58,11 @@ class ClaimStatus:
     taken_over_by: int = 0
     pinned: bool = False
     units: int = 0
+
+    @property
+    def contended(self) -> bool:
+        """Whether this reports that a conflicting claim is waiting."""
+        return self.waiters_ahead > 0 and self.phase != WAITING
 
 
 @wire(63)

@@ -78,5 +78,8 @@ STRICT_BYTE_QUOTAS: Final = 5
 LISTENING_ADDRESSES: Final = 5
 """Clients can decode the addresses that a node listens on in its status."""
 
+CONTENTION_NOTICES: Final = 5
+"""Notices and pongs tell a holder that a conflicting claim is waiting."""
+
 LATEST: Final = 5
 """The newest version that this release supports."""

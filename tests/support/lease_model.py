@@ -220,6 +220,21 @@ class ClaimsModel:
                 ahead += other.number < claim.number and any(overlap(a.path, b.path) for a, b in pairs)
         return ClaimStatus(claim.number, WAITING, 0, 0, ahead, claim.ttl_ms)
 
+    def count_contended(self, claim: ModelClaim) -> int:
+        """Return how many of a grant's resources conflict with a waiting claim."""
+
+        def conflicts(held: Resource, wanted: Resource) -> bool:
+            same_semaphore = held.path == wanted.path and (claim.namespace, held.path) in self.semaphores
+            return overlap(held.path, wanted.path) and (same_semaphore or {held.mode, wanted.mode} != {Mode.READ})
+
+        if not claim.token or self.version < 5:
+            return 0
+        wanted = [resource for waiter in self.waiters(claim.namespace) for resource in waiter.resources]
+        return sum(any(conflicts(held, resource) for resource in wanted) for held in claim.resources)
+
+    def with_contention(self, status: ClaimStatus, claim: ModelClaim | None) -> ClaimStatus:
+        return replace(status, waiters_ahead=1) if claim is not None and self.count_contended(claim) else status
+
     # --- claiming ----------------------------------------------------------------------------------------------------
 
     def claim(self, request: Claim, session: ModelSession, *, strict: bool) -> Result:
@@ -251,7 +266,11 @@ class ClaimsModel:
             self.check_cycle(claim, self.actual)
             return self.actual
         self.last_claim += 1
+        contended_before = [(holder, self.count_contended(holder)) for holder in self.claims]
         self.claims.append(claim)
+        for holder, count in contended_before:
+            if blockers and self.count_contended(holder) > count:
+                self.push(holder, self.with_contention(self.status(holder), holder))
         if not blockers:
             self.grant(claim)
         else:
@@ -454,7 +473,7 @@ class ClaimsModel:
         """Grant every claim that nothing blocks."""
         while free := [claim for claim in self.waiters(namespace) if not self.blockers(claim)]:
             self.grant(free[0])
-            self.push(free[0], self.status(free[0]))
+            self.push(free[0], self.with_contention(self.status(free[0]), free[0]))
 
     # --- time --------------------------------------------------------------------------------------------------------
 

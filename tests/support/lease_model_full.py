@@ -189,12 +189,13 @@ class LeaseModel(ClaimsModel):
     def own_claim_status(self, number: int, session: ModelSession) -> ClaimStatus:
         for claim in self.claims:
             if claim.number == number and claim.session == session.number:
-                return self.status(claim)
+                return self.with_contention(self.status(claim), claim)
         reason, cause = next(
             ((tombstone.reason, tombstone.cause) for tombstone in self.tombstones if tombstone.number == number),
             ("", ""),
         )
-        return ClaimStatus(number, GONE, 0, 0, 0, reason=reason, cause=cause)
+        foreign = next((claim for claim in self.claims if claim.number == number), None)
+        return self.with_contention(ClaimStatus(number, GONE, 0, 0, 0, reason=reason, cause=cause), foreign)
 
     # --- commands ----------------------------------------------------------------------------------------------------
 

@@ -329,9 +329,10 @@ def _frozen_queues(state: StateMachine) -> Any:
     def freeze(node: Any) -> Any:
         queues = [list(queue.items()) for queue in (node.held, node.waiting, node.observers, node.below_waiting)]
         counts = (node.units, node.shared, node.below_held, node.below_shared, node.below_observers)
+        writers = (node.writers, node.below_writers)
         children = {segment: freeze(child) for segment, child in node.children.items()}
         limits = (sorted(node.claim_limits.items()), node.limited_held)
-        return queues, counts, children, sorted(node.active), limits
+        return queues, counts, writers, children, sorted(node.active), limits
 
     return {name: (freeze(queues._root), queues.limits) for name, queues in state.claims.queues.items()}
 
