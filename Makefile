@@ -42,7 +42,7 @@ model: | python ## check the model of the consensus protocol with Spin; see ARGS
 	@$(PYTHON) spec/check.py $(ARGS)
 
 # These tests cover all the code that uses third-party packages directly.
-near_packages := core/test_codec.py storage transport actors client/test_sync.py client/test_aio.py client/test_cleanup.py
+near_packages := core/test_codec.py storage transport actors client/api/test_sync.py client/api/test_aio.py client/runtime/test_cleanup.py
 
 lowest: $(VENV)-lowest/.lowest ## run tests with the lowest dependency versions that pyproject.toml allows
 	@$(say) 'running tests with the lowest dependency versions'

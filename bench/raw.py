@@ -9,7 +9,7 @@ from typing import Any
 
 import zmq
 
-from lessor.client.status import query_status
+from lessor.client.ops.status import query_status
 from lessor.core.errors import BadRequest
 from lessor.core.wire.commands import OpenSession, Operation, derive_proof
 from lessor.core.wire.requests import Busy, Redirect, Rejected, Request, Response

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from ..client.errors import NotAllowed
-from ..client.serialization import data_fields
+from ..client.ops.serialization import data_fields
 from ..client.sync.client import Client
 from ..client.views import Description, Lapse, LeaseView
 from ..core.value import value

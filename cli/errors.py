@@ -14,7 +14,7 @@ from ..client.errors import (
     SemaphoreExists,
     Unavailable,
 )
-from ..client.status import ClusterStatus, query_status
+from ..client.ops.status import ClusterStatus, query_status
 from ..core.diagnostics.conditions import ConditionKind, find_outage
 from ..core.diagnostics.diagnosis import RECOVERY_HINT
 from ..core.endpoints import DEFAULT_ENDPOINTS

@@ -10,9 +10,9 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Any, Final, TextIO
 
-from ..client.formatting import format_duration as format_duration  # noqa: PLC0414 - re-exported
-from ..client.formatting import pluralize as pluralize  # noqa: PLC0414
-from ..client.serialization import decode_text
+from ..client.ops.formatting import format_duration as format_duration  # noqa: PLC0414 - re-exported
+from ..client.ops.formatting import pluralize as pluralize  # noqa: PLC0414
+from ..client.ops.serialization import decode_text
 from ..core.errors import BadRequest
 from . import exit_codes
 from .options import get_command_name

@@ -3,7 +3,7 @@
 import time
 from typing import Final
 
-from ..client.status import ClusterStatus, query_status
+from ..client.ops.status import ClusterStatus, query_status
 from ..core.endpoints import is_valid
 from .output import print_error
 

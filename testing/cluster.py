@@ -6,9 +6,9 @@ from types import TracebackType
 from typing import Final, Self, Unpack
 
 from ..actors.node import NodeConfig
+from ..client.ops.status import ClusterStatus
 from ..client.shared.client import Options
 from ..client.shared.lease import BaseLease
-from ..client.status import ClusterStatus
 from ..client.sync.client import Client, connect
 from ..client.views import LeaseView
 from ..core import limits

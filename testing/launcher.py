@@ -14,8 +14,8 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final, Generic, Protocol, Self, TypeVar
 
-from ..client.interpreter import build_environment
-from ..client.status import ClusterStatus, query_status
+from ..client.ops.status import ClusterStatus, query_status
+from ..client.runtime.interpreter import build_environment
 from ..core.ballot import quorum
 from ..core.errors import LessorError
 from ..core.wire.requests import StatusResponse

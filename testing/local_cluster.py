@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
 
-from ..client.interpreter import build_command, build_environment
+from ..client.runtime.interpreter import build_command, build_environment
 from ..client.shared.credentials import KEY_VARIABLE
 from ..transport.ports import ReservedPorts
 from .launcher import HOST, ClusterFailed, Launcher, ProcessHandle, spawn

@@ -10,7 +10,7 @@ from typing import Any
 from ..actors.base import Shell
 from ..actors.inbox import Batch
 from ..actors.node import Node, NodeConfig
-from ..client.interpreter import build_command
+from ..client.runtime.interpreter import build_command
 from ..core import limits
 from ..core.effects import Role, Send
 from ..transport.ports import AddressInUse

@@ -5,10 +5,10 @@ import sys
 from collections.abc import Sequence
 from typing import Final
 
-from ...client.doctor.findings import run_checks, serialize_findings
-from ...client.doctor.model import GOOD, Finding
-from ...client.doctor.probe import probe_cluster
-from ...client.status import ClusterStatus
+from ...client.ops.doctor.findings import run_checks, serialize_findings
+from ...client.ops.doctor.model import GOOD, Finding
+from ...client.ops.doctor.probe import probe_cluster
+from ...client.ops.status import ClusterStatus
 from ...core.diagnostics.conditions import FAULT, WARNING
 from .. import exit_codes
 from ..options import add_endpoints, add_json, add_request_timeout

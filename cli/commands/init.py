@@ -4,7 +4,7 @@ import argparse
 import time
 from typing import Final
 
-from ...client.status import ClusterStatus, init_cluster
+from ...client.ops.status import ClusterStatus, init_cluster
 from ...core import limits
 from ...core.diagnostics.conditions import ConditionKind
 from ...core.errors import LessorError

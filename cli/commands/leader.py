@@ -4,7 +4,7 @@ import argparse
 import time
 from typing import Final
 
-from ...client.status import ClusterStatus, query_status, transfer_leadership
+from ...client.ops.status import ClusterStatus, query_status, transfer_leadership
 from .. import exit_codes
 from ..options import add_group, positive_int, setup_cluster_command
 from ..output import print_error, print_json

@@ -4,7 +4,7 @@ import argparse
 import time
 from typing import Any, Final
 
-from ...client.status import ClusterStatus, change_member, query_status
+from ...client.ops.status import ClusterStatus, change_member, query_status
 from ...core.diagnostics.diagnosis import describe_download
 from ...core.endpoints import normalize
 from ...core.errors import BadRequest, LessorError

@@ -2,7 +2,7 @@
 
 import argparse
 
-from ...client.status import query_status
+from ...client.ops.status import query_status
 from .. import exit_codes
 from ..options import add_endpoints, add_request_timeout
 from ..output import print_error

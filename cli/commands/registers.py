@@ -4,7 +4,7 @@ import argparse
 import sys
 
 from ...client.errors import NotHeldError, VersionConflict
-from ...client.serialization import data_fields
+from ...client.ops.serialization import data_fields
 from .. import exit_codes
 from ..connection import connect_client
 from ..name_hints import connect_for_name

@@ -5,7 +5,7 @@ from typing import Any
 
 from ...client.errors import SemaphoreInUse
 from ...client.operations import Semaphore
-from ...client.serialization import data_fields
+from ...client.ops.serialization import data_fields
 from .. import exit_codes
 from ..claims import claims_at
 from ..connection import connect_client

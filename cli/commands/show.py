@@ -7,7 +7,7 @@ delay has passed.
 import argparse
 from typing import Any
 
-from ...client.serialization import data_fields
+from ...client.ops.serialization import data_fields
 from ...client.sync.client import Client
 from ...client.views import Description, Lapse, LeaseView
 from ...core.wire import causes

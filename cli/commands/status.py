@@ -4,7 +4,7 @@ import argparse
 from dataclasses import asdict, replace
 from typing import Any
 
-from ...client.status import ClusterStatus, NodeStatus, describe_role, query_status
+from ...client.ops.status import ClusterStatus, NodeStatus, describe_role, query_status
 from ...core.diagnostics.conditions import ConditionKind, find_condition, find_outage
 from ...core.diagnostics.diagnosis import newest_status
 from ...core.endpoints import DEFAULT_ENDPOINTS

@@ -11,9 +11,9 @@ from contextlib import suppress
 from typing import Final
 
 from ...client.errors import ServiceBusy, Unavailable
+from ...client.ops.serialization import serialize_event
+from ...client.ops.status import ClusterStatus, query_status
 from ...client.sansio.watch import Missed
-from ...client.serialization import serialize_event
-from ...client.status import ClusterStatus, query_status
 from ...client.sync.client import Client
 from ...client.sync.watch import Watch
 from ...core.wire.events import KINDS, Event

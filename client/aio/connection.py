@@ -13,12 +13,12 @@ from ...core.wire.commands import Claim
 from ...transport import native
 from ..clock import now_ms
 from ..errors import ClientClosed, LessorError
+from ..runtime.process import check_fork, finalize, retain_for_parent
+from ..runtime.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms
 from ..shared.callbacks import Callbacks, call_safely
 from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
-from ..shared.process import check_fork, finalize, retain_for_parent
-from ..shared.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer
 from ..shared.waiting import Wait
 from .engine import LoopEngine
 from .loop import call_soon, check_not_trio, is_current_loop, running_loop

@@ -15,9 +15,9 @@ from functools import partial
 from ...transport import native, sockets
 from .. import clock
 from ..errors import Unavailable
+from ..runtime import green
+from ..runtime.process_exit import forget_engine, wait_at_exit
 from ..sansio.protocol import Protocol
-from ..shared import green
-from ..shared.process_exit import forget_engine, wait_at_exit
 from ..shared.sockets import FAILURE_RETRY_S, Pump
 from .loop import ReaderSet, call_soon, is_current_loop, running_loop
 

@@ -16,9 +16,9 @@ from ..errors import ClientClosed, ServiceBusy, Unavailable
 from ..normalization import normalize
 from ..operations import PreparedRequest, Register, T
 from ..resources import Name
+from ..runtime.process import pickling_error
 from ..shared.connection import to_deadline, with_deadline
 from ..shared.lease import BaseLease
-from ..shared.process import pickling_error
 from ..states import LeaseState
 from .connection import AsyncConnection
 

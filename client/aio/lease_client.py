@@ -16,6 +16,7 @@ from ..durations import Duration, ttl_to_milliseconds
 from ..errors import AcquireTimeout, expect
 from ..operations import namespace_filter
 from ..resources import Name, ResourceSpec, flatten_resources, format_resources, read, to_path, write
+from ..runtime.process import pickling_error
 from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms, Waiting
 from ..sansio.resume import LeaseResumer
 from ..sansio.watch import WatchState
@@ -25,7 +26,6 @@ from ..shared.client_ref import ClientRef, EventLoop
 from ..shared.connection import to_deadline, with_deadline
 from ..shared.lease import records_to_renew, validate_leases
 from ..shared.notify import check_on_lost, wrap_callback
-from ..shared.process import pickling_error
 from ..shared.waiting import Wait
 from ..states import LeaseState
 from ..ticket import Ticket, parse_ticket

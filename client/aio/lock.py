@@ -13,6 +13,7 @@ from ...core.wire.validation import check_flag
 from ..durations import Duration
 from ..errors import AcquireTimeout, BadRequest, ClientClosed, LockMisused, ServiceBusy, Unavailable
 from ..resources import format_resources
+from ..runtime.with_statement import CallSite, WithStatement, current_statement, statement_aware
 from ..shared import task_leases
 from ..shared.acquire_options import AcquireOptions
 from ..shared.client_ref import ClientRef, PooledClient
@@ -20,7 +21,6 @@ from ..shared.connection import to_deadline
 from ..shared.functions import check_decorated, ensure_finished
 from ..shared.lease import was_released
 from ..shared.waiting import Wait
-from ..shared.with_statement import CallSite, WithStatement, current_statement, statement_aware
 from .connection import AsyncConnection
 from .lease import Lease
 from .scope import CancelScope

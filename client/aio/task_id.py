@@ -3,7 +3,7 @@
 import asyncio
 import weakref
 
-from ..shared.task_ids import task_id_counter
+from ..runtime.task_ids import task_id_counter
 from .loop import running_loop
 
 _task_ids: "weakref.WeakKeyDictionary[asyncio.Task[object], int]" = weakref.WeakKeyDictionary()

@@ -11,10 +11,10 @@ from ...transport import sockets
 from ..clock import now_ms
 from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed, LessorError, ServiceBusy, Unavailable
+from ..runtime.process import check_fork, finalize, register_fork_reset, retain_for_parent
 from ..sansio.requests import ResultCallback
 from ..sansio.watch import MIN_REQUEST_TIMEOUT_S, RETRY_S, WatchEvent, WatchState
 from ..shared.feed import Feed
-from ..shared.process import check_fork, finalize, register_fork_reset, retain_for_parent
 from .connection import AsyncConnection
 from .loop import ReaderSet, running_loop
 

@@ -12,13 +12,13 @@ from ...core.wire.commands import FOREVER, Claim
 from ..clock import now_ms
 from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed
+from ..runtime.process import check_fork, register_fork_reset
+from ..runtime.process_exit import shutdown_at_exit
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireCallback, LeaseTerms
 from ..sansio.requests import Callback
 from ..states import Loss
 from .callbacks import Callbacks, run_callbacks
-from .process import check_fork, register_fork_reset
-from .process_exit import shutdown_at_exit
 from .waiting import Wait
 
 CLOSE_TIMEOUT_MS = 2_000

@@ -7,10 +7,10 @@ from ...core.endpoints import for_role
 from ...transport import native, sockets
 from ...transport.feed import FeedSubscriber
 from ...transport.security.keys import Credentials
+from ..runtime.process import register_fork_hook
 from ..sansio.protocol import Protocol
 from ..sansio.watch import WatchState
 from .connection import BaseConnection
-from .process import register_fork_hook
 
 
 class _SharedContext:

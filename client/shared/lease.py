@@ -14,6 +14,7 @@ from .. import clock
 from ..durations import Duration, validate_gap
 from ..errors import LeaseLost
 from ..normalization import normalize
+from ..runtime.process import check_fork
 from ..sansio.records import LeaseRecord
 from ..sansio.requests import ResultCallback, ignore_result
 from ..states import LeaseState, Loss
@@ -21,10 +22,9 @@ from ..ticket import Ticket
 from .connection import BaseConnection, SettableEvent
 from .functions import check_callback
 from .notify import SIGNALS, LeaseNotifier, LossAction, make_loss_hook, post
-from .process import check_fork
 
 if TYPE_CHECKING:
-    from .keeper import Keeper  # imported lazily, because its dependencies are slow to load
+    from ..runtime.keeper import Keeper  # imported lazily, because its dependencies are slow to load
 
 _OWNERSHIP_LOSSES: Final = (Loss.FORK, Loss.TAKEN_OVER, Loss.STOLEN, Loss.REPLACED)
 
@@ -276,7 +276,7 @@ class BaseLease:
 
     def _start_keeper(self, signum: int) -> None:
         """Start a keeper process that also renews the lease. If the lease is lost, it sends `signum` (unless 0)."""
-        from .keeper import Keeper  # noqa: PLC0415 - rarely needed and slow to import
+        from ..runtime.keeper import Keeper  # noqa: PLC0415 - rarely needed and slow to import
 
         try:
             keeper = self._keeper = Keeper(self._protocol, self.ticket(), self._record, signum)

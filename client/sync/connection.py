@@ -11,16 +11,16 @@ from ...core.wire.commands import Claim
 from ...transport import native
 from ...transport.internal_threads import is_internal_thread
 from ..errors import ClientClosed, LessorError, Unavailable
+from ..runtime import green
+from ..runtime.process import check_fork, finalize, retain_for_parent
+from ..runtime.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms
-from ..shared import green
 from ..shared.callbacks import Callbacks, run_callbacks
 from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
-from ..shared.process import check_fork, finalize, retain_for_parent
-from ..shared.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer
 from ..shared.waiting import Wait
-from ..shared.wake_chain import Waiter
 from .engine import Engine
+from .wake_chain import Waiter
 
 R = TypeVar("R")
 H = TypeVar("H")

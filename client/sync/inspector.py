@@ -22,7 +22,7 @@ from ...core.wire.results import Blockers, ClaimInfo, ClaimPage, NotHeld, Record
 from ...core.wire.validation import check_operation
 from ..errors import expect
 from ..overview import LIST_LENGTH_MAX, Overview, Queue, build_overview
-from ..search import ClusterTooOld, Matches, PageMerger
+from ..sansio.search import ClusterTooOld, Matches, PageMerger
 from ..views import LeaseView, to_lease_view
 from .lease_client import LeaseClient
 

@@ -14,6 +14,7 @@ from ...core.wire.validation import check_flag
 from ..durations import Duration
 from ..errors import AcquireTimeout, ClientClosed, LockMisused, ServiceBusy, Unavailable
 from ..resources import format_resources
+from ..runtime.with_statement import CallSite, WithStatement, current_statement, statement_aware
 from ..shared import task_leases
 from ..shared.acquire_options import AcquireOptions
 from ..shared.client_ref import ClientRef, PooledClient
@@ -21,7 +22,6 @@ from ..shared.connection import to_deadline
 from ..shared.functions import check_decorated, ensure_finished
 from ..shared.lease import was_released
 from ..shared.waiting import Wait
-from ..shared.with_statement import CallSite, WithStatement, current_statement, statement_aware
 from .connection import BlockingConnection
 from .lease import Lease
 from .task_id import current_task_id

@@ -6,9 +6,9 @@ import sys
 import threading
 import weakref
 
+from ..runtime.green import spawned_greenlet
+from ..runtime.task_ids import task_id_counter
 from ..shared.client_ref import EventLoop
-from ..shared.green import spawned_greenlet
-from ..shared.task_ids import task_id_counter
 
 
 class _ThreadLocal(threading.local):

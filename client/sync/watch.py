@@ -12,11 +12,11 @@ from ...transport.waker import make_waker
 from ..clock import now_ms
 from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed, LessorError, ServiceBusy, Unavailable
+from ..runtime import green
+from ..runtime.process import check_fork, finalize, register_fork_hook, register_fork_reset, retain_for_parent
 from ..sansio.requests import ResultCallback
 from ..sansio.watch import MIN_REQUEST_TIMEOUT_S, RETRY_S, WatchEvent, WatchState
-from ..shared import green
 from ..shared.feed import Feed
-from ..shared.process import check_fork, finalize, register_fork_hook, register_fork_reset, retain_for_parent
 from .connection import BlockingConnection
 
 

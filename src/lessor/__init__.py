@@ -202,7 +202,7 @@ if not TYPE_CHECKING:  # type checkers would accept any attribute of a module th
 
 def _close_clients() -> None:
     """Release the leases of all clients that are still open at interpreter exit."""
-    process_exit = sys.modules.get("lessor.client.shared.process_exit")
+    process_exit = sys.modules.get("lessor.client.runtime.process_exit")
     if process_exit is not None:
         process_exit.shutdown_all()
 

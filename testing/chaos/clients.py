@@ -9,7 +9,7 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
 
-from ...client.interpreter import build_command
+from ...client.runtime.interpreter import build_command
 from ..launcher import spawn
 from .client_process import DRAIN_TIMEOUT_S
 from .config import CLIENT_PREFIX, OBSERVER_PREFIX, PAUSE_CLIENT, TTL_S, ProcessConfig

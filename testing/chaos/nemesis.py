@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Final
 
-from ...client.status import query_status
+from ...client.ops.status import query_status
 from ...core.ballot import quorum
 from ...core.errors import BadRequest
 from ..launcher import find_leader

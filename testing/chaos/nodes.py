@@ -9,7 +9,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final, Protocol
 
-from ...client.status import query_status
+from ...client.ops.status import query_status
 from ...core.wire.requests import StatusResponse
 from ..launcher import ClusterFailed
 from ..local_cluster import LocalCluster

@@ -13,8 +13,8 @@ import pytest
 import zmq
 
 import lessor
-from lessor.client.backup import fetch_state
-from lessor.client.status import query_status
+from lessor.client.ops.backup import fetch_state
+from lessor.client.ops.status import query_status
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Role
 from lessor.core.endpoints import for_role

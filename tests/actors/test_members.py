@@ -6,7 +6,7 @@ import pytest
 
 import lessor
 from lessor.actors.node import Node, NodeConfig
-from lessor.client.status import change_member, query_status
+from lessor.client.ops.status import change_member, query_status
 from lessor.core.wire.requests import ChangeKind, ChangeMember, StatusResponse
 
 from ..support.elections import leading_ballot

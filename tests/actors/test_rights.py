@@ -9,8 +9,8 @@ import pytest
 import zmq
 
 import lessor
-from lessor.client.backup import fetch_state
-from lessor.client.status import query_status, transfer_leadership
+from lessor.client.ops.backup import fetch_state
+from lessor.client.ops.status import query_status, transfer_leadership
 from lessor.core.effects import Role
 from lessor.core.endpoints import for_role
 from lessor.transport.feed import FeedSubscriber, encode_topic, restrict_topic

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from bench.compare.etcd_client import decode_message, encode_message
-from lessor.client.interpreter import build_environment
+from lessor.client.runtime.interpreter import build_environment
 
 from ..support.project import ROOT
 

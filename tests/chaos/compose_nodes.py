@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from lessor.client.status import query_status
+from lessor.client.ops.status import query_status
 from lessor.testing.chaos.history import NodeState
 from lessor.testing.chaos.nemesis import FaultType, Victim
 from lessor.testing.chaos.nodes import stop_and_digest

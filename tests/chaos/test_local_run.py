@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 import lessor
-from lessor.client.interpreter import build_environment
+from lessor.client.runtime.interpreter import build_environment
 from lessor.testing.local_cluster import LocalCluster
 
 from ..support.waiting import until

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.client.status import query_status
+from lessor.client.ops.status import query_status
 
 from ..support.sockets import free_port
 from ..support.waiting import until

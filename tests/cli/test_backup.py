@@ -15,8 +15,8 @@ import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.cli.commands.backup import archive
-from lessor.client.backup import fetch_state
-from lessor.client.status import query_status
+from lessor.client.ops.backup import fetch_state
+from lessor.client.ops.status import query_status
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.storage.directory import DataDirectory

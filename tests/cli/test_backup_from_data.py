@@ -14,7 +14,7 @@ import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.cli.commands.backup.archive import read_backup
-from lessor.client.status import query_status
+from lessor.client.ops.status import query_status
 from lessor.core.ballot import Ballot
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import encode

@@ -23,7 +23,7 @@ from lessor.actors.monitoring.systemd import Notifier
 from lessor.actors.monitoring.watchdog import Watchdog
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
-from lessor.client.status import query_status
+from lessor.client.ops.status import query_status
 from lessor.core.diagnostics import capacity
 from lessor.core.effects import Role
 from lessor.storage.journal import Journal

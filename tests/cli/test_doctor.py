@@ -12,10 +12,10 @@ import pytest
 import lessor
 from lessor.cli import exit_codes
 from lessor.cli.commands.status import explain_unhealthy
-from lessor.client.doctor import consensus
-from lessor.client.doctor.findings import run_checks
-from lessor.client.doctor.model import GOOD, Finding, ProbeResult
-from lessor.client.status import CLOSED_ERROR, UNREACHABLE_ERROR, ClusterStatus, NodeStatus, query_status
+from lessor.client.ops.doctor import consensus
+from lessor.client.ops.doctor.findings import run_checks
+from lessor.client.ops.doctor.model import GOOD, Finding, ProbeResult
+from lessor.client.ops.status import CLOSED_ERROR, UNREACHABLE_ERROR, ClusterStatus, NodeStatus, query_status
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.diagnostics.conditions import FAULT, WARNING
@@ -366,7 +366,7 @@ def doctor(run: Run, monkeypatch: pytest.MonkeyPatch) -> Callable[..., CliResult
     """Run `lessor doctor`, without waiting for nodes to settle, and without judging the disks of this machine."""
     monkeypatch.setattr(consensus, "SETTLED_US", 0)
     monkeypatch.setattr(
-        "lessor.client.doctor.model.diagnose_cluster",
+        "lessor.client.ops.doctor.model.diagnose_cluster",
         lambda responses: tuple(
             condition for condition in diagnose_cluster(responses) if not condition.name.startswith("disk_")
         ),

@@ -10,7 +10,7 @@ import pytest
 import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
-from lessor.client.status import change_member, query_status
+from lessor.client.ops.status import change_member, query_status
 from lessor.core import limits
 from lessor.core.effects import Role
 from lessor.core.errors import ForeignDatabase

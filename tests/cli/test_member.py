@@ -10,7 +10,7 @@ import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.cli.polling import Progress
-from lessor.client.status import query_status, transfer_leadership
+from lessor.client.ops.status import query_status, transfer_leadership
 from lessor.core.ballot import Ballot
 from lessor.core.endpoints import parse
 from lessor.core.wire.requests import StatusResponse

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from lessor.client.search import Matches, PageMerger
+from lessor.client.sansio.search import Matches, PageMerger
 from lessor.core import limits
 from lessor.core.search import get_key_function
 from lessor.core.state.machine import StateMachine

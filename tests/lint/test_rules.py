@@ -47,7 +47,7 @@ def enforce(rule: Rule, paths: Iterable[Path]) -> None:
 def test_the_blocking_and_the_asyncio_client_have_the_same_files() -> None:
     blocking, awaited = ({path.relative_to(api) for path in api.rglob("*.py")} for api in (SYNC, AIO))
     assert awaited - blocking == {Path("scope.py"), Path("loop.py")}, "a thread cannot be cancelled, and has no loop"
-    assert blocking <= awaited
+    assert blocking - awaited == {Path("wake_chain.py")}, "only threads compete for the GIL when they wake"
 
 
 def test_core_uses_no_clock_file_or_terminal() -> None:

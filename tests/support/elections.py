@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from lessor.client.status import query_status
+from lessor.client.ops.status import query_status
 from lessor.core.ballot import Ballot
 
 from .waiting import until

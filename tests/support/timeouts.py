@@ -8,7 +8,7 @@ import pytest
 
 from lessor import AcquireTimeout, Unavailable
 from lessor.client.aio import connection as aio_connection
-from lessor.client.shared import process_exit
+from lessor.client.runtime import process_exit
 from lessor.client.sync import connection
 from lessor.transport.clock import continuous_ns
 
@@ -92,7 +92,7 @@ def extended_close_timeouts() -> Iterator[None]:
 
 EXTEND_CLOSE_TIMEOUTS = f"""
 from lessor.client.aio import connection as _3
-from lessor.client.shared import process_exit as _2
+from lessor.client.runtime import process_exit as _2
 from lessor.client.sync import connection as _1
 for _module in (_1, _2, _3):
     _module.CLOSE_TIMEOUT_MS = _module.SHUTDOWN_TIMEOUT_MS = {1_000 * TEST_CLOSE_TIMEOUT_S}

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from pathlib import Path
 
-from lessor.client.status import query_status
+from lessor.client.ops.status import query_status
 from lessor.core.wire import versions
 
 from .waiting import until

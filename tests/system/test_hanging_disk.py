@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.client.interpreter import build_environment
+from lessor.client.runtime.interpreter import build_environment
 from lessor.testing.local_cluster import LocalCluster
 
 pytestmark = [pytest.mark.system, pytest.mark.deep]

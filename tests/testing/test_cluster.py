@@ -17,7 +17,7 @@ import pytest
 import lessor
 from lessor.actors.acceptor import AcceptorShell
 from lessor.actors.learner import LearnerShell
-from lessor.client.status import query_status
+from lessor.client.ops.status import query_status
 from lessor.core.effects import Effects
 from lessor.core.endpoints import parse
 from lessor.core.paxos.acceptor import Acceptor

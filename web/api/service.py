@@ -10,11 +10,11 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route
 
 from ...client.aio.client import Lease
-from ...client.doctor.findings import run_checks, serialize_findings
-from ...client.doctor.probe import probe_cluster
 from ...client.errors import AcquireTimeout, LessorError, NotHeldError, Refused, ServiceBusy, Unavailable
-from ...client.search import ClusterTooOld
-from ...client.status import query_status
+from ...client.ops.doctor.findings import run_checks, serialize_findings
+from ...client.ops.doctor.probe import probe_cluster
+from ...client.ops.status import query_status
+from ...client.sansio.search import ClusterTooOld
 from ...client.views import LeaseView
 from ...core.errors import BadRequest
 from ...core.wire.commands import DEFAULT_NAMESPACE

@@ -6,10 +6,10 @@ from typing import Any, Final
 from ...client.aio.client import Lease
 from ...client.aio.inspector import Inspector
 from ...client.operations import to_namespace, to_session
+from ...client.ops.serialization import data_fields, summarize_event
+from ...client.ops.status import ClusterStatus, NodeStatus, describe_role
 from ...client.overview import Overview
 from ...client.sansio.watch import Missed
-from ...client.serialization import data_fields, summarize_event
-from ...client.status import ClusterStatus, NodeStatus, describe_role
 from ...client.views import Description, Lapse, LeaseView
 from ...core.diagnostics.diagnosis import newest_status
 from ...core.wire.events import Event

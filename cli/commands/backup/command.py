@@ -12,8 +12,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
-from ....client.backup import fetch_state, find_source
 from ....client.errors import KeyRefused, Unavailable
+from ....client.ops.backup import fetch_state, find_source
 from ....core.diagnostics.diagnosis import RECOVERY_HINT, format_progress
 from ....core.errors import BadRequest, LessorError
 from ....core.wire.requests import BackupChunk

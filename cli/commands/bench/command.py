@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from ....client.errors import Unavailable
-from ....client.interpreter import build_command, build_environment
-from ....client.status import query_status
+from ....client.ops.status import query_status
+from ....client.runtime.interpreter import build_command, build_environment
 from ....core import limits
 from ....core.errors import LessorError
 from ....testing.local_cluster import LocalCluster

@@ -9,7 +9,7 @@ from contextlib import closing
 from dataclasses import asdict, dataclass
 from typing import Any, Final, NoReturn
 
-from ....client.interpreter import build_command
+from ....client.runtime.interpreter import build_command
 from ....client.sync.client import Client, Lease, connect
 from ....core.errors import LessorError
 from ....testing.launcher import ClusterFailed, spawn

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from ....client.errors import ServiceBusy, Unavailable
+from ....client.ops.status import ClusterStatus, query_status
 from ....client.overview import LIST_LENGTH_MAX, Overview
-from ....client.status import ClusterStatus, query_status
 from ....client.sync.client import Client
 from ....client.sync.inspector import Inspector
 from ....core.wire.events import Event

@@ -4,7 +4,7 @@ import datetime as dt
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from ....client.status import ClusterStatus, describe_role
+from ....client.ops.status import ClusterStatus, describe_role
 from ....core.wire.commands import DEFAULT_NAMESPACE
 from ....core.wire.events import Event
 from ....core.wire.reasons import format_reason

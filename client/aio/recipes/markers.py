@@ -9,7 +9,7 @@ import re
 import time
 
 from ....core.wire.inspection import ReadTimeline, Scope
-from ...search import ClusterTooOld
+from ...sansio.search import ClusterTooOld
 from ...views import LeaseView
 from ..inspector import Inspector
 from ..lease_client import LeaseClient

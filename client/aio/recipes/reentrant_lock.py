@@ -6,11 +6,11 @@ from typing import Any, ParamSpec, TypeVar
 
 from ...durations import Duration
 from ...resources import Name
+from ...runtime.with_statement import WithStatement, current_statement, statement_aware
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
 from ...shared.connection import to_deadline
 from ...shared.lease import was_released
 from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl
-from ...shared.with_statement import WithStatement, current_statement, statement_aware
 from ..lease import Lease
 from ..lease_client import LeaseClient
 from ..lock import decorate

@@ -10,11 +10,11 @@ from ...durations import Duration
 from ...errors import LockMisused
 from ...normalization import normalize
 from ...resources import Name, units
+from ...runtime.with_statement import WithStatement, current_statement, statement_aware
 from ...shared.acquire_options import parse_acquire_options
 from ...shared.connection import to_deadline
 from ...shared.lease import was_released
 from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl, subpath
-from ...shared.with_statement import WithStatement, current_statement, statement_aware
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from ..task_id import current_task_id

@@ -7,7 +7,7 @@ from typing import Protocol, Self
 
 from ....transport import native
 from ...errors import ServiceBusy, Unavailable
-from ...shared import green
+from ...runtime import green
 from ...shared.recipes import Leader, LeadershipChanged, is_same_leader, leader_changed_error, leader_unknown_error
 from .observation import Observation
 

@@ -1,6 +1,6 @@
 """Simulated tasks, each of which acquires several leases in turn under its own task ID.
 
-`client/shared/task_ids.py` generates these IDs in production. Python's own thread and task IDs will not do: they are
+`client/runtime/task_ids.py` generates these IDs in production. Python's own thread and task IDs will not do: they are
 reused as soon as a thread or task ends, even if its leases are still held.
 """
 

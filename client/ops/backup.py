@@ -1,0 +1,125 @@
+"""Fetches a backup from a running cluster: a snapshot, taken at one slot, that covers all acknowledged requests."""
+
+import time
+from collections.abc import Generator
+from typing import Final
+
+from ...core.errors import Malformed
+from ...core.pacing import RetryTimer
+from ...core.wire import versions
+from ...core.wire.requests import Announce, BackupChunk, FetchBackup, Rejected, StatusRequest, StatusResponse
+from ...transport import sockets
+from ...transport.packets import decode_packet, encode_packet
+from ..errors import NotAllowed, Unavailable
+from ..sansio.cluster import UNKNOWN_KIND
+from ..shared.credentials import load_credentials
+from ..sync.client import Client
+from .status import query_status
+
+RETRY_MS: Final = 500
+"""The shortest interval between retries. A request may get lost, or the snapshot may not be ready yet."""
+
+LEADER_ATTEMPTS_MAX: Final = 10
+"""Number of attempts to find a node that is still the leader after committing a request."""
+
+SOURCES_MAX: Final = 5
+"""Maximum number of nodes to try, in case one stops responding mid-transfer."""
+
+
+def fetch_state(client: Client, endpoints: list[str], timeout: float) -> Generator[BackupChunk, None, None]:
+    """Yield the chunks of the leader's snapshot in order.
+
+    The transfer may restart at offset 0 with a different slot. The caller must then discard all earlier chunks.
+
+    Raises:
+        Unavailable: no leader responded within `timeout` seconds, or the leader does not support backups.
+        NotAllowed: the client's key lacks the operate right.
+    """
+    for retries_left in reversed(range(SOURCES_MAX)):
+        endpoint, _ = find_source(client, endpoints, timeout)
+        try:
+            yield from _fetch_from(endpoint, timeout)
+        except Unavailable:
+            if not retries_left:
+                raise
+        else:
+            return
+
+
+def find_source(client: Client, endpoints: list[str], timeout: float) -> tuple[str, StatusResponse]:
+    """Return the endpoint and status of a leader that has applied every acknowledged request, or raise Unavailable."""
+    for _ in range(LEADER_ATTEMPTS_MAX):
+        before = query_status(endpoints, timeout)
+        client.validate(1)  # a barrier: like every read, it goes through the log
+        after = query_status(endpoints, timeout)
+        if not before.leader or (before.leader, before.ballot) != (after.leader, after.ballot):
+            continue
+        for node in after.nodes:
+            if node.response is not None and node.response.node == after.leader:
+                return node.endpoint, node.response
+        status = next(response for response in after.responses if response.leader == after.leader)
+        return status.leader_endpoint, status
+    raise Unavailable("the leader keeps changing", indefinite=False)
+
+
+def _fetch_from(endpoint: str, timeout: float) -> Generator[BackupChunk, None, None]:
+    context = sockets.make_context(credentials=load_credentials())
+    dealer, monitor = sockets.connect_monitored_dealer(context, endpoint)
+    try:
+        timer = RetryTimer(RETRY_MS)
+        slot = offset = total = request_number = chunk_bytes = 0
+        while not slot or offset < total:
+            request_number += 1
+            request = FetchBackup(request_number, slot, offset)
+            chunk = _fetch_chunk(dealer, monitor, request, endpoint, timeout, timer, chunk_bytes)
+            chunk_bytes = len(chunk.data)
+            if chunk.offset != (offset if chunk.slot == slot else 0):
+                continue
+            yield chunk
+            slot, total, offset = chunk.slot, chunk.total, chunk.offset + len(chunk.data)
+    finally:
+        sockets.close_monitor(dealer, monitor)
+        dealer.close()
+        sockets.terminate_context(context)
+
+
+def _fetch_chunk(
+    dealer: sockets.Dealer,
+    monitor: sockets.Socket,
+    request: FetchBackup,
+    endpoint: str,
+    timeout: float,
+    timer: RetryTimer,
+    expected_bytes: int,
+) -> BackupChunk:
+    """Resend a request until its response arrives, or until the node has been silent for `timeout` seconds."""
+    packet = encode_packet([Announce(versions.LATEST), request, StatusRequest(request.number)])
+    received_at, sent_at, attempts = time.monotonic(), 0.0, 0
+    while (now := time.monotonic()) - received_at < timeout:
+        dealer.read_monitor(monitor)
+        # Retry at least twice per `timeout`: while the snapshot is built, only the status shows that the node is alive.
+        retry_s = min(timer.timeout_ms(expected_bytes) / 1000, max(RETRY_MS / 1000, timeout / 2))
+        if (not attempts or now - sent_at >= retry_s) and sockets.send(dealer, [packet]):
+            if attempts:
+                timer.back_off()
+            sent_at, attempts = now, attempts + 1
+        dealer.poll(10 if not sent_at else 100)
+        for frames in sockets.receive(dealer):
+            try:
+                messages = decode_packet(frames[-1])
+            except Malformed:
+                continue
+            received_at = time.monotonic()
+            for message in messages:
+                if isinstance(message, BackupChunk) and message.number == request.number:
+                    if attempts == 1:
+                        timer.record(round(1000 * (received_at - sent_at)), len(message.data))
+                    return message
+                if isinstance(message, Rejected) and message.reason == UNKNOWN_KIND:
+                    raise Unavailable(
+                        f"the node at {endpoint} is running an older release that does not support backups; upgrade it",
+                        indefinite=False,
+                    )
+                if isinstance(message, Rejected) and message.number == request.number:
+                    raise NotAllowed(message.reason)
+    raise Unavailable(f"the node at {endpoint} has not responded for {timeout:g} s", indefinite=False)

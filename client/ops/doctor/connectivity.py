@@ -1,0 +1,140 @@
+"""Checks that the nodes are reachable from this machine and belong to the same cluster."""
+
+from ....core import limits
+from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind, find_condition
+from ....core.diagnostics.diagnosis import find_restore_advice
+from ....core.effects import Role
+from ....core.endpoints import is_valid, parse
+from ....transport.resolver import parse_host
+from ..formatting import pluralize
+from ..status import CLOSED_ERROR, UNREACHABLE_ERROR, NodeStatus
+from .model import GOOD, Finding, ProbedCluster, format_nodes
+
+
+def check_endpoints(cluster: ProbedCluster) -> list[Finding]:
+    findings = [
+        _diagnose_endpoint(cluster, node)
+        if node.endpoint in cluster.probe.user_endpoints
+        else _diagnose_member(cluster, node)
+        for node in dict.fromkeys(cluster.probe.nodes)
+        # A removed node may have listed addresses that no longer belong to a member.
+        if node.response is None
+        and (node.endpoint in cluster.probe.user_endpoints or cluster.node_id_at(node.endpoint))
+    ]
+    endpoints_by_node: dict[int, list[str]] = {}
+    for node in cluster.nodes:
+        assert node.response is not None
+        member = cluster.statuses.get(node.response.node)
+        if member is not None and member.incarnation == node.response.incarnation:
+            endpoints_by_node.setdefault(member.node, []).append(node.endpoint)
+    for node_id, endpoints in endpoints_by_node.items():
+        if len(endpoints) > 1:
+            text = f"{' and '.join(endpoints)} refer to the same node (node {node_id})"
+            findings.append(Finding(WARNING, "endpoints", text, "list each node only once", node_id))
+    return findings or [Finding(GOOD, "endpoints", f"{pluralize(len(cluster.nodes), 'node')} can be reached from here")]
+
+
+def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
+    """Explain why an endpoint in `--endpoints` did not respond."""
+    endpoint, host = node.endpoint, parse_host(node.endpoint)
+    node_id = cluster.node_id_at(endpoint)
+    if host in cluster.probe.unresolved:
+        cause = f"the host name {host!r} cannot be resolved"
+        remedy = "correct the endpoint or check this machine's name server"
+    elif other_port := _identify_port(cluster, endpoint):
+        cause, remedy = other_port
+    elif cluster.members and not node_id and not cluster.unresponsive:
+        cause = f"{node.error}, and no member of this cluster has this address"
+        remedy = f"correct or remove the endpoint; all members are responding at {', '.join(cluster.members.values())}"
+    elif "a different service key" in node.error:
+        cause, remedy = node.error, "add the new `service` line to that file, or correct the endpoint"
+    elif node.key_refused:
+        cause, remedy = node.error, "use a key that the node accepts, or correct the endpoint"
+    elif peers := cluster.peers_in_contact(node_id):
+        cause = f"{node.error}, although {format_nodes(peers)} recently heard from it"
+        remedy = f"allow connections from this machine to port {parse(endpoint)[1]}"
+        if node.error == UNREACHABLE_ERROR:
+            remedy = f"restart the node if it has just exited; otherwise, {remedy}"
+    elif node.error == UNREACHABLE_ERROR:
+        cause = "connection refused or host unreachable"
+        remedy = f"start the node, open port {parse(endpoint)[1]} to this machine, or correct the endpoint"
+    elif node.error.startswith("no response"):
+        cause = f"{node.error}, so the node is hung, a firewall is dropping packets, or this is not a client port"
+        remedy = f"check the node's log, open port {parse(endpoint)[1]} to this machine, or correct the endpoint"
+    elif node.error == CLOSED_ERROR:
+        cause = f"{node.error}, so this is not a client port"
+        remedy = f"correct the endpoint; if it is a node's event feed, use port {parse(endpoint)[1] - int(Role.FEED)}"
+    else:
+        cause, remedy = node.error, "correct the endpoint: another program is listening there"
+    symptom = f"node {node_id} is not responding at {endpoint}" if node_id else f"{endpoint} is not responding"
+    return Finding(FAULT, "endpoints", f"{symptom}: {cause}", remedy, node_id, endpoint)
+
+
+def _identify_port(cluster: ProbedCluster, endpoint: str) -> tuple[str, str] | None:
+    """Return a cause and a remedy if the endpoint is one of a member's ports other than its client port."""
+    host, port = parse(endpoint)
+    for node_id, address in cluster.members.items():
+        if is_valid(address) and parse(address)[0] == host and 0 < port - parse(address)[1] < limits.PORTS_PER_NODE:
+            role = Role(port - parse(address)[1]).name.lower()
+            return f"this is the {role} port of node {node_id}", f"use its client port, {address}"
+    return None
+
+
+def _diagnose_member(cluster: ProbedCluster, node: NodeStatus) -> Finding:
+    """Explain why a member that is missing from `--endpoints` did not respond at its `--cluster` address."""
+    node_id, address = cluster.node_id_at(node.endpoint), f"its --cluster address {node.endpoint}"
+    if cluster.peers_in_contact(node_id):
+        text = f"node {node_id} is running but unreachable from here at {address}, which clients use when it is leader"
+        remedy = "add an endpoint that is reachable from here to --endpoints"
+    else:
+        text, remedy = f"node {node_id} is not responding at {address}, and no peer has heard from it", "start it"
+    return Finding(FAULT, "endpoints", text, remedy, node_id, node.endpoint)
+
+
+def check_identity(cluster: ProbedCluster) -> list[Finding]:
+    first = next((node.response for node in cluster.nodes), None)
+    if first is None:
+        return []
+    endpoints = ", ".join(node.endpoint for node in cluster.nodes)
+    remedy = f"correct the endpoint: the others ({endpoints}) belong to {first.cluster!r}"
+    findings = []
+    for node in cluster.foreign_nodes:
+        assert node.response is not None
+        name = node.response.cluster
+        detail = " of the same name, created separately" if name == first.cluster else f", {name!r}"
+        text = f"{node.endpoint} belongs to another cluster{detail}"
+        advice = find_restore_advice([first, node.response]) or remedy
+        findings.append(
+            Finding(FAULT, "identity", text, advice, node.response.node, node.endpoint, ConditionKind.TWO_CLUSTERS)
+        )
+    if findings or find_condition(
+        cluster.conditions, ConditionKind.WAITING_FOR_ADMISSION, ConditionKind.WAITING_FOR_INIT
+    ):
+        return findings  # a node without data belongs to no cluster
+    return [Finding(GOOD, "identity", f"all nodes belong to cluster {first.cluster!r}")]
+
+
+def check_listening(cluster: ProbedCluster) -> list[Finding]:
+    """Show the addresses that the nodes have bound, which may differ from what their names resolve to here."""
+    statuses = [node.response for node in cluster.nodes if node.response is not None]
+    parts = dict.fromkeys(
+        f"node {status.node} listens on {status.listening}" for status in statuses if status.listening
+    )
+    return [Finding(GOOD, "endpoints", "; ".join(parts))] if parts else []
+
+
+def check_feeds(cluster: ProbedCluster) -> list[Finding]:
+    nodes = [node for node in cluster.nodes if node.endpoint in cluster.probe.user_endpoints]
+    findings = [
+        Finding(
+            WARNING,
+            "feed",
+            f"the event feed of node {node.response.node} cannot be reached from here, so watches will be delayed",
+            f"open port {parse(node.endpoint)[1] + int(Role.FEED)} to this machine",
+            node.response.node,
+            node.endpoint,
+        )
+        for node in nodes
+        if node.response is not None and node.endpoint not in cluster.probe.feeds
+    ]
+    return findings or ([Finding(GOOD, "feed", "the event feeds can be reached from here")] if nodes else [])

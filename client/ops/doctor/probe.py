@@ -1,0 +1,75 @@
+"""Probes a cluster from this machine. The probe is read-only and takes bounded time."""
+
+import time
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from ....core.effects import Role
+from ....core.endpoints import for_role
+from ....transport import sockets
+from ....transport.clock import awake_ns
+from ....transport.feed import FeedSubscriber
+from ....transport.resolver import find_unresolved_hosts
+from ...shared.credentials import load_credentials
+from ..status import NodeStatus, query_status
+from .model import ProbeResult
+
+SAMPLE_INTERVAL_S: Final = 1.0
+"""The minimum time between the two clock samples. In this time, a clock that runs 1% fast gains 10 ms, which is more
+than a round trip takes."""
+
+FEED_POLL_MS: Final = 20
+"""How long to wait for one feed to connect before polling the next."""
+
+
+def probe_cluster(endpoints: Sequence[str], timeout_s: float) -> ProbeResult:
+    """Query the nodes, connect to their feeds, and query the nodes again.
+
+    Each of the three steps takes at most `timeout_s`. Everything else takes a few seconds at most.
+    """
+    latest = {node.endpoint: node for node in query_status(endpoints, timeout_s).nodes}
+    responsive = [node for node in latest.values() if node.response is not None]
+    reachable_feeds: list[str] = []
+    if responsive:
+        start = time.monotonic()
+        reachable_feeds = _probe_feeds([node.endpoint for node in responsive], timeout_s)
+        time.sleep(max(0.0, start + SAMPLE_INTERVAL_S - time.monotonic()))
+        targets = dict.fromkeys([*(node.endpoint for node in responsive), *_discover_members(responsive, latest)])
+        latest |= {node.endpoint: node for node in query_status(list(targets), timeout_s).nodes}
+    unresponsive = [endpoint for endpoint, node in latest.items() if node.response is None]
+    return ProbeResult(
+        user_endpoints=tuple(endpoints),
+        nodes=tuple(latest.values()),
+        earlier=tuple(responsive),
+        unresolved=tuple(find_unresolved_hosts(unresponsive)) if unresponsive else (),
+        feeds=tuple(reachable_feeds),
+        wall_ns=time.time_ns() - awake_ns(),
+    )
+
+
+def _discover_members(responsive: Sequence[NodeStatus], queried: Iterable[str]) -> list[str]:
+    """Return the `--cluster` addresses of members that have not responded, skipping addresses already queried."""
+    statuses = [node.response for node in responsive if node.response is not None]
+    node_ids = {status.node for status in statuses}
+    members = [member for status in statuses for member in status.members]
+    return [member.endpoint for member in members if member.node not in node_ids and member.endpoint not in queried]
+
+
+def _probe_feeds(endpoints: Sequence[str], timeout_s: float) -> list[str]:
+    """Return the endpoints whose event feed is reachable. The probe subscribes to a namespace that has no events."""
+    context = sockets.make_context(load_credentials())
+    subscribers: dict[str, FeedSubscriber] = {}
+    reachable: list[str] = []
+    try:
+        for endpoint in endpoints:
+            subscribers[endpoint] = FeedSubscriber(context, for_role(endpoint, Role.FEED), namespace="lessor doctor")
+        deadline = time.monotonic() + timeout_s
+        while len(reachable) < len(subscribers) and time.monotonic() < deadline:
+            for endpoint, subscriber in subscribers.items():
+                if endpoint not in reachable and subscriber.wait_connected(FEED_POLL_MS):
+                    reachable.append(endpoint)
+    finally:
+        for subscriber in subscribers.values():
+            subscriber.close()
+        sockets.terminate_context(context)
+    return reachable

@@ -1,0 +1,132 @@
+"""Shuts down open clients at interpreter exit, so that they release their leases within a bounded time."""
+
+import logging
+import os
+import sys
+import threading
+import weakref
+from contextlib import suppress
+from importlib import import_module
+from typing import Protocol
+
+from ..clock import now_ms
+from .process import check_fork, register_fork_hook, retain_for_parent
+
+SHUTDOWN_TIMEOUT_MS = 1_000
+"""How long to wait for the service at interpreter exit, or after a client has been garbage collected."""
+
+FINALIZER_PRIORITY = -1_000
+"""Run last, because the program's own finalizers may still need its leases."""
+
+log = logging.getLogger("lessor.client.shared.process_exit")
+
+
+class Client(Protocol):
+    """The part of a connection that is needed to shut it down."""
+
+    def begin_shutdown(self) -> None:
+        """Start shutting down, without waiting."""
+
+    def wait_shutdown(self, timeout_ms: int) -> None:
+        """Wait up to `timeout_ms` for the shutdown to finish."""
+
+
+class Engine(Protocol):
+    """An engine that is shutting down in the background."""
+
+    def join(self, timeout: float) -> None:
+        """Wait up to `timeout` seconds for the engine to stop."""
+
+
+_clients: "weakref.WeakSet[Client]" = weakref.WeakSet()
+_stopping_engines: set[Engine] = set()
+"""The engines of garbage-collected clients that are still shutting down."""
+
+_registered_pids: set[int] = set()
+"""The PIDs of the processes (this one or its ancestors) that have registered a `multiprocessing` finalizer."""
+
+
+def shutdown_at_exit(client: Client) -> None:
+    """Shut down the client at interpreter exit if it is still alive."""
+    _clients.add(client)
+
+
+def wait_at_exit(engine: Engine) -> None:
+    """Make interpreter exit wait for the engine to stop."""
+    _stopping_engines.add(engine)
+
+
+def forget_engine(engine: Engine) -> None:
+    """Undo `wait_at_exit` for an engine that has stopped."""
+    _stopping_engines.discard(engine)
+
+
+def register_worker_finalizer() -> None:
+    """Make sure that open clients are also shut down when a `multiprocessing` worker exits.
+
+    The package registers `shutdown_all` with `atexit`, but up to Python 3.14 `multiprocessing` workers skip those
+    handlers and run their own finalizers instead. The same goes for `billiard`, Celery's fork of `multiprocessing`.
+    """
+    if os.getpid() in _registered_pids:
+        return
+    for library in ("multiprocessing", "billiard"):
+        process = sys.modules.get(f"{library}.process")
+        if process is not None and process.current_process()._parent_pid is not None:  # noqa: SLF001 - both libraries have it
+            _registered_pids.add(os.getpid())
+            import_module(f"{library}.util").Finalize(None, _shutdown_after_threads, exitpriority=FINALIZER_PRIORITY)
+
+
+def _shutdown_after_threads() -> None:
+    """Shut down all clients once non-daemon threads finish. Workers run finalizers before joining those threads."""
+    others = [
+        thread for thread in threading.enumerate() if thread is not threading.current_thread() and not thread.daemon
+    ]
+    if not others:
+        shutdown_all()
+        return
+
+    def wait() -> None:
+        for thread in others:
+            thread.join()
+        shutdown_all()
+
+    threading.Thread(target=wait, name="lessor-end").start()
+
+
+def shutdown_all() -> None:
+    """Shut down all clients, waiting at most SHUTDOWN_TIMEOUT_MS in total."""
+    check_fork()
+    clients = list(_clients)
+    deadline_ms = now_ms() + SHUTDOWN_TIMEOUT_MS
+    for client in clients:
+        try:
+            client.begin_shutdown()
+        except Exception:  # still shut down the others
+            log.exception("failed to shut down a client")
+    for client in clients:
+        client.wait_shutdown(max(0, deadline_ms - now_ms()))
+    for engine in list(_stopping_engines):
+        engine.join(max(0, deadline_ms - now_ms()) / 1000)
+    _restore_exit_status()
+
+
+def _restore_exit_status() -> None:
+    """Make sure that a program interrupted by Ctrl-C still dies of SIGINT, as shells expect.
+
+    CPython records an unhandled KeyboardInterrupt in a flag that is reset whenever `exec` runs a string. Shutting down
+    a client can run such an `exec`, because dataclasses and codecs are generated on first use. Raising
+    KeyboardInterrupt inside another `exec` sets the flag again.
+    """
+    interactive = hasattr(sys, "ps1")
+    if type(getattr(sys, "last_value", None)) is KeyboardInterrupt and not interactive:
+        with suppress(KeyboardInterrupt):
+            exec("raise KeyboardInterrupt")  # noqa: S102 - a constant
+
+
+def _retain_parent_engines() -> None:
+    for engine in _stopping_engines:
+        retain_for_parent(engine)
+    _stopping_engines.clear()
+
+
+register_fork_hook(_retain_parent_engines)

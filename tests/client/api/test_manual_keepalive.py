@@ -1,0 +1,110 @@
+"""A session can be kept alive manually, and its client is notified when it ends."""
+
+import asyncio
+import threading
+from typing import Any
+
+import pytest
+
+import lessor
+from lessor.client.errors import Unavailable
+from lessor.client.states import LeaseState
+from lessor.core.wire.commands import Ping
+
+from ...support.fake_service import FakeClient, World
+from ...support.waiting import until
+from ..loops import until as until_awaited
+
+SESSION_MS = 1_000
+
+
+def ping(client: FakeClient) -> Any:
+    outcome = client.begin(lambda done: client.protocol.ping(on_done=done, deadline_ms=client.now_ms + 10_000))
+    client.world.finish(outcome)
+    return outcome.value
+
+
+def pings(world: World) -> list[Ping]:
+    operations = [message.operation for hop in world.hops if hop.up for message in hop.messages]
+    return [operation for operation in operations if isinstance(operation, Ping)]
+
+
+# --- in virtual time -------------------------------------------------------------------------------------------------
+
+
+def test_a_manually_pinged_session_lasts_as_long_as_its_pings() -> None:
+    world, told = World(), list[str]()
+    client = world.client(SESSION_MS, auto_ping=False)
+    client.protocol.on_session_end.append(told.append)
+    taken = client.acquire(ttl_ms=0)
+    world.finish(taken)
+    for _ in range(10):
+        world.run(600)
+        ping(client)
+        assert client.holds(taken.lease)
+    assert pings(world) == [Ping((taken.lease.claim,))] * 10, "they also ask whether it is held"
+    world.run(2 * SESSION_MS)
+    assert taken.lease.state is LeaseState.LOST
+    assert (world.claims(), told) == ([], [])
+    ended = ping(client)
+    assert isinstance(ended, Unavailable)
+    assert (str(ended), told) == ("the session ended", [told[0]])
+    assert not isinstance(ping(client), Unavailable), "it goes on with a new session"
+    assert len(told) == 1
+    assert told[0].startswith("the service ended the session: it timed out")
+
+
+def test_a_client_that_waits_for_a_lease_needs_no_manual_pings() -> None:
+    world = World()
+    taken = world.client().acquire()
+    world.finish(taken)
+    client = world.client(SESSION_MS, auto_ping=False)
+    waiting = client.acquire()
+    world.run(5 * SESSION_MS)
+    assert not waiting.done
+    assert world.service.kinds.count("session_opened") == 2
+    world.clients[0].release(taken.lease)
+    world.finish(waiting)
+    assert client.holds(waiting.lease)
+
+
+# --- with a node -----------------------------------------------------------------------------------------------------
+
+
+def test_a_client_is_notified_that_its_session_was_taken_over() -> None:
+    told: list[tuple[str, str]] = []
+    with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+        client.on_session_end(lambda why: told.append((why, threading.current_thread().name)))
+        with lessor.connect(node.endpoints, session=client.session_ticket()) as other:
+            other.ping()
+            [(why, thread)] = until(lambda: list(told), "it is told")
+            assert "session" in why
+            assert thread == "lessor-tell"
+        with pytest.raises(lessor.BadRequest, match="a callback must be callable, got 'log'"):
+            client.on_session_end("log")  # type: ignore[arg-type]
+        with pytest.raises(lessor.BadRequest, match="auto_ping must be True or False"):
+            lessor.connect(node.endpoints, auto_ping=0)  # type: ignore[arg-type]
+
+
+def test_a_task_is_notified_in_its_event_loop_but_not_after_close() -> None:
+    async def use(endpoints: str) -> None:
+        told = asyncio.Event()
+        other = lessor.aio.connect(endpoints)
+        async with other, lessor.aio.connect(endpoints, session_timeout=0.5, auto_ping=False) as client:
+            client.on_session_end(lambda _: told.set())
+            await client.ping()
+
+            async def ended() -> bool:
+                return not await other.sessions()
+
+            await until_awaited(ended, "the session ends without pings")
+            with pytest.raises(Unavailable, match="the session ended"):
+                await client.ping()
+            await asyncio.wait_for(told.wait(), 60)
+            told.clear()
+            await client.ping()
+        await asyncio.sleep(0)
+        assert not told.is_set()
+
+    with lessor.embedded() as node:
+        asyncio.run(use(node.endpoints))

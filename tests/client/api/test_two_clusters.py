@@ -1,0 +1,80 @@
+"""Real clients whose endpoints span two clusters, and the cost of that check with a single cluster."""
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+import lessor
+from lessor.actors.node import Node, NodeConfig
+from lessor.cli import exit_codes
+from lessor.client.ops.status import query_status
+
+from ...cli.commands import run_main
+from ...support.sockets import free_endpoints
+from ...support.waiting import until
+
+pytestmark = pytest.mark.system
+
+CONFLICT = "belong to different clusters"
+
+
+@pytest.fixture(autouse=True)
+def _long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a machine that stalls, a live node must not count as silent."""
+    for name in ("CONNECT_WAIT_MS", "RESPONSE_WAIT_MS", "ROUND_MS"):
+        monkeypatch.setattr(f"lessor.client.sansio.endpoint_probes.{name}", 30_000)
+
+
+@pytest.fixture
+def nodes(tmp_path: Path) -> Iterator[list[Node]]:
+    """Two clusters of one node each."""
+    with ExitStack() as stack:
+        configs = [NodeConfig(1, free_endpoints(1), tmp_path / name) for name in "ab"]
+        nodes = [stack.enter_context(Node(config)).start() for config in configs]
+        endpoints = [node.endpoints for node in nodes]
+        until(
+            lambda: len({one.identity for one in query_status(endpoints).responses} - {0}) == 2, "both have an identity"
+        )
+        yield nodes
+
+
+def test_lock_reports_two_clusters(nodes: list[Node], tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    endpoints = [node.endpoints for node in nodes]
+    done = run_main(capfd, "lock", "x", "--endpoints", ",".join(endpoints), "--", "touch", str(tmp_path / "ran"))
+    assert (done.code, (tmp_path / "ran").exists()) == (exit_codes.UNAVAILABLE, False)
+    assert f"{' and '.join(sorted(endpoints))} {CONFLICT}" in done.err
+
+
+def test_a_client_recovers_when_one_cluster_stops(nodes: list[Node]) -> None:
+    with lessor.connect([node.endpoints for node in nodes], request_timeout=60) as client:
+
+        def acquired() -> bool:
+            try:
+                return client.acquire("x").held
+            except lessor.Unavailable as error:
+                assert CONFLICT in str(error)  # noqa: PT017 - only until the broken connection is noticed
+                return False
+
+        assert not acquired()
+        nodes[0].stop()
+        until(acquired, "the other cluster is used")
+
+
+def test_the_asyncio_client_closes_the_connections_of_its_probes(tmp_path: Path) -> None:
+    endpoints = free_endpoints(3)
+
+    async def use(leader: str) -> None:
+        ordered = sorted(endpoints.values(), key=lambda endpoint: endpoint != leader)
+        async with lessor.aio.connect(ordered, request_timeout=60) as client:
+            for name in "xy":
+                assert (await client.acquire(name)).held
+            engine = client._connection._ensure_engine()
+            assert set(engine._pump._dealers) == engine.protocol._requests.probes._used
+
+    with ExitStack() as stack:
+        for node in endpoints:
+            stack.enter_context(Node(NodeConfig(node, endpoints, tmp_path / str(node)))).start()
+        asyncio.run(use(endpoints[until(lambda: query_status(list(endpoints.values())).leader, "a node leads")]))

@@ -1,0 +1,611 @@
+"""Cleanup of an unclosed client on garbage collection, at interpreter exit and in a forked child."""
+
+import asyncio
+import gc
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Iterator
+
+import pytest
+
+import lessor
+from lessor.actors.embedded import Embedded
+from lessor.client.sansio.records import Acquire
+
+from ...support.children import WARNINGS_AS_ERRORS
+from ...support.progress import without_progress
+from ...support.sockets import free_port
+from ...support.timeouts import EXTEND_CLOSE_TIMEOUTS
+from ...support.waiting import until
+
+
+@pytest.fixture
+def observer(node: Embedded, request: pytest.FixtureRequest) -> Iterator[lessor.Client]:
+    with lessor.connect(node.endpoints, request.node.name[:200]) as client:
+        yield client
+
+
+def run(program: str, *arguments: str) -> str:
+    """Run a program in its own process, with ample time to release; it must exit with 0 and print no errors."""
+    return run_with_normal_exit(EXTEND_CLOSE_TIMEOUTS + program, *arguments)
+
+
+def run_with_normal_exit(program: str, *arguments: str) -> str:
+    """Run a program that waits for the service at its exit only as long as usual."""
+    ended = subprocess.run(
+        [sys.executable, *WARNINGS_AS_ERRORS, "-c", program, *arguments],
+        capture_output=True,
+        text=True,
+        timeout=90,
+        check=False,
+        env={**os.environ, "PYTHONFAULTHANDLER": "1"},
+    )
+    assert (ended.returncode, without_progress(ended.stderr)) == (0, "")
+    return ended.stdout.strip()
+
+
+# --- garbage collection ----------------------------------------------------------------------------------------------
+
+
+def test_a_collected_client_releases_its_leases(node: Embedded, observer: lessor.Client) -> None:
+    client = lessor.connect(node.endpoints, observer.namespace, session_timeout=600)
+    lease = client.acquire("x", ttl=600)
+    engine = client._connection._engine
+    del client
+    gc.collect()
+    assert lease.held, "a lease keeps its client alive"
+    del lease
+    gc.collect()
+    until(lambda: observer.describe("x") == [], "it is released")
+    until(lambda: engine.ended, "and the thread has ended")
+
+
+def test_an_acquire_and_its_release_leave_nothing_to_the_garbage_collector(observer: lessor.Client) -> None:
+    def count_acquires() -> int:
+        return sum(type(item) is Acquire for item in gc.get_objects())
+
+    gc.collect()
+    gc.disable()
+    try:
+        before = count_acquires()
+        for _ in range(20):
+            observer.acquire("x", ttl=600).release()
+        assert count_acquires() <= before + 1  # the client's thread may still refer to the last one
+    finally:
+        gc.enable()
+
+
+def test_a_lease_with_a_callback_does_not_keep_its_client_alive(node: Embedded, observer: lessor.Client) -> None:
+    client = lessor.connect(node.endpoints, observer.namespace, session_timeout=600)
+    lease = client.acquire("x", ttl=600, on_lost=print)
+    del client
+    lease.on_change(print)
+    assert not lease.lost.is_set()
+    del lease
+    gc.collect()
+    until(lambda: observer.describe("x") == [], "it is released")
+
+
+def test_an_asyncio_client_collected_after_its_loop_releases_its_leases(
+    node: Embedded, observer: lessor.Client
+) -> None:
+    async def leave_open() -> lessor.aio.Lease:
+        client = lessor.aio.connect(node.endpoints, observer.namespace, session_timeout=600)
+        return await client.acquire("x", ttl=600)
+
+    lease = asyncio.run(leave_open())
+    assert len(observer.describe("x")) == 1
+    del lease
+    gc.collect()
+    until(lambda: observer.describe("x") == [], "it is released")
+
+
+def test_an_asyncio_client_collected_in_a_running_loop_releases_its_leases(
+    node: Embedded, observer: lessor.Client
+) -> None:
+    async def main() -> None:
+        client = lessor.aio.connect(node.endpoints, observer.namespace, session_timeout=600)
+        lease = await client.acquire("x", ttl=600)
+        del client
+        assert lease.held
+        del lease
+        gc.collect()
+        async with asyncio.timeout(60):
+            while observer.describe("x"):  # noqa: ASYNC110 - it asks another thread
+                await asyncio.sleep(0)
+
+    asyncio.run(main())
+
+
+def test_collecting_the_client_wakes_a_task_waiting_for_the_end_of_a_lease(
+    node: Embedded, observer: lessor.Client
+) -> None:
+    async def main() -> None:
+        client = lessor.aio.connect(node.endpoints, observer.namespace, session_timeout=600)
+        lease = await client.acquire("x", ttl=600)
+        del client
+        waits = asyncio.create_task(lease.ended.wait())
+        await asyncio.sleep(0)
+        del lease
+        gc.collect()
+        async with asyncio.timeout(60):
+            await waits
+
+    asyncio.run(main(), debug=True)
+    until(lambda: observer.describe("x") == [], "and it is released")
+
+
+def test_an_asyncio_client_collected_during_a_turn_finishes_the_turn_first(
+    node: Embedded, observer: lessor.Client
+) -> None:
+    async def main() -> None:
+        client = lessor.aio.connect(node.endpoints, observer.namespace)
+        await client.acquire("x", ttl=60)
+        engine = client._connection._engine
+        assert engine is not None
+        take_turn, ended = engine._process_io, []
+
+        def collected() -> None:
+            engine.retire(60_000)
+            ended.append(engine.ended)  # two threads must not use the sockets
+            take_turn()
+
+        engine._process_io = collected  # type: ignore[method-assign]
+        engine._turn()
+        assert ended == [False]
+        assert engine.ended
+        await asyncio.get_running_loop().run_in_executor(None, engine.join, 60)
+
+    asyncio.run(main())
+    assert observer.describe("x") == []
+
+
+DROPPED = """
+import asyncio, gc, os, sys, lessor
+async def main():
+    client = lessor.aio.connect(sys.argv[1], sys.argv[2])
+    await client.acquire("x", ttl=60)
+open_files = []
+for _ in range(4):
+    asyncio.run(main())
+    gc.collect()
+    from lessor.client.runtime import process_exit
+    for engine in list(process_exit._stopping_engines):
+        engine.join(60)
+    open_files.append(len(os.listdir("/proc/self/fd")) if os.path.isdir("/proc/self/fd") else 0)
+assert open_files[1] == open_files[-1], open_files
+"""
+
+
+def test_asyncio_clients_dropped_with_their_loops_leak_no_sockets(node: Embedded, observer: lessor.Client) -> None:
+    run(DROPPED, node.endpoints, observer.namespace)
+    assert observer.leases() == []
+
+
+def test_a_client_can_be_closed_in_another_loop(node: Embedded, observer: lessor.Client) -> None:
+    client = lessor.aio.connect(node.endpoints, observer.namespace)
+    asyncio.run(client.acquire("x", ttl=60))
+    asyncio.run(client.close())
+    assert observer.describe("x") == []
+    asyncio.run(client.close())
+
+
+def test_a_waiter_in_a_closed_loop_does_not_block_the_release(node: Embedded, observer: lessor.Client) -> None:
+    client = lessor.aio.connect(node.endpoints, observer.namespace)
+    loop = asyncio.new_event_loop()
+
+    async def wait_for_the_loss() -> asyncio.Task[bool]:
+        lost = await client.acquire("x", ttl=60)
+        await client.acquire("y", ttl=60)
+        waits = asyncio.create_task(lost.lost.wait())
+        await asyncio.sleep(0)
+        lost._record.hold_until_ms = 1  # its deadline has passed unnoticed
+        return waits
+
+    waits = loop.run_until_complete(wait_for_the_loss())
+    loop.close()
+    asyncio.run(client.close())
+    assert observer.leases() == []
+    waits._log_destroy_pending = False  # type: ignore[attr-defined]
+
+
+# --- interpreter exit ------------------------------------------------------------------------------------------------
+
+LEFT_OPEN = """
+import sys, threading, lessor
+client = lessor.connect(sys.argv[1], sys.argv[2])
+lease = client.acquire("x", ttl=60)
+threading.Thread(target=lambda: client.acquire("x"), daemon=True).start()
+while not any(view.waiting for view in client.describe("x")):
+    pass
+"""
+
+LEFT_OPEN_IN_A_LOOP = """
+import asyncio, sys, lessor
+async def main():
+    global client, lease
+    client = lessor.aio.connect(sys.argv[1], sys.argv[2])
+    lease = await client.acquire("x", ttl=60)
+asyncio.run(main())
+"""
+
+
+DROPPED_AT_EXIT = """
+import sys, lessor
+lessor.connect(sys.argv[1], sys.argv[2]).acquire("x", ttl=60)
+"""
+
+DROPPED_AT_EXIT_IN_A_LOOP = """
+import asyncio, sys, lessor
+async def main():
+    client = lessor.aio.connect(sys.argv[1], sys.argv[2])
+    await client.acquire("x", ttl=60)
+asyncio.run(main())
+"""
+
+LOOP_CLOSED_WHILE_WAITING = """
+import asyncio, sys, lessor
+others = [lessor.connect(sys.argv[1], sys.argv[2]) for _ in range(6)]
+held = [client.acquire(f"y{number}", ttl=60) for number, client in enumerate(others)]
+client = lessor.aio.connect(sys.argv[1], sys.argv[2])
+async def main():
+    await client.acquire("x", ttl=60)
+    main.waits = asyncio.create_task(client.acquire("y0"))
+    while not any(view.waiting for view in await client.describe("y0")):
+        pass
+loop = asyncio.new_event_loop()
+loop.run_until_complete(main())
+loop.close()
+main.waits._log_destroy_pending = False
+"""
+
+LEFT = {
+    "blocking": LEFT_OPEN,
+    "asyncio": LEFT_OPEN_IN_A_LOOP,
+    "dropped": DROPPED_AT_EXIT,
+    "dropped in a loop": DROPPED_AT_EXIT_IN_A_LOOP,
+    "a loop closed while a task waits": LOOP_CLOSED_WHILE_WAITING,
+}
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("program", LEFT.values(), ids=LEFT)
+def test_a_program_that_exits_without_closing_releases_its_leases(
+    node: Embedded, observer: lessor.Client, program: str
+) -> None:
+    run(program, node.endpoints, observer.namespace)
+    assert observer.leases() == []
+
+
+ASKED_AT_EXIT = """
+import atexit
+def bye():
+    try:
+        client.describe("x")
+    except lessor.ClientClosed:
+        print("told")
+atexit.register(bye)  # before lessor is there, so that it runs after the end of the client
+"""
+
+ASKED_BEFORE = """
+import sys, lessor
+client = lessor.connect(sys.argv[1], sys.argv[2])
+lease = client.acquire("x", ttl=60)
+"""
+
+
+def test_a_call_after_interpreter_exit_is_refused_without_hanging(node: Embedded, observer: lessor.Client) -> None:
+    program = ASKED_AT_EXIT + EXTEND_CLOSE_TIMEOUTS + ASKED_BEFORE
+    assert run_with_normal_exit(program, node.endpoints, observer.namespace) == "told"
+    assert observer.leases() == []
+
+
+INTERRUPTED = """
+import faulthandler, signal, sys, lessor
+faulthandler.dump_traceback_later(80, exit=True)
+client = lessor.connect(sys.argv[1], sys.argv[2])
+lease = client.acquire("x", ttl=60)
+seen = []
+def handler(*_):
+    signal.signal(signal.SIGTERM, signal.SIG_IGN)
+    if sys.argv[3] == "close":
+        client.close()
+    else:
+        assert lease.release()
+        assert client.acquire("y", timeout=60).release()
+    seen.append("handled")
+signal.signal(signal.SIGTERM, handler)
+protocol = client._connection.protocol
+dispatch = protocol.dispatch
+def interrupted(*arguments, **options):
+    signal.raise_signal(signal.SIGTERM)
+    return dispatch(*arguments, **options)
+protocol.dispatch = interrupted
+try:
+    client.describe("x")
+except lessor.ClientClosed:
+    assert sys.argv[3] == "close"
+assert seen == ["handled"]
+with lessor.connect(sys.argv[1], sys.argv[2]) as observer:
+    assert observer.wait_free("x", timeout=20)
+"""
+
+
+@pytest.mark.parametrize("what", ["close", "release"])
+def test_a_signal_handler_can_use_the_client_it_interrupted(node: Embedded, observer: lessor.Client, what: str) -> None:
+    run(INTERRUPTED, node.endpoints, observer.namespace, what)
+    assert observer.leases() == []
+
+
+GONE = """
+import atexit, time
+calls = client._connection.protocol._requests
+calls.endpoints, calls.target = [sys.argv[3]], sys.argv[3]
+began = time.monotonic()
+atexit._run_exitfuncs()
+print(time.monotonic() - began)
+"""
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("program", [LEFT_OPEN, LEFT_OPEN_IN_A_LOOP], ids=["blocking", "asyncio"])
+def test_a_program_whose_service_is_gone_exits_within_seconds(program: str) -> None:
+    with lessor.embedded() as node:
+        told = run_with_normal_exit(program + GONE, node.endpoints, "gone", f"tcp://127.0.0.1:{free_port()}")
+    assert 0.9 < float(told) < 9, "and not as long as a request"
+
+
+MANY_LEFT_OPEN = """
+import asyncio, sys, lessor
+async def main():
+    global clients
+    clients = [lessor.aio.connect(sys.argv[1], sys.argv[2]) for _ in range(20)]
+    for number, client in enumerate(clients):
+        await client.acquire(f"x{number}", ttl=60)
+asyncio.run(main())
+for client in clients:
+    calls = client._connection.protocol._requests
+    calls.endpoints, calls.target = [sys.argv[3]], sys.argv[3]
+"""
+
+
+@pytest.mark.deep
+def test_many_asyncio_clients_whose_service_is_gone_end_in_parallel() -> None:
+    with lessor.embedded() as node:
+        told = run_with_normal_exit(MANY_LEFT_OPEN + GONE, node.endpoints, "gone", f"tcp://127.0.0.1:{free_port()}")
+    assert 0.9 < float(told) < 15, "and not a second for each"
+
+
+# --- forks -----------------------------------------------------------------------------------------------------------
+
+FORKED = """
+import os, sys, lessor
+client = lessor.connect(sys.argv[1], sys.argv[2])
+lease = client.acquire("x", ttl=60)
+told = []
+lease.on_change(lambda lease, state: told.append(state))
+lost = lease.lost
+units = client.acquire(lessor.units("seats", 2, limit=2), ttl=60)
+over = client.acquire("over", ttl=60)
+client.break_lease(over.token, "in the way")
+child = os.fork()
+if not child:
+    assert not lease.held
+    assert (lease.state, lease.loss, lease.lost.is_set()) == (lessor.LeaseState.LOST, lessor.Loss.FORK, True)
+    assert told == [], "what was asked for in the parent is not done in the child"
+    try:
+        lease.check()
+    except lessor.LeaseLost as error:
+        assert "forked" in str(error)
+    else:
+        raise AssertionError
+    assert lease.release() is False
+    class Keeper:
+        def share_progress(self):
+            raise AssertionError("the keeper is the parent's")
+    lease._keeper = Keeper()
+    lease.progress()
+    lease._keeper = None
+    for of_the_parent in (lease, units, over):
+        for ask in (
+            of_the_parent.renew,
+            of_the_parent.share,
+            of_the_parent.erase,
+            lambda: of_the_parent.update(b""),
+            lambda: of_the_parent.shrink(1),
+            lambda: of_the_parent.write(b""),
+        ):
+            try:
+                ask()
+            except lessor.LeaseLost as error:
+                assert error.loss is of_the_parent.loss
+            else:
+                raise AssertionError(ask)
+        assert of_the_parent.release() is False
+    assert client.holder.endswith(f":{os.getpid()}")
+    assert client.try_acquire("x") is None, "the parent holds it on"
+    with client.lock("y", ttl=60) as other:
+        assert other.held
+        assert [view.holder for view in client.describe("y")] == [client.holder]
+    kept = client.acquire("z", ttl=60)
+    sys.exit(0)  # its end releases what the child holds, and only that
+assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
+assert lease.held and lease.loss is None
+lease.renew()
+assert [view.name for view in client.leases()] == ["x", "seats"]
+assert lease.release() is units.release() is True
+"""
+
+
+def test_a_forked_child_loses_the_leases_and_gets_a_fresh_session(node: Embedded, observer: lessor.Client) -> None:
+    run(FORKED, node.endpoints, observer.namespace)
+    assert observer.leases() == []
+
+
+FORKED_IN_A_LOOP = """
+import asyncio, os, sys, lessor
+async def main():
+    async with lessor.aio.connect(sys.argv[1], sys.argv[2]) as client:
+        lease = await client.acquire("x", ttl=60)
+        child = os.fork()
+        if not child:
+            ok = lease.loss is lessor.Loss.FORK and not lease.held and lease.lost.is_set()
+            for ask in (lease.renew, lease.share, lease.erase, lambda: lease.update(b""), lambda: lease.write(b"")):
+                try:
+                    await ask()
+                except lessor.LeaseLost as error:
+                    ok = ok and error.loss is lessor.Loss.FORK
+                else:
+                    ok = False
+            os._exit(0 if ok else 1)
+        assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
+        await lease.renew()
+        assert await lease.release()
+asyncio.run(main())
+"""
+
+
+def test_a_child_forked_in_a_loop_loses_the_leases_and_the_parent_keeps_them(
+    node: Embedded, observer: lessor.Client
+) -> None:
+    run(FORKED_IN_A_LOOP, node.endpoints, observer.namespace)
+    assert observer.leases() == []
+
+
+WATCHED = """
+import os, select, sys, threading, lessor
+client = lessor.connect(sys.argv[1], sys.argv[2])
+watch, gone = client.watch("x"), client.watch("x")
+watch.__enter__(), gone.__enter__()
+told = []
+reads = threading.Thread(target=lambda: told.extend(event.kind for event in watch))
+reads.start()
+ready, go = os.pipe(), os.pipe()
+child = os.fork()
+if not child:
+    del gone
+    os.write(ready[1], b"!")
+    assert watch.next(timeout=20).kind == "granted", "it goes on here by itself"
+    client.close()
+    assert watch.closed
+    os._exit(0)
+os.read(ready[0], 1)
+line = watch._source
+lease = client.acquire("x", ttl=60)
+assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
+assert not select.select([line.waker.fileno()], [], [], 0)[0], "the child has not rung in the parent"
+assert gone.next(timeout=20).kind == "granted"
+lease.release()
+while "released" not in told:
+    pass
+watch.close()
+gone.close()
+reads.join()
+assert told == ["granted", "released"]
+"""
+
+
+def test_a_forked_child_reads_its_own_watch_and_leaves_the_parents_alone(
+    node: Embedded, observer: lessor.Client
+) -> None:
+    run(WATCHED, node.endpoints, observer.namespace)
+
+
+WATCHED_IN_A_LOOP = """
+import asyncio, os, sys, lessor
+client = lessor.aio.connect(sys.argv[1], sys.argv[2])
+watch = client.watch("x")
+async def read():
+    assert (await watch.next(timeout=20)).kind == "granted"
+async def in_the_child():
+    await read()
+    await client.close()
+async def in_the_parent():
+    await client.acquire("x", ttl=60)
+    await read()
+    await client.close()
+loop = asyncio.new_event_loop()
+loop.run_until_complete(watch.__aenter__())
+ready, go = os.pipe()
+child = os.fork()
+if not child:
+    async def begun():
+        os.write(go, b"!")
+        await in_the_child()
+    asyncio.run(begun())
+    os._exit(0)
+os.read(ready, 1)
+loop.run_until_complete(in_the_parent())
+assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
+loop.close()
+"""
+
+
+def test_a_forked_child_reads_an_asyncio_watch_in_a_new_loop(node: Embedded, observer: lessor.Client) -> None:
+    run(WATCHED_IN_A_LOOP, node.endpoints, observer.namespace)
+
+
+COLLECTED_IN_THE_CHILD = """
+import asyncio, gc, os, sys, lessor
+async def main():
+    return await lessor.aio.connect(sys.argv[1], sys.argv[2]).acquire("x", ttl=60)
+lease = asyncio.run(main())
+child = os.fork()
+if not child:
+    del lease
+    gc.collect()
+    os._exit(0)
+os.waitpid(child, 0)
+with lessor.connect(sys.argv[1], sys.argv[2]) as observer:
+    assert [view.token for view in observer.describe("x")] == [lease.token]
+"""
+
+
+def test_collecting_a_client_in_a_forked_child_does_not_release_the_parents_leases(
+    node: Embedded, observer: lessor.Client
+) -> None:
+    run(COLLECTED_IN_THE_CHILD, node.endpoints, observer.namespace)
+    assert observer.leases() == []
+
+
+BUSY_FORK = """
+import os, sys, threading, lessor
+client = lessor.connect(sys.argv[1], sys.argv[2])
+stop = threading.Event()
+def work(number):
+    while not stop.is_set():
+        with client.lock(f"name {number}"):
+            pass
+threads = [threading.Thread(target=work, args=(number,)) for number in range(4)]
+for thread in threads:
+    thread.start()
+for _ in range(20):
+    child = os.fork()
+    if not child:
+        with client.lock("of a child", ttl=60):
+            os._exit(0)
+    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
+    [view] = client.describe("of a child")
+    assert client.release(view.token)
+stop.set()
+for thread in threads:
+    thread.join()
+client.close()
+"""
+
+
+@pytest.mark.deep
+def test_a_fork_during_requests_of_other_threads_leaves_a_working_client(
+    node: Embedded, observer: lessor.Client
+) -> None:
+    run(BUSY_FORK, node.endpoints, observer.namespace)
+    assert observer.leases() == []
+
+
+@pytest.mark.parametrize(("ending", "code"), [("raise KeyboardInterrupt", -signal.SIGINT), ("raise ValueError", 1)])
+def test_an_open_client_does_not_change_the_exit_status(node: Embedded, ending: str, code: int) -> None:
+    program = f"import lessor, sys; client = lessor.connect(sys.argv[1]); client.ping(); {ending}"
+    ended = subprocess.run([sys.executable, "-c", program, node.endpoints], capture_output=True, check=False)
+    assert ended.returncode == code, ended.stderr

@@ -1,0 +1,218 @@
+"""Garbage collection cleans up abandoned objects on any thread, including a client's own.
+
+It closes unfinished generators, which exits every `with` block inside them.
+"""
+
+import asyncio
+import gc
+import threading
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import AbstractContextManager
+from typing import Any
+from unittest import mock
+
+import pytest
+
+import lessor
+import lessor.aio
+from lessor.actors.embedded import Embedded
+from lessor.core.effects import Role
+
+from ...support.waiting import until
+
+Job = Callable[[lessor.Client], Iterator[object]]
+
+
+def in_with(make: Callable[[lessor.Client], AbstractContextManager[Any]]) -> Job:
+    def job(client: lessor.Client) -> Iterator[object]:
+        with make(client):
+            yield
+
+    return job
+
+
+def released_manually(client: lessor.Client) -> Iterator[object]:
+    lease = client.acquire("x", ttl=600, timeout=60)
+    try:
+        yield
+    finally:
+        lease.release()
+
+
+def lock_released_manually(client: lessor.Client) -> Iterator[object]:
+    lock = client.lock("x", ttl=600, timeout=60)
+    lock.acquire()
+    try:
+        yield
+    finally:
+        lock.release()
+
+
+def tasks(client: lessor.Client) -> Iterator[object]:
+    with client.workers(["x", "y"], 2, ttl=600) as workers:
+        yield next(workers)
+
+
+JOBS: dict[str, Job] = {
+    "lock": in_with(lambda client: client.lock("x", ttl=600, timeout=60)),
+    "lease": in_with(lambda client: client.acquire("x", ttl=600, timeout=60)),
+    "semaphore": in_with(lambda client: client.semaphore("x", 1)),
+    "reentrant lock": in_with(lambda client: client.reentrant_lock("x")),
+    "leadership": in_with(lambda client: client.election("x").campaign()),
+    "released by hand": released_manually,
+    "lock released by hand": lock_released_manually,
+    "workers": tasks,
+}
+
+
+def end_in_thread_of(client: lessor.Client, job: Iterator[object]) -> threading.Event:
+    """End a job as the collector may do it; return what is set afterwards."""
+    ended = threading.Event()
+
+    def end() -> None:
+        job.close()  # type: ignore[attr-defined]
+        ended.set()
+
+    client._connection.run_soon(end)
+    return ended
+
+
+@pytest.mark.parametrize("kind", JOBS)
+def test_what_is_collected_in_the_clients_own_thread_is_released(client: lessor.Client, kind: str) -> None:
+    job = JOBS[kind](client)
+    next(job)
+    assert client.describe("x")
+    assert end_in_thread_of(client, job).wait(60), "the client waits for itself"
+    until(lambda: client.leases() == [], "all is released")
+
+
+def test_two_clients_do_not_wait_for_each_other(node: Embedded, client: lessor.Client) -> None:
+    with lessor.connect(node.endpoints, "other") as other:
+        both = threading.Barrier(2)
+
+        def job(client: lessor.Client) -> Iterator[object]:
+            with client.lock("x", ttl=600, timeout=60):
+                try:
+                    yield
+                finally:
+                    both.wait(60)
+
+        jobs = [job(client), job(other)]
+        for each in jobs:
+            next(each)
+        ends = [end_in_thread_of(other, jobs[0]), end_in_thread_of(client, jobs[1])]
+        assert all(end.wait(60) for end in ends), "each waits for the other"
+        until(lambda: client.leases() == other.leases() == [], "all is released")
+
+
+def test_what_is_collected_in_a_thread_of_the_node_is_released(node: Embedded) -> None:
+    """The node could not answer while its own thread waits."""
+    with lessor.connect(node.endpoints, "collected", request_timeout=600) as client:
+        job = JOBS["lock"](client)
+        next(job)
+        ended = threading.Event()
+
+        def end(_: object) -> None:
+            job.close()  # type: ignore[attr-defined]
+            ended.set()
+
+        node._node.request_report(Role.LEARNER, end)
+        assert ended.wait(60), "the node waits for itself"
+        until(lambda: client.leases() == [], "it is released")
+
+
+def test_a_question_in_a_clients_own_thread_fails_instead_of_waiting(client: lessor.Client) -> None:
+    told: list[BaseException] = []
+
+    def ask() -> None:
+        try:
+            client.acquire("x")
+        except lessor.Unavailable as error:
+            told.append(error)
+
+    with client.acquire("y"):
+        client._connection.run_soon(ask)
+        until(lambda: told, "the question has failed")
+    assert "garbage collector" in str(told[0])
+    assert client.describe("x") == []
+
+
+def test_a_client_can_be_closed_in_its_own_thread(node: Embedded) -> None:
+    client = lessor.connect(node.endpoints)
+    lease = client.acquire("closed", ttl=600, timeout=60)
+
+    def job() -> Iterator[object]:
+        with client:
+            yield
+
+    closing = job()
+    next(closing)
+    assert end_in_thread_of(client, closing).wait(60)
+    until(lambda: not lease.held, "it is released")
+
+
+class Forgotten:
+    """Something that only the collector can free, since its job refers to it. The collector ends its watch first."""
+
+    job: Any
+
+
+def test_workers_that_are_collected_leave_no_task(client: lessor.Client) -> None:
+    def begin() -> None:
+        forgotten = Forgotten()
+
+        def job() -> Iterator[object]:
+            with client.workers(["x", "y"], 2, ttl=600) as workers:
+                yield workers.take(timeout=60), forgotten
+
+        forgotten.job = job()
+        assert next(forgotten.job)
+
+    begin()
+    gc.collect()
+    until(lambda: client.leases() == [], "all is released")
+
+
+def test_workers_of_an_asyncio_client_that_are_collected_leave_no_task(node: Embedded) -> None:
+    async def begin(client: lessor.aio.Client) -> None:
+        forgotten = Forgotten()
+
+        async def job() -> AsyncIterator[object]:
+            async with client.workers(["x", "y"], 2, ttl=600) as workers:
+                yield await workers.take(timeout=60), forgotten
+
+        forgotten.job = job()
+        assert await anext(forgotten.job)
+
+    async def body() -> None:
+        async with lessor.aio.connect(node.endpoints, "collected workers") as client:
+            await begin(client)
+            gc.collect()
+            async with asyncio.timeout(60):
+                while await client.leases():
+                    pass
+
+    asyncio.run(body())
+
+
+def test_a_watch_of_an_asyncio_client_can_be_closed_after_its_feed_was_collected(node: Embedded) -> None:
+    async def body() -> None:
+        async with lessor.aio.connect(node.endpoints, "collected watch") as client, client.watch("x") as watch:
+            collected = watch._finalizer
+            assert collected is not None
+            collected()
+            await watch.close()
+            assert watch.closed
+
+    asyncio.run(body())
+
+
+def test_workers_whose_watch_fails_to_close_release_their_tasks(
+    client: lessor.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    workers = client.workers(["x", "y"], 2, ttl=600)
+    assert workers.take(timeout=60)
+    monkeypatch.setattr(type(workers._watch), "close", mock.Mock(side_effect=RuntimeError("interrupted")))
+    with pytest.raises(RuntimeError, match="interrupted"):
+        workers.close()
+    assert client.leases() == []

@@ -1,0 +1,206 @@
+"""An exception from a signal handler, such as a time limit, leaks no lease wherever it interrupts the client."""
+
+import dis
+import itertools
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache
+from types import CodeType, FrameType
+from typing import Any, Self
+
+import pytest
+
+import lessor
+from lessor.actors.embedded import Embedded
+
+from ...support.progress import without_progress
+from ...support.waiting import until
+
+pytestmark = pytest.mark.deep
+
+
+class TimeLimit(Exception):
+    """Raised by a signal handler."""
+
+
+@cache
+def _instructions(code: CodeType) -> dict[int, str]:
+    return {each.offset: each.opname for each in dis.get_instructions(code)}
+
+
+class Interruption:
+    """Raises TimeLimit at the nth place in client code where Python may run a signal handler.
+
+    These places are the start of a function, a backward jump, and the return from a call into C.
+    """
+
+    def __init__(self, at: int) -> None:
+        self.places = 0
+        self.where = ""
+        self._at = at
+        self._called: dict[FrameType, bool] = {}
+
+    def __enter__(self) -> Self:
+        sys.settrace(self._enter_function)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        sys.settrace(None)
+        self._called.clear()  # a reference to a frame keeps its variables alive
+
+    def _enter_function(self, frame: FrameType, _event: str, _argument: Any) -> Any:
+        if frame.f_back is not None:
+            self._called[frame.f_back] = False
+        if f"{os.sep}client{os.sep}" not in frame.f_code.co_filename or "tests" in frame.f_code.co_filename:
+            return None
+        frame.f_trace_opcodes, frame.f_trace_lines = True, False
+        if frame.f_code.co_qualname != "Lease.__enter__":  # until it starts, the `with` is not entered
+            self._interruption_point(frame)
+        return self._step
+
+    def _step(self, frame: FrameType, event: str, _argument: Any) -> Any:
+        if event == "opcode":
+            opname = _instructions(frame.f_code).get(frame.f_lasti, "")
+            if self._called.pop(frame, False) or opname.startswith("JUMP_BACKWARD"):
+                self._interruption_point(frame)
+            if opname.startswith("CALL"):
+                self._called[frame] = True
+        return self._step
+
+    def _interruption_point(self, frame: FrameType) -> None:
+        self.places += 1
+        if self.places == self._at:
+            self.where = f"{frame.f_code.co_qualname}, line {frame.f_lineno}"
+            raise TimeLimit(self.where)
+
+
+def lock_in_with(client: lessor.Client) -> Callable[[], object]:
+    def use() -> None:
+        with client.lock("x", ttl=600, timeout=60):
+            pass
+
+    return use
+
+
+def lease_in_with(client: lessor.Client) -> Callable[[], object]:
+    def use() -> None:
+        with client.acquire("x", ttl=600, timeout=60):
+            pass
+
+    return use
+
+
+def semaphore_in_with(client: lessor.Client) -> Callable[[], object]:
+    def use() -> None:
+        with client.semaphore("x", 1):
+            pass
+
+    return use
+
+
+def reentrant_lock_twice(client: lessor.Client) -> Callable[[], object]:
+    def use() -> None:
+        lock = client.reentrant_lock("x")
+        with lock:
+            try:
+                with lock:
+                    pass
+            except TimeLimit:
+                pass
+
+    return use
+
+
+@pytest.mark.parametrize("use_of", [lock_in_with, lease_in_with, semaphore_in_with, reentrant_lock_twice])
+def test_an_exception_at_any_place_leaves_nothing_held(
+    client: lessor.Client, use_of: Callable[[lessor.Client], Callable[[], object]]
+) -> None:
+    use = use_of(client)
+    use()
+    for at in itertools.count(1):
+        interruption = Interruption(at)
+        try:
+            with interruption:
+                use()
+        except TimeLimit:
+            pass
+        if not interruption.where:
+            break  # the call ended before this place
+        until(lambda: client.describe("x") == [], f"it is free after an exception in {interruption.where}")
+    assert at > 50, "it was interrupted at many places"
+
+
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # sockets that the collector closes
+def test_an_exception_at_any_place_of_their_end_leaves_workers_no_task(client: lessor.Client) -> None:
+    def take_and_end(interruption: Interruption) -> None:
+        workers = client.workers(["x", "y"], 2, ttl=600).__enter__()
+        assert workers.take(timeout=60)
+        with suppress(TimeLimit), interruption:
+            workers.__exit__(None, None, None)
+
+    for at in itertools.count(1):
+        interruption = Interruption(at)
+        take_and_end(interruption)
+        if not interruption.where:
+            break
+        until(lambda: client.leases() == [], f"they are free after an exception in {interruption.where}")
+    assert at > 20, "it was interrupted at many places"
+
+
+def test_an_exception_while_the_clients_thread_starts_is_raised_unchanged(
+    node: Embedded, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Python's `Thread.start` then fails with a KeyError during its cleanup."""
+    start = threading.Thread.start
+
+    def interrupted(thread: threading.Thread) -> None:
+        start(thread)
+        error = KeyError(thread)
+        error.__context__ = TimeLimit()
+        raise error
+
+    with lessor.connect(node.endpoints, "begins") as client:
+        with monkeypatch.context() as during:
+            during.setattr(threading.Thread, "start", interrupted)
+            with pytest.raises(TimeLimit):
+                client.acquire("x")
+        assert client.acquire("x", timeout=60).held
+
+
+TIMED = """
+import random, signal, sys, time, lessor
+class TimeLimit(Exception):
+    pass
+def limit(*_):
+    raise TimeLimit
+signal.signal(signal.SIGALRM, limit)
+random.seed(7)
+limits = 0
+with lessor.connect(sys.argv[1], "timed") as client:
+    assert client.wait_free("x")  # Python prints an error when the start of a thread is interrupted
+    until = time.monotonic() + 3
+    while time.monotonic() < until:
+        try:
+            signal.setitimer(signal.ITIMER_REAL, random.uniform(0.0002, 0.01))
+            try:
+                with client.lock("x", ttl=600, timeout=60):  # waits if the lock of the previous job is still held
+                    pass
+            finally:
+                signal.setitimer(signal.ITIMER_REAL, 0)
+        except TimeLimit:
+            limits += 1
+    assert client.wait_free("x", timeout=60)
+print(limits)
+"""
+
+
+def test_a_program_whose_jobs_hit_their_time_limit_can_keep_taking_the_lock(node: Embedded) -> None:
+    ended = subprocess.run(
+        [sys.executable, "-c", TIMED, node.endpoints], capture_output=True, text=True, timeout=200, check=False
+    )
+    assert (ended.returncode, without_progress(ended.stderr)) == (0, "")
+    assert int(ended.stdout) > 0

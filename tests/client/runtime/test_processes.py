@@ -1,0 +1,193 @@
+"""Processes that start and end in different ways release what they hold, and only that."""
+
+import copy
+import os
+import pickle
+import subprocess
+import sys
+import textwrap
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import lessor
+from lessor.actors.embedded import Embedded
+
+from ...support.children import WARNINGS_AS_ERRORS
+from ...support.progress import without_progress
+from ...support.timeouts import EXTEND_CLOSE_TIMEOUTS
+
+
+@pytest.fixture
+def observer(node: Embedded, request: pytest.FixtureRequest) -> Iterator[lessor.Client]:
+    with lessor.connect(node.endpoints, request.node.name[:200]) as client:
+        yield client
+
+
+def run(program: str, observer: lessor.Client, tmp_path: Path) -> str:
+    """Run a program from a file, as `multiprocessing` needs; it must exit with 0 and print no errors."""
+    file = tmp_path / "program.py"
+    file.write_text(EXTEND_CLOSE_TIMEOUTS + textwrap.dedent(program), encoding="utf-8")
+    ended = subprocess.run(
+        [sys.executable, *WARNINGS_AS_ERRORS, str(file)],
+        capture_output=True,
+        text=True,
+        timeout=90,
+        check=False,
+        env={
+            **os.environ,
+            "PYTHONFAULTHANDLER": "1",
+            "LESSOR_ENDPOINTS": ",".join(observer._config.endpoints),
+            "IN": observer.namespace,
+        },
+    )
+    assert (ended.returncode, without_progress(ended.stderr)) == (0, "")
+    return ended.stdout.strip()
+
+
+# --- multiprocessing -------------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
+def test_a_multiprocessing_job_releases_its_leases_at_its_end(
+    observer: lessor.Client, tmp_path: Path, method: str
+) -> None:
+    program = f"""
+        import multiprocessing, os, lessor
+        def job():
+            global client
+            client = lessor.connect(namespace=os.environ["IN"])
+            client.acquire("x", ttl=600)
+        if __name__ == "__main__":
+            process = multiprocessing.get_context("{method}").Process(target=job)
+            process.start()
+            process.join()
+            assert process.exitcode == 0
+        """
+    run(program, observer, tmp_path)
+    assert observer.leases() == []
+
+
+def test_a_forked_child_using_its_parents_client_releases_only_its_own_leases(
+    observer: lessor.Client, tmp_path: Path
+) -> None:
+    program = """
+        import multiprocessing, os, lessor
+        client = lessor.connect(namespace=os.environ["IN"])
+        lease = client.acquire("of the parent", ttl=600)
+        def job(client):
+            client.acquire("of the child", ttl=600)
+        process = multiprocessing.get_context("fork").Process(target=job, args=(client,))
+        process.start()
+        process.join()
+        print([view.name for view in client.leases()])
+        """
+    assert run(program, observer, tmp_path) == "['of the parent']"
+    assert observer.leases() == []
+
+
+def test_threads_that_outlive_the_childs_function_keep_their_leases(observer: lessor.Client, tmp_path: Path) -> None:
+    program = """
+        import concurrent.futures, multiprocessing, os, threading, time, lessor
+        def work():
+            with client.lock("x", ttl=600) as lease:
+                entered.set()
+                time.sleep(0.5)  # job() has returned by now
+                print("held", lease.held, flush=True)
+        def job():
+            global client, entered, pool
+            client, entered = lessor.connect(namespace=os.environ["IN"]), threading.Event()
+            client.acquire("y", ttl=600)
+            pool = concurrent.futures.ThreadPoolExecutor(1)
+            pool.submit(work)
+            entered.wait()
+        process = multiprocessing.get_context("fork").Process(target=job)
+        process.start()
+        process.join()
+        """
+    assert run(program, observer, tmp_path) == "held True"
+    assert observer.leases() == []
+
+
+def test_pickling_a_client_or_lease_is_refused_with_a_remedy(observer: lessor.Client) -> None:
+    lease = observer.acquire("x")
+    told: list[tuple[Any, str]] = [
+        (observer, "a client belongs to its process and cannot be pickled; call lessor.connect"),
+        (lease, "a lease belongs .* pass lease.ticket"),
+        (observer.semaphore("x", 1), "a client belongs"),
+        (lessor.aio.connect(observer._config.endpoints), "a client belongs"),
+    ]
+    for found, match in told:
+        with pytest.raises(TypeError, match=match):
+            pickle.dumps(found)
+        with pytest.raises(TypeError, match="belongs to its process"):
+            copy.deepcopy(found)
+    lease.release()
+
+
+# --- interpreter exit ------------------------------------------------------------------------------------------------
+
+
+def test_a_thread_can_connect_after_the_main_thread_has_ended(observer: lessor.Client, tmp_path: Path) -> None:
+    program = """
+        import os, threading
+        def work():
+            threading.main_thread().join()
+            import lessor
+            with lessor.connect(namespace=os.environ["IN"]) as client:
+                with client.lock("x") as lease, client.workers(["y", "z"], 2) as workers:
+                    print(lease.held, next(workers).held, next(workers).held)
+        threading.Thread(target=work).start()
+        """
+    assert run(program, observer, tmp_path) == "True True True"
+    assert observer.leases() == []
+
+
+def test_exit_handlers_can_still_use_the_client(observer: lessor.Client, tmp_path: Path) -> None:
+    program = """
+        import atexit, os, lessor
+        atexit.register(lambda: print(lease.held, client.acquire("y").held))
+        client = lessor.connect(namespace=os.environ["IN"])
+        lease = client.acquire("x", ttl=600)
+        """
+    assert run(program, observer, tmp_path) == "True True"
+    assert observer.leases() == []
+
+
+def test_busy_daemon_threads_end_silently_with_the_program(observer: lessor.Client, tmp_path: Path) -> None:
+    program = """
+        import os, threading, lessor
+        client, begun = lessor.connect(namespace=os.environ["IN"]), threading.Barrier(5)
+        def work(number):
+            turns = 0
+            while True:
+                with client.lock(f"name {number}") as lease:
+                    lease.progress()
+                turns += 1
+                if turns == 3:
+                    begun.wait()
+        for number in range(4):
+            threading.Thread(target=work, args=(number,), daemon=True).start()
+        begun.wait()
+        """
+    for _ in range(3):
+        run(program, observer, tmp_path)
+    assert observer.leases() == []
+
+
+# --- endpoints from the environment ----------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("connect", [lessor.connect, lessor.aio.connect], ids=["blocking", "asyncio"])
+def test_endpoints_default_to_the_environment_variable(connect: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("LESSOR_ENDPOINTS", "tcp://h1:7411, tcp://h2:7411")
+    assert connect()._config.endpoints == ["tcp://h1:7411", "tcp://h2:7411"]
+    for unset in ("", " ", None):
+        if unset is None:
+            monkeypatch.delenv("LESSOR_ENDPOINTS")
+        else:
+            monkeypatch.setenv("LESSOR_ENDPOINTS", unset)
+        with pytest.raises(lessor.BadRequest, match="pass them to connect\\(\\) or set LESSOR_ENDPOINTS"):
+            connect()

@@ -1,0 +1,334 @@
+"""After the cluster at the same addresses was replaced or restored from old data, no earlier lease is valid."""
+
+import itertools
+import random
+from collections.abc import Sequence
+
+import pytest
+
+from lessor.client.errors import Unavailable
+from lessor.client.sansio.cluster import UNIDENTIFIED_MAX, UNKNOWN_KIND, ClusterTracker, ResponseOrigin
+from lessor.client.states import LeaseState, Loss
+from lessor.core import limits
+from lessor.core.wire.commands import Break, CreateSemaphore, Describe, Release, Renew, Transact, Validate
+from lessor.core.wire.requests import Announce, Notice, Rejected, Response
+from lessor.core.wire.results import ClaimPage, ClaimPhase, ClaimStatus, Done, NotHeld, Released
+from lessor.transport.packets import decode_packet, encode_packet
+
+from ...support.fake_nodes import IDENTITY
+from ...support.fake_service import Hop, World, delivered
+from ...support.seeds import quick_and_deep_seeds
+
+OTHER = IDENTITY + 1
+
+
+def announcements(world: World) -> list[Hop]:
+    return [hop for hop in world.hops if hop.up and any(isinstance(one, Announce) for one in decode_packet(hop.frame))]
+
+
+@pytest.mark.parametrize("noticed", [True, False])
+@pytest.mark.parametrize(("identity", "clock_ms"), [(IDENTITY, 0), *itertools.product([0, OTHER], [0, 39_000, 10**9])])
+def test_a_client_starts_over_with_a_replaced_cluster(identity: int, clock_ms: int, *, noticed: bool) -> None:
+    world = World()
+    client, other = world.client(session_timeout_ms=60_000), world.client()
+    world.run(40_000)
+    old = client.acquire("x", 30_000)
+    world.finish(old)
+    if identity == IDENTITY:
+        world.restore(1, noticed=noticed)
+    else:
+        world.replace(clock_ms, identity, noticed=noticed)
+    theirs = other.acquire("x", 60_000)
+    world.finish(theirs)
+    assert theirs.lease.token == old.lease.token, "the same number is another lease's"
+    found = client.call(Describe("default", ("x",)))
+    world.finish(found)
+    assert isinstance(found.value, ClaimPage)
+    assert [info.holder for info in found.value.claims] == ["client 2"]
+    assert old.lease.state is LeaseState.LOST
+    assert old.lease.loss is Loss.REPLACED
+    new = client.acquire("y", 3_000, auto_renew=False)
+    world.finish(new)
+    assert 2_900 < client.protocol.safe_until_ms(new.lease) - client.now_ms <= 3_000
+    world.finish(client.release(old.lease))
+    assert other.held_leases() == [theirs.lease]
+    world.run(20_000)
+    assert other.held_leases() == [theirs.lease], "nobody has ended it by its number"
+
+
+def test_a_cluster_that_gets_an_identity_counts_as_the_same() -> None:
+    world = World()
+    header = world.service.state.header
+    header.cluster = 0
+    client = world.client()
+    lease = client.acquire("x", 3_000)
+    world.finish(lease)
+    header.cluster = IDENTITY
+    world.run(20_000)
+    assert client.held_leases() == [lease.lease]
+    assert client.protocol._requests.tracker.cluster == IDENTITY
+
+
+def test_a_waiter_from_before_the_cluster_had_an_identity_gets_its_grant_at_once() -> None:
+    world = World()
+    world.service.state.header.cluster = 0
+    holder, waiter = world.client(), world.client(session_timeout_ms=600_000)
+    first = holder.acquire("x", 600_000)
+    world.finish(first)
+    second = waiter.acquire("x", 600_000)
+    world.run(1_000)
+    assert not second.done
+    world.service.state.header.cluster = IDENTITY
+    world.finish(holder.release(first.lease))
+    world.run(100)
+    assert waiter.held_leases() == [second.lease]
+
+
+@pytest.mark.parametrize("count", [1, 2 * limits.CLAIMS_PER_PING_MAX])
+def test_a_holder_from_before_the_cluster_had_an_identity_learns_of_a_break_at_once(count: int) -> None:
+    world = World()
+    world.service.state.header.cluster = 0
+    holder = world.client(session_timeout_ms=600_000)
+    held = [holder.acquire(f"x{number}", 600_000) for number in range(count)]
+    world.finish(*held)
+    world.run(1_000)
+    world.service.state.header.cluster = IDENTITY
+    last = held[-1].lease
+    world.broken.add(last.token)
+    world.finish(world.client().call(Break(last.token, "stuck")))
+    world.run(100)
+    assert last.loss is Loss.BROKEN
+    assert len(holder.held_leases()) == count - 1
+
+
+def test_leases_that_outlive_their_session_while_they_are_being_polled_stay_held() -> None:  # P4
+    world = World()
+    client = world.client(session_timeout_ms=500)
+    held = [client.acquire(f"x{number}", 600_000) for number in range(2 * limits.CLAIMS_PER_PING_MAX)]
+    world.finish(*held)
+    session = client.protocol.session_number
+    world.fate = lambda _: (600.0,)  # longer than the session timeout, but too short for the client to try another node
+    client.protocol.handle_connect(client.protocol.target, client.now_ms)
+    client.turn()
+    world.fate = delivered
+    world.run(5_000)
+    assert client.protocol.session_number not in (0, session)
+    assert len(client.held_leases()) == len(held)
+
+
+def test_a_grant_notice_from_another_cluster_is_not_trusted() -> None:  # P3
+    world = World()
+    world.service.state.header.cluster = 0
+    holder, waiter = world.client(), world.client()
+    world.finish(holder.acquire("x", 600_000))
+    second = waiter.acquire("x", 600_000)
+    world.run(1_000)
+    grant = ClaimStatus(second.acquire.claim, ClaimPhase.HELD, 2, 10**6, 0, 600_000)
+    notice = Notice(waiter.protocol.session_number, 1_000, grant, OTHER)
+    waiter.protocol.receive(waiter.protocol.target, encode_packet([notice]), waiter.now_ms)
+    world.run(1_000)
+    assert not second.done
+
+
+def classify(tracker: ClusterTracker, cluster: int, sent_ms: int) -> ResponseOrigin:
+    how = {"min_clock_ms": 132, "announced": True, "clock_jumped": False}
+    return tracker.classify(cluster, 170, sent_ms=sent_ms, now_ms=sent_ms + 1, **how)
+
+
+def test_a_node_that_forgets_the_announcement_is_not_taken_for_another_cluster() -> None:
+    tracker = ClusterTracker()
+    assert classify(tracker, IDENTITY, 0) is ResponseOrigin.OURS
+    for start in (100, 200, 300):
+        assert {classify(tracker, 0, start + 2 * turn) for turn in range(UNIDENTIFIED_MAX - 1)} == {
+            ResponseOrigin.UNIDENTIFIED
+        }
+        assert classify(tracker, IDENTITY, start + 90) is ResponseOrigin.OURS
+    assert [classify(tracker, 0, 400 + 2 * turn) for turn in range(UNIDENTIFIED_MAX)][-1] is ResponseOrigin.REPLACED
+
+
+def test_many_answers_to_one_burst_do_not_show_another_cluster() -> None:
+    tracker = ClusterTracker()
+    assert classify(tracker, IDENTITY, 0) is ResponseOrigin.OURS
+    assert {classify(tracker, 0, 100) for _ in range(10 * UNIDENTIFIED_MAX)} == {ResponseOrigin.UNIDENTIFIED}
+
+
+def test_a_node_that_forgot_the_announcement_gets_it_again_and_no_lease_is_lost() -> None:
+    """This happens when ZeroMQ reconnects without the client noticing."""
+    world = World()
+    client = world.client()
+    lease = client.acquire("x", 3_000)
+    world.finish(lease)
+    sent = len(announcements(world))
+    world.service.gateways[1]._announced.clear()
+    begun = [client.call(Describe("default", ("x",))), client.call(CreateSemaphore("default", ("s",), 2, b""))]
+    world.finish(*begun)
+    assert isinstance(begun[0].value, ClaimPage)
+    assert isinstance(begun[1].value, Done)
+    assert len(announcements(world)) > sent
+    world.run(10_000)
+    assert client.held_leases() == [lease.lease]
+
+
+def test_the_announcement_goes_with_the_first_packet_and_then_rarely() -> None:
+    world = World()
+    client = world.client()
+    world.finish(client.acquire("x", 30_000))
+    assert announcements(world)[0] is next(hop for hop in world.hops if hop.up)
+    world.run(10_000)
+    before = len(announcements(world))
+    assert before <= 2, "the client may notice its first connection only after it was used"
+    world.run(600_000)
+    packets = sum(hop.up for hop in world.hops)
+    assert before + 10 < len(announcements(world)) < packets / 10
+
+
+def test_a_node_of_the_first_release_gets_the_announcement_once_per_connection() -> None:
+    world = World()
+    world.service.state.header.cluster = 0
+    handle = world.service.handle
+
+    def of_the_first_release(node: int, connection: object, frame: bytes, now: float) -> list[object]:
+        sends = handle(node, connection, frame, now)  # type: ignore[arg-type]
+        if any(isinstance(one, Announce) for one in decode_packet(frame)):
+            refusal = Rejected(0, UNKNOWN_KIND)
+            sends.insert(0, type(sends[0])(connection, refusal) if sends else refusal)
+        return sends
+
+    world.service.handle = of_the_first_release  # type: ignore[assignment,method-assign]
+    client = world.client()
+    lease = client.acquire("x", 3_000)
+    world.finish(lease)
+    world.run(200_000)
+    assert client.held_leases() == [lease.lease]
+    assert len(announcements(world)) <= 2, "the client may notice its first connection only after it was used"
+
+
+def test_requests_by_token_are_not_repeated_to_a_new_cluster() -> None:
+    world = World()
+    client = world.client()
+    leases = [client.acquire(name, 30_000) for name in "abcd"]
+    world.finish(*leases)
+    held = client.world.client()
+    world.finish(held.acquire("waited for"))
+    waiting = client.acquire("waited for")
+    world.run(100)
+    world.fate = lambda hop: ()  # from now on, nothing arrives
+    tokens = [lease.lease.token for lease in leases]
+    released = client.release(leases[0].lease)
+    renewed = client.renew(leases[1].lease)
+    broken = client.call(Break(tokens[2], "why not"))
+    transacted = client.begin(
+        lambda done: client.protocol.dispatch(
+            Transact((), (Release(tokens[3]),)), on_done=done, deadline_ms=client.now_ms + 10_000
+        )
+    )
+    semaphore = client.call(CreateSemaphore("default", ("s",), 2, b""))
+    since = len(world.hops)
+    world.fate = delivered
+    world.replace(5, OTHER)
+    world.finish(released, renewed, broken, transacted, semaphore, waiting)
+    assert [type(outcome.value) for outcome in (released, renewed)] == [NotHeld, NotHeld]
+    for outcome in (broken, transacted, semaphore):
+        assert isinstance(outcome.value, Unavailable), outcome
+        assert outcome.value.indefinite
+    world.run(5_000)
+    assert client.held_leases() == [waiting.lease], "who waited stands in line again"
+    in_new_session = [
+        message.operation
+        for hop in world.hops[since:]
+        if hop.up and hop.client == client.number
+        for message in hop.messages
+        if message.session == client.protocol.session_number and message.proof == client.protocol._requests._proof
+    ]
+    assert not [one for one in in_new_session if isinstance(one, Release | Break | Transact)]
+    assert {one.token for one in in_new_session if isinstance(one, Renew)} <= {waiting.lease.token}
+
+
+def test_a_token_from_elsewhere_may_be_of_the_new_cluster() -> None:
+    """Seed 7000011808: a release by such a ticket was told that nothing is held, and the lease stayed held."""
+    world = World()
+    client, other = world.client(), world.client()
+    world.finish(client.acquire("x", 30_000))
+    client.release(client.held_leases()[0])
+    world.run(1_000)
+    world.replace(5, OTHER)
+    theirs = other.acquire("y", 60_000)
+    world.finish(theirs)
+    token = theirs.lease.token
+    asked = [
+        client.begin(
+            lambda done, one=one: client.protocol.dispatch(one, on_done=done, deadline_ms=client.now_ms + 10_000)
+        )
+        for one in (Release(token), Renew(token, 0), Validate(token))
+    ]
+    world.finish(*asked)
+    for outcome in asked:
+        assert isinstance(outcome.value, Unavailable), outcome
+    assert other.held_leases() == [theirs.lease]
+    world.broken.add(token)
+    again = client.begin(
+        lambda done: client.protocol.dispatch(Release(token), on_done=done, deadline_ms=client.now_ms + 10_000)
+    )
+    world.finish(again)
+    assert isinstance(again.value, Released)
+
+
+def test_one_answer_shows_that_all_of_a_packet_are_from_an_earlier_state() -> None:
+    """Seed 8200000014: an acquire was called refused, and granted by what the earlier state still had of it."""
+    world = World()
+    client = world.client()
+    world.finish(client.acquire("x", 30_000))
+    world.fate = lambda hop: ()
+    first = client.call(CreateSemaphore("default", ("s",), 2, b""))
+    world.run(10)
+    calls = client.protocol._requests
+    (asked,) = calls.list_pending()
+    second = client.call(CreateSemaphore("default", ("t",), 2, b""))
+    world.run(10)
+    later = next(
+        call for call in calls.list_pending() if call is not asked and isinstance(call.operation, CreateSemaphore)
+    )
+    later.clock_ms += 5_000  # other answers had come before it was sent
+    calls._max_call_clock_ms = later.clock_ms
+    between = later.clock_ms - 1_000
+    answers = [Response(call.number, between, Done(changed=True), IDENTITY) for call in (asked, later)]
+    client.protocol.receive(client.protocol.target, encode_packet(answers), client.now_ms)
+    for outcome in (first, second):
+        assert isinstance(outcome.value, Unavailable), outcome
+
+
+@pytest.mark.parametrize("seed", quick_and_deep_seeds(8, 40))
+def test_no_lease_outlives_its_cluster_on_any_network(seed: int) -> None:
+    rng = random.Random(seed)
+    world = World()
+
+    def fate(hop: Hop) -> Sequence[float]:
+        draw = rng.random()
+        if draw < 0.1:
+            return ()
+        return (1.0,) if draw < 0.7 else (rng.random() * 1_500,) if draw < 0.9 else (1.0, rng.random() * 3_000)
+
+    clients = [world.client(session_timeout_ms=rng.choice([2_000, 60_000])) for _ in range(3)]
+    nameless = rng.randrange(12)  # two clusters without identity differ only in their clocks
+    for number in range(6):
+        world.fate = fate
+        for _ in range(rng.randrange(1, 6)):
+            client = rng.choice(clients)
+            client.acquire(rng.choice("xyz"), rng.choice([300, 3_000, 30_000]), rng.choice([0, 2_000]))
+            if client.held_leases() and rng.random() < 0.4:
+                client.release(rng.choice(client.held_leases()))
+            world.run(rng.random() * 2_000)
+        now_ms = world.service.clock_ms(world.now)
+        clock_ms = rng.choice([0, rng.randrange(now_ms + 1), now_ms + 10**6])
+        if number - 1 == nameless:  # a similar clock would look like an upgrade of the same cluster
+            clock_ms = now_ms + 10**6
+        world.replace(clock_ms, 0 if number == nameless else OTHER + number)
+        world.run(rng.random() * 500)
+    world.heal()
+    world.run(20_000)
+    for client in clients:
+        world.finish(*[client.release(lease) for lease in client.held_leases()])
+    for client in clients:
+        outcome = client.acquire("x", 1_000, 60_000)
+        world.finish(outcome)
+        world.finish(client.release(outcome.lease))

@@ -1,0 +1,171 @@
+"""A holder whose lease was taken over stops holding it by its deadline, even without a notice (P3, P8)."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from lessor.client.sansio.records import LeaseRecord, LeaseTerms
+from lessor.client.sansio.resume import LeaseResumer
+from lessor.client.states import Loss
+from lessor.client.ticket import Ticket
+from lessor.core.wire import versions
+from lessor.core.wire.codec import decode
+from lessor.core.wire.commands import Release, Renew, Transact
+from lessor.core.wire.requests import Rejected, Request
+from lessor.core.wire.results import NotHeld, Released, Renewed, Transacted
+
+from ...support.fake_service import FakeClient, Outcome, World, delivered
+
+TTL_MS = 15_000
+VERSION_4 = versions.HOLDER_IDENTITY - 1
+
+
+def finished(world: World, outcome: Outcome) -> Outcome:
+    world.finish(outcome)
+    return outcome
+
+
+def resume(client: FakeClient, lease: LeaseRecord) -> LeaseRecord:
+    ticket = Ticket(lease.namespace, lease.path, lease.token, lease.claim, lease.ttl_ms, lease.holder, lease.detached)
+
+    def start(done: Any) -> None:
+        LeaseResumer(client.protocol, ticket, LeaseTerms(), on_done=done, deadline_ms=client.now_ms + 10_000)
+
+    return finished(client.world, client.begin(start)).lease
+
+
+def dispatch(client: FakeClient, operation: Any) -> Any:
+    return finished(client.world, client.begin(lambda done: client.protocol.dispatch(operation, on_done=done))).value
+
+
+def disconnect(world: World, *clients: FakeClient) -> None:
+    """Cut the clients off for long enough to end a session with a timeout of one second."""
+    numbers = [client.number for client in clients]
+    world.fate = lambda hop: () if hop.client in numbers else delivered(hop)
+    world.run(2_000)
+    world.heal()
+
+
+def superseded(**terms: Any) -> tuple[World, FakeClient, LeaseRecord, LeaseRecord]:
+    """Return an owner that missed the notice of a takeover, its lease, and the successor's lease."""
+    world = World()
+    owner, heir = world.client(auto_ping=False, session_timeout_ms=60_000), world.client()
+    lease = finished(world, owner.acquire("x", TTL_MS, **terms)).lease
+    owner.lose_notices()
+    return world, owner, lease, resume(heir, lease)
+
+
+@pytest.mark.parametrize("version", [VERSION_4, versions.LATEST])
+def test_every_lease_that_outlived_its_session_is_lost_after_a_takeover(version: int) -> None:
+    world = World(version=version)
+    owner, heir = world.client(session_timeout_ms=1_000), world.client()
+    leases = [finished(world, owner.acquire(f"shard-{index}", TTL_MS)).lease for index in range(60)]
+    disconnect(world, owner)
+    world.run(2_000)
+    taken = [resume(heir, leases[0]), resume(heir, leases[-1])]
+    world.run(TTL_MS // 2)
+    assert [leases[0].loss, leases[-1].loss] == [Loss.TAKEN_OVER] * 2
+    assert (owner.held_leases(), heir.held_leases()) == (leases[1:-1], taken)
+
+
+def test_a_takeover_during_a_disconnection_is_noticed_on_reconnecting() -> None:
+    world = World()
+    owner, heir = world.client(session_timeout_ms=1_000), world.client()
+    lease = finished(world, owner.acquire("x", 600_000)).lease
+    world.fate = lambda hop: () if hop.client == owner.number else delivered(hop)
+    world.run(2_000)
+    resume(heir, lease)
+    world.heal()
+    world.run(2_000)
+    assert lease.loss is Loss.TAKEN_OVER
+
+
+@pytest.mark.parametrize("with_session", [False, True])
+def test_the_successor_remains_the_holder_after_its_own_session_ends(*, with_session: bool) -> None:
+    world = World()
+    owner, heir = world.client(session_timeout_ms=1_000), world.client(session_timeout_ms=1_000)
+    lease = finished(world, owner.acquire("x", TTL_MS)).lease
+    world.fate = lambda hop: () if hop.client == owner.number else delivered(hop)
+    if with_session:
+        assert owner.protocol.session is not None
+        heir.protocol._session._ticket = owner.protocol.session.ticket
+        (taken,) = finished(world, heir.begin(lambda done: heir.protocol.recover(on_done=done))).value
+    else:
+        taken = resume(heir, lease)
+    disconnect(world, owner, heir)
+    assert not world.service.state.sessions
+    world.run(3 * TTL_MS)
+    assert (lease.loss, heir.held_leases()) == (Loss.TAKEN_OVER, [taken])
+
+
+def test_a_superseded_holder_cannot_renew() -> None:
+    world, owner, lease, taken = superseded(auto_renew=False)
+    world.finish(owner.renew(lease, 10 * TTL_MS))
+    assert lease.loss is Loss.TAKEN_OVER
+    assert [claim.ends_at_ms for claim in world.claims()] == [taken.expires_at_ms]
+
+
+def test_a_superseded_holder_cannot_release() -> None:
+    world, owner, lease, taken = superseded()
+    assert finished(world, owner.release(lease)).value == NotHeld()
+    assert [claim.token for claim in world.claims()] == [taken.token]
+
+
+@pytest.mark.parametrize(
+    ("wrap", "result"), [(lambda step: step, Renewed), (lambda step: Transact((), (step,)), Transacted)]
+)
+def test_renewal_by_token_succeeds_without_extending_a_superseded_holder(
+    wrap: Callable[[Renew], Any], result: type
+) -> None:
+    world, owner, lease, _ = superseded(auto_renew=False)
+    assert isinstance(dispatch(owner, wrap(Renew(lease.token, 10 * TTL_MS))), result)
+    assert world.claims()[0].ends_at_ms >= 10 * TTL_MS
+    assert lease.loss is Loss.TAKEN_OVER
+
+
+def test_release_by_token_ends_the_successors_lease() -> None:
+    world, owner, lease, _ = superseded()
+    world.broken.add(lease.token)
+    assert dispatch(owner, Release(lease.token)) == Released()
+    assert not world.claims()
+
+
+def test_a_node_that_cannot_decode_the_holder_gets_the_token_alone() -> None:
+    world = World()
+    client = world.client()
+    lease = finished(world, client.acquire("x", TTL_MS)).lease
+
+    def reject_new_fields(_: int, request: Request) -> Rejected | None:
+        return Rejected(request.number, "wrong number of fields") if getattr(request.operation, "session", 0) else None
+
+    world.service.reply = reject_new_fields
+    assert isinstance(finished(world, client.renew(lease)).value, Renewed)
+    assert finished(world, client.release(lease)).value == Released()
+
+
+@pytest.mark.parametrize("action", [FakeClient.renew, FakeClient.release])
+def test_the_leader_learns_the_holder_even_if_an_older_node_was_tried_first(action: Callable[..., Outcome]) -> None:
+    world, owner, lease, taken = superseded(auto_renew=False)
+    world.elect(2, notify=False)
+
+    def reject_new_fields(node: int, request: Request) -> Rejected | None:
+        is_unreadable = node == 1 and getattr(request.operation, "session", 0)
+        return Rejected(request.number, "wrong number of fields") if is_unreadable else None
+
+    world.set_known_leader(1, 2)
+    world.service.reply = reject_new_fields
+    world.finish(action(owner, lease))
+    assert lease.has_ended
+    assert [claim.token for claim in world.claims()] == [taken.token]
+
+
+def test_a_version_4_log_never_contains_the_holder() -> None:
+    world = World(version=VERSION_4)
+    client = world.client()
+    lease = finished(world, client.acquire("x", TTL_MS)).lease
+    client.protocol._requests.version = versions.LATEST
+    world.service.commits_stalled = True
+    client.renew(lease)
+    world.until(lambda: world.service.pending)
+    assert decode(world.service.pending[0]).operation == Renew(lease.token, 0)
