@@ -130,7 +130,7 @@ class Shell(pykka.ThreadingActor):
         guard = Guard(port, self.links.counters)
         self._guards.append(guard)
         self.supervisor.guards.append(guard)
-        self.inbox.call_periodically(guard.check)
+        self.inbox.call_periodically(guard.check, waits_when_idle=True)
         return guard
 
     # --- for subclasses ----------------------------------------------------------------------------------------------

@@ -17,6 +17,9 @@ DEFERRED_MAX: Final = 100
 
 NEVER: Final = 2**62
 
+IDLE_CALL_MS: Final = 1_000
+"""The interval between periodic calls that may wait while the process is idle."""
+
 Reader = Callable[[list[Any]], bool | None]
 """Appends a socket's pending messages to a batch. Returns True if it drained the socket, which avoids a recheck."""
 
@@ -35,6 +38,7 @@ class Scheduler(Protocol):
     """Gives actors their turns."""
 
     asleep: bool
+    is_idle: bool
 
     def wake(self) -> None:
         """Re-evaluate which actors are due."""
@@ -70,7 +74,9 @@ class Batch:
 @dataclass(slots=True)
 class _PeriodicCall:
     callback: Callable[[], int]
+    waits_when_idle: bool
     due_ms: int = 0
+    idle_due_ms: int = 0
 
 
 class Inbox:
@@ -86,6 +92,8 @@ class Inbox:
         """Whether the actor needs a turn now."""
         self.due_ms = 0
         """When the next turn is due if nothing wakes the actor."""
+        self.idle_due_ms = 0
+        """The same, while the process is idle."""
         self.busy = False
         """Whether a turn is in progress."""
         self.may_block = False
@@ -95,7 +103,7 @@ class Inbox:
         self._signalled: dict[Socket, None] = {}
         self._to_recheck: dict[Socket, None] = {}
         self._periodic_calls: list[_PeriodicCall] = []
-        self._calls_due_ms = NEVER
+        self._calls_due_ms = self._calls_idle_due_ms = NEVER
         self._turn_at_ms: int | None = None  # cleared once this turn's batch is taken
         self._closed = False
 
@@ -121,15 +129,18 @@ class Inbox:
         """Recheck a socket at the end of this turn. Any ZeroMQ call can consume its edge-triggered event."""
         self._to_recheck[socket] = None
 
-    def call_periodically(self, callback: Callable[[], int]) -> None:
+    def call_periodically(self, callback: Callable[[], int], *, waits_when_idle: bool = False) -> None:
         """Run `callback` periodically during the actor's turns, whether or not messages arrive.
 
         The callback runs after the sockets have been read, and returns the delay in milliseconds until its next call.
         The delay is shortened by up to half to align the calls with multiples of it. Calls with the same delay then
         share one wakeup, even across roles.
+
+        `waits_when_idle` is for calls that only keep up with incoming traffic. While the process is idle, they run
+        every `IDLE_CALL_MS` instead.
         """
-        self._periodic_calls.append(_PeriodicCall(callback))
-        self._calls_due_ms = 0
+        self._periodic_calls.append(_PeriodicCall(callback, waits_when_idle))
+        self._calls_due_ms = self._calls_idle_due_ms = 0
 
     def begin_turn(self, now_ms: int) -> None:
         """Allow `get` to return one batch."""
@@ -188,7 +199,7 @@ class Inbox:
             for socket in signalled:
                 if not self.readers[socket](batch):
                     self._to_recheck[socket] = None
-        if now_ms >= self._calls_due_ms:
+        if now_ms >= (self._calls_idle_due_ms if self.scheduler.is_idle else self._calls_due_ms):
             self._run_periodic_calls(now_ms)
         return Batch(batch) if batch or (self.wake_at_ms is not None and now_ms >= self.wake_at_ms) else None
 
@@ -196,8 +207,11 @@ class Inbox:
         for call in self._periodic_calls:
             if now_ms >= call.due_ms:
                 delay_ms = max(1, call.callback())
-                call.due_ms = now_ms + delay_ms - min(now_ms % delay_ms, delay_ms // 2)
+                call.due_ms = call.idle_due_ms = now_ms + delay_ms - min(now_ms % delay_ms, delay_ms // 2)
+                if call.waits_when_idle:
+                    call.idle_due_ms = max(call.due_ms, now_ms + IDLE_CALL_MS - now_ms % IDLE_CALL_MS)
         self._calls_due_ms = min([call.due_ms for call in self._periodic_calls])
+        self._calls_idle_due_ms = min([call.idle_due_ms for call in self._periodic_calls])
         self._to_recheck = dict.fromkeys(self.readers)
 
     def _schedule_next_turn(self) -> None:
@@ -207,5 +221,8 @@ class Inbox:
                 self.signal(socket)
         if self._queue or self._signalled:  # a message deferred by another thread may no longer be deferrable
             self.woken = True
-        wake_at_ms = self.wake_at_ms
-        self.due_ms = wake_at_ms if wake_at_ms is not None and wake_at_ms < self._calls_due_ms else self._calls_due_ms
+        wake_at_ms = NEVER if self.wake_at_ms is None else self.wake_at_ms
+        if wake_at_ms < self._calls_due_ms:
+            self.due_ms = self.idle_due_ms = wake_at_ms
+        else:
+            self.due_ms, self.idle_due_ms = self._calls_due_ms, min(wake_at_ms, self._calls_idle_due_ms)

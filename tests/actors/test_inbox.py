@@ -17,7 +17,7 @@ from ..support.shortages import Panic
 def inbox():
     """An inbox whose actor has had its first tick and is idle."""
     inbox = Inbox()
-    inbox.scheduler = SimpleNamespace(asleep=False, sockets_changed=lambda: None)
+    inbox.scheduler = SimpleNamespace(asleep=False, is_idle=False, sockets_changed=lambda: None)
     assert inbox.due_ms == 0
     inbox.begin_turn(0)
     assert inbox.get().messages == []
@@ -125,6 +125,22 @@ def test_periodic_calls_trigger_turns_without_batches_and_align_with_multiples_o
         assert run_turn(inbox, now_ms) is None
         assert calls[-1] + 50 <= inbox.due_ms <= calls[-1] + 100
     assert calls == [1_080, 1_130, 1_200, 1_300]
+
+
+def test_idle_process_postpones_only_the_calls_that_may_wait(inbox):
+    calls = []
+    inbox.call_periodically(lambda: calls.append(now_ms) or 100, waits_when_idle=True)
+    for now_ms in range(1_000, 2_600):
+        inbox.scheduler.is_idle = now_ms < 2_450
+        run_turn(inbox, now_ms)
+    assert calls == [1_000, 2_000, 2_450, 2_500]
+    assert (inbox.due_ms, inbox.idle_due_ms) == (2_600, 3_000)
+    inbox.call_periodically(lambda: 200)
+    run_turn(inbox, 2_600)
+    assert (inbox.due_ms, inbox.idle_due_ms) == (2_700, 2_800)
+    inbox.wake_at_ms = 2_750
+    run_turn(inbox, 2_601)
+    assert (inbox.due_ms, inbox.idle_due_ms) == (2_700, 2_750)
 
 
 @pytest.mark.parametrize("envelope", [Envelope(_ActorStop()), Envelope("request", reply_to=pykka.ThreadingFuture())])

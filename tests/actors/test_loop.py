@@ -2,11 +2,14 @@
 
 import queue
 import threading
+import time
 from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from pykka._envelope import Envelope
 
+from lessor.actors import inbox as inbox_module
 from lessor.actors import loop as loop_module
 from lessor.actors.inbox import Inbox, TurnEnded
 from lessor.actors.loop import Loop
@@ -80,6 +83,22 @@ def actors(errors):
 
 def test_all_actors_share_a_thread(actors):
     until(lambda: len({actor.call(threading.current_thread) for actor in actors}) == 1, "a round without a stall")
+
+
+def test_postponed_call_resumes_without_a_wakeup_once_another_thread_uses_the_cpu(actors, monkeypatch):
+    cpu = SimpleNamespace(ns=0)
+    monkeypatch.setattr(time, "process_time_ns", lambda: cpu.ns)
+    monkeypatch.setattr(inbox_module, "IDLE_CALL_MS", 2**50)
+    actor, calls = actors[0], []
+    inbox = actor.inbox
+    actor.call(lambda: inbox.call_periodically(lambda: calls.append(cpu.ns) or 100, waits_when_idle=True))
+    until(lambda: calls and inbox.scheduler.is_idle and inbox.scheduler._cpu_ns == 0, "the loop to be idle")
+
+    def burn():
+        cpu.ns += 10**9
+        return calls[-1]
+
+    until(burn, "the call to resume")
 
 
 def test_messages_of_several_threads_are_neither_lost_nor_reordered(actors):

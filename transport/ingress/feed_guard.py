@@ -20,6 +20,9 @@ from .guard import CounterSink, Guard
 MIN_INTERVAL_S: Final = 0.001
 """The minimum time between checks. Whatever a fast sender transmits in this time is buffered in memory."""
 
+UNUSED_INTERVAL_MS: Final = 1_000
+"""The time between checks while nobody is connected. A new connection triggers a check at once."""
+
 
 class FeedGuard:
     """Disconnects subscribers that send too much."""
@@ -48,7 +51,8 @@ class FeedGuard:
             for pollable in (self._waker, *self._guard.pollables):
                 poller.register(pollable, zmq.POLLIN)
             while not self._closing.is_set():
-                if poller.poll(self._guard.check()):
+                delay_ms = self._guard.check()
+                if poller.poll(delay_ms if self._guard.connection_count else UNUSED_INTERVAL_MS):
                     self._closing.wait(MIN_INTERVAL_S)
         except Exception as error:  # noqa: BLE001 - the node must not run without this thread
             self._on_failure(error)

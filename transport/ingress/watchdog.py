@@ -12,7 +12,7 @@ from .guard import Guard, get_bytes_received
 from .inspection import iter_connections
 
 CHECK_INTERVAL_MS: Final = 1_000
-"""This is longer than a healthy guard's interval, so a guard that has not run since the last check must be stalled."""
+"""No healthy guard's interval is longer, so a guard that has not run since the last check must be stalled."""
 
 
 class IngressWatchdog:

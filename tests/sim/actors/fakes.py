@@ -169,6 +169,7 @@ class SimInbox(Inbox):
     """The production inbox with its own scheduler, so that roles can run in any order."""
 
     asleep = True
+    is_idle = False
 
     def __init__(self, node: "ShellNode") -> None:
         super().__init__()
@@ -184,7 +185,7 @@ class SimInbox(Inbox):
         super().remove_reader(socket)
         socket.inbox = None
 
-    def call_periodically(self, function: Callable[[], int]) -> None:
+    def call_periodically(self, function: Callable[[], int], **_: bool) -> None:
         """Ignore the callback: simulated connections have no kernel state to poll."""
 
     def put(self, envelope: Envelope, /) -> None:
