@@ -307,7 +307,7 @@ def test_the_callback_runs_after_the_node_has_stopped_and_may_restart_it(
     role, error = members.failures.get(timeout=SOON_S)
     assert (role, type(error)) == ("acceptor", lessor.StorageFailed)
     assert (node.failure, node.running, node.ready) == ((role, error), False, False)
-    with pytest.raises(lessor.NodeNotReady, match="the acceptor of node 1 failed: the disk is gone") as raised:
+    with pytest.raises(lessor.NodeNotReady, match=r"acceptor .* the disk is gone") as raised:
         node.wait_ready()
     assert raised.value.__cause__ is error
     assert lock_once(restarted.get(timeout=SOON_S).endpoints) > token
@@ -337,7 +337,7 @@ def test_a_member_that_lost_its_directory_fails_while_the_others_carry_on(member
     until(lambda: all(node._node._headers.admission.incarnation_of(3) for node in nodes.values()), "node 3 is known")
     nodes[3].stop()
     shutil.rmtree(members.root / "3")
-    with pytest.raises(lessor.ForeignDatabase, match="start it with join=True, then run `lessor member replace 3`"):  # noqa: PT012 - a peer may object during startup or afterwards
+    with pytest.raises(lessor.ForeignDatabase, match=r"join=True.*`lessor member replace 3`"):  # noqa: PT012 - a peer may object during startup or afterwards
         members.start(3)
         raise members.failures.get(timeout=SOON_S)[1]
     assert lock_once(members.endpoints) > token

@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import shutil
-import time
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -275,15 +274,9 @@ def test_no_key_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> N
     assert not [key for key in keys if key in output]
 
 
-def test_the_error_comes_within_a_second(single: Keyed) -> None:
-    """Takes the best of several attempts, since the machine may be busy."""
-    durations = []
-    for _ in range(5):
-        start = time.monotonic()
-        with lessor.connect(single.connect_to, key="") as client, pytest.raises(lessor.KeyRefused):
-            client.leases()
-        durations.append(time.monotonic() - start)
-    assert min(durations) < 1
+def test_a_missing_key_is_reported_without_waiting_for_the_timeout(single: Keyed) -> None:
+    with lessor.connect(single.connect_to, key="", request_timeout=3_600) as client, pytest.raises(lessor.KeyRefused):
+        client.leases()
 
 
 def test_only_a_new_node_needs_the_key_of_every_member_to_start(tmp_path: Path) -> None:

@@ -138,11 +138,11 @@ def test_client_over_quota_is_refused_while_others_are_served(single: Keyed, ope
     assert operator.allow_key("finn", sessions=1, claims=2)
     with lessor.connect(single.connect_to, key=key, request_timeout=60) as finn:
         held = [finn.acquire(name, timeout=0) for name in ("q1", "q2")]
-        with pytest.raises(lessor.ServiceBusy, match="'finn' has as many claims as its quota allows: 2"):
+        with pytest.raises(lessor.ServiceBusy, match=r"'finn'.* claims .* 2"):
             finn.acquire("q3", timeout=0)
         with (
             lessor.connect(single.connect_to, key=key, request_timeout=60) as second,
-            pytest.raises(lessor.ServiceBusy, match="'finn' has as many sessions as its quota allows: 1"),
+            pytest.raises(lessor.ServiceBusy, match=r"'finn'.* sessions .* 1"),
         ):
             second.acquire("q3", timeout=0)
         operator.acquire("q3", timeout=0).release()

@@ -64,7 +64,7 @@ def test_a_hung_role_stops_the_pings_and_then_ends_the_node(nodes: Callable[[int
             assert ("WATCHDOG" in systemd.last) == (not monitor.hung_roles(LIVENESS_TIMEOUT_S))
             until(lambda: len(monitor.hung_roles(1)) <= 1, "the other roles to answer", interval=0.001)
         assert "WATCHDOG" not in systemd.last
-        with pytest.raises(NodeHung, match=f"the acceptor of node 1 has not responded for {EXIT_TIMEOUT_S} s"):
+        with pytest.raises(NodeHung, match=f"acceptor of node 1 .* {EXIT_TIMEOUT_S} s"):
             watchdog.check()
     finally:
         unblock.set()

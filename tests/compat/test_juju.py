@@ -143,7 +143,7 @@ def test_claim_lease_blocked_by_the_claim_of_another_holder(juju: User, service:
     one = Interrupted(juju, holders.claim("default", ("redis",), "redis/0", 60_000, clock_ms=juju.clock_ms))
     one.step()
     claim(service.user(), "redis", "redis/1", 60)
-    with pytest.raises(ClaimDenied, match="redis/1"):
+    with pytest.raises(ClaimDenied, check=lambda error: error.holder == "redis/1"):
         one.end()
 
 
@@ -164,13 +164,13 @@ def test_claim_lease_that_expires_during_its_extension_is_claimed_again(juju: Us
 
 def test_a_claim_below_a_path_that_the_holder_has_is_denied_without_endless_retries(juju: User) -> None:
     juju.lock(("models",), holder="redis/0")
-    with pytest.raises(ClaimDenied, match="redis/0"):
+    with pytest.raises(ClaimDenied, check=lambda error: error.holder == "redis/0"):
         juju.run(holders.claim("default", ("models", "redis"), "redis/0", 60_000, clock_ms=juju.clock_ms))
 
 
 def test_a_claim_above_a_held_path_is_denied_without_naming_a_holder(juju: User) -> None:
     juju.lock(("models", "redis"), holder="redis/0")
-    with pytest.raises(ClaimDenied, match="the lease is unavailable") as caught:
+    with pytest.raises(ClaimDenied) as caught:
         juju.run(holders.claim("default", ("models",), "redis/0", 60_000, clock_ms=juju.clock_ms))
     assert caught.value.holder == ""
 

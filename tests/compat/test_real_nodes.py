@@ -256,7 +256,7 @@ def test_leases_by_holder_name_survive_the_death_of_the_leader(cluster: Cluster)
     cluster.kill_leader()
     again = run(client, holders.claim("default", ("redis",), "redis/0", 60_000, clock_ms=client._lease_clock_ms))
     assert (again.token, again.expires_at_ms > first.expires_at_ms) == (first.token, True)
-    with pytest.raises(ClaimDenied, match="redis/0"):
+    with pytest.raises(ClaimDenied, check=lambda error: error.holder == "redis/0"):
         run(client, holders.claim("default", ("redis",), "redis/1", 30_000, clock_ms=client._lease_clock_ms))
     assert run(client, holders.revoke("default", ("redis",), "redis/0"))
     assert (

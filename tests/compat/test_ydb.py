@@ -493,7 +493,7 @@ def test_an_invalid_semaphore_is_refused_with_the_limit(
 
 
 def test_a_wait_is_limited_to_a_day_or_unbounded(anna: User) -> None:
-    with pytest.raises(BadRequest, match="wait must be between 0 s and 86400 s"):
+    with pytest.raises(BadRequest, match=r"wait .* 86400 s"):
         anna.lock("x", wait=86_401)
 
 

@@ -91,7 +91,7 @@ def test_namespace_settings_apply_only_to_its_own_claims(service: Service, anna:
 
 
 def test_invalid_namespace_settings_are_refused(anna: User) -> None:
-    with pytest.raises(BadRequest, match="session grace must be between 0 s and 60 s"):
+    with pytest.raises(BadRequest, match=r"grace .* 60 s"):
         anna.execute(CreateNamespace("jobs", NamespaceConfig(session_grace_ms=60_001)))
     with pytest.raises(BadRequest, match="default TTL is longer"):
         anna.execute(CreateNamespace("jobs", NamespaceConfig(default_ttl_ms=2000, ttl_max_ms=1000)))

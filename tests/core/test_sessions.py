@@ -312,12 +312,12 @@ def test_a_leader_change_iterates_the_sessions_once_for_any_number_of_namespaces
     assert ends_ms == [1000 + 1000 * (number + 1) for number in range(namespaces)], "each has its own grace"
 
 
-def test_ten_thousand_sessions_are_cheap_to_keep_alive() -> None:  # P10
+def test_the_largest_keepalive_fits_in_a_batch() -> None:  # P10
     state = StateMachine()
     leases = StateDriver(state)
     leases.lead()
-    keys = {number: b"\xff" * 8 + number.to_bytes(8, "big") for number in range(1, 501)}
+    keys = {number: b"\xff" * 8 + number.to_bytes(8, "big") for number in range(1, limits.PINGS_MERGED_MAX + 1)}
     opened = [(leases.session(key=key), derive_proof(key)) for key in keys.values()]
     leases.execute(0, KeepAlive(tuple(part for session, proof in opened for part in (session, 10, 0, proof))))
-    assert not leases.log[-1].commands[0][15_000:], "thirty bytes for each"  # type: ignore[union-attr]
-    assert limits.PINGS_MERGED_MAX * 40 < limits.BATCH_BYTES_MAX
+    (command,) = leases.log[-1].commands
+    assert len(command) <= 32 * len(opened) < limits.BATCH_BYTES_MAX

@@ -108,16 +108,16 @@ def start(node: Embedded) -> Iterator[Start]:
 
 @pytest.mark.deep
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-def test_the_next_process_starts_at_once_when_the_holder_stops(start: Start, number: int) -> None:
+def test_the_next_process_starts_when_the_holder_stops(start: Start, node: Embedded, number: int) -> None:
     first = start("lock", "--semaphore", "x", "--ttl", TTL_S)
     first.prints("working with token 1")
     second = start("lock", "--semaphore", "x", "--ttl", TTL_S)
     second.prints("waiting for x")
-    started_at = time.monotonic()
     assert first.stop(number) == 0
     assert first.lines[-2:] == ["released the lock", "stopped"]
     second.prints("working with token 2")
-    assert time.monotonic() - started_at < TTL_S / 2
+    with lessor.connect(node.endpoints) as client:
+        assert "expired" not in [event.kind for event in client.events(since=0).events]
     assert second.stop() == 0
 
 

@@ -17,7 +17,7 @@ def test_an_older_token_is_refused() -> None:
     """P5: the later grant has the larger token."""
     gate = TokenGate()
     gate.admit("job", 7)
-    with pytest.raises(StaleToken, match="token 6 for 'job' is stale: the newest one is 7") as raised:
+    with pytest.raises(StaleToken, match=r"6 .*'job'.* 7") as raised:
         gate.admit("job", 6)
     assert (raised.value.name, raised.value.token, raised.value.newest) == ("job", 6, 7)
     assert not raised.value.indefinite  # P9: definitely nothing was written

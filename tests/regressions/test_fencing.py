@@ -60,8 +60,9 @@ def test_jraft_users_ask_how_to_use_a_fencing_token(make: Make) -> None:
                 cursor.execute("INSERT INTO log VALUES (?)", [lease.token])
 
         log(second)
-        with pytest.raises(StaleToken, match=f"token {first.token} .* {second.token}"):
+        with pytest.raises(StaleToken) as stale:
             log(first)
+        assert (stale.value.token, stale.value.newest) == (first.token, second.token)
         assert connection.execute("SELECT token FROM log").fetchall() == [(second.token,)]
 
 

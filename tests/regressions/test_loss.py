@@ -56,7 +56,7 @@ def test_etcd_does_not_report_the_loss_of_a_mutex(client: lessor.Client) -> None
     assert lease.lost.wait(60)
     until(lambda: reported == [LeaseState.LOST], "the callback was called")
     assert (lease.held, lease.remaining(), lease.lost_reason) == (False, 0.0, "by an operator")
-    with pytest.raises(LeaseLost, match="by an operator"):
+    with pytest.raises(LeaseLost, check=lambda error: error.loss is Loss.BROKEN):
         lease.check()
 
 

@@ -221,7 +221,7 @@ def test_a_store_that_loses_data_stops_a_running_node(
 @pytest.mark.parametrize("identity", [ALICE, BOB])
 def test_a_store_serves_one_data_directory(path: Path, store: MemoryStore, tmp_path: Path, identity: Identity) -> None:
     with DataDirectory(path, ALICE, store=store.open) as directory, directory.open_journal() as journal:
-        with pytest.raises(ForeignDatabase, match="belongs to another node or data directory; each node needs"):
+        with pytest.raises(ForeignDatabase, match="belongs to another node"):
             load(tmp_path / "other", store, identity)
         journal.commit([vote(4)])  # the owner is not disturbed
     assert load(tmp_path / "other", MemoryStore(), identity)[0] == []

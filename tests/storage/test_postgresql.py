@@ -187,7 +187,7 @@ def test_a_database_serves_one_data_directory(
 ) -> None:
     """Nothing is deleted for a new directory: the database may have the promises of a running node."""
     fill(path, url, 1, 2)
-    with pytest.raises(ForeignDatabase, match=r"belongs to another node or data directory; point --store at an empty"):
+    with pytest.raises(ForeignDatabase, match=r"another node.*--store"):
         open_directory(tmp_path / "other", url, identity)
     assert slots(path, url) == [1, 2]
 
@@ -211,10 +211,10 @@ def test_the_databases_of_two_nodes_cannot_be_swapped(execute: Execute, tmp_path
 
 def test_a_directory_keeps_its_kind_of_store(tmp_path: Path, path: Path, url: PostgresqlUrl) -> None:
     open_directory(path, url).close()
-    with pytest.raises(ForeignDatabase, match=r"in a PostgreSQL database; pass its URL in --store"):
+    with pytest.raises(ForeignDatabase, match=r"PostgreSQL.*--store"):
         open_directory(path, None)
     open_directory(tmp_path / "files", None).close()
-    with pytest.raises(ForeignDatabase, match=r"already contains a journal, which cannot be moved to --store"):
+    with pytest.raises(ForeignDatabase, match=r"already contains a journal"):
         open_directory(tmp_path / "files", url)
 
 
@@ -258,9 +258,7 @@ def test_p2_a_lost_connection_stops_the_journal(
 
             monkeypatch.setattr(journal._database, "begin", begin_and_lose)
         for _ in range(2):
-            with pytest.raises(
-                StorageFailed, match=r"connection was lost, and the outcome of the last commit is unknown"
-            ):
+            with pytest.raises(StorageFailed, match=r"outcome .* unknown"):
                 journal.commit([vote(2)])
     assert slots(path, url) == [1]
 

@@ -331,7 +331,7 @@ def test_impossible_faults_are_refused(alone: Cluster) -> None:
     for fault in (alone.kill, alone.pause, alone.resume):
         with pytest.raises(ValueError, match="node 1 is not running"):
             fault(1)
-    with pytest.raises(ClusterFailed, match=r"timed out after 0.1 s waiting for a leader that a majority follows"):
+    with pytest.raises(ClusterFailed, match=r"0.1 s waiting for a leader"):
         alone.wait_for_leader(0.1)
 
 
@@ -397,7 +397,7 @@ def test_a_node_in_a_process_gets_real_signals() -> None:
         lease.renew()
         client.close()
         process_of(cluster, 1).send_signal(signal.SIGABRT)
-        with pytest.raises(ClusterFailed, match="node 1 died: its process exited with code -6"):
+        with pytest.raises(ClusterFailed, match=r"node 1 .* code -6"):
             cluster._launcher.wait_until(lambda: False, "its end", 60)
         cluster.kill(1)  # so that it is not reported again
 

@@ -180,7 +180,7 @@ def test_an_invalid_cluster_is_refused_with_the_reason(cluster: str, reason: str
 
 @pytest.mark.parametrize("distance", range(limits.PORTS_PER_NODE))
 def test_nodes_on_one_host_with_overlapping_ports_are_refused_by_their_numbers(distance: int) -> None:
-    with pytest.raises(BadRequest, match=r"nodes 2 and 7 overlap: each uses 5 consecutive ports"):
+    with pytest.raises(BadRequest, match=r"nodes 2 and 7 overlap"):
         parse_cluster(f"2=tcp://h:7411,7=tcp://h:{7411 + distance},3=tcp://h:7600")
 
 

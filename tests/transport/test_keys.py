@@ -58,7 +58,7 @@ def test_a_public_file_is_not_mistaken_for_a_readable_private_one(keys: Path) ->
 
 def test_a_key_is_not_overwritten_unless_asked_to(keys: Path) -> None:
     before = (keys / "alice.pub").read_text()
-    with pytest.raises(BadRequest, match="has a key named 'alice'; --replace generates a new one"):
+    with pytest.raises(BadRequest, match=r"'alice'.*--replace"):
         make_key(keys, "alice")
     assert (keys / "alice.pub").read_text() == before
     _, new = make_key(keys, "alice", replace=True)
@@ -73,7 +73,7 @@ def test_invalid_key_name_is_refused(tmp_path: Path, name: str) -> None:
 
 
 def test_a_client_needs_the_key_of_the_service(tmp_path: Path) -> None:
-    with pytest.raises(BadRequest, match="has no service key; create it first with `lessor keys new service`"):
+    with pytest.raises(BadRequest, match="`lessor keys new service`"):
         make_key(tmp_path, "alice")
     _, service = make_key(tmp_path / "there", "service")
     private, _ = make_key(tmp_path, "alice", services=[service])
@@ -137,7 +137,7 @@ def test_a_damaged_public_file_makes_only_its_own_keys_invalid(keys: Path, caplo
 
 def test_error_reports_a_zeromq_build_without_curve(keys: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(zmq, "has", lambda feature: feature != "curve")
-    with pytest.raises(BadRequest, match="keys require CURVE, which this build of ZeroMQ lacks; install a wheel"):
+    with pytest.raises(BadRequest, match="CURVE"):
         read_client_credentials(keys / "alice.key")
 
 

@@ -18,7 +18,7 @@ from .test_sockets import wait_for
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="uses Linux socket options")
 
 
-def test_peer_connect_times_out_quickly(context: Context, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_peer_connections_have_their_own_connect_timeout(context: Context, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sockets, "CONNECT_TIMEOUT_MS", 600_000)
     with socketlib.create_server((HOST, 0), backlog=0) as server, ExitStack() as backlog:
         for _ in range(4):  # once the accept queue is full, the kernel drops further SYNs

@@ -2,7 +2,6 @@
 
 import socket
 import threading
-import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -23,7 +22,7 @@ def lookups(monkeypatch: pytest.MonkeyPatch) -> Iterator[list[str]]:
     def look_up(host: str, port: None, **options: int) -> list[Any]:
         queries.append(host)
         if host.startswith("slow"):
-            unblock.wait(60)
+            unblock.wait()
         if host in KNOWN:
             return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("192.0.2.1", 0))]
         raise socket.gaierror(socket.EAI_NONAME, "unknown")
@@ -42,10 +41,8 @@ def test_only_names_without_an_address_are_reported(lookups: list[str]) -> None:
     assert describe_unresolved_hosts(["tcp://h2:1", "tcp://h3:1"], 60) == "the host names 'h2', 'h3' cannot be resolved"
 
 
-def test_a_resolver_that_hangs_does_not_block_for_long(lookups: list[str]) -> None:
-    start = time.monotonic()
+def test_a_resolver_that_hangs_is_abandoned_at_the_timeout(lookups: list[str]) -> None:
     hosts = find_unresolved_hosts(["tcp://slow1:1", "tcp://slow2:1", "tcp://h1:1"], timeout_s=0.1)
-    assert time.monotonic() - start < 30, "it waited for the resolver"
     assert hosts[:2] == ["slow1", "slow2"], "and the third, if its thread had no turn in this short time"
 
 

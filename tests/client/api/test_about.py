@@ -91,6 +91,8 @@ def test_about_and_registers_work_in_the_asyncio_client(run: Callable[[Body], No
             about = await client.about("x")
             assert ([view.token for view in about.leases], about.version) == ([lease.token], written.version)
             assert await client.erase_register("x", lease.token) is True
-        assert await client.semaphores(all_namespaces=True) is not None
+        await client.create_semaphore("slots", 2)
+        listed = await client.semaphores(all_namespaces=True)
+        assert [(each.name, each.limit) for each in listed if each.namespace == client.namespace] == [("slots", 2)]
 
     run(body)

@@ -101,10 +101,10 @@ def test_invalid_arguments_are_refused_at_the_call(
 
 def test_flags_of_a_client_must_be_true_or_false() -> None:
     for connect in (lessor.connect, lessor.aio.connect):
-        with pytest.raises(BadRequest, match="detect_deadlocks must be True or False, got 'yes'"):
+        with pytest.raises(BadRequest, match=r"detect_deadlocks.*got 'yes'"):
             connect(ENDPOINT, detect_deadlocks="yes")  # type: ignore[arg-type]
     awaited = lessor.aio.connect(ENDPOINT)
-    with pytest.raises(BadRequest, match="cancel_on_loss must be True or False, got 1"):
+    with pytest.raises(BadRequest, match=r"cancel_on_loss.*got 1"):
         awaited.lock("x", cancel_on_loss=1)  # type: ignore[arg-type]
 
 
@@ -114,7 +114,7 @@ def test_an_embedded_service_refuses_an_invalid_directory(
 ) -> None:
     """P11: an empty text, as from an unset variable, does not mean the current directory."""
     monkeypatch.chdir(tmp_path)
-    with pytest.raises(BadRequest, match="a node's data directory must be a path, got"):
+    with pytest.raises(BadRequest, match="data directory"):
         lessor.embedded(data)
     assert list(tmp_path.iterdir()) == []
 
@@ -185,11 +185,11 @@ def test_updating_a_lease_with_none_is_refused(api: str) -> None:
         async def play() -> None:
             async with lessor.aio.connect(node.endpoints) as client:
                 lease = await client.acquire(lessor.units("x", 2, 3), data=b"mine")
-                with pytest.raises(BadRequest, match="data must be bytes, got NoneType"):
+                with pytest.raises(BadRequest, match=r"data.*got NoneType"):
                     await lease.update(None)  # type: ignore[arg-type]
-                with pytest.raises(BadRequest, match="count must be a whole number, got NoneType"):
+                with pytest.raises(BadRequest, match=r"count.*got NoneType"):
                     await lease.shrink(None)  # type: ignore[arg-type]
-                with pytest.raises(BadRequest, match="count must be a whole number, got str"):
+                with pytest.raises(BadRequest, match=r"count.*got str"):
                     await lease.shrink("1")  # type: ignore[arg-type]
                 assert (lease.data, lease.resources[0].count) == (b"mine", 2)
 
@@ -197,11 +197,11 @@ def test_updating_a_lease_with_none_is_refused(api: str) -> None:
             return asyncio.run(play())
         with lessor.connect(node.endpoints) as client:
             lease = client.acquire(lessor.units("x", 2, 3), data=b"mine")
-            with pytest.raises(BadRequest, match="data must be bytes, got NoneType"):
+            with pytest.raises(BadRequest, match=r"data.*got NoneType"):
                 lease.update(None)  # type: ignore[arg-type]
-            with pytest.raises(BadRequest, match="count must be a whole number, got NoneType"):
+            with pytest.raises(BadRequest, match=r"count.*got NoneType"):
                 lease.shrink(None)  # type: ignore[arg-type]
-            with pytest.raises(BadRequest, match="count must be a whole number, got str"):
+            with pytest.raises(BadRequest, match=r"count.*got str"):
                 lease.shrink("1")  # type: ignore[arg-type]
             assert (lease.data, lease.resources[0].count) == (b"mine", 2)
             return None

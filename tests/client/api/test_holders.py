@@ -28,7 +28,7 @@ def client(endpoints: str) -> Iterator[Client]:
 def test_a_claim_extends_for_the_same_holder_and_is_denied_to_others(client: Client) -> None:
     token = client.claim("app", "unit/0", 60, b"where")
     assert client.claim("app", "unit/0", 6_000) == token
-    with pytest.raises(lessor.ClaimDenied, match="unit/0") as denied:
+    with pytest.raises(lessor.ClaimDenied) as denied:
         client.claim("app", "unit/1", 60)
     assert denied.value.holder == "unit/0"
     assert not denied.value.indefinite

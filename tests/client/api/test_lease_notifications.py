@@ -134,7 +134,7 @@ def test_a_release_is_a_change_but_not_a_loss(client: lessor.Client) -> None:
     until(lambda: told, "it was told")
     assert told == [LeaseState.RELEASED]
     assert not lease.lost.is_set()
-    with pytest.raises(LeaseLost, match="it was released"):
+    with pytest.raises(LeaseLost, check=lambda error: error.loss is None):
         lease.check()
 
 
@@ -194,7 +194,7 @@ def test_on_lost_ends_the_process_with_the_chosen_signal(node: Embedded, word: s
 
 
 def test_an_unknown_on_lost_action_is_refused(client: lessor.Client) -> None:
-    with pytest.raises(BadRequest, match="on_lost must be a callable, 'terminate' or 'kill', got 'die'"):
+    with pytest.raises(BadRequest, match=r"on_lost.*got 'die'"):
         client.acquire("x", on_lost="die")  # type: ignore[arg-type]
     assert client.describe("x") == []
 

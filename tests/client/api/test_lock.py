@@ -138,7 +138,7 @@ def test_release_reports_a_lost_lease_and_the_lock_stays_usable(client: lessor.C
         assert lock.lease is not None
         client.break_lease(lock.lease.token, "host h7 is gone")
         until(lambda: not lock.owned(), "the loss is told")
-        with pytest.raises(lessor.LeaseLost, match="'x' was lost before it was released: an operator broke it"):
+        with pytest.raises(lessor.LeaseLost, check=lambda error: error.loss is lessor.Loss.BROKEN):
             lock.release()
         with pytest.raises(LockMisused):
             lock.release()

@@ -54,7 +54,7 @@ def test_cancel_fails_waiting_threads_and_frees_their_queue_places(node: Embedde
         lock, other = client.lock("x"), client.lock("x")
 
         def wait() -> None:
-            with pytest.raises(AcquireCancelled, match="the wait for 'x' was cancelled") as caught, lock:
+            with pytest.raises(AcquireCancelled, match="'x'") as caught, lock:
                 pass
             told.append(caught.value)
 

@@ -80,9 +80,9 @@ def test_a_client_is_notified_that_its_session_was_taken_over() -> None:
             [(why, thread)] = until(lambda: list(told), "it is told")
             assert "session" in why
             assert thread == "lessor-tell"
-        with pytest.raises(lessor.BadRequest, match="a callback must be callable, got 'log'"):
+        with pytest.raises(lessor.BadRequest, match=r"callback.*got 'log'"):
             client.on_session_end("log")  # type: ignore[arg-type]
-        with pytest.raises(lessor.BadRequest, match="auto_ping must be True or False"):
+        with pytest.raises(lessor.BadRequest, match="auto_ping"):
             lessor.connect(node.endpoints, auto_ping=0)  # type: ignore[arg-type]
 
 

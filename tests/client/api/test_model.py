@@ -275,7 +275,7 @@ def test_a_transaction_applies_completely_or_not_at_all(play: Any) -> None:
         assert lease.held
         await client.transact(client.transaction().unpin("z", "e").erase("x", lease.token).release(lease.token))
         assert lease.state is LeaseState.RELEASED
-        with pytest.raises(lessor.TransactionDeclined, match="step 0"):
+        with pytest.raises(lessor.TransactionDeclined, check=lambda error: error.index == 0):
             await client.transact(client.transaction().renew(lease.token))
         with pytest.raises(lessor.BadRequest):
             await client.transact(client.transaction())

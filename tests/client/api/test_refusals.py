@@ -42,7 +42,7 @@ def test_refusals_are_raised_and_other_results_returned() -> None:
     assert expect(Released(), Released) == Released()
     with pytest.raises(refusals.NotHeldError):
         expect(NotHeld(), Released)
-    with pytest.raises(refusals.VersionConflict, match="has version 7") as caught:
+    with pytest.raises(refusals.VersionConflict) as caught:
         expect(VersionMismatch(7), Released)
     assert caught.value.version == 7
     with pytest.raises(refusals.VersionConflict, match="register not found"):

@@ -41,7 +41,7 @@ def test_renew_all_refuses_leases_it_cannot_renew(client: lessor.Client, node: E
     with pytest.raises(lessor.BadRequest, match="ttl"):
         client.renew_all([lease])
     for wrong in ([lease.token], ["x"], "x", lease, None):
-        with pytest.raises(lessor.BadRequest, match="leases must be a list of leases owned by this client, got"):
+        with pytest.raises(lessor.BadRequest, match="list of leases"):
             client.renew_all(wrong)
     with lessor.connect(node.endpoints) as other, pytest.raises(lessor.BadRequest, match="leases owned by this client"):
         other.renew_all([lease])

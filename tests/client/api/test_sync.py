@@ -147,7 +147,7 @@ def test_a_lease_without_auto_renew_expires_at_its_deadline(make: Callable[..., 
     until(lambda: not lease.held, "it expired", timeout=1)
     assert lease.lost_reason.startswith("it expired"), "while this process stood still, as the case may be"
     assert lease.release() is False
-    with pytest.raises(LeaseLost, match="'x' is no longer held: it expired"):
+    with pytest.raises(LeaseLost, check=lambda error: error.loss is lessor.Loss.EXPIRED):
         lease.renew()
 
 
@@ -193,7 +193,7 @@ def test_a_second_release_does_not_affect_the_next_holder(make: Callable[..., Cl
 def test_a_released_lease_cannot_be_renewed(make: Callable[..., Client]) -> None:
     lease = make().acquire("x")
     lease.release()
-    with pytest.raises(LeaseLost, match="it was released"):
+    with pytest.raises(LeaseLost, check=lambda error: error.loss is None):
         lease.renew()
 
 
@@ -330,7 +330,9 @@ def test_closing_twice_unused_or_from_many_threads_is_quiet(make: Callable[..., 
         for future in [pool.submit(client.close) for _ in range(4)]:
             future.result(timeout=60)
     client.close()
-    assert client.lock("x") is not None, "only its use is refused"
+    lock = client.lock("x")  # only its use is refused
+    with pytest.raises(lessor.ClientClosed):
+        lock.acquire()
 
 
 def test_an_unused_client_starts_no_thread(make: Callable[..., Client]) -> None:

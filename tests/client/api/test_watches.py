@@ -268,16 +268,14 @@ def test_a_watch_closes_at_once_while_no_node_answers() -> None:
 def test_next_respects_its_timeout_while_no_node_answers() -> None:
     """In both clients: the request itself would wait much longer."""
     away = f"tcp://127.0.0.1:{free_port()}"
-    began = time.monotonic()
-    with lessor.connect(away, request_timeout=60) as client:
+    with lessor.connect(away, request_timeout=3_600) as client:
         assert client.watch("x").next(timeout=0.1) is None
 
     async def in_asyncio() -> None:
-        async with lessor.aio.connect(away, request_timeout=60) as client:
+        async with lessor.aio.connect(away, request_timeout=3_600) as client:
             assert await client.watch("x").next(timeout=0.1) is None
 
     asyncio.run(in_asyncio())
-    assert time.monotonic() - began < 30
 
 
 def test_a_watch_closed_before_its_start_yields_nothing(client: lessor.Client) -> None:

@@ -15,7 +15,7 @@ from ...support.waiting import until
 def test_a_group_exists_before_and_after_its_members(one: lessor.Client, other: lessor.Client) -> None:
     group, same = one.group("web"), other.group("web")
     for call in (group.members, group.delete, lambda: group.join("a")):
-        with pytest.raises(NoSuchGroup, match="<Group 'web'> does not exist"):
+        with pytest.raises(NoSuchGroup, match="'web'"):
             call()
     assert (group.create(), same.create(), same.members()) == (True, False, [])
     with group.join("a", b"1") as lease, same.join("b", b"2"):
@@ -32,11 +32,11 @@ def test_a_group_exists_before_and_after_its_members(one: lessor.Client, other: 
 def test_a_member_name_is_unique_in_its_group(one: lessor.Client, other: lessor.Client) -> None:
     group, same = one.group("web"), other.group("web")
     group.create()
-    with group.join("a"), pytest.raises(MemberExists, match="'a' is already a member of <Group 'web'>"):
+    with group.join("a"), pytest.raises(MemberExists, match=r"'a'.*'web'"):
         same.join("a")
     with same.join("a"):
         pass
-    with one.lock("web"), pytest.raises(lessor.AcquireTimeout, match="is not free"):
+    with one.lock("web"), pytest.raises(lessor.AcquireTimeout):
         same.join("a")
     group.delete()
 

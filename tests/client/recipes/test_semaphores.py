@@ -22,7 +22,7 @@ def test_the_limit_of_a_semaphore_can_change_while_it_is_in_use(
     held = [one.acquire(lessor.units("s")) for _ in range(2)]
     waiting = background(lambda: one.acquire(lessor.units("s", 2)))
     until(one.waiting, "it stands in line")
-    with pytest.raises(lessor.SemaphoreInUse, match="a claim waits for 2 units of the semaphore 's'"):
+    with pytest.raises(lessor.SemaphoreInUse, match=r"2 units.*'s'"):
         one.resize_semaphore("s", 1)
     assert one.resize_semaphore("s", 4)
     held.append(waiting.result(60))

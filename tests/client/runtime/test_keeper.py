@@ -204,7 +204,7 @@ def test_progress_timeout_counts_from_when_the_keeper_is_ready(observer: lessor.
 
 def test_a_keeper_that_ends_before_it_is_ready_fails_the_acquire(observer: lessor.Client, keeper_gate: Path) -> None:
     threading.Thread(target=keeper_gate.write_text, args=("import os; os._exit(7)",)).start()
-    with pytest.raises(lessor.Unavailable, match="the keeper of 'x' exited with status 7 before renewing"):
+    with pytest.raises(lessor.Unavailable, match=r"'x'.* status 7"):
         observer.try_acquire("x", ttl=600, keeper="process")
     until(lambda: observer.describe("x") == [], "it is released")
 
