@@ -103,9 +103,11 @@ def test_one_of_three_nodes_grants_nothing_and_reports_it_in_time(cluster: Local
     survivor = cluster.nodes[0]
     for node in cluster.nodes[1:]:
         cluster.kill(node)
-    with lessor.connect(cluster.endpoint_of[survivor], request_timeout=3_600) as other:
-        with pytest.raises((lessor.Unavailable, lessor.AcquireTimeout)):
-            other.acquire("y", ttl=30, timeout=2)
+    with (
+        lessor.connect(cluster.endpoint_of[survivor], request_timeout=3_600) as other,
+        pytest.raises((lessor.Unavailable, lessor.AcquireTimeout)),
+    ):
+        other.acquire("y", ttl=30, timeout=2)
     assert lease.held, "without a majority the lease clock stands still"
     cluster.start(cluster.nodes[1])
     cluster.wait_for_leader()
