@@ -57,6 +57,28 @@ class Lease(BaseLease):
         """An event that is set when the lease ends, whether it is lost or released."""
         return cast(asyncio.Event, self._get_ended_event())
 
+    @property
+    def contended(self) -> asyncio.Event:
+        """An event that is set when a conflicting claim is waiting for this lease. The holder need not react.
+
+        It stays set even if the waiter gives up. Calls that do not queue, such as `try_acquire`, do not set it.
+        """
+        return cast(asyncio.Event, self._get_contended_event())
+
+    def on_contended(self, callback: Callable[["Lease"], object]) -> None:
+        """Register `callback(lease)` to be called once, when `contended` is set or if it already is.
+
+        The callback runs in the event loop, like those of `on_change`.
+
+        >>> async def example(client):
+        ...     lease = await client.acquire("x")
+        ...     lease.on_contended(lambda lease: lease.release())
+        ...     print(await (await client.acquire("x", timeout=60)).release(), lease.held)
+        >>> run(example)
+        True False
+        """
+        self._on_contended(callback)
+
     def on_change(self, callback: Callable[["Lease", LeaseState], object]) -> None:
         """Register `callback(lease, state)` to be called on every subsequent change of `state`.
 

@@ -231,6 +231,8 @@ class AcquireTable:
         if acquire.finished or acquire.withdrawing:
             self._withdraw_claim(acquire, status.claim)
             return
+        if status.contended:
+            acquire.contended_token = status.token
         lease = record_from_grant(acquire, status, self._requests.session, self._requests.attach)
         if acquire.unconfirmed:
             acquire.token = status.token

@@ -210,7 +210,7 @@ class HeldLeases:
                 self.on_held(status)
 
     def on_held(self, status: ClaimStatus) -> None:
-        """Apply the new state of a grant that someone has renewed, pinned or unpinned."""
+        """Apply the new state of a grant that someone has renewed, pinned or unpinned, or is waiting for."""
         lease = self.find(status.token)
         if lease is None:
             return
@@ -219,6 +219,8 @@ class HeldLeases:
         lease.pinned = status.pinned
         self._extend(lease, status.expires_at_ms)
         self.schedule_wake(lease)
+        if status.contended:
+            lease.mark_contended()
 
     def _handle_gone(self, lease: LeaseRecord, status: ClaimStatus | NotHeld) -> None:
         if lease.in_doubt and not (isinstance(status, ClaimStatus) and format_reason(status)):

@@ -4,6 +4,7 @@ Invariants:
 - Every ping polls waiting claims. Every `FULL_PING_INTERVAL`-th ping also polls held leases, so the client learns that
   a lease was broken or taken over even if the notice was lost.
 - After a reconnect, a leader change or an ignored notice, all claims are polled immediately, in consecutive pings.
+- A lease that is watched for contention is polled at once, and then by every ping, even if it outlived its session.
 - With `auto_ping` off, no ping is sent automatically unless a claim is waiting.
 """
 
@@ -40,10 +41,12 @@ class PingScheduler:
         self._leases = leases
         self._auto = auto
         self._ping_count = 0
-        self._cursors = {"waiting": 0, "held": 0}
+        self._cursors = {"waiting": 0, "held": 0, "watched": 0}
         self._should_poll_held = False
         self._stale: dict[int, None] = {}  # waiting claims whose grant notice may have been lost
         self._stale_held: list[LeaseRecord] = []  # the held leases that `poll_all_soon` has yet to poll
+        self._watched: dict[LeaseRecord, None] = {}  # polled until they are contended or have ended
+        self._stale_watched: list[LeaseRecord] = []  # those that have not been polled yet
 
     def schedule_next(self) -> None:
         self.due_at_ms = self._requests.now_ms + self._session.timeout_ms // 3
@@ -64,11 +67,25 @@ class PingScheduler:
         self._stale[claim] = None
         self._expedite()
 
+    def watch_contention(self, lease: LeaseRecord) -> None:
+        """Poll a lease for contention, which may predate this client's record of it or be reported by a lost notice."""
+        if lease not in self._watched:
+            if len(self._watched) > 2 * len(self._leases.held):  # without `auto_ping`, nothing else prunes them
+                self._prune_watched()
+            self._watched[lease] = None
+            self._stale_watched.append(lease)
+            self._expedite()
+
     def _expedite(self) -> None:
         """Ping now if there is something to poll. If a ping is in flight, its response triggers the next one."""
         if self.in_flight:
             return
-        if self._stale or self._stale_held or (self._should_poll_held and self._session_leases()):
+        if (
+            self._stale
+            or self._stale_held
+            or self._stale_watched
+            or (self._should_poll_held and self._session_leases())
+        ):
             self.due_at_ms = self._requests.now_ms
             self._requests.wake_by(self.due_at_ms)
 
@@ -87,8 +104,9 @@ class PingScheduler:
         if self._should_poll_held:
             self._stale_held, self._should_poll_held = self._session_leases(), False
         held = self._take_stale_held() or (self._next_held_batch() if is_full else [])
+        watched = self._next_watched_batch(limits.HELD_PER_PING_MAX - len(held))
         # Waiting claims that do not fit into one ping are polled round-robin.
-        capacity = limits.CLAIMS_PER_PING_MAX - len(held)
+        capacity = limits.CLAIMS_PER_PING_MAX - len(held) - len(watched)
         assert capacity >= 0
         claims = stale[:capacity] or self._round_robin("waiting", list(waiting), capacity)
         self._stale = dict.fromkeys(stale[capacity:])
@@ -98,10 +116,14 @@ class PingScheduler:
             self.schedule_next()
             if isinstance(result, Pong):
                 self._on_pong(result, held)
+                contended = {status.claim for status in result.claims if status.contended}
+                for lease in watched:
+                    if lease.claim in contended:
+                        lease.mark_contended()
                 self._expedite()
 
         self.in_flight = True
-        self._requests.begin(Call(Ping((*claims, *[lease.claim for lease in held])), on_done=done))
+        self._requests.begin(Call(Ping((*claims, *[lease.claim for lease in (*held, *watched)])), on_done=done))
 
     def send_manual(self, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
         """Send a ping at the user's request. If automatic pings are off, it also polls held leases."""
@@ -134,6 +156,15 @@ class PingScheduler:
 
     def _next_held_batch(self) -> list[LeaseRecord]:
         return self._round_robin("held", self._session_leases(), limits.HELD_PER_PING_MAX)
+
+    def _next_watched_batch(self, limit: int) -> list[LeaseRecord]:
+        self._prune_watched()
+        batch, self._stale_watched = self._stale_watched[:limit], self._stale_watched[limit:]
+        return batch or self._round_robin("watched", list(self._watched), limit)
+
+    def _prune_watched(self) -> None:
+        self._watched = {lease: None for lease in self._watched if not (lease.contended or lease.has_ended)}
+        self._stale_watched = [lease for lease in self._stale_watched if lease in self._watched]
 
     def _round_robin(self, cursor: str, items: Sequence[T], limit: int) -> list[T]:
         start = self._cursors[cursor] % len(items) if items else 0

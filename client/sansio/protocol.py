@@ -213,6 +213,14 @@ class Protocol:
         if self.closed:
             self._leases.mark_released(lease, CLOSED)
 
+    def watch_contention(self, lease: LeaseRecord, hook: Callable[[], None]) -> None:
+        """Call `hook` once a conflicting claim is known to be waiting for a lease. It must not block or raise."""
+        if lease.contended:
+            hook()
+        elif not lease.has_ended:
+            lease.contention_hooks += (hook,)
+            self._pings.watch_contention(lease)
+
     def record_progress(self, lease: LeaseRecord) -> None:
         self._leases.record_progress(lease)
 

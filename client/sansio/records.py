@@ -70,6 +70,15 @@ class LeaseRecord:
     resources: tuple[Resource, ...] = ()
     in_doubt: int = 0  # the number of this client's pending requests that may end it
     reported_gone: bool = False  # the service reported it as not held while it was in doubt
+    contended: bool = False  # a conflicting claim has been reported as waiting; never reset
+    contention_hooks: tuple[Callable[[], None], ...] = ()
+
+    def mark_contended(self) -> None:
+        """Record that a conflicting claim is waiting, and call the hooks the first time."""
+        if not self.contended and not self.has_ended:
+            self.contended = True
+            for hook in self.contention_hooks:
+                hook()
 
     @property
     def has_ended(self) -> bool:
@@ -107,6 +116,7 @@ class Acquire:
     claim: int = 0  # set once the claim is queued
     call: Call | None = None
     waiters_ahead: int = 0
+    contended_token: int = 0  # a grant that was reported as contended, possibly before it was usable
     finished: bool = False
     withdrawing: bool = False
     lease: LeaseRecord | None = None
@@ -168,6 +178,7 @@ def record_from_grant(acquire: Acquire, status: ClaimStatus, session: int, attac
     )
     lease.resources = (replace(claim.resources[0], count=status.units),) if status.units else claim.resources
     lease.hold_limit_ms, lease.pinned = status.hold_until_ms, status.pinned
+    lease.contended = acquire.contended_token == status.token
     return lease
 
 

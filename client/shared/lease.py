@@ -21,7 +21,7 @@ from ..states import LeaseState, Loss
 from ..ticket import Ticket
 from .connection import BaseConnection, SettableEvent
 from .functions import check_callback
-from .notify import SIGNALS, LeaseNotifier, LossAction, make_loss_hook, post
+from .notify import SIGNALS, LeaseNotifier, LossAction, make_contention_hook, make_loss_hook, post, run_inline
 
 if TYPE_CHECKING:
     from ..runtime.keeper import Keeper  # imported lazily, because its dependencies are slow to load
@@ -50,6 +50,7 @@ class BaseLease:
         self._raw_record = record
         self._lost: SettableEvent | None = None
         self._ended: SettableEvent | None = None
+        self._contended: SettableEvent | None = None
         self._release_called = False
         self._released_while_held = False  # the protocol may not have processed the release yet
         self._keeper: Keeper | None = None
@@ -233,13 +234,24 @@ class BaseLease:
             raise
 
     def _on_change(self, callback: Callable[[Self, LeaseState], object]) -> None:
-        if not callable(callback):
-            raise BadRequest(f"the callback must be a function, got {callback!r:.80}")
-        check_callback(callback, allow_async=self._connection.awaits_callbacks, arguments=2)
+        self._check_callback(callback, arguments=2)
         self._subscribe(
             register=lambda notifier: notifier.add_callback(callback),
             if_ended=lambda: post(self._connection, [partial(callback, self, self.state)]),
         )
+
+    def _on_contended(self, callback: Callable[[Self], object]) -> None:
+        self._check_callback(callback, arguments=1)
+        hook = make_contention_hook(self._connection, self._record, callback=callback, make_lease=type(self))
+        self._watch_contention(hook)
+
+    def _check_callback(self, callback: Callable[..., object], *, arguments: int) -> None:
+        if not callable(callback):
+            raise BadRequest(f"the callback must be a function, got {callback!r:.80}")
+        check_callback(callback, allow_async=self._connection.awaits_callbacks, arguments=arguments)
+
+    def _watch_contention(self, hook: Callable[[], None]) -> None:
+        self._connection.run_step(lambda: self._protocol.watch_contention(self._record, hook))
 
     def _add_hook(self, hook: Callable[[LeaseRecord], None]) -> None:
         """Call `hook` inline on every change. It must not block or raise."""
@@ -262,6 +274,16 @@ class BaseLease:
             event = self._ended = self._connection.make_event()
             self._subscribe(register=lambda notifier: notifier.set_on_end(event), if_ended=event.set)
         return self._ended
+
+    def _get_contended_event(self) -> SettableEvent:
+        """Return the event that is set when a conflicting claim is waiting, creating it on first use."""
+        check_fork()
+        event = self._contended
+        if event is None:
+            event = self._connection.make_event()
+            self._watch_contention(partial(run_inline, event.set))
+            self._contended = event  # last, so that an interrupted call is repeated
+        return event
 
     def _begin_release(self, *, on_done: ResultCallback) -> None:
         """Start releasing the lease without waiting. `on_done` is called once, with the result or an error."""

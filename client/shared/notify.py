@@ -76,12 +76,12 @@ class LeaseNotifier(Generic[L]):
             return
         if record.state is LeaseState.LOST:
             for event in self._loss_events:
-                _run_inline(event.set)
+                run_inline(event.set)
         if record.has_ended:
             for event in self._end_events:
-                _run_inline(event.set)
+                run_inline(event.set)
         for hook in self._hooks:
-            _run_inline(partial(hook, record))
+            run_inline(partial(hook, record))
         connection = self._connection()
         if not self._callbacks or connection is None:
             return
@@ -95,7 +95,7 @@ class LeaseNotifier(Generic[L]):
     def _handle_fork(self) -> None:
         """Set the events in a forked child. Callbacks and signals fire only in the parent."""
         for event in (*self._loss_events, *self._end_events):
-            _run_inline(event.set)
+            run_inline(event.set)
 
     def _pending_callbacks(self, lease: L) -> Iterator[Callable[[], object]]:
         while True:
@@ -108,7 +108,7 @@ class LeaseNotifier(Generic[L]):
                 yield partial(callback, lease, state)
 
 
-def _run_inline(action: Callable[[], object]) -> None:
+def run_inline(action: Callable[[], object]) -> None:
     try:
         action()
     except RuntimeError:  # it tried to wake a task on a closed loop; the other listeners must still run
@@ -138,6 +138,20 @@ def make_loss_hook(
         if live_connection is not None:
             lease = make_lease(live_connection, record)
             post(live_connection, [partial(on_lost, lease)])
+
+    return hook
+
+
+def make_contention_hook(
+    connection: BaseConnection, record: LeaseRecord, *, callback: Callable[[L], object], make_lease: MakeLease[L]
+) -> Callable[[], None]:
+    """Return a hook that schedules `callback(lease)` unless the lease has ended. It does not keep the client alive."""
+    connection_ref = weakref.ref(connection)
+
+    def hook() -> None:
+        live_connection = connection_ref()
+        if live_connection is not None and not record.has_ended:
+            post(live_connection, [partial(callback, make_lease(live_connection, record))])
 
     return hook
 

@@ -116,7 +116,7 @@ def test_both_clients_have_the_same_members_in_the_same_order(name: str) -> None
 
 LEASE_MEMBERS = """
     name path resources namespace token holder data held state lost_reason why_lost loss renewal_lateness remaining
-    renewed_ago check progress ticket expire_time_unsafe expire_time_with_safety_gap
+    renewed_ago check contended on_contended progress ticket expire_time_unsafe expire_time_with_safety_gap
     lost ended on_change renew release shrink share update write erase
 """
 WATCH_MEMBERS = "revision closed next close"
