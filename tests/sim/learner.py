@@ -1,16 +1,25 @@
 """An instrumented learner for the simulator and the scenario tests."""
 
 from collections.abc import Callable
+from typing import Any
 
 from lessor.core.effects import Effects
 from lessor.core.paxos.learner import Learner
-from lessor.core.wire.messages import Vote
+from lessor.core.wire.messages import Tick, Vote
 
 
 class WatchedLearner(Learner):
-    """A learner that reports every vote after applying it."""
+    """A learner that reports every vote after applying it, and counts the work of its queries."""
 
     watch: Callable[[Vote], None]
+    work = 0
+
+    def step(self, message: Any) -> Effects:
+        queries = self._queries
+        before = queries._spent
+        effects = super().step(message)
+        self.work += queries._spent if type(message) is Tick else queries._spent - before  # a tick starts a new count
+        return effects
 
     def _apply(self, vote: Vote, effects: Effects) -> None:
         super()._apply(vote, effects)

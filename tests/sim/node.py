@@ -358,6 +358,26 @@ class Node:
             writes += effects.writes
         if effects.sends:
             sends += effects.sends
+        if running.role is Role.LEARNER and running.core.work:
+            work_us, running.core.work = running.core.work * world.options.work_us, 0
+            if work_us:
+                running.busy = True
+                world.call_at(world.now_us + work_us, self._finish_work, running, writes, sends)
+                return
+        self._start_commit(running, writes, sends)
+
+    def _finish_work(self, running: RunningRole, writes: list[Any], sends: list[Send]) -> None:
+        if self.running_roles.get(running.role) is not running:
+            return
+        if self.world.now_us < self.paused_until_us:
+            self.world.call_at(self.paused_until_us, self._finish_work, running, writes, sends)
+            return
+        running.busy = False
+        self._set_limits()
+        self._start_commit(running, writes, sends)
+
+    def _start_commit(self, running: RunningRole, writes: list[Any], sends: list[Send]) -> None:
+        world = self.world
         if writes:
             running.busy = True
             commit_us = world.draw_commit_us()

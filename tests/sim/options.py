@@ -53,6 +53,20 @@ FIRST_N_LIMITS: dict[str, tuple[int, ...]] = {
 }
 """Limits on how many items are handled at once or remembered. Code that forgets the rest only fails beyond them."""
 
+SLICE_LIMITS: dict[str, tuple[int, ...]] = {
+    "QUERY_WORK_PER_TURN": (1, 40),
+    "QUERY_SLICE_WORK_MAX": (1, 60),
+    "QUERIES_STARTED_MAX": (1, 2),
+    "PURGE_REGISTERS_MAX": (1, 2),
+    "PURGE_SEARCH_MAX": (1, 3),
+    "PACK_BYTES_PER_SLICE": (1, 300),
+    "EVENTS_PER_SLICE": (1, 3),
+    "BLOCK_RECORDS": (1, 3),
+    "REQUESTS_PER_PACKET": (1, 2),
+    "WINDOW": (1, 3),
+}
+"""Limits that cut work into parts. Some belong to a module of their own; see `override_limits`."""
+
 
 PER_NODE_LIMITS = (
     "JOURNAL_RETAIN_SLOTS",
@@ -76,6 +90,7 @@ NOT_WITH_CARELESS = (
     "damage",
     "majority",
     "transfer",
+    "flood",
 )
 """Options that are off in the worlds of a careless operator."""
 
@@ -160,6 +175,8 @@ class Options:
     any_order: int = 0  # 1: at the end, messages arrive in any order, and any node may start an election
     majority: int = 0  # 1: at the end, only a majority heals at first
     transfer: int = 0  # not 0: at the end, bulk data crosses a slow link; see transfer.py for the kinds
+    flood: int = 0  # 1: at the end, clients flood the leader with queries
+    work_us: int = 0  # duration of one unit of a query's work
     bandwidth_kbit: int = 0  # of each machine's uplink and downlink; 0: unlimited
     members: int = 0  # not 0: members change, about every so many milliseconds
     careless: int = 0  # not 0: an operator makes a mistake about every so many milliseconds
@@ -279,6 +296,9 @@ class Options:
         if not (members or self.wide or self.one_faulty or self.older_copy) and rng.random() < 0.15:
             later |= dict.fromkeys(("replaced", "slewed", "any_order", "careless", "majority"), 0)
             later["transfer"] = rng.randint(1, 6)
+            if rng.random() < 0.15:
+                later |= {"transfer": 0, "flood": 1}
+        later["work_us"] = rng.choice((0, 1, 10))
         return self.replace(**later).consistent()
 
     def _draw_later_limits(self, rng: random.Random, small: dict[str, int]) -> tuple[tuple[str, int], ...]:
@@ -288,6 +308,8 @@ class Options:
             small["HELD_PER_PING_MAX"] = 1
         if rng.random() < 0.5:
             small["UNCONFIRMED_TTL_MS_MAX"] = rng.choice((99, 500))
+        if not self.one_faulty and rng.random() < 0.4:
+            small |= {name: rng.choice(values) for name, values in SLICE_LIMITS.items() if rng.random() < 0.5}
         return tuple(sorted(small.items()))
 
     def consistent(self) -> "Options":
@@ -310,10 +332,13 @@ class Options:
         }
         has_other_phase = replaced or slewed or any_order or majority or members
         transfer = self.transfer * (eligible and not has_other_phase and self.nodes >= 3)
+        flood = self.flood * (eligible and not has_other_phase and not transfer)
         calm: dict[str, Any] = {"held_up": 0, "hurried": 0} if self.one_faulty else {}
-        if transfer:  # the real limits and timeouts apply, and only one link is slow
+        if transfer or flood:  # the real limits and timeouts apply, and at most one link is slow
             calm = {"limits": (), "hurried": 0, "uneven": 0, "bandwidth_kbit": 0, "snapshot_every": 32}
-        return self.replace(**(phases | calm), transfer=transfer, members=members, damage=damage, founding=0)
+        return self.replace(
+            **(phases | calm), transfer=transfer, flood=flood, members=members, damage=damage, founding=0
+        )
 
     def node_limits(self, node: int) -> dict[str, int]:
         """Return the limits of one node."""

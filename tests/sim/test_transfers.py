@@ -1,4 +1,7 @@
-"""Every kind of bulk transfer over a 1 Mbit/s link moves little more than its size, and costs nobody a lease."""
+"""Every kind of bulk transfer over a 1 Mbit/s link moves little more than its size, and costs nobody a lease.
+
+Nor does a flood of queries.
+"""
 
 import pytest
 
@@ -12,3 +15,9 @@ def test_a_transfer_adapts_to_a_slow_link(kind: int) -> None:
     verdict = run_seed(kind, changes=MUTANT_DEFAULTS | QUIET | {"wide": 0, "transfer": kind})
     assert not verdict.failure
     assert any(fault.startswith("a slow link for") for fault in verdict.faults)
+
+
+def test_a_flood_of_queries_does_not_hold_up_another_client() -> None:
+    verdict = run_seed(1, changes=MUTANT_DEFAULTS | QUIET | {"wide": 0, "flood": 1})
+    assert not verdict.failure
+    assert "a flood of queries" in verdict.faults

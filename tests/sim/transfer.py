@@ -6,16 +6,14 @@ The transfer must not move much more than its size, and a short lease that is re
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
 
-from lessor.client.sansio.records import LeaseRecord, LeaseTerms
 from lessor.core import limits
-from lessor.core.wire.commands import Claim, ListClaims
+from lessor.core.wire.commands import ListClaims
 from lessor.core.wire.messages import Fetch, PreVoteResponse
-from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import ClaimPage
 
-from .application import NAMESPACE, Application
+from .application import NAMESPACE
 from .clock import MS
-from .single_fault import TIMEOUT_MS, ProbeClient, is_settled
+from .healthy import HealthyPhase
 
 if TYPE_CHECKING:
     from .world import World
@@ -26,55 +24,13 @@ SNAPSHOT, LOG, REPLICATION, ELECTION, UPLOAD, LISTING = KINDS = range(1, 7)
 SLOW_BYTES_S: Final = 125_000
 LEASES, LEASE_BYTES = 12, 60_000
 SIZE: Final = LEASES * LEASE_BYTES
-SHORT_TTL_MS: Final = 3_000
 
 
-class Loader(Application):
-    """An application that acquires leases with data, and keeps them."""
-
-    def _schedule_action(self) -> None:
-        """Take no random actions."""
-
-    def acquire(self, data_bytes: int, ttl_ms: int = 0) -> None:
-        client = self.client
-        client.protocol.now_ms = client.now_ms
-        op = self._begin("acquire", f"bulk{len(self.world.history.ops)}", ttl_ms=ttl_ms)
-        op.holder = f"c{client.number}#{op.number}"
-        self.world.history.acquires[op.holder] = op
-        claim = Claim(NAMESPACE, (Resource((op.name,)),), op.holder, bytes(data_bytes), ttl_ms, 0, detached=False)
-        terms = LeaseTerms(auto_renew=True)
-        client.protocol.acquire(claim, on_done=lambda outcome: self._on_acquired(op, claim, outcome), terms=terms)
-        client.wake()
-
-    def _on_acquired(self, op: Any, claim: Claim, outcome: Any) -> None:
-        self._end(op, outcome)
-        if isinstance(outcome, LeaseRecord):
-            op.token, outcome.on_change = outcome.token, self._on_lease_changed
-            self.holding[outcome.token] = (op, outcome)
-
-
-class TransferPhase:
+class TransferPhase(HealthyPhase):
     """Runs one kind of transfer, and reports what it cost to the checkers."""
 
     def __init__(self, world: "World") -> None:
-        """Wait for a stable leader, and acquire the short lease."""
-        self.world = world
-        world.stop_faults()
-        for client in world.clients:
-            client.app.wind_down()
-        self._wait("all is quiet", lambda: is_settled(world) and not any(c.app.open_calls for c in world.clients))
-        world.run_until(world.now_us + 1_000 * MS)  # delayed packets may still start an election
-        self._wait("there is one leader and all logs are equal", lambda: is_settled(world))
-        options, world.options = world.options, world.options.replace(session_timeout_ms=TIMEOUT_MS)
-        program, world.program = world.program, Loader
-        self.client = ProbeClient(world, world.clients[-1].number + 1)
-        world.options, world.program = options, program
-        world.clients.append(self.client)
-        assert isinstance(self.client.app, Loader)
-        self.loader = self.client.app
-        self.loader.acquire(0, SHORT_TTL_MS)
-        self._wait_for_grants()
-        (self.leader,) = world.leaders()
+        super().__init__(world)
         self.follower, self.other = world.rng.sample([node for node in world.nodes.values() if not node.is_leader], 2)
 
     def run(self) -> None:
@@ -165,9 +121,6 @@ class TransferPhase:
     def _received(self, machine: int) -> int:
         return sum(size for (_, receiver), size in self.world.network.bytes_sent.items() if receiver == machine)
 
-    def _wait_for_grants(self) -> None:
-        self._wait("the leases are granted", lambda: not self.loader.open_calls)
-
     def _wait(self, description: str, condition: Callable[[], Any]) -> None:
         """Run until the condition holds. A transfer that is stuck is reported as soon as it has moved too much."""
         world = self.world
@@ -180,7 +133,7 @@ class TransferPhase:
                     )
             return bool(condition())
 
-        world.wait_until(description, is_over, TIMEOUT_MS)
+        super()._wait(description, is_over)
 
 
 def transfer_limits(kind: int) -> dict[str, int]:

@@ -11,9 +11,11 @@ from contextlib import contextmanager
 from heapq import heappop, heappush
 from typing import Any
 
+from lessor.client.sansio import requests
 from lessor.core import limits
 from lessor.core.ballot import Ballot, quorum
 from lessor.core.effects import ClientConnection, Role, Send
+from lessor.core.state import snapshots
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.entries import Batch, Members
 from lessor.core.wire.messages import Accept, Vote, WriteVote
@@ -28,6 +30,7 @@ from .decoding import decode_cache, decode_cached
 from .disk_rollback import DiskRollback
 from .failover import kill_leader_with_waiters
 from .faults import Faults
+from .flood import FloodPhase
 from .full_model.application import FullModelApplication
 from .full_model.operator import Sweeper
 from .full_model.shared_state import SharedState, Workload
@@ -192,6 +195,8 @@ class World:
                 MajorityPhase(self).run()
             if self.options.transfer:
                 TransferPhase(self).run()
+            if self.options.flood:
+                FloodPhase(self).run()
             if self.options.replaced:
                 self.replacement.run()
             if self.options.slewed:
@@ -475,11 +480,12 @@ def _format_message(message: Any) -> str:
 @contextmanager
 def override_limits(overrides: dict[str, int]) -> Iterator[None]:
     """Set limits for the duration of a world."""
-    before = {name: getattr(limits, name) for name in overrides}
+    modules = {name: next(m for m in (limits, snapshots, requests) if hasattr(m, name)) for name in overrides}
+    before = {name: getattr(modules[name], name) for name in overrides}
     try:
         for name, value in overrides.items():
-            setattr(limits, name, value)
+            setattr(modules[name], name, value)
         yield
     finally:
         for name, value in before.items():
-            setattr(limits, name, value)
+            setattr(modules[name], name, value)

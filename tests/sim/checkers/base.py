@@ -106,6 +106,9 @@ class Checker:
     def transferred(self, description: str, sent_bytes: int, size: int, lost_leases: int) -> None:
         """A slow link has carried `sent_bytes` for a transfer of `size` bytes."""
 
+    def flooded(self, waited_us: int, lost_leases: int) -> None:
+        """A grant took `waited_us` while another client flooded the leader with queries."""
+
     def finished(self) -> None:
         """The world has converged, and every client has closed."""
 
@@ -138,6 +141,7 @@ class Hooks:
     unavailable: list[Checker]
     majority_waits: list[Checker]
     transferred: list[Checker]
+    flooded: list[Checker]
     finished: list[Checker]
 
     def __init__(self, checkers: Sequence[Checker]) -> None:

@@ -13,6 +13,7 @@ from ..full_model.checkers.p7_fairness import DeadlockDetection, FullModelFairne
 from ..full_model.checkers.p10_bounds import FullModelBounds
 from .availability import Availability
 from .base import Checker
+from .floods import FloodIsolation
 from .internal_errors import NoInternalErrors
 from .linearizable import Linearizable
 from .operator_safety import OperatorSafety
@@ -72,6 +73,7 @@ ALL: tuple[type[Checker], ...] = (
     NoInternalErrors,
     Availability,
     TransferCost,
+    FloodIsolation,
     OperatorSafety,
     *FULL_MODEL,
 )

@@ -30,6 +30,7 @@ from lessor.core.wire.commands import (
     NamespaceConfig,
     PathIsFree,
     Pin,
+    PurgeRegisters,
     PutRegister,
     ReadEvents,
     RegisterHasVersion,
@@ -42,7 +43,7 @@ from lessor.core.wire.commands import (
     Validate,
 )
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.results import RECORD_KINDS, ClaimStatus, DeadlockDetected, Denied, Transacted
+from lessor.core.wire.results import RECORD_KINDS, ClaimStatus, DeadlockDetected, Denied, Purged, Transacted
 from lessor.core.wire.validation import get_step_target
 
 from ...support.inspections import random_inspection
@@ -465,13 +466,23 @@ class FullModelApplication(Application):
 
     def _do_register(self) -> None:
         namespace, path, token, version = self._draw_register_write()
-        if self.world.random() < 0.15:
+        roll = self.world.random()
+        if roll < 0.05:
+            self._purge(namespace, path[:1], 0)
+        elif roll < 0.15:
             self._request("register", EraseRegister(namespace, path, token, version), token=token)
         else:
             data = b"%d" % self.world.rng.randrange(100)
             put = PutRegister(namespace, path, token, version, data)
             remember = partial(self.versions.__setitem__, (namespace, path))
             self._request("register", put, lambda result: remember(getattr(result, "version", 0)), token=token)
+
+    def _purge(self, namespace: str, path: tuple[str, ...], after: int) -> None:
+        def continue_purge(result: Any) -> None:
+            if isinstance(result, Purged) and result.cursor and not self.closed:
+                self._purge(namespace, path, result.cursor)
+
+        self._request("register", PurgeRegisters(namespace, path, below=True, after=after), continue_purge)
 
     def _draw_register_write(self) -> tuple[str, tuple[str, ...], int, int]:
         """Return namespace, path, token and version for a write that is usually allowed."""

@@ -23,6 +23,8 @@ RESTORE_EVERY_SLOTS = 6
 _NODE_LOCAL = (ReadEvents, *INSPECTIONS)
 """Queries that depend on a node's own history, or on the order of its indexes."""
 
+_PAGE_LIMITS = ("LIST_PAGE_MAX", "LIST_SEARCH_MAX", "QUERY_SLICE_WORK_MAX")
+
 
 def _unordered(result: Result) -> object:
     """Normalize a result: the order of claims below a path is undefined."""
@@ -51,7 +53,7 @@ class RestoreEquivalence(Checker):
 
     def _is_cut_short(self, *results: Result) -> bool:
         """Return whether a reduced limit may have ended a page. Where it does so depends on the node's indexes."""
-        is_reduced = any(name in ("LIST_PAGE_MAX", "LIST_SEARCH_MAX") for name, _ in self.world.options.limits)
+        is_reduced = any(name in _PAGE_LIMITS for name, _ in self.world.options.limits)
         return is_reduced and any(isinstance(result, ClaimPage | RecordPage) and result.cursor for result in results)
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:

@@ -17,6 +17,10 @@ if TYPE_CHECKING:
 ENDS = ("released", "expired", "broken")
 
 
+def _covers(purge: "Event", erasure: "Event") -> bool:
+    return not erasure.token and purge.namespace == erasure.namespace and erasure.path[: len(purge.path)] == purge.path
+
+
 class FencedRegisters(Checker):
     """Follows the events in order: grants, writes and ends."""
 
@@ -33,6 +37,7 @@ class FencedRegisters(Checker):
         """Follow the events of a slot and compare them with the registers."""
         before, after = slot_views(self.world)
         written: dict[PathKey, int] = {}  # by which token
+        purges = [event for event in outcome.events if event.kind == "registers_purged"]
         for event in outcome.events:
             location = (event.namespace, event.path)
             if event.kind == "granted":
@@ -40,7 +45,8 @@ class FencedRegisters(Checker):
             elif event.kind in ENDS and event.token:
                 self.held.pop(event.token, None)
             elif event.kind in ("written", "erased"):
-                self._check_covered(event, before, after)
+                if not (event.kind == "erased" and any(_covers(purge, event) for purge in purges)):
+                    self._check_covered(event, before, after)
                 self.versions.pop(location, None)
                 written.pop(location, None)
                 if event.kind == "written":

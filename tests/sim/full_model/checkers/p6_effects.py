@@ -40,6 +40,7 @@ from lessor.core.wire.results import (
     Done,
     Failed,
     KeepAliveResult,
+    Purged,
     Register,
     Released,
     SessionOpened,
@@ -74,6 +75,7 @@ class AtomicTransactions(Checker):
         self._check_conditions(outcome, before)
         expected: Counter[tuple[Any, ...]] = Counter()
         released: list[int] = []
+        purged = 0
         for command, result in self.deduplicator.executed(self.world.ledger.commands, outcome):
             parts = [(command.operation, result)]
             if isinstance(command.operation, Transact):
@@ -83,9 +85,13 @@ class AtomicTransactions(Checker):
                 expected.update(_implied_events(operation, step_result))
                 if isinstance(operation, Release) and isinstance(step_result, Released):
                     released.append(operation.token)
-        actual = Counter(
-            (event.kind, event.namespace, event.path) for event in outcome.events if event.kind in UNAMBIGUOUS_EVENTS
-        )
+                if isinstance(step_result, Purged):
+                    purged += step_result.count
+        events = [event for event in outcome.events if event.kind in UNAMBIGUOUS_EVENTS]
+        by_purge = [event for event in events if event.kind == "erased" and not event.token]
+        if purged != len(by_purge):
+            raise self.fail(f"in slot {slot} {purged} registers were reported as purged, but {len(by_purge)} were")
+        actual = Counter((event.kind, event.namespace, event.path) for event in events if event not in by_purge)
         if expected != actual:
             raise self.fail(f"in slot {slot} the answers say {dict(expected)}, but the events are {dict(actual)}")
         ended = [event.token for event in outcome.events if event.kind == "released"]
