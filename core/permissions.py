@@ -241,6 +241,7 @@ DECLARATIONS: Final[dict[type, Declaration]] = {
     commands.Cancel: lambda cancel, lookup: _in_session(Right.HOLD, lookup, lookup.session, (cancel.claim,)),
     commands.Amend: lambda amend, lookup: _with_data(amend.data, lookup.claim(amend.claim), versions.INDIRECT_RIGHTS),
     commands.Renew: _on_lease(Right.HOLD),
+    commands.RenewMany: _any_key,  # skips the leases that the key may not hold
     commands.Release: _on_lease(Right.HOLD),
     commands.Adopt: _on_lease(Right.HOLD),
     commands.Break: _on_lease(Right.MANAGE),

@@ -3,6 +3,8 @@
 Log entries applied since the last save are not included; they are replayed from the journal. Every row ends with a
 checksum, and the header stores the row count and the sum of all checksums. This detects external modifications as well
 as lost page writes, which leave stale rows with valid checksums. For recent events, see `event_table.py`.
+
+A lease lasts until the `ends_at_ms` of its row in `claims`, or of the row in `renewals` that lists it if that is later.
 """
 
 import json
@@ -19,6 +21,7 @@ from ..core.ballot import Ballot
 from ..core.errors import InvariantBroken, Malformed
 from ..core.state.machine import StateMachine
 from ..core.state.records import RECORD_KINDS, StateHeader
+from ..core.state.renewals import RenewalRecord, apply_renewals
 from ..core.wire import versions
 from ..core.wire.codec import dumps, from_list, loads, to_list
 from ..core.wire.commands import NamespaceConfig
@@ -52,7 +55,7 @@ SCHEMA: Final = define_schema("leases", irreplaceable=False, deferred=tuple(_REQ
 ROW_BYTES: Final = 256
 """Approximate write-ahead log growth per changed row, excluding its blobs."""
 
-_HEADER_COLUMNS: Final = {
+_HEADER_COLUMNS: Final[dict[str, type]] = {
     "id": int, "applied_upto": int, "clock_ms": int, "base_ms": int, "term_counter": int, "term_node": int,
     "last_token": int, "last_claim": int, "last_session": int, "revision": int, "last_item": int,
     "rows": int, "rows_sum": int, "snapshot_upto": int,
@@ -78,6 +81,8 @@ _RECORD_COLUMNS: Final[dict[str, dict[str, type]]] = {
 }  # fmt: skip
 """The columns of each record type, in field order. The first column is the record ID. Each row of `lapses` describes a
 lease that ended without being released."""
+
+_RENEWAL_COLUMNS: Final[dict[str, type]] = {"number": int, "ends_at_ms": int, "claims": str}
 
 _ADDED_COLUMNS: Final[dict[str, dict[str, int | str]]] = {
     "header": {"version": versions.FIRST, "cluster": 0, "members": ""},
@@ -120,6 +125,7 @@ def _decode_members(text: str) -> Members:
 _CONVERTERS: Final[dict[str, tuple[Callable[[Any], Any], Callable[[Any], Any]]]] = {
     "resources": (_encode_resources, _decode_resources),
     "path": (lambda path: _to_json(list(path)), lambda text: tuple(json.loads(text))),
+    "claims": (lambda numbers: _to_json(list(numbers)), lambda text: tuple(json.loads(text))),
     "entities": (lambda names: _to_json(list(names)), lambda text: tuple(json.loads(text))),
     "config": (lambda config: _to_json(asdict(config)), lambda text: NamespaceConfig(**json.loads(text))),
     "replies": (
@@ -135,12 +141,16 @@ _CONVERTERS: Final[dict[str, tuple[Callable[[Any], Any], Callable[[Any], Any]]]]
 _IDENTITY: Final = (lambda field: field, lambda column: column)
 
 
+def _create_table(db: sqlite_utils.Database, name: str, columns: dict[str, type]) -> None:
+    key, *other_columns = columns
+    db.table(name).create({**columns, "checksum": int}, pk=key, not_null={*other_columns, "checksum"})
+
+
 @SCHEMA.migrations()
 def m001_lease_state(db: sqlite_utils.Database) -> None:
     """Create one table per record type, and the single-row header table."""
     for name, columns in ({"header": _HEADER_COLUMNS} | _RECORD_COLUMNS).items():
-        key, *other_columns = columns
-        db.table(name).create({**columns, "checksum": int}, pk=key, not_null={*other_columns, "checksum"})
+        _create_table(db, name, columns)
 
 
 @SCHEMA.migrations()
@@ -185,7 +195,8 @@ def m007_intervals(db: sqlite_utils.Database) -> None:
 
 @SCHEMA.migrations()
 def m008_holders(db: sqlite_utils.Database) -> None:
-    """Add the columns required by state version 5."""
+    """Add the table and columns required by state version 5."""
+    _create_table(db, "renewals", _RENEWAL_COLUMNS)
     for column in ("last_session", "last_attach", "unconfirmed"):
         db.table("claims").add_column(column, int, not_null_default=0)
 
@@ -210,7 +221,7 @@ class _HeaderCodec:
             header.last_session,
             header.revision,
             header.last_item,
-            sum(len(table) for table in state.tables.values()),
+            sum(len(table) for table in state.saved_tables.values()),
             rows_sum,
             snapshot_upto,
             *[_CONVERTERS.get(name, _IDENTITY)[0](getattr(header, name)) for name in self._added],
@@ -225,17 +236,17 @@ class _HeaderCodec:
 class _TableCodec:
     """Row encoding for one record type."""
 
-    def __init__(self, name: str, added: dict[str, int | str]) -> None:
-        columns = (*_RECORD_COLUMNS[name], *added)
+    def __init__(self, name: str, record_class: type, types: dict[str, type], added: dict[str, int | str]) -> None:
+        columns = (*types, *added)
         self._defaults = tuple(added.values())
         self.name = name
         self.table = Table(name, columns, self._defaults)
-        self._record_class: type = RECORD_KINDS[name]
+        self._record_class = record_class
         self._get_fields = attrgetter(*columns)
         self._converters = [
             (index, *_CONVERTERS[column]) for index, column in enumerate(columns) if column in _CONVERTERS
         ]
-        self._blob_indexes = [index for index, type_ in enumerate(_RECORD_COLUMNS[name].values()) if type_ is bytes]
+        self._blob_indexes = [index for index, type_ in enumerate(types.values()) if type_ is bytes]
 
     def encode(self, record: Any) -> tuple[Any, ...]:
         columns = [*self._get_fields(record)]
@@ -263,10 +274,16 @@ class _TableCodec:
 class _Format:
     """The codecs for all tables as of a given state version."""
 
-    def __init__(self, added: dict[str, dict[str, int | str]], *, has_intervals: bool) -> None:
+    def __init__(
+        self, added: dict[str, dict[str, int | str]], *, has_intervals: bool, has_renewals: bool = False
+    ) -> None:
         self.has_intervals = has_intervals
         self.header = _HeaderCodec(added.get("header", {}))
-        self.records = [_TableCodec(name, added.get(name, {})) for name in RECORD_KINDS]
+        self.records = [
+            _TableCodec(name, kind, _RECORD_COLUMNS[name], added.get(name, {})) for name, kind in RECORD_KINDS.items()
+        ]
+        if has_renewals:
+            self.records.append(_TableCodec("renewals", RenewalRecord, _RENEWAL_COLUMNS, {}))
 
 
 _FORMATS: Final = {
@@ -281,7 +298,7 @@ _FORMATS: Final = {
         has_intervals=False,
     ),
     "m008_holders": _Format(_ADDED_COLUMNS | {"claims": {"owner": ""}}, has_intervals=True),
-    None: _Format(_ADDED_COLUMNS, has_intervals=True),
+    None: _Format(_ADDED_COLUMNS, has_intervals=True, has_renewals=True),
 }
 """The format to use, keyed by the database's pending migration."""
 
@@ -327,19 +344,23 @@ class LeaseTables(DatabaseClient):
         database.check_integrity()
         header, expected_count, expected_sum = self._read_header()
         self._reset_checksums()
-        records_by_kind: list[list[Any]] = []
+        records: dict[str, list[Any]] = {}
         for codec in self._format.records:
             with database.reading(), closing(database.rows(codec.table)) as rows:
-                records_by_kind.append([self._decode_record(codec, row) for row in rows])
-        actual_count = sum(map(len, records_by_kind))
+                records[codec.name] = [self._decode_record(codec, row) for row in rows]
+        actual_count = sum(map(len, records.values()))
         if actual_count != expected_count:
             raise database.corruption_error(f"it has {actual_count} records, but its header specifies {expected_count}")
         if self._rows_sum != expected_sum:
             raise database.corruption_error("its records do not match the last write")
+        renewals = records.pop("renewals", [])
+        apply_renewals(renewals, records["claims"])
         try:
-            self._state = StateMachine.from_records(header, *records_by_kind)
+            self._state = StateMachine.from_records(header, *records.values())
         except Malformed as error:
             raise database.corruption_error(str(error)) from error
+        for renewal in renewals:
+            self._state.claims.renewals.insert(renewal)
         if database.upgraded:
             with database.reading():
                 self._events.load(database, self._state.history, header.revision)
@@ -391,7 +412,7 @@ class LeaseTables(DatabaseClient):
         self._rollback_uncommitted()
         self._upgrade_if_needed(state)
         self._reset_checksums()
-        state_tables = state.tables
+        state_tables = state.saved_tables
         with self._database.transaction:
             for codec in self._format.records:
                 self._database.clear(codec.table)
@@ -411,7 +432,7 @@ class LeaseTables(DatabaseClient):
     def _write_changes(self, state: StateMachine, count: int) -> dict[str, list[int]]:
         """Write the current values of up to `count` changed records, and return their IDs by table."""
         changes = state.take_changes(count)
-        state_tables = state.tables
+        state_tables = state.saved_tables
         for codec in self._format.records:
             upserts, deletes = [], []
             get_record, checksums = state_tables[codec.name].record, self._checksums[codec.name]
@@ -443,7 +464,7 @@ class LeaseTables(DatabaseClient):
         for changes in self._uncommitted:
             for name, record_ids in changes.items():
                 assert self._state is not None
-                self._state.tables[name].changed.update(dict.fromkeys(record_ids))
+                self._state.saved_tables[name].changed.update(dict.fromkeys(record_ids))
                 for record_id in record_ids:
                     self._checksums[name].setdefault(record_id, 0)  # the rollback restores deleted rows
         self._events.on_rollback()
@@ -464,7 +485,7 @@ class LeaseTables(DatabaseClient):
             self._format = _FORMATS[self._database.pending_migration]
 
     def _reset_checksums(self) -> None:
-        self._checksums = {name: {} for name in RECORD_KINDS}
+        self._checksums = {codec.name: {} for codec in _FORMATS[None].records}
         self._rows_sum = 0
 
     def _update_checksum(self, codec: _TableCodec, record_id: int, row_checksum: int | None) -> None:

@@ -12,7 +12,7 @@ import zmq
 from ..core import limits
 from ..core.errors import Malformed
 from ..core.wire.codec import dumps, to_list
-from ..core.wire.events import Event
+from ..core.wire.events import Event, EventOrRun, expand_runs
 from ..core.wire.reasons import format_reason
 from .packets import decode_packet, encode_packet, extract_packet
 from .security.keys import Identity
@@ -76,16 +76,19 @@ class FeedPublisher:
         self._publish_all = False
         self._out_of_sync = False  # see `_apply_subscription`
 
-    def publish(self, events: tuple[Event, ...]) -> None:
-        """Publish events in order. Nothing is encoded if there are no subscribers."""
+    def publish(self, events: tuple[EventOrRun, ...]) -> None:
+        """Publish events in order. Runs are expanded only if there are subscribers, and events only encoded for one."""
         self._update_topics()
         if not self._topics and not self._publish_all:
             return
         messages: list[list[bytes]] = []
-        for event in events:
-            packets = encode_event(event)
+        lengths = set(map(len, self._topics))
+        for event in expand_runs(events):
             # A multi-path claim is published under each path, so a subscriber to several of them gets duplicates.
-            messages += [[encode_topic(event.namespace, path), *packets] for path in (event.path, *event.others)]
+            topics = [encode_topic(event.namespace, path) for path in (event.path, *event.others)]
+            if self._publish_all or any(topic[:length] in self._topics for topic in topics for length in lengths):
+                packets = encode_event(event)
+                messages += [[topic, *packets] for topic in topics]
         # Send back to back, so that ZeroMQ's I/O thread wakes once and coalesces the messages into few TCP segments.
         for message in messages:
             send(self.socket, message)

@@ -17,7 +17,7 @@ from ..state.query_scheduler import QueryScheduler
 from ..state.snapshots import BACKUP_READER, SnapshotSender
 from ..wire.codec import decode
 from ..wire.entries import Batch, Lead, Members, NoOp
-from ..wire.events import Event
+from ..wire.events import EventOrRun
 from ..wire.messages import (
     Accepted,
     Applied,
@@ -84,7 +84,7 @@ class Learner:
         self._catch_up = CatchUp(node)
         self._queries = QueryScheduler()
         self._now_ms = 0
-        self._events: list[Event] = []  # not published yet
+        self._events: list[EventOrRun] = []  # not published yet
         self._publish_at_ms = 0
         self._saved_at_ms = 0
         self._save_slice_at_ms = 0
@@ -225,7 +225,7 @@ class Learner:
             self._change_members()
         if is_own:
             self._respond(outcome.responses, outcome.notices, effects)
-        self._events += outcome.events
+        self._events += outcome.emitted
 
     def _respond(self, responses: list[tuple[int, Result]], notices: list[Notice], effects: Effects) -> None:
         header, work = self.state.header, self._queries.take_work()

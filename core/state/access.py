@@ -129,12 +129,17 @@ class AccessControl:
             return None
         return failed(NOT_ALLOWED, f"needs_{Right(requirement.right).name.lower()}", name=refusal_path(requirement))
 
-    def visibility(self, key_name: str) -> Visibility:
-        """Return a predicate for the paths that the key may see."""
-        grants = self._grants(key_name)
-        if is_satisfied(grants, Requirement(Right.SEE, ALL_NAMESPACES)):
+    def holdable(self, key_name: str) -> Callable[[ClaimRecord], bool]:
+        """Return a predicate for the grants that the key may renew. It is much faster than `authorize`."""
+        has_right = self.visibility(key_name, Right.HOLD)
+        return lambda claim: all(has_right(claim.namespace, resource.path) for resource in claim.resources)
+
+    def visibility(self, key_name: str, right: Right = Right.SEE) -> Visibility:
+        """Return a predicate for the paths that the key may see, or on which it has a higher `right`."""
+        grants = [grant for grant in self._grants(key_name) if grant.right >= right]
+        if is_satisfied(grants, Requirement(right, ALL_NAMESPACES)):
             return all_visible  # lets a scan skip the check altogether
-        # Every right includes SEE. A scan calls this for each path, so it avoids building a `Requirement`.
+        # A scan calls this for each path, so it avoids building a `Requirement`.
         everywhere = [grant.path for grant in grants if grant.namespace == ALL_NAMESPACES]
         prefixes: dict[str, list[tuple[str, ...]]] = {}
         for grant in grants:

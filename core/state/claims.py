@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from .. import limits
 from ..wire import causes, versions
-from ..wire.commands import FOREVER, KEEP, Amend, Claim, NamespaceConfig, Release, Renew
+from ..wire.commands import FOREVER, KEEP, Amend, Claim, NamespaceConfig, Release, Renew, RenewMany
 from ..wire.resources import ALL_FREE, ALL_UNITS, COUNT, OBSERVE, WRITE, Mode, Resource, drop_covered
 from ..wire.results import (
     CANNOT_GROW,
@@ -32,6 +32,7 @@ from ..wire.results import (
     Failed,
     NotHeld,
     Renewed,
+    RenewedMany,
     Result,
 )
 from .context import Context, failed
@@ -41,7 +42,9 @@ from .paging import numbers_after
 from .pins import Pins
 from .queues import Queues
 from .records import ClaimRecord, TombstoneRecord
+from .renewals import Renewals
 from .sessions import Session, Sessions, adjust_count
+from .table import ChangeTracker
 from .tombstones import Tombstones, describe_tombstone
 
 _INVOLUNTARY_ENDS = ("expired", "broken")
@@ -67,6 +70,7 @@ class Claims:
         self.changed: dict[int, None] = {}
         self.by_number: dict[int, ClaimRecord] = {}
         self.by_token: dict[int, int] = {}
+        self.renewals = Renewals(self.by_number)
         self.by_task: dict[tuple[int, int], dict[int, None]] = {}
         """The claims of each client thread or task, keyed by session and task ID."""
         self.count_by_owner: Counter[str] = Counter()
@@ -252,6 +256,42 @@ class Claims:
             self.notify_holder(claim, session)
         return Renewed(claim.ends_at_ms)
 
+    def renew_many(
+        self, operation: RenewMany, session: Session, may_hold: Callable[[ClaimRecord], bool] | None
+    ) -> RenewedMany:
+        """Extend many grants with one run of events and one row to save. `may_hold` checks a restricted key's rights.
+
+        The grants are in the requesting session or in none, so there is no holder to notify.
+        """
+        clock_ms, ttl_ms, holder = self._context.clock_ms, operation.ttl_ms, (operation.session, operation.attach)
+        ends_at_ms = clock_ms + ttl_ms
+        in_session = operation.session if holder == (session.record.session, session.record.attach) else 0
+        by_number, by_token = self.by_number, self.by_token
+        extended: list[int] = []
+        skipped: list[int] = []
+        for token in operation.tokens:
+            claim = by_number.get(by_token.get(token, 0))
+            if (
+                claim is None
+                or claim.session != in_session
+                or (not in_session and (claim.last_session, claim.last_attach) != holder)
+                or claim.ttl_ms != ttl_ms
+                or 0 < claim.hold_until_ms < ends_at_ms
+                or claim.unconfirmed
+                or claim.ends_at_ms <= clock_ms  # overdue and pinned, so it has no entry in the heap
+                or (may_hold is not None and not may_hold(claim))
+            ):
+                skipped.append(token)
+            elif claim.ends_at_ms < ends_at_ms:  # never shorten a lease (P4)
+                claim.ends_at_ms = ends_at_ms
+                extended.append(claim.claim)
+        if extended:
+            leases = self.renewals.put(tuple(extended), ends_at_ms)
+            self._context.emit_renewals(len(extended), leases, in_session, ends_at_ms)
+            if isinstance(self.changed, ChangeTracker):  # their rows need no save, but a snapshot needs their deadlines
+                self.changed.dirty |= dict.fromkeys(extended)
+        return RenewedMany(ends_at_ms, tuple(skipped))
+
     def _confirm(self, claim: ClaimRecord) -> None:
         """Let a grant outlive its session, because a client is about to be promised its TTL (P4)."""
         if claim.unconfirmed:
@@ -403,6 +443,8 @@ class Claims:
         status = ClaimStatus(number, ClaimPhase.GONE, claim.token, 0, 0, reason=reason, cause=cause) if notify else None
         self._remove_from_session(claim, status)
         del self.by_number[number]
+        if number in self.renewals.by_claim:
+            self.renewals.on_ended(number)
         context.size.remove(claim)
         self._namespaces.adjust_claim_count(namespace, -1)
         if claim.owner:
@@ -677,7 +719,8 @@ class Claims:
     def finish_restore(self) -> None:
         """Sort the indexes, so that a restored node iterates in the same order as every other node (P1)."""
         self.numbers = sorted(self.by_number)
-        self.by_number = {number: self.by_number[number] for number in self.numbers}
+        for number in self.numbers:  # in place, because `renewals` shares the dict
+            self.by_number[number] = self.by_number.pop(number)
         self.by_token = {token: self.by_token[token] for token in sorted(self.by_token)}
         self.by_task = {task: dict.fromkeys(sorted(numbers)) for task, numbers in self.by_task.items()}
 

@@ -10,7 +10,7 @@ from .. import limits
 from ..wire import versions
 from ..wire.access import NO_QUOTA, Quota
 from ..wire.compat import downgrade_to_v1
-from ..wire.events import Event
+from ..wire.events import Event, EventOrRun, RenewalRun, expand_runs
 from ..wire.reasons import format_reason
 from ..wire.requests import Notice
 from ..wire.results import TOO_MANY, ClaimStatus, Details, Failed, Result
@@ -29,7 +29,12 @@ class Outcome:
 
     responses: list[tuple[int, Result]] = field(default_factory=list)
     notices: list[Notice] = field(default_factory=list)
-    events: list[Event] = field(default_factory=list)
+    emitted: list[EventOrRun] = field(default_factory=list)
+
+    @property
+    def events(self) -> list[Event]:
+        """The events as a reader sees them."""
+        return list(expand_runs(self.emitted))
 
 
 @dataclass(slots=True, eq=False)
@@ -193,12 +198,22 @@ class Context:
             )
         )
 
+    def emit_renewals(self, count: int, leases: bytes, session: int, expires_at_ms: int) -> None:
+        """Publish a `renewed` event for each of `count` leases, which are encoded as in `RenewalRun`."""
+        header = self.header
+        header.revision += count
+        self.stats.events["renewed"] += count
+        when = header.applied_upto, header.clock_ms
+        self.outcome.emitted.append(
+            RenewalRun(header.revision, count, *when, session, expires_at_ms, self.wall_ms, self.key_name, leases)
+        )
+
     def _append(self, event: Event) -> None:
         self.header.revision = event.revision
         self.stats.events[event.kind] += 1
         if event.cause and not self.uses_codes:
             event = replace(event, cause="", why=format_reason(event))
-        self.outcome.events.append(event)
+        self.outcome.emitted.append(event)
 
 
 def failed(code: str, kind: str = "", *numbers: int, name: tuple[str, ...] = ()) -> Failed:

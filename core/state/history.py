@@ -4,48 +4,67 @@ The history is saved with the state and sent along with snapshots, but is not it
 every node the same events at the same revisions, but nodes may differ in how many they retain.
 """
 
+from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
-from itertools import islice
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice, takewhile
+from operator import attrgetter
 
 from .. import limits
 from ..wire.commands import ReadEvents
-from ..wire.events import Event
+from ..wire.events import Event, EventOrRun, RenewalRun, count_events
 from ..wire.results import EventPage
 from .size import FRAME_BYTES
+from .work import EXPANSION_COST, Meter
 
 
 class History:
-    """A contiguous run of events that ends at the current revision. Older events are reported as missed."""
+    """Consecutive events that end at the current revision. Older events are reported as missed.
 
-    __slots__ = ("_events",)
+    A run counts as the events that it stands for, so the oldest run may be retained only in part.
+    """
+
+    __slots__ = ("_items",)
 
     def __init__(self) -> None:
-        self._events: deque[Event] = deque(maxlen=limits.EVENTS_RETAINED)
+        self._items: deque[EventOrRun] = deque()
 
     def __len__(self) -> int:
-        return len(self._events)
+        if not self._items:
+            return 0
+        oldest = self._items[0]
+        return min(self._items[-1].revision - oldest.revision + count_events(oldest), limits.EVENTS_RETAINED)
 
-    def add(self, events: Iterable[Event]) -> None:
-        self._events.extend(events)
+    def add(self, items: Sequence[EventOrRun]) -> None:
+        if items:
+            self._items.extend(items)
+            evicted_upto = items[-1].revision - limits.EVENTS_RETAINED
+            while self._items[0].revision <= evicted_upto:
+                self._items.popleft()
 
-    def restore(self, events: Sequence[Event], revision: int) -> None:
-        """Replace the history with the longest contiguous suffix of `events` that ends at `revision`."""
-        self._events.clear()
-        # Slice first, because `appendleft` on a full deque would evict the newest event.
-        for event in reversed(events[-limits.EVENTS_RETAINED :]):
-            if event.revision != revision - len(self._events):
+    def restore(self, items: Sequence[EventOrRun], revision: int) -> None:
+        """Replace the history with the longest contiguous suffix of `items` that ends at `revision`."""
+        self._items.clear()
+        evicted_upto = revision - limits.EVENTS_RETAINED
+        for item in reversed(items):
+            if item.revision != revision or revision <= evicted_upto:
                 break
-            self._events.appendleft(event)
+            self._items.appendleft(item)
+            revision -= count_events(item)
 
-    def after(self, revision: int) -> list[Event]:
-        """Return the retained events that are newer than `revision`."""
-        if not self._events or self._events[-1].revision <= revision:
-            return []
-        count = min(self._events[-1].revision - revision, len(self._events))
-        events = list(islice(reversed(self._events), count))
-        events.reverse()
-        return events
+    def after(self, revision: int) -> list[EventOrRun]:
+        """Return the retained events and runs that end after `revision`."""
+        items = list(takewhile(lambda item: item.revision > revision, reversed(self._items)))
+        items.reverse()
+        return items
+
+    def _read_after(self, revision: int, meter: Meter) -> Iterator[Event]:
+        for item in islice(self._items, bisect_right(self._items, revision, key=attrgetter("revision")), None):
+            if isinstance(item, RenewalRun):
+                meter.work += EXPANSION_COST * item.count
+                yield from item.expand(revision)
+            else:
+                yield item
 
     def page(
         self,
@@ -53,18 +72,18 @@ class History:
         latest: int,
         in_batch: int = 0,
         can_see: Callable[[str, tuple[str, ...]], bool] = lambda *_: True,
+        meter: Meter | None = None,
     ) -> EventPage:
         """Return the next page of events that match the query and are visible to the reader.
 
         `latest` is the current revision. The last `in_batch` revisions belong to the batch being applied, so their
-        events are not in the history yet.
+        events are not in the history yet. Expanding runs is charged to `meter`.
         """
-        first = self._events[0].revision if self._events else latest - in_batch + 1
+        first = self._items[-1].revision - len(self) + 1 if self._items else latest - in_batch + 1
         missed_upto = first - 1 if query.after + 1 < first else 0
-        start = min(max(0, query.after + 1 - first), len(self._events))  # the client may request any revision
         events: list[Event] = []
         cursor, size = max(query.after, missed_upto), 0
-        for event in islice(self._events, start, start + limits.LIST_SEARCH_MAX):
+        for event in islice(self._read_after(cursor, meter or Meter()), limits.LIST_SEARCH_MAX):
             if len(events) >= query.limit or size >= limits.PAGE_BYTES_FOR_CLIENTS:
                 break
             if event.concerns(query.namespace, query.path, below=query.below) and any(

@@ -56,6 +56,7 @@ from ..wire.commands import (
     PutRegister,
     Release,
     Renew,
+    RenewMany,
     ResizeSemaphore,
     Step,
     Transact,
@@ -148,6 +149,7 @@ class StateMachine:
             Cancel: lambda op, session: self.claims.cancel(op.claim, session),
             Amend: self.claims.amend,
             Renew: lambda op, session: self.claims.renew(op, session.record.session),
+            RenewMany: self._renew_many,
             Release: self._release,
             Break: self._break,
             Adopt: lambda op, session: self.claims.adopt(op.token, session),
@@ -261,7 +263,7 @@ class StateMachine:
         if excess > 0 and excess > 2 * (len(self.claims.by_number) + self.sessions + len(self.tombstones)):
             self._deadlines.prune(self._is_stale)
         self.claims.prune()
-        self.history.add(outcome.events)
+        self.history.add(outcome.emitted)
         return outcome
 
     def _apply_batch(self, batch: Batch, responding: bool, scheduler: QueryScheduler | None) -> None:  # noqa: FBT001
@@ -479,6 +481,10 @@ class StateMachine:
 
     # --- operation handlers ------------------------------------------------------------------------------------------
 
+    def _renew_many(self, operation: RenewMany, session: Session) -> Result:
+        owner = self.context.owner
+        return self.claims.renew_many(operation, session, self.access.holdable(owner) if owner else None)
+
     def _release(self, operation: Release, session: Session) -> Result:
         # Tokens are never reused, so a delayed release cannot end a later grant on the same path (P6).
         claim = self.claims.find_for_holder(operation)
@@ -571,14 +577,21 @@ class StateMachine:
             "namespaces": self.namespaces.table,
         }
 
+    @property
+    def saved_tables(self) -> dict[str, Any]:
+        """`tables`, and the renewals that bring the saved claims up to date."""
+        return self.tables | {"renewals": self.claims.renewals}
+
     def count_changes(self) -> int:
-        """Return the number of records that the next save must write or delete."""
-        return sum(len(table.changed) for table in self.tables.values())
+        """Return an upper bound on the number of records that the next save must write or delete."""
+        return sum(len(table.changed) for table in self.saved_tables.values()) + len(self.claims.renewals.orphans)
 
     def take_changes(self, count: int) -> dict[str, list[int]]:
         """Mark up to `count` changed records as clean, and return their numbers by table."""
         changes = {}
-        for name, table in self.tables.items():
+        self.claims.changed.update(self.claims.renewals.orphans)
+        self.claims.renewals.orphans.clear()
+        for name, table in self.saved_tables.items():
             changes[name] = numbers = list(islice(table.changed, count))
             count -= len(numbers)
             for number in numbers:
@@ -587,7 +600,8 @@ class StateMachine:
 
     def clear_changes(self) -> None:
         """Mark all records as clean."""
-        for table in self.tables.values():
+        self.claims.renewals.orphans.clear()
+        for table in self.saved_tables.values():
             table.changed.clear()
 
     def snapshot(self) -> bytes:

@@ -28,6 +28,7 @@ from ..wire.commands import (
     ReadRegisters,
     Validate,
 )
+from ..wire.events import count_events
 from ..wire.inspection import ListBlockers, QueueInfo, ReadActivity, ReadTimeline, Search, SortKey
 from ..wire.labels import split_label
 from ..wire.resources import ALL_UNITS, Mode
@@ -147,8 +148,8 @@ class Queries:
             case ReadRegisters():
                 return self._read_registers(query)
             case ReadEvents():
-                batch_event_count = len(self._context.outcome.events)
-                page = self.history.page(query, self._context.header.revision, batch_event_count, can_see)
+                in_batch = sum(map(count_events, self._context.outcome.emitted))
+                page = self.history.page(query, self._context.header.revision, in_batch, can_see, self._meter)
                 self._meter.work += max(0, page.cursor - max(query.after, page.missed_upto))
                 self._meter.work += sum(ROW_COST + PATH_COST * len(event.others) for event in page.events)
                 return page

@@ -7,7 +7,16 @@ from dataclasses import dataclass, field
 from .. import limits
 from ..wire import versions
 from ..wire.codec import INT_MAX
-from ..wire.commands import REQUEST_NUMBERS_PER_ATTACH, AttachSession, Cancel, OpenSession, Release, Renew, derive_proof
+from ..wire.commands import (
+    REQUEST_NUMBERS_PER_ATTACH,
+    AttachSession,
+    Cancel,
+    OpenSession,
+    Release,
+    Renew,
+    RenewMany,
+    derive_proof,
+)
 from ..wire.results import (
     OUT_OF_SEQUENCE,
     SESSION_EXPIRED,
@@ -264,7 +273,7 @@ class Sessions:
         Another session may be to blame, even a dead one, so a session within its own share can still renew and release.
         """
         share = limits.REPLY_BYTES_TYPICAL * (1 + len(session.claims))
-        if isinstance(operation, Renew | Release | Cancel) and session.cached_bytes < share:
+        if isinstance(operation, Renew | RenewMany | Release | Cancel) and session.cached_bytes < share:
             return None
         return _refuse_uncached(session, number) if self._is_hoarding_replies(session.record.owner) else None
 

@@ -14,7 +14,7 @@ import cbor2
 
 from ..errors import Malformed
 from ..wire.codec import DECODER_OPTIONS, INT_MAX, from_list
-from ..wire.events import Event
+from ..wire.events import EventOrRun, is_readable
 from .records import RECORD_KINDS
 from .timeline import ClockSample, SavedRing, parse_rows, parse_samples
 
@@ -49,7 +49,7 @@ class _BufferReader:
         return self._position
 
 
-def read_snapshot(data: bytes | bytearray) -> tuple[Any, list[list[Any]], list[Event], SavedIntervals]:
+def read_snapshot(data: bytes | bytearray) -> tuple[Any, list[list[Any]], list[EventOrRun], SavedIntervals]:
     """Return the header, the record lists in `RECORD_KINDS` order, the recent events and the recent intervals.
 
     The state does not depend on events or intervals, so missing or unreadable ones yield empty lists.
@@ -72,7 +72,7 @@ def read_snapshot(data: bytes | bytearray) -> tuple[Any, list[list[Any]], list[E
         events = _read_list(decoder)
     except Exception:  # noqa: BLE001 - as above
         return header, rows, [], _NO_INTERVALS  # the decoder must not be used again after an error
-    return header, rows, events if all(isinstance(event, Event) for event in events) else [], _read_intervals(decoder)
+    return header, rows, events if all(map(is_readable, events)) else [], _read_intervals(decoder)
 
 
 def _read_intervals(decoder: cbor2.CBORDecoder) -> SavedIntervals:

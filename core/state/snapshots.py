@@ -19,11 +19,12 @@ from ..pacing import Pacer
 from ..value import value
 from ..wire import versions
 from ..wire.codec import dumps, encode
-from ..wire.events import Event
+from ..wire.events import EventOrRun
 from ..wire.messages import BackupRequest, BackupResponse, FetchSnapshot, SnapshotChunk
 from ..wire.requests import BackupChunk
 from ..wire.routing import to_gateway, to_learner
 from .machine import StateMachine
+from .table import ChangeTracker
 from .timeline import SavedRing
 
 BLOCK_RECORDS = 1000
@@ -72,27 +73,13 @@ SnapshotJob = Generator[Snapshot | None, None, None]
 """Yields None after each slice of work, and finally the snapshot."""
 
 
-class _ChangeTracker(dict[int, None]):
-    """Replaces a table's `changed` dict during a snapshot, and also records every change in `dirty`."""
-
-    __slots__ = ("dirty",)
-
-    def __init__(self, changed: dict[int, None]) -> None:
-        super().__init__(changed)
-        self.dirty: dict[int, None] = {}
-
-    def __setitem__(self, number: int, _: None) -> None:
-        super().__setitem__(number, None)
-        self.dirty[number] = None
-
-
 class _TableEncoder:
     """Accumulates the encoded records of one table."""
 
     def __init__(self, table: Any) -> None:
         self.numbers: Iterable[int] = table.numbers_after(0)  # existing records; newer ones will be marked dirty
         self.table = table
-        self.changes = table.changed = _ChangeTracker(table.changed)
+        self.changes = table.changed = ChangeTracker(table.changed)
         self.blocks: list[dict[int, bytes]] = [{}]
         self._block_starts = [0]
         self._last_number = 0
@@ -160,7 +147,7 @@ def _pack(
     slot: int,
     header: bytes,
     encoders: list[_TableEncoder],
-    events: list[Event],
+    events: list[EventOrRun],
     intervals: Generator[None, None, bytes] | None,
 ) -> SnapshotJob:
     """Assemble the same bytes as `StateMachine.snapshot`, append the history, and split the result into chunks."""
@@ -192,7 +179,7 @@ def _pack(
     yield Snapshot(slot, (len(chunks) - 1) * size + len(buffer), size, tuple(chunks))
 
 
-def _encode_events(events: list[Event]) -> Generator[None, None, bytes]:
+def _encode_events(events: list[EventOrRun]) -> Generator[None, None, bytes]:
     """Encode as many of the newest events as fit in `EVENTS_BYTES_MAX`. Return b"" if there are none."""
     blocks: list[bytes] = []
     count = size = 0

@@ -16,6 +16,20 @@ class Numbered(Protocol):
 R = TypeVar("R", bound=Numbered)
 
 
+class ChangeTracker(dict[int, None]):
+    """Replaces a table's `changed` dict during a snapshot, and also records every change in `dirty`."""
+
+    __slots__ = ("dirty",)
+
+    def __init__(self, changed: dict[int, None]) -> None:
+        super().__init__(changed)
+        self.dirty: dict[int, None] = {}
+
+    def __setitem__(self, number: int, _: None) -> None:
+        super().__setitem__(number, None)
+        self.dirty[number] = None
+
+
 class Table(Generic[R]):
     """Records of one type, indexed by number and by a key such as (namespace, path)."""
 

@@ -17,6 +17,8 @@ ROW_COST: Final = 15
 """Building and encoding one row of a result."""
 PATH_COST: Final = 3
 """Each path in such a row."""
+EXPANSION_COST: Final = 2
+"""Decoding one event of a `RenewalRun`."""
 COPIES_PER_UNIT: Final = 50
 """Items that a built-in function copies for one unit."""
 

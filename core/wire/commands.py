@@ -19,6 +19,7 @@ Key = Annotated[bytes, MaxBytes(limits.SESSION_KEY_BYTES)]
 Description = Annotated[str, MaxBytes(limits.DESCRIPTION_BYTES_MAX)]
 Reason = Annotated[str, MaxBytes(limits.DESCRIPTION_BYTES_MAX)]
 Resources = Annotated[tuple[Resource, ...], MaxItems(limits.RESOURCES_PER_CLAIM_MAX)]
+Tokens = Annotated[tuple[int, ...], MaxItems(limits.LEASES_PER_RENEWAL_MAX)]
 
 FOREVER: Final = INT_MAX
 """A `wait_ms` value that means "wait indefinitely"."""
@@ -176,6 +177,21 @@ class Renew:
     ttl_ms: int
     session: int = 0
     attach: int = 0
+
+
+@wire(215)
+@value
+class RenewMany:
+    """Renew the grants with these tokens, as `Renew(token, 0, session, attach)` would, where that is routine.
+
+    A grant is skipped unless it belongs to that holder, has a TTL of `ttl_ms`, and can be extended by all of it. The
+    client sends a `Renew` for each skipped grant, whose response explains what has happened to it.
+    """
+
+    tokens: Tokens
+    ttl_ms: int
+    session: int
+    attach: int
 
 
 @wire(47, added=2)
@@ -528,6 +544,7 @@ Operation = (
     | Cancel
     | Amend
     | Renew
+    | RenewMany
     | Release
     | Break
     | Adopt
@@ -628,6 +645,8 @@ def required_version(operation: Operation, *, restricted: bool) -> int:
     match operation:
         case _ if downgrade_to_v4(operation) is not operation:
             return versions.CONFIRMED_GRANTS if isinstance(operation, Claim) else versions.HOLDER_IDENTITY
+        case RenewMany():
+            return versions.BULK_RENEWALS
         case ReadRegisters():
             return versions.REGISTER_READS
         case PurgeRegisters():

@@ -3,13 +3,15 @@
 All nodes produce the same events with the same revisions.
 """
 
-from typing import Annotated
+from collections.abc import Iterable, Iterator
+from typing import Annotated, TypeAlias
 
 from .. import limits
+from ..errors import Malformed
 from ..value import value
 from .access import KeyName, PeerAddress
 from .causes import Cause
-from .codec import MaxBytes, MaxItems, wire
+from .codec import MaxBytes, MaxItems, from_list, loads, to_list, wire
 from .commands import Holder, Namespace, Reason
 from .resources import Path
 
@@ -109,3 +111,72 @@ class Event:
             return not namespace
         paths = (self.path, *self.others)
         return path in paths or (below and any(other[: len(path)] == path for other in paths))
+
+
+@wire(217)
+@value
+class RenewalRun:
+    """`count` consecutive `renewed` events that end at `revision`. Nodes store it; clients see only the events.
+
+    `leases` is a CBOR list with the claim number, token, namespace, holder and paths of each lease. It stays encoded
+    because most runs are never read, and the next renewal of the same leases shares it.
+    """
+
+    revision: int
+    count: int
+    slot: int
+    clock_ms: int
+    session: int
+    expires_at_ms: int
+    wall_ms: int
+    who: KeyName
+    leases: Annotated[bytes, MaxBytes(limits.STATE_BYTES_MAX)]
+
+    def expand(self, after: int = 0) -> Iterator[Event]:
+        """Yield the events whose revision is above `after`."""
+        after = max(after, self.revision - self.count)
+        leases = loads(self.leases)[self.count - (self.revision - after) :]
+        for revision, (claim, token, namespace, holder, path, *others) in enumerate(leases, after + 1):
+            yield Event(  # positional arguments are twice as fast as keywords
+                revision,
+                self.slot,
+                self.clock_ms,
+                "renewed",
+                namespace,
+                tuple(path),
+                claim,
+                token,
+                self.session,
+                holder,
+                self.expires_at_ms,
+                tuple(map(tuple, others)),
+                "",
+                self.wall_ms,
+                "",
+                self.who,
+            )
+
+
+EventOrRun: TypeAlias = Event | RenewalRun
+
+
+def count_events(item: EventOrRun) -> int:
+    return item.count if isinstance(item, RenewalRun) else 1
+
+
+def expand_runs(items: Iterable[EventOrRun]) -> Iterator[Event]:
+    for item in items:
+        if isinstance(item, RenewalRun):
+            yield from item.expand()
+        else:
+            yield item
+
+
+def is_readable(item: object) -> bool:
+    """Return whether a value from a disk or a peer is an event, or a run that expands to valid events (P11)."""
+    if not isinstance(item, RenewalRun):
+        return isinstance(item, Event)
+    try:
+        return 0 < item.count == len([from_list(to_list(event)) for event in item.expand()])
+    except (Malformed, TypeError, ValueError, KeyError):
+        return False

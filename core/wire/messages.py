@@ -9,7 +9,7 @@ from ..value import value
 from . import versions
 from .codec import MaxBytes, MaxItems, wire
 from .entries import Members, Voter
-from .events import Event
+from .events import EventOrRun
 from .requests import BackupChunk, FetchBackup, Notice
 from .results import Result
 
@@ -534,7 +534,7 @@ class Applied:
 class Events:
     """To the feed: events, in log order."""
 
-    events: tuple[Event, ...]
+    events: tuple[EventOrRun, ...]
 
 
 @value

@@ -127,6 +127,15 @@ class Renewed:
     expires_at_ms: int
 
 
+@wire(216)
+@value
+class RenewedMany:
+    """All grants of a `RenewMany` last at least until `expires_at_ms`, except those whose tokens were `skipped`."""
+
+    expires_at_ms: int
+    skipped: Annotated[tuple[int, ...], MaxItems(limits.LEASES_PER_RENEWAL_MAX)]
+
+
 @wire(67)
 @value
 class NotHeld:
@@ -554,6 +563,7 @@ Result = (
     | DeadlockDetected
     | Cancelled
     | Renewed
+    | RenewedMany
     | NotHeld
     | Released
     | Failed

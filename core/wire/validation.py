@@ -50,6 +50,7 @@ from .commands import (
     RegisterHasVersion,
     Release,
     Renew,
+    RenewMany,
     ResizeSemaphore,
     Step,
     TokenHeld,
@@ -92,6 +93,12 @@ def check_operation(operation: Operation) -> None:
             _check_number("token", operation.token)
             if operation.ttl_ms:
                 _check_duration("ttl", operation.ttl_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
+        case RenewMany(tokens, ttl_ms, session):
+            _check_range("the number of tokens", len(tokens), 1, limits.LEASES_PER_RENEWAL_MAX)
+            for token in tokens:
+                _check_number("token", token)
+            _check_range("a session number", session, 1, INT_MAX)
+            _check_duration("ttl", ttl_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
         case OpenSession(key, timeout_ms, description, namespace):
             _check_namespace(namespace)
             _check_session(key, timeout_ms, description)

@@ -81,5 +81,8 @@ LISTENING_ADDRESSES: Final = 5
 CONTENTION_NOTICES: Final = 5
 """Notices and pongs tell a holder that a conflicting claim is waiting."""
 
+BULK_RENEWALS: Final = 5
+"""The log may contain `RenewMany`, and the saved and transferred history may contain a `RenewalRun`."""
+
 LATEST: Final = 5
 """The newest version that this release supports."""

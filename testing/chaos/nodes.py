@@ -1,6 +1,7 @@
 """The cluster under test: either an existing one, which is left undisturbed, or local nodes that faults can target."""
 
 import hashlib
+import json
 import sqlite3
 import time
 from collections.abc import Callable, Mapping, Sequence
@@ -134,8 +135,13 @@ def _digest_database(path: Path) -> tuple[int, str]:
     with closing(sqlite3.connect(path)) as connection:
         header = connection.execute(f"SELECT {HEADER_COLUMNS} FROM header").fetchone()  # noqa: S608 - constant
         digest.update(repr(header).encode())
+        connection.row_factory = sqlite3.Row
+        renewals = connection.execute("SELECT ends_at_ms, claims FROM renewals")
+        deadlines = {claim: ends_at_ms for ends_at_ms, claims in renewals for claim in json.loads(claims)}
         for table in TABLES:
-            for row in connection.execute(f"SELECT * FROM {table} ORDER BY 1"):  # noqa: S608 - constant
+            for row in map(dict, connection.execute(f"SELECT * FROM {table} ORDER BY 1")):  # noqa: S608 - constant
+                if table == "claims":  # which table holds a deadline depends on when the node saved
+                    row |= {"ends_at_ms": max(row["ends_at_ms"], deadlines.get(row["claim"], 0)), "checksum": 0}
                 digest.update(repr(row).encode())
     return header[0], digest.hexdigest()[:16]
 

@@ -59,7 +59,7 @@ from ..support.leases import StateDriver, replay_log, sample_history
 from .test_commands import ALL_OPERATIONS
 
 KEY, OTHER_KEY = b"k" * 32, b"l" * 32
-OWN_SESSION = {"CloseSession", "Ping", "Cancel", "KeepAlive"}
+OWN_SESSION = {"CloseSession", "Ping", "Cancel", "KeepAlive", "RenewMany"}
 LISTINGS = {
     "ListClaims",
     "ListRecords",

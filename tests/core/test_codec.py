@@ -204,6 +204,9 @@ hold_until_ms chain watermark owner last_session last_attach unconfirmed
 200 PurgeRegisters namespace path below version after
 201 Purged count cursor
 210 ReadRegisters namespace path with_data after numbers
+215 RenewMany tokens ttl_ms session attach
+216 RenewedMany expires_at_ms skipped
+217 RenewalRun revision count slot clock_ms session expires_at_ms wall_ms who leases
 220 Condition name level node cause remedy
 230 SortKey number words record
 231 Search kind sort descending namespace text holder mode state session after before cursor limit

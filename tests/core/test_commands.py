@@ -52,6 +52,7 @@ from lessor.core.wire.commands import (
     RegisterHasVersion,
     Release,
     Renew,
+    RenewMany,
     ResizeSemaphore,
     TokenHeld,
     Transact,
@@ -75,7 +76,7 @@ PLACE = ("default", ("nightly", "report"))
 CONFIG = NamespaceConfig(default_ttl_ms=1000, lock_delay_ms=KEEP)
 ALL_OPERATIONS = [
     *(OPEN, CloseSession(), EndSession(1), Ping((1,)), CLAIM, DETACHED, Cancel(1), RENEW, Release(1)),
-    *(DESCRIBE, LISTING),
+    *(DESCRIBE, LISTING, RenewMany((1, 2), 30_000, 1, 0)),
     *(AttachSession(1, KEY, 1, 10_000, "again"), Amend(1, 2), Break(1, "it hangs"), Adopt(1), Validate(1)),
     *(CreateSemaphore(*PLACE, 3, b""), UpdateSemaphore(*PLACE, b"x"), DeleteSemaphore(*PLACE, force=True)),
     *(ResizeSemaphore(*PLACE, 5), PurgeRegisters(*PLACE, below=True)),
@@ -390,6 +391,7 @@ def test_steps_that_change_different_things_can_be_combined() -> None:
         (AttachSession(1, KEY, 0, 1000, ""), f"attach number must be between 1 and {limits.ATTACHES_MAX}, got 0"),
         (AttachSession(1, KEY, limits.ATTACHES_MAX + 1, 1000, ""), f"between 1 and {limits.ATTACHES_MAX}"),
         (AttachSession(1, b"short", 1, 1000, ""), "a session key must have 16 bytes, got 5"),
+        (RenewMany((1,), 30_000, 0, 0), "a session number must be between 1"),
         (EndSession(-1), "a session number must be between 0"),
         (ListRecords("locks", "", 0, 10), "must be one of namespaces, sessions, .*got 'locks'"),
         (ListRecords("pins", "", 0, limits.LIST_PAGE_MAX + 1), "page size must be between 1 and 500"),

@@ -566,4 +566,4 @@ class ClaimsModel:
             fields = (claim.namespace, paths[0], claim.number, claim.token, claim.session, claim.request.holder)
             others = tuple(paths[1:])
         values: list[Any] = [*first, *fields, expires_at_ms, others, reason, self.wall_ms, cause]
-        self.outcome.events.append(Event(*values))
+        self.outcome.emitted.append(Event(*values))
