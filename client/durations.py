@@ -55,8 +55,8 @@ def to_milliseconds(
     return round(seconds * 1000)  # truncating would turn 2.3 s into 2299 ms
 
 
-def ttl_to_milliseconds(ttl: Duration) -> int:
-    return to_milliseconds(ttl, "ttl", limits.TTL_MS_MIN, limits.TTL_MS_MAX)
+def ttl_to_milliseconds(ttl: Duration, name: str = "ttl") -> int:
+    return to_milliseconds(ttl, name, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
 
 
 def validate_gap(gap: Duration) -> dt.timedelta:

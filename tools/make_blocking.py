@@ -46,6 +46,7 @@ NAMES = {
     "asyncio": "threading",  # converted modules use only `asyncio.Event`
     "AbstractAsyncContextManager": "AbstractContextManager",
     "AsyncConnection": "BlockingConnection",
+    "AsyncOnly": "BlockingOnly",
     "AsyncExitStack": "ExitStack",
     "enter_async_context": "enter_context",
     "StopAsyncIteration": "StopIteration",

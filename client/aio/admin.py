@@ -143,7 +143,7 @@ class AdminClient:
         True
         True
         """
-        path, ttl_ms = to_path(name), ttl_to_milliseconds(duration)
+        path, ttl_ms = to_path(name), ttl_to_milliseconds(duration, "duration")
         lease = await self._run_steps(
             holders.claim(
                 self.namespace, path, normalize(holder), ttl_ms, normalize(data), clock_ms=self._lease_clock_ms
@@ -166,7 +166,7 @@ class AdminClient:
                 self.namespace,
                 to_path(name),
                 normalize(holder),
-                ttl_to_milliseconds(duration),
+                ttl_to_milliseconds(duration, "duration"),
                 clock_ms=self._lease_clock_ms,
             ),
             to_deadline(timeout),

@@ -13,7 +13,7 @@ from ...core.wire.validation import check_flag
 from ..durations import Duration
 from ..errors import AcquireTimeout, BadRequest, ClientClosed, LockMisused, ServiceBusy, Unavailable
 from ..resources import format_resources
-from ..runtime.with_statement import CallSite, WithStatement, current_statement, statement_aware
+from ..runtime.with_statement import CallSite, WithStatement
 from ..shared import task_leases
 from ..shared.acquire_options import AcquireOptions
 from ..shared.client_ref import ClientRef, PooledClient
@@ -21,6 +21,7 @@ from ..shared.connection import to_deadline
 from ..shared.functions import check_decorated, ensure_finished
 from ..shared.lease import was_released
 from ..shared.waiting import Wait
+from .base_lock import BaseLock
 from .connection import AsyncConnection
 from .lease import Lease
 from .scope import CancelScope
@@ -83,7 +84,8 @@ class Acquisition:
 
     def blocking_leases(self) -> list[Lease]:
         """Return the lease if the current task is executing its block. Other blocks may be exited from elsewhere."""
-        return [self.lease] if self.is_releasable and self.call_site and self.call_site.is_on_stack() else []
+        executing = self.is_releasable and self.call_site and WithStatement.is_on_stack(self.call_site)
+        return [self.lease] if executing else []
 
     def claim_release(self) -> bool:
         """Atomically claim the right to release the lease. Only one caller gets True."""
@@ -114,7 +116,7 @@ class Acquisition:
             self._lease._release_in_background()  # noqa: SLF001 - package-private
 
 
-class Lock:
+class Lock(BaseLock):
     """A named lock. Use it with `async with`, which returns the lease, or call `acquire` and `release`.
 
     >>> async def example(client):
@@ -282,16 +284,6 @@ class Lock:
             wait.run_soon(wait.cancel)
         return bool(waits)
 
-    async def __aenter__(self) -> Lease:
-        """Acquire the lock and return its lease.
-
-        Raises:
-            LockMisused: this task already holds the lock and would deadlock.
-            AcquireTimeout, Unavailable, ServiceBusy, BadRequest: see `Client.acquire`. The block does not run.
-            AcquireCancelled: `cancel` was called during the wait.
-        """
-        return await self._enter_statement(*current_statement())
-
     async def _enter_statement(self, statement: WithStatement, call_site: CallSite) -> Lease:
         self._check_self_deadlock(forever=self._options.wait_ms == FOREVER, scoped=True)
         acquisition, wait = Acquisition(call_site, manual=statement.manual), Wait()
@@ -334,8 +326,6 @@ class Lock:
             statement.entry = None  # a direct caller may reuse the bound `__aexit__`
         acquisition.exited = True
         self._prune()
-
-    __aexit__ = statement_aware(_exit_statement)
 
     async def _acquire_lease(self, acquisition: Acquisition, wait: Wait, options: AcquireOptions[Lease]) -> Lease:
         self._acquisitions.append(acquisition)
@@ -410,7 +400,7 @@ class Lock:
             elif (
                 exclusive
                 and forever
-                and not (scoped and acquisition.call_site and not acquisition.call_site.is_on_stack())
+                and not (scoped and acquisition.call_site and not WithStatement.is_on_stack(acquisition.call_site))
             ):
                 name = format_resources(self._options.resources)
                 raise LockMisused(

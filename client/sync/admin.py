@@ -134,7 +134,7 @@ class AdminClient:
         >>> print(client.revoke("redis", "redis/0"))
         True
         """
-        path, ttl_ms = to_path(name), ttl_to_milliseconds(duration)
+        path, ttl_ms = to_path(name), ttl_to_milliseconds(duration, "duration")
         lease = self._run_steps(
             holders.claim(
                 self.namespace, path, normalize(holder), ttl_ms, normalize(data), clock_ms=self._lease_clock_ms
@@ -157,7 +157,7 @@ class AdminClient:
                 self.namespace,
                 to_path(name),
                 normalize(holder),
-                ttl_to_milliseconds(duration),
+                ttl_to_milliseconds(duration, "duration"),
                 clock_ms=self._lease_clock_ms,
             ),
             to_deadline(timeout),

@@ -14,7 +14,7 @@ from ...core.wire.validation import check_flag
 from ..durations import Duration
 from ..errors import AcquireTimeout, ClientClosed, LockMisused, ServiceBusy, Unavailable
 from ..resources import format_resources
-from ..runtime.with_statement import CallSite, WithStatement, current_statement, statement_aware
+from ..runtime.with_statement import CallSite, WithStatement
 from ..shared import task_leases
 from ..shared.acquire_options import AcquireOptions
 from ..shared.client_ref import ClientRef, PooledClient
@@ -22,6 +22,7 @@ from ..shared.connection import to_deadline
 from ..shared.functions import check_decorated, ensure_finished
 from ..shared.lease import was_released
 from ..shared.waiting import Wait
+from .base_lock import BaseLock
 from .connection import BlockingConnection
 from .lease import Lease
 from .task_id import current_task_id
@@ -82,7 +83,8 @@ class Acquisition:
 
     def blocking_leases(self) -> list[Lease]:
         """Return the lease if the current thread is executing its block. Other blocks may be exited from elsewhere."""
-        return [self.lease] if self.is_releasable and self.call_site and self.call_site.is_on_stack() else []
+        executing = self.is_releasable and self.call_site and WithStatement.is_on_stack(self.call_site)
+        return [self.lease] if executing else []
 
     def claim_release(self) -> bool:
         """Atomically claim the right to release the lease. Only one caller gets True."""
@@ -113,7 +115,7 @@ class Acquisition:
             self._lease._release_in_background()  # noqa: SLF001 - package-private
 
 
-class Lock:
+class Lock(BaseLock):
     """A named lock. Use it with `with`, which returns the lease, or call `acquire` and `release`.
 
     >>> lock = client.lock("x", ttl=30)
@@ -265,16 +267,6 @@ class Lock:
             wait.run_soon(wait.cancel)
         return bool(waits)
 
-    def __enter__(self) -> Lease:
-        """Acquire the lock and return its lease.
-
-        Raises:
-            LockMisused: this thread already holds the lock and would deadlock.
-            AcquireTimeout, Unavailable, ServiceBusy, BadRequest: see `Client.acquire`. The block does not run.
-            AcquireCancelled: `cancel` was called during the wait.
-        """
-        return self._enter_statement(*current_statement())
-
     def _enter_statement(self, statement: WithStatement, call_site: CallSite) -> Lease:
         self._check_self_deadlock(forever=self._options.wait_ms == FOREVER, scoped=True)
         acquisition, wait = Acquisition(call_site, manual=statement.manual), Wait()
@@ -312,8 +304,6 @@ class Lock:
             statement.entry = None  # a direct caller may reuse the bound `__exit__`
         acquisition.exited = True
         self._prune()
-
-    __exit__ = statement_aware(_exit_statement)
 
     def _acquire_lease(self, acquisition: Acquisition, wait: Wait, options: AcquireOptions[Lease]) -> Lease:
         self._acquisitions.append(acquisition)
@@ -388,7 +378,7 @@ class Lock:
             elif (
                 exclusive
                 and forever
-                and not (scoped and acquisition.call_site and not acquisition.call_site.is_on_stack())
+                and not (scoped and acquisition.call_site and not WithStatement.is_on_stack(acquisition.call_site))
             ):
                 name = format_resources(self._options.resources)
                 raise LockMisused(

@@ -6,11 +6,12 @@ from typing import Any, ParamSpec, TypeVar
 
 from ...durations import Duration
 from ...resources import Name
-from ...runtime.with_statement import WithStatement, current_statement, statement_aware
+from ...runtime.with_statement import CallSite, WithStatement
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
 from ...shared.connection import to_deadline
 from ...shared.lease import was_released
 from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl
+from ..base_lock import BaseLock
 from ..lease import Lease
 from ..lease_client import LeaseClient
 from ..lock import decorate
@@ -20,7 +21,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class ReentrantLock:
+class ReentrantLock(BaseLock):
     """A lock that can be acquired again by the task that holds it.
 
     Nested acquisitions return the same lease immediately, and only the outermost release ends it. Reentrancy applies
@@ -77,8 +78,7 @@ class ReentrantLock:
                 entry.lease._release_in_background()  # noqa: SLF001 - package-private
             raise
 
-    async def __aenter__(self) -> Lease:
-        statement, _ = current_statement()
+    async def _enter_statement(self, statement: WithStatement, _call_site: CallSite) -> Lease:
         return await self._enter(None, statement)
 
     async def _exit_statement(
@@ -105,8 +105,6 @@ class ReentrantLock:
             raise
         finally:
             statement.entry = None
-
-    __aexit__ = statement_aware(_exit_statement)
 
     async def _enter(self, timeout: Duration | None, statement: WithStatement | None = None) -> Lease:
         entries: list[Entry[Lease]] = []

@@ -9,11 +9,12 @@ from ...durations import Duration
 from ...errors import LockMisused
 from ...normalization import normalize
 from ...resources import Name, units
-from ...runtime.with_statement import WithStatement, current_statement, statement_aware
+from ...runtime.with_statement import CallSite, WithStatement
 from ...shared.acquire_options import parse_acquire_options
 from ...shared.connection import to_deadline
 from ...shared.lease import was_released
 from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl, subpath
+from ..base_lock import BaseLock
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from ..task_id import current_task_id
@@ -22,7 +23,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class Semaphore:
+class Semaphore(BaseLock):
     """A counting semaphore with `limit` units.
 
     If `limit` is given, the semaphore exists only while it has holders or waiters. Otherwise, it must already have been
@@ -150,9 +151,9 @@ class Semaphore:
             )
         return entries[-1]
 
-    async def __aenter__(self) -> Lease:
+    async def _enter_statement(self, statement: WithStatement, call_site: CallSite) -> Lease:
         """Acquire one unit, waiting in the queue if necessary."""
-        return await self._unit_lock._enter_statement(*current_statement())  # noqa: SLF001 - package-private
+        return await self._unit_lock._enter_statement(statement, call_site)  # noqa: SLF001 - package-private
 
     async def _exit_statement(
         self,
@@ -168,5 +169,3 @@ class Semaphore:
             LockMisused: this was called directly and there is no unique matching lease; nothing was released.
         """
         await self._unit_lock._exit_statement(exc_type, error, traceback, statement)  # noqa: SLF001 - package-private
-
-    __aexit__ = statement_aware(_exit_statement)

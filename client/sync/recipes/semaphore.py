@@ -10,11 +10,12 @@ from ...durations import Duration
 from ...errors import LockMisused
 from ...normalization import normalize
 from ...resources import Name, units
-from ...runtime.with_statement import WithStatement, current_statement, statement_aware
+from ...runtime.with_statement import CallSite, WithStatement
 from ...shared.acquire_options import parse_acquire_options
 from ...shared.connection import to_deadline
 from ...shared.lease import was_released
 from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl, subpath
+from ..base_lock import BaseLock
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from ..task_id import current_task_id
@@ -23,7 +24,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class Semaphore:
+class Semaphore(BaseLock):
     """A counting semaphore with `limit` units.
 
     If `limit` is given, the semaphore exists only while it has holders or waiters. Otherwise, it must already have been
@@ -147,9 +148,9 @@ class Semaphore:
             )
         return entries[-1]
 
-    def __enter__(self) -> Lease:
+    def _enter_statement(self, statement: WithStatement, call_site: CallSite) -> Lease:
         """Acquire one unit, waiting in the queue if necessary."""
-        return self._unit_lock._enter_statement(*current_statement())  # noqa: SLF001 - package-private
+        return self._unit_lock._enter_statement(statement, call_site)  # noqa: SLF001 - package-private
 
     def _exit_statement(
         self,
@@ -165,5 +166,3 @@ class Semaphore:
             LockMisused: this was called directly and there is no unique matching lease; nothing was released.
         """
         self._unit_lock._exit_statement(exc_type, error, traceback, statement)  # noqa: SLF001 - package-private
-
-    __exit__ = statement_aware(_exit_statement)

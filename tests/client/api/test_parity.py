@@ -111,7 +111,7 @@ def test_both_clients_have_the_same_members_in_the_same_order(name: str) -> None
     assert members(blocking, name) == members(awaited, name)
     assert len(members(blocking, name)) >= 3
     bases = getattr(blocking, name).__base__, getattr(awaited, name).__base__
-    assert bases[0] is bases[1] or bases == (AdminClient, AsyncAdminClient)
+    assert bases[0].__name__ == bases[1].__name__
 
 
 LEASE_MEMBERS = """

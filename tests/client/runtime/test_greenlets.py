@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 
 import pytest
@@ -35,6 +36,14 @@ def run(*arguments: str, endpoints: str) -> "subprocess.CompletedProcess[str]":
     command = [sys.executable, "-W", "ignore", *arguments]  # eventlet warns that it is deprecated
     environment = os.environ | {"LESSOR_ENDPOINTS": endpoints}
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=200, check=False)
+
+
+@pytest.mark.parametrize("library", ["gevent", "eventlet"])
+def test_the_hub_is_detected(library: str) -> None:
+    if find_spec(library) is None:
+        pytest.skip(f"{library} is not installed")
+    done = run(str(PROGRAM.with_name("hub_detection.py")), library, endpoints="")
+    assert done.returncode == 0, done.stderr
 
 
 @pytest.mark.deep

@@ -252,3 +252,17 @@ def test_a_thread_may_wait_for_a_body_that_it_began_and_another_thread_ends(clie
     assert next(second).held
     other.join(60)
     assert next(second, None) is None
+
+
+@pytest.mark.parametrize("kind", ["lock", "semaphore", "reentrant_lock"])
+def test_the_wrong_kind_of_with_names_the_right_call(node: Embedded, client: lessor.Client, kind: str) -> None:
+    async def example(aio_client: lessor.aio.Client) -> None:
+        for lock in (lessor.lock("x"), getattr(client, kind)("x")):
+            with pytest.raises(TypeError, match=r"async with lessor\.aio\.lock"):
+                async with lock:
+                    pass
+        for lock in (lessor.aio.lock("x"), getattr(aio_client, kind)("x")):
+            with pytest.raises(TypeError, match=r"`with lessor\.lock"), lock:
+                pass
+
+    loops.play(node, f"wrong with {kind}", example)

@@ -1,0 +1,47 @@
+"""The base class of the locks that several `async with` statements can use at the same time."""
+
+from abc import ABC, abstractmethod
+from types import TracebackType
+from typing import TYPE_CHECKING
+
+from ..runtime.with_statement import CallSite, ExitDescriptor, WithStatement
+from ..shared.wrong_api import AsyncOnly
+from .lease import Lease
+
+
+class BaseLock(AsyncOnly, ABC):
+    """Passes the same `WithStatement` to both ends of an `async with` block, wherever each of them runs."""
+
+    async def __aenter__(self) -> Lease:
+        """Wait for the lock and return its lease.
+
+        Raises:
+            LockMisused: this task already holds the lock and would deadlock.
+            AcquireTimeout, Unavailable, ServiceBusy, BadRequest: see `Client.acquire`. The block does not run.
+            AcquireCancelled: `cancel` was called during the wait.
+        """
+        return await self._enter_statement(*WithStatement.current())
+
+    if TYPE_CHECKING:
+
+        async def __aexit__(
+            self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+        ) -> None: ...
+
+    else:
+        __aexit__ = ExitDescriptor()
+
+    @abstractmethod
+    async def _enter_statement(self, statement: WithStatement, call_site: CallSite, /) -> Lease:
+        """Acquire a lease, and store what `_exit_statement` needs in `statement.entry`."""
+
+    @abstractmethod
+    async def _exit_statement(
+        self,
+        exc_type: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+        /,
+        statement: WithStatement,
+    ) -> None:
+        """Release `statement.entry` and reset it. It is None if `__aexit__` was called directly."""

@@ -1,0 +1,48 @@
+# Generated from client/aio/base_lock.py by tools/make_blocking.py: edit that file, then run `make format`.
+"""The base class of the locks that several `with` statements can use at the same time."""
+
+from abc import ABC, abstractmethod
+from types import TracebackType
+from typing import TYPE_CHECKING
+
+from ..runtime.with_statement import CallSite, ExitDescriptor, WithStatement
+from ..shared.wrong_api import BlockingOnly
+from .lease import Lease
+
+
+class BaseLock(BlockingOnly, ABC):
+    """Passes the same `WithStatement` to both ends of a `with` block, wherever each of them runs."""
+
+    def __enter__(self) -> Lease:
+        """Wait for the lock and return its lease.
+
+        Raises:
+            LockMisused: this thread already holds the lock and would deadlock.
+            AcquireTimeout, Unavailable, ServiceBusy, BadRequest: see `Client.acquire`. The block does not run.
+            AcquireCancelled: `cancel` was called during the wait.
+        """
+        return self._enter_statement(*WithStatement.current())
+
+    if TYPE_CHECKING:
+
+        def __exit__(
+            self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+        ) -> None: ...
+
+    else:
+        __exit__ = ExitDescriptor()
+
+    @abstractmethod
+    def _enter_statement(self, statement: WithStatement, call_site: CallSite, /) -> Lease:
+        """Acquire a lease, and store what `_exit_statement` needs in `statement.entry`."""
+
+    @abstractmethod
+    def _exit_statement(
+        self,
+        exc_type: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+        /,
+        statement: WithStatement,
+    ) -> None:
+        """Release `statement.entry` and reset it. It is None if `__exit__` was called directly."""
