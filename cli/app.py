@@ -17,6 +17,7 @@ from .errors import MissingExtra, explain_error
 from .names import suggest_path
 from .options import get_command_name
 from .output import print_error
+from .overview import format_overview
 from .parser import Parser, split_command
 
 SUMMARY = "A distributed lock and lease service: three or five small servers agree on who holds which lease."
@@ -68,7 +69,7 @@ COMMAND_MODULES: Final = {
     "sim": "sim",
     "chaos": "chaos",
 }
-"""The module that registers each command, in the order that `--help` lists them."""
+"""The module that registers each command, in the order of the reference."""
 
 READ_ONLY_COMMANDS: Final = frozenset(
     {"ls", "show", "watch", "backup", "status", "top", "doctor", "ping", "sessions", "namespaces", "semaphores", "pins"}
@@ -90,7 +91,10 @@ def build_parser(only: str = "") -> Parser:
     commands = parser.add_subparsers(title="commands", dest="command", metavar="COMMAND", required=True)
     for module in [COMMAND_MODULES[only]] if only in COMMAND_MODULES else dict.fromkeys(COMMAND_MODULES.values()):
         import_module(f".commands.{module}", __package__).register(commands)
-    for command in build_command_tree(parser).walk():
+    tree = build_command_tree(parser)
+    help_texts = {command.name: command.help for command in tree.subcommands}
+    parser.help_by_flag = dict.fromkeys(parser.help_by_flag, lambda: format_overview(SUMMARY, help_texts))
+    for command in tree.walk():
         if not command.subcommands:
             command.parser.option("--config", metavar="FILE", help="read options from this TOML file")
     parser.set_defaults(build_parser=build_parser)
@@ -124,7 +128,7 @@ def _run(argv: Sequence[str] | None, on_loaded: Callable[[], object]) -> int:
     arguments, rest = split_command(sys.argv[1:] if argv is None else argv)
     parser = build_parser(arguments[0] if arguments else "")
     if not arguments:
-        parser.print_help(sys.stderr)
+        print(parser.help_by_flag["--help"](), end="", file=sys.stderr)
         return exit_codes.USAGE
     parser.reject_leading_option(arguments)
     options, unknown = parser.parse_known_args(arguments)

@@ -5,7 +5,7 @@ import os
 import re
 import shutil
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Any, Final, NamedTuple, NoReturn
 
 from . import exit_codes
@@ -101,8 +101,11 @@ class Parser(argparse.ArgumentParser):
             epilog="\n\n".join(epilog),
             formatter_class=_HelpFormatter,
             allow_abbrev=False,
+            add_help=False,
             **settings,
         )
+        self.add_argument("-h", "--help", action=_HelpAction, help="show this help message and exit")
+        self.help_by_flag: dict[str, Callable[[], str]] = dict.fromkeys(("-h", "--help"), self.format_help)
         self.examples = examples.strip()
         self._options: list[_Option] = []
         self._origins: dict[str, str] = {}  # by flag, for options set in the environment or the configuration file
@@ -197,6 +200,23 @@ class Parser(argparse.ArgumentParser):
             dest = label.lower()
             self._positional_args.append((dest, label))
             self.add_argument(dest, metavar=label, nargs="*" if self._multiple_names else "?", help=text)
+
+    def shorten_help(self, summary: str, flags: Collection[str], examples: str) -> None:
+        """Make -h show only this summary, these options and these examples."""
+
+        def format_short_help() -> str:
+            formatter = _HelpFormatter(self.prog)
+            formatter.add_usage(self.usage, self._actions, ())
+            formatter.add_text(summary)
+            formatter.start_section("common options")
+            formatter.add_arguments([self._option_string_actions[flag] for flag in flags])
+            formatter.end_section()
+            formatter.add_text(f"examples:\n{_indent(examples)}")
+            formatter.add_text(f"See `{self.prog} --help` for all options and the exit codes.")
+            return formatter.format_help()
+
+        self.help_by_flag["-h"] = format_short_help
+        self._option_string_actions["-h"].help = "show the common options (-h) or all of them (--help), and exit"
 
     def add_check(self, check: Callable[[argparse.Namespace], None]) -> None:
         """Call `check` with the resolved options. An error that it reports takes precedence over missing options."""
@@ -395,6 +415,24 @@ class Parser(argparse.ArgumentParser):
             return action.type(setting.text)
         except (argparse.ArgumentTypeError, ValueError) as error:
             self.error(f"{setting.origin}: {error}")
+
+
+class _HelpAction(argparse.Action):
+    """Prints the help that the parser has for the flag, and exits."""
+
+    def __init__(self, option_strings: Sequence[str], dest: str, help: str) -> None:  # noqa: A002
+        super().__init__(option_strings, dest, nargs=0, default=argparse.SUPPRESS, help=help)
+
+    def __call__(
+        self,
+        parser: argparse.ArgumentParser,
+        namespace: argparse.Namespace,  # noqa: ARG002 - required by argparse
+        values: Any,  # noqa: ARG002 - required by argparse
+        option_string: str | None = None,
+    ) -> None:
+        assert isinstance(parser, Parser)
+        print(parser.help_by_flag[option_string or "--help"](), end="")
+        parser.exit()
 
 
 class _ExtendAction(argparse.Action):

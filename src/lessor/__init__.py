@@ -197,7 +197,7 @@ if not TYPE_CHECKING:  # type checkers would accept any attribute of a module th
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
     def __dir__() -> list[str]:
-        return sorted({*globals(), *__all__})
+        return sorted([*__all__, "Embedded", "__version__"])
 
 
 def _close_clients() -> None:

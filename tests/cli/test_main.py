@@ -201,7 +201,7 @@ def test_every_public_name_can_be_imported_although_loading_is_lazy() -> None:
     result = subprocess.run([sys.executable, "-c", "from lessor import *; connect"], capture_output=True, check=False)
     assert result.returncode == 0, result.stderr
     assert {name for name in lessor.__all__ if getattr(lessor, name, None) is not None} == set(lessor.__all__)
-    assert set(lessor.__all__) <= set(dir(lessor))
+    assert set(dir(lessor)) == {*lessor.__all__, "Embedded", "__version__"}
     with pytest.raises(AttributeError, match="no attribute 'nonsense'"):
         lessor.nonsense  # type: ignore[attr-defined]  # noqa: B018
 

@@ -89,9 +89,26 @@ def listed_exit_codes(text: str) -> set[int]:
     return {int(code) for code in re.findall(r"^  (\d+)", table, re.MULTILINE)}
 
 
-def test_the_help_names_every_exit_code(run: Run) -> None:
+def test_the_overview_lists_every_command_once_on_one_screen(run: Run) -> None:
+    out = run("--help").out
+    labels = re.findall(r"^  ([a-z][a-z, ]*?)  ", out, re.MULTILINE)
+    assert sorted(", ".join(labels).split(", ")) == sorted(build_parser().commands)
+    assert len(out.splitlines()) <= 50
+    assert run("-h").out == run().err == out
+
+
+def test_the_short_help_of_lock_has_only_the_common_options(run: Run) -> None:
+    short, full = run("lock", "-h"), run("lock", "--help")
+    assert short.code == 0
+    assert "--timeout" in short.out
+    assert "--max-hold" not in short.out
+    assert "--max-hold" in full.out
+    assert len(short.out.splitlines()) <= 50
+
+
+def test_the_reference_names_every_exit_code() -> None:
     codes = {value for name, value in vars(exit_codes).items() if name.isupper() and isinstance(value, int)}
-    documented = listed_exit_codes(run("--help").out)
+    documented = listed_exit_codes(build_parser().format_help())
     assert codes - documented == {exit_codes.INTERRUPTED, exit_codes.BROKEN_PIPE}  # 128+N
     assert documented <= codes
 

@@ -71,6 +71,16 @@ lessor lock primary --ttl 10s --holder "$HOSTNAME" -- sh -c 'exec ./serve --fenc
 GRACE_S_MAX: Final = 5.0
 MS_PER_DAY: Final = 86_400_000
 
+SHORT_SUMMARY = f"""{SUMMARY}
+The lease is renewed meanwhile. If it is lost, the command is stopped and the exit code is 122.
+"""
+COMMON_OPTIONS = ("--timeout", "--min-hold", "-E", "-q", "--ttl", "--endpoints", "--key")
+SHORT_EXAMPLES = """
+lessor lock nightly-report -- ./report.sh                  wait for the lock, then run
+lessor lock deploy --timeout 0 -- make deploy              fail with 120 if the lock is taken
+lessor lock backup --min-hold 5m -E 0 -q -- ./backup.sh    for cron on several hosts: run on only one of them
+"""
+
 
 def register(commands: "Commands[Parser]") -> None:
     parser = commands.add_parser(
@@ -103,6 +113,7 @@ def register(commands: "Commands[Parser]") -> None:
         default_text="a sixth of the TTL, at most 5s",
         help="how long the command gets to shut down before a lease that cannot be renewed expires",
     )
+    parser.shorten_help(SHORT_SUMMARY, COMMON_OPTIONS, SHORT_EXAMPLES)
     parser.set_defaults(run=run, parser=parser)
 
 
