@@ -107,6 +107,17 @@ class AsyncConnection(BaseConnection):
     def release_on_collect(self, owner: object, record: LeaseRecord) -> None:
         """Do nothing. Only blocking code can be interrupted in a way that skips `__exit__`."""
 
+    def call_on_collect(self, _owner: object, _callback: Callable[[object], None]) -> object:
+        """Do nothing, like `release_on_collect`."""
+        return None
+
+    def ensure_running(self) -> Protocol:
+        """Return the protocol, or raise if the caller could not send a request."""
+        return self._ensure_engine().protocol
+
+    def make_latch(self) -> "_Latch":
+        return _Latch()
+
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
@@ -220,6 +231,19 @@ class _Event(asyncio.Event):
             super().set()
         else:
             call_soon(loop, super().set)
+
+
+class _Latch:
+    """A one-shot signal that any thread can open, for a single task."""
+
+    def __init__(self) -> None:
+        self._opened: asyncio.Future[None] = running_loop().create_future()
+
+    def open(self) -> None:
+        _resolve(self._opened, None)
+
+    async def wait_open(self, seconds: float) -> None:
+        await asyncio.wait((self._opened,), timeout=seconds)
 
 
 async def _stop_after(ended: "asyncio.Future[None]", engine: LoopEngine) -> None:

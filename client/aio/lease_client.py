@@ -759,7 +759,8 @@ class LeaseClient(AdminClient):
         return lease
 
     def _make_claim(self, options: AcquireOptions[Lease]) -> Claim:
-        task_id = current_task_id() if self._config.detect_deadlocks and options.wait_ms else 0
+        is_tracked = self._config.detect_deadlocks and options.wait_ms and not options.outlives_task
+        task_id = current_task_id() if is_tracked else 0
         return self._config.make_claim(self.namespace, options, task_id)
 
     async def _resume(

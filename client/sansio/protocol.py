@@ -12,6 +12,8 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from typing import Any
+from weakref import WeakValueDictionary
 
 from ...core.errors import LessorError
 from ...core.wire.commands import DEFAULT_NAMESPACE, Claim, Operation, Ping
@@ -91,6 +93,8 @@ class Protocol:
         self._pings: PingScheduler = PingScheduler(requests, session, self._acquires, leases, auto=auto_ping)
         self._dispatcher = Dispatcher(requests, session, leases)
         self._inherited: list[LeaseRecord] = []  # leases from an attached session that are not yet recovered
+        self._timers: dict[Callable[[], None], int] = {}
+        self.lease_caches: WeakValueDictionary[object, Any] = WeakValueDictionary()  # shared by equal cached locks
         self.deferred_callbacks: list[Callable[[], None]] = []  # the engine retries these once it can start a thread
         self.on_session_end: list[Callable[[str], None]] = []  # called with the reason, unless the client was closed
         self.credentials: Credentials | None = None  # for the engine's sockets
@@ -126,6 +130,10 @@ class Protocol:
     def session_number(self) -> int:
         """The session number, or 0 if there is no session."""
         return self._requests.session
+
+    @property
+    def session_timeout_ms(self) -> int:
+        return self._session.timeout_ms
 
     @property
     def attach_number(self) -> int:
@@ -270,6 +278,7 @@ class Protocol:
         if self.closed:
             on_done(SessionClosed(0))
             return
+        self._timers.clear()
         self._acquires.close(deadline_ms)
         self._leases.close(deadline_ms)
         self._session.close(on_done=on_done, deadline_ms=deadline_ms)
@@ -277,6 +286,7 @@ class Protocol:
     def fail_all(self, error: LessorError) -> None:
         """Close the client after a fatal error: every lease is lost, and every pending request fails."""
         self._notify_session_end(str(error))
+        self._timers.clear()
         self._session.closed, self._session.failure = True, str(error)
         self.mark_leases_lost(str(error), Loss.STOLEN if isinstance(error, SessionStolen) else Loss.FAILED)
         self._acquires.fail(error)
@@ -311,17 +321,26 @@ class Protocol:
         self.now_ms = self._pings.due_at_ms = now_ms
         self._leases.handle_suspend()
 
+    def call_at(self, callback: Callable[[], None], at_ms: int) -> None:
+        """Call `callback` in the first tick from `at_ms` on, instead of at any time that was set for it before."""
+        self._timers[callback] = at_ms = max(at_ms, self.now_ms)
+        self._requests.wake_by(at_ms)
+
     def tick(self, now_ms: int) -> None:
         """Process the deadlines, retries, pings and renewals that are due."""
         self.now_ms = now_ms
         self._leases.tick()
         self._acquires.tick()
+        for callback in [callback for callback, at_ms in self._timers.items() if at_ms <= now_ms]:
+            del self._timers[callback]
+            callback()
         self._session.fail_overdue_calls()
         self._requests.retry_due()
         if not self.closed:
             self._pings.send_if_due()
             self._leases.renew_due()
         self._requests.reset_wake()
+        self._requests.wake_by(min(self._timers.values(), default=None))
         self._session.schedule_wake()
         self._acquires.schedule_wake()
         self._pings.schedule_wake()

@@ -32,6 +32,7 @@ class AcquireOptions(Generic[L]):
     terms: LeaseTerms
     on_lost: LossAction[L] | None
     keeper: bool
+    outlives_task: bool = False  # deadlock detection must not attribute the lease to the caller
 
     def with_timeout(self, *, blocking: bool, timeout: Duration | None) -> Self:
         """Apply the arguments of `Lock.acquire`, or raise BadRequest. A timeout of -1 means the lock's default."""

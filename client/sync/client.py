@@ -12,6 +12,7 @@ from .lease import Lease, OnLost
 from .lease_client import LeaseClient
 from .lock import Lock
 from .recipes.barrier import Barrier, DoubleBarrier
+from .recipes.cached_lock import CachedLock
 from .recipes.election import Election
 from .recipes.gate import Gate
 from .recipes.group import Group
@@ -38,6 +39,18 @@ class Client(LeaseClient):
     def reentrant_lock(self, name: Name, *, ttl: Duration | None = 30.0) -> ReentrantLock:
         """Return a lock that its holder can acquire repeatedly. See `lessor.recipes.ReentrantLock`."""
         return ReentrantLock(self, name, ttl=ttl)
+
+    def cached_lock(
+        self,
+        name: Name,
+        *,
+        ttl: Duration | None = 30.0,
+        timeout: Duration | None = None,
+        idle: Duration = 0.25,
+        tenure: Duration = 1.0,
+    ) -> CachedLock:
+        """Return a lock that keeps one lease across many blocks. See `lessor.recipes.CachedLock`."""
+        return CachedLock(self, name, ttl=ttl, timeout=timeout, idle=idle, tenure=tenure)
 
     def election(self, name: Name, *, ttl: Duration | None = 30.0) -> Election:
         """Return a leader election, which clients can join or observe. See `lessor.recipes.Election`."""

@@ -3,6 +3,7 @@
 import logging
 import sys
 import threading
+import weakref
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Generic, TypeVar
@@ -189,6 +190,17 @@ class BlockingConnection(BaseConnection):
     def release_on_collect(self, owner: object, record: LeaseRecord) -> None:
         """Release a lease when `owner` is garbage collected, unless it has ended by then."""
         self._engine.release_on_collect(owner, record)
+
+    def call_on_collect(self, owner: object, callback: Callable[[object], None]) -> object:
+        """Call `callback` if `owner` is garbage collected before the returned object. It must not block."""
+        return weakref.ref(owner, callback)
+
+    def ensure_running(self) -> Protocol:
+        """Return the protocol, or raise if the caller could not send a request."""
+        return self._ensure_engine().protocol
+
+    def make_latch(self) -> green.Latch:
+        return green.Latch()
 
     def sleep(self, seconds: float) -> None:
         """Block the calling thread or greenlet."""

@@ -13,6 +13,7 @@ from .client.shared.recipes import (
 )
 from .client.sync.recipes.names import (
     Barrier,
+    CachedLock,
     DoubleBarrier,
     Election,
     Gate,
@@ -31,6 +32,7 @@ from .client.sync.recipes.names import (
 __all__ = [
     "SKIPPED",
     "Barrier",
+    "CachedLock",
     "DoubleBarrier",
     "Election",
     "Gate",

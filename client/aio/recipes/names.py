@@ -11,6 +11,7 @@ from ...shared.recipes import (
     Skipped,
 )
 from .barrier import Barrier, DoubleBarrier
+from .cached_lock import CachedLock
 from .election import Election, Leadership
 from .gate import Gate
 from .group import Group
@@ -25,6 +26,7 @@ from .workers import Workers
 __all__ = [
     "SKIPPED",
     "Barrier",
+    "CachedLock",
     "DoubleBarrier",
     "Election",
     "Gate",

@@ -21,7 +21,18 @@ from ...support.project import ROOT
 SHARED = {"SKIPPED", "Skipped", "GroupNotEmpty", "Leader", "LeadershipChanged", "Member", "MemberExists", "NoSuchGroup"}
 """The same objects in both."""
 
-NOT_COROUTINES = {"__init__", "__iter__", "check", "observe", "stable", "held", "token", "lost", "singleton"}
+NOT_COROUTINES = {
+    "__init__",
+    "__call__",
+    "__iter__",
+    "check",
+    "observe",
+    "stable",
+    "held",
+    "token",
+    "lost",
+    "singleton",
+}
 """These do not wait for anything."""
 
 EXAMPLES = [
@@ -44,7 +55,7 @@ def members(found: type) -> dict[str, Any]:
         if (inspect.isfunction(member) or isinstance(member, property))
         and (
             not name.startswith("_")
-            or blocking_name(name) in {"__init__", "__enter__", "__exit__", "__iter__", "__next__"}
+            or blocking_name(name) in {"__init__", "__call__", "__enter__", "__exit__", "__iter__", "__next__"}
         )
     }
 
@@ -102,6 +113,7 @@ def test_clients_offer_each_recipe() -> None:
     assert offered == {
         "semaphore",
         "reentrant_lock",
+        "cached_lock",
         "election",
         "stable_leadership",
         "barrier",

@@ -1,0 +1,217 @@
+"""A lock that keeps one lease across many blocks."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from types import TracebackType
+from typing import Any, Final, ParamSpec, TypeVar
+
+from ....core.wire.commands import FOREVER
+from ...clock import now_ms
+from ...durations import Duration, to_milliseconds
+from ...errors import AcquireTimeout, LockMisused, Unavailable
+from ...resources import Name, format_resources
+from ...runtime.with_statement import CallSite, WithStatement
+from ...sansio.lease_cache import LeaseCache, Turn
+from ...shared.acquire_options import AcquireOptions, parse_acquire_options
+from ...shared.lease import was_released
+from ...shared.recipes import check_name_and_ttl
+from ..base_lock import BaseLock
+from ..lease import Lease
+from ..lease_client import LeaseClient
+from ..lock import decorate
+from ..task_id import current_task_id
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+WAIT_SLICE_MS: Final = 1_000
+"""How often a caller that waits for its turn checks that the client is still usable."""
+
+
+class _Block(Turn):
+    """One execution of an `async with` statement."""
+
+    __slots__ = ("cache", "call_site", "lease", "owner", "task_id")
+    lease: Lease
+
+    def __init__(self, cache: LeaseCache[Lease], call_site: CallSite) -> None:
+        self.wake = None
+        self.cache = cache
+        self.call_site = call_site
+        self.task_id = current_task_id()
+        self.owner: object = None  # aborts the block if it can no longer be exited
+
+    def is_running_in(self, task_id: int) -> bool:
+        """Return whether the caller is inside this block. One that it merely entered may be exited from elsewhere."""
+        return self.task_id == task_id and WithStatement.is_on_stack(self.call_site)
+
+    def abort(self, _reference: object = None) -> None:
+        self.cache.leave(self, now_ms(), failed=True)
+        self.owner = None
+
+
+class CachedLock(BaseLock):
+    """An exclusive lock that keeps its lease between blocks, so that most blocks need no request.
+
+    Use it with `async with`, or as a decorator. Blocks run one at a time and in order of arrival, and all of a client's
+    cached locks with the same name, `ttl`, `idle` and `tenure` share the lease. It is not reentrant, and deadlock
+    detection ignores it.
+
+    Consecutive blocks share a fencing token. The name stays held between blocks, so `try_acquire` fails for other
+    clients, and a process that dies between blocks keeps the lock until its lease ends.
+
+    >>> async def example(client):
+    ...     lock = client.cached_lock("tenant-7", idle=20, tenure=20)
+    ...     async with lock as first:
+    ...         print(first.held)
+    ...     async with lock as second:
+    ...         print(second.token == first.token)
+    >>> run(example)
+    True
+    True
+    """
+
+    def __init__(
+        self,
+        client: LeaseClient,
+        name: Name,
+        *,
+        ttl: Duration | None = 30.0,
+        timeout: Duration | None = None,
+        idle: Duration = 0.25,
+        tenure: Duration = 1.0,
+    ) -> None:
+        """Define the lock without acquiring it.
+
+        Args:
+            client: the client that holds the lease.
+            name: the name or path to lock.
+            ttl: as in `Client.acquire`. A block starts only while more than a third of it remains.
+            timeout: how long a block waits for local and remote holders together. None waits forever.
+            idle: how long an unused lease is kept. It is released at once if someone else starts to wait.
+            tenure: for how long after its grant a lease serves new blocks. While someone else is waiting, this is at
+                most 50 ms. A running block is never interrupted.
+        """
+        check_name_and_ttl(name, ttl)
+        options: AcquireOptions[Lease] = parse_acquire_options(name, ttl, timeout, allow_async=True)
+        self._client = client._ref()  # noqa: SLF001 - package-private
+        self._options = replace(options, outlives_task=True)
+        self._idle_ms, self._tenure_ms = to_milliseconds(idle, "idle"), to_milliseconds(tenure, "tenure")
+        self._key = (options.resources[0].path, options.ttl_ms, self._idle_ms, self._tenure_ms)
+        self._manual_blocks: list[_Block] = []  # entered by calling `__aenter__` directly
+
+    def __repr__(self) -> str:
+        return f"<CachedLock {self._name}>"
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave the leases behind. Dask and Ray pickle a decorated function together with its lock."""
+        return vars(self) | {"_manual_blocks": []}
+
+    def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
+        """Decorate a function so that every call holds this lock."""
+        return decorate(function, self)
+
+    @property
+    def _name(self) -> str:
+        return format_resources(self._options.resources)
+
+    async def _enter_statement(self, statement: WithStatement, call_site: CallSite) -> Lease:
+        client = self._client.get()
+        connection = client._connection  # noqa: SLF001 - package-private
+        protocol = connection.ensure_running()
+        cache: LeaseCache[Lease] | None = protocol.lease_caches.get(self._key)
+        if cache is None:  # if two threads each create one, the service still lets only one hold the lease
+            cache = LeaseCache(protocol, idle_ms=self._idle_ms, tenure_ms=self._tenure_ms, run_soon=connection.run_soon)
+            cache = protocol.lease_caches.setdefault(self._key, cache)
+        block, start_ms = _Block(cache, call_site), now_ms()
+        try:
+            block.owner = connection.call_on_collect(self if statement.manual else statement, block.abort)
+            cache.join(block)
+            waited = cache.first is not block
+            if waited:
+                await self._wait_for_turn(client, block, start_ms)
+            lease = cache.reuse(now_ms())
+            if lease is None or was_released(lease):
+                lease = await self._replace_lease(client, cache, start_ms, waited=waited)
+            block.lease, statement.entry = lease, block
+            if statement.manual:
+                self._manual_blocks.append(block)
+        except BaseException:
+            block.abort()
+            if block in self._manual_blocks:
+                self._manual_blocks.remove(block)
+            raise
+        else:  # no calls follow, so a signal handler cannot raise and leak the turn
+            return lease
+
+    async def _exit_statement(
+        self,
+        _exc_type: type[BaseException] | None,
+        error: BaseException | None,
+        _traceback: TracebackType | None,
+        statement: WithStatement,
+    ) -> None:
+        """End the block, and pass the lease on or keep it.
+
+        Raises:
+            LeaseLost: the lease was lost inside the block.
+            LockMisused: this was called directly, and the lock has not been entered.
+        """
+        block: _Block | None = statement.entry
+        try:
+            if block is None:
+                if not self._manual_blocks:
+                    raise LockMisused(f"{self._name} was not entered through this lock, or has already been exited")  # noqa: TRY301
+                block = self._manual_blocks.pop()
+            lease = block.lease
+            lost = None if lease.held else lease._error_if_lost_before("the `with` block ended")  # noqa: SLF001 - package-private
+            block.cache.leave(block, now_ms())
+            block.owner = None
+        except BaseException:  # a signal handler may have raised before the next turn was woken
+            if block is not None:
+                block.abort()
+            raise
+        finally:
+            statement.entry = None
+        if lost is not None and error is None:
+            raise lost
+
+    async def _wait_for_turn(self, client: LeaseClient, block: _Block, start_ms: int) -> None:
+        cache, connection, wait_ms = block.cache, client._connection, self._options.wait_ms  # noqa: SLF001 - package-private
+        first = cache.first
+        if isinstance(first, _Block) and first is not block and first.is_running_in(block.task_id):
+            raise LockMisused(f"{self._name} is already held by the caller; a cached lock cannot be nested")
+        latch = connection.make_latch()
+        block.wake = latch.open
+        while cache.first is not block:
+            remaining_ms = start_ms + wait_ms - now_ms()
+            if remaining_ms <= 0:
+                raise AcquireTimeout(f"{self._name} was not granted in time: it is in use in this process")
+            await latch.wait_open(min(remaining_ms, WAIT_SLICE_MS) / 1000)
+            if connection.ensure_running() is not cache.protocol:  # a fork copies waiting greenlets
+                raise Unavailable(f"this process was forked while it was waiting for {self._name}", indefinite=False)
+
+    async def _replace_lease(
+        self, client: LeaseClient, cache: LeaseCache[Lease], start_ms: int, *, waited: bool
+    ) -> Lease:
+        """Release the cached lease, and queue for a new one behind any other waiters."""
+
+        def keep(lease: Lease) -> None:
+            cache.keep(lease, lease._record, now_ms())  # noqa: SLF001 - package-private
+
+        options, deadline_ms = self._options, start_ms + self._options.wait_ms
+        while True:
+            cache.discard()
+            if options.wait_ms not in (0, FOREVER):
+                options = replace(options, wait_ms=max(1, deadline_ms - now_ms()))
+            try:
+                lease = await client._acquire(options, on_acquired=keep)  # noqa: SLF001 - package-private
+            except Unavailable as error:
+                if not waited or now_ms() < deadline_ms:
+                    raise
+                # Local blocks may have used up nearly all of the time, so do not blame the service.
+                raise AcquireTimeout(f"{self._name} was not granted in time", indefinite=error.indefinite) from error
+            if cache.is_safe(now_ms()):
+                return lease
+            if now_ms() >= deadline_ms:
+                raise AcquireTimeout(f"{self._name} was granted with too little of its TTL left; use a longer ttl")
