@@ -3,11 +3,14 @@
 PYTHON ?= python3
 VENV   ?= .venv
 ARGS   ?=
+# More test processes than a small machine has cores, because many tests wait for timers and subprocesses.
+JOBS   ?= 6
 
 BIN := $(VENV)/bin
 # Progress messages go to stderr, so that stdout carries only the program's own output.
 say := printf >&2 '%s\n'
 comma := ,
+pytest = -m pytest -n $(JOBS) --dist worksteal
 site := import sysconfig; print(sysconfig.get_path("purelib"))
 # Tests start hundreds of processes. Without bytecode, each would compile everything again.
 export PYTHONDONTWRITEBYTECODE :=
@@ -20,6 +23,7 @@ help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 13
 	@echo
 	@echo 'ARGS="..." is passed to the target command; PYTHON=... selects the interpreter (3.11 or newer).'
+	@echo 'JOBS=N sets the number of test processes.'
 
 run: $(VENV)/.server ## start a demo cluster on this machine
 	@$(say) 'running: lessor demo'
@@ -27,15 +31,15 @@ run: $(VENV)/.server ## start a demo cluster on this machine
 
 test: $(VENV)/.dev ## run the tests
 	@$(say) 'running the tests'
-	@$(BIN)/python -m pytest -n 4 --dist worksteal $(ARGS)
+	@$(BIN)/python $(pytest) $(ARGS)
 
 deep: $(VENV)/.dev ## run the slow tests: random histories, damaged files, kills at every line, containers
 	@$(say) 'running the deep tests'
-	@$(BIN)/python -m pytest -n 4 --dist worksteal -m "deep and not mutants" $(ARGS)
+	@$(BIN)/python $(pytest) -m "deep and not mutants" $(ARGS)
 
 mutants: $(VENV)/.dev ## inject known bugs one at a time and check that the tests catch each
 	@$(say) 'running the mutants'
-	@$(BIN)/python -m pytest -n 4 --dist worksteal -m mutants $(ARGS)
+	@$(BIN)/python $(pytest) -m mutants $(ARGS)
 
 model: | python ## check the model of the consensus protocol with Spin; see ARGS=--help
 	@$(say) 'checking the model of the consensus protocol'
@@ -46,11 +50,11 @@ near_packages := core/test_codec.py storage transport actors client/api/test_syn
 
 lowest: $(VENV)-lowest/.lowest ## run tests with the lowest dependency versions that pyproject.toml allows
 	@$(say) 'running tests with the lowest dependency versions'
-	@$(VENV)-lowest/bin/python -m pytest -n 4 --dist worksteal $(addprefix tests/,$(near_packages)) $(ARGS)
+	@$(VENV)-lowest/bin/python $(pytest) $(addprefix tests/,$(near_packages)) $(ARGS)
 
 client: $(VENV)-client/.client ## run the client's tests in their own environment, to try another PYTHON=...
 	@$(say) "running the client's tests on $$($(VENV)-client/bin/python -V)"
-	@$(VENV)-client/bin/python -m pytest -n 4 --dist worksteal tests/client $(ARGS)
+	@$(VENV)-client/bin/python $(pytest) tests/client $(ARGS)
 
 docs: $(VENV)/.docs ## build the documentation into build/site; any warning is an error
 	@$(say) 'building the documentation into build/site'
@@ -116,7 +120,7 @@ chaos-smoke: $(VENV)/.dev ## the same for fifty seconds
 # VENV could point anywhere, so remove it only if it is a virtual environment.
 clean: ## remove the environment, caches and builds
 	@$(say) 'removing the environment, caches and builds'
-	@for venv in $(VENV) $(VENV)-lowest $(VENV)-client; do if [ -f $$venv/pyvenv.cfg ]; then rm -rf $$venv; fi; done
+	@for venv in $(VENV) $(VENV)-lowest $(VENV)-client $(VENV)-*-client; do if [ -f $$venv/pyvenv.cfg ]; then rm -rf $$venv; fi; done
 	@rm -rf build dist src/*.egg-info .hypothesis .mypy_cache .pytest_cache .ruff_cache
 	@find . -name __pycache__ -type d -not -path './.git/*' -prune -exec rm -rf {} +
 
