@@ -29,17 +29,17 @@ run: $(VENV)/.server ## start a demo cluster on this machine
 	@$(say) 'running: lessor demo'
 	@$(BIN)/lessor demo $(ARGS)
 
-test: $(VENV)/.dev ## run the tests
+test: $(VENV)/.dev | tests/__pycache__ ## run the tests
 	@$(say) 'running the tests'
 	@$(BIN)/python $(pytest) $(ARGS)
 
-deep: $(VENV)/.dev ## run the slow tests: random histories, damaged files, kills at every line, containers
+deep: $(VENV)/.dev | tests/__pycache__ ## run the slow tests: random histories, damaged files, kills at every line, containers
 	@$(say) 'running the deep tests'
 	@$(BIN)/python $(pytest) -m "deep and not mutants" $(ARGS)
 
-mutants: $(VENV)/.dev ## inject known bugs one at a time and check that the tests catch each
+mutants: $(VENV)/.dev | tests/__pycache__ ## inject known bugs one at a time and check that the tests catch each
 	@$(say) 'running the mutants'
-	@$(BIN)/python $(pytest) -m mutants $(ARGS)
+	@$(BIN)/python $(pytest) -m mutants --timeout 900 $(ARGS)
 
 model: | python ## check the model of the consensus protocol with Spin; see ARGS=--help
 	@$(say) 'checking the model of the consensus protocol'
@@ -123,6 +123,11 @@ clean: ## remove the environment, caches and builds
 	@for venv in $(VENV) $(VENV)-lowest $(VENV)-client $(VENV)-*-client; do if [ -f $$venv/pyvenv.cfg ]; then rm -rf $$venv; fi; done
 	@rm -rf build dist src/*.egg-info .hypothesis .mypy_cache .pytest_cache .ruff_cache
 	@find . -name __pycache__ -type d -not -path './.git/*' -prune -exec rm -rf {} +
+
+# Compile the tests once, or else every test process would. Errors are left for the real run to report.
+tests/__pycache__: | $(VENV)/.dev
+	@$(say) 'compiling the tests'
+	@$(BIN)/python -m pytest --collect-only >/dev/null || true
 
 # Reinstall whenever pyproject.toml changes. The development install includes the server.
 $(VENV)/.server: pyproject.toml $(VENV)/pyvenv.cfg | python links

@@ -128,6 +128,7 @@ def test_a_forked_child_does_not_wait_for_its_parents_node_or_keep_its_http_port
     assert run(program) == "False False a forked child can only connect to it"
 
 
+@pytest.mark.deep
 def test_a_module_may_name_its_own_store_while_it_is_being_imported(tmp_path: Path) -> None:
     module = f"""
         import lessor
@@ -204,6 +205,7 @@ def test_only_a_missing_server_package_is_reported_as_a_missing_extra(module: st
     assert ("requires the server extra" in message) == is_extra
 
 
+@pytest.mark.deep
 def test_a_monkey_patched_process_is_refused() -> None:
     program = """
         from gevent import monkey
@@ -271,6 +273,7 @@ def test_close_ports_closes_only_tcp_sockets_bound_to_the_port() -> None:
 
 
 @pytest.mark.parametrize("platform", ["linux", "macos"])
+@pytest.mark.deep
 def test_node_leaves_the_programs_sockets_alone(platform: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """After `setdefaulttimeout`, merely wrapping a descriptor in a socket object makes it non-blocking."""
     if platform == "macos":

@@ -80,6 +80,7 @@ def test_node_with_an_empty_disk_replaces_a_lost_one(nodes: Callable[[int], Node
         lease.release()
 
 
+@pytest.mark.deep
 def test_a_member_that_missed_a_replacement_learns_of_it_from_the_new_node(nodes: Callable[[int], Nodes]) -> None:
     """P12. The new node has another address, so the member knows neither who nor where it is."""
     cluster = nodes(5)

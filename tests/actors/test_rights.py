@@ -338,6 +338,7 @@ def test_stray_message_does_not_leak_another_readers_subscription(single: Keyed,
         snooper.close()
 
 
+@pytest.mark.deep
 def test_rights_survive_restarts_and_reach_every_node(tmp_path: Path) -> None:
     with keyed(tmp_path, 3) as cluster:
         with lessor.connect(cluster.connect_to, key=cluster.key("alice"), request_timeout=60) as operator:

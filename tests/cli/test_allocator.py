@@ -31,6 +31,7 @@ with open("/proc/self/statm") as file:
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="arenas are a feature of glibc")
+@pytest.mark.deep
 def test_the_memory_of_long_turns_on_different_threads_does_not_add_up() -> None:
     def megabytes(mode: str) -> int:
         return int(subprocess.check_output([sys.executable, "-c", PROGRAM, mode], timeout=120))

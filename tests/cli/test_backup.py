@@ -78,6 +78,7 @@ def test_a_restored_cluster_grants_nothing_until_the_longest_lease_is_over(
         assert new.try_acquire("never seen before") is None, "leases of the old cluster may still be held"
 
 
+@pytest.mark.deep
 def test_three_nodes_start_from_a_backup_of_another_cluster(backup: Path, run: Run, tmp_path: Path) -> None:
     endpoints = free_endpoints(3)
     cluster = ",".join(f"{node}={endpoint}" for node, endpoint in endpoints.items())
@@ -227,6 +228,7 @@ def test_no_file_is_written_if_the_service_is_unavailable(run: Run, tmp_path: Pa
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.deep
 def test_backup_restarts_when_its_source_node_dies(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", 100)
     with Cluster(3) as cluster, cluster.client(request_timeout=60) as client:

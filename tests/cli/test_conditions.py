@@ -123,6 +123,7 @@ def long_outage(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("long_outage")
+@pytest.mark.deep
 def test_lock_gives_no_recovery_advice_while_it_is_still_trying(deployment: Deployment) -> None:
     deployment.start(1)
     deployment.expect_condition(1, "no_majority", "`lessor backup FILE --from-data DIR`", ready=False)
@@ -217,6 +218,7 @@ def test_names_that_are_closed_after_a_restore(deployment: Deployment) -> None:
     assert "lock delay" not in deployment.command("show", "x").out
 
 
+@pytest.mark.deep
 def test_a_store_that_hangs(deployment: Deployment, monkeypatch: pytest.MonkeyPatch) -> None:
     deployment.start(1, 2, 3)
     unblock, commit = threading.Event(), Journal.commit
@@ -341,6 +343,7 @@ exec "$@"
 """
 
 
+@pytest.mark.deep
 def test_a_disk_without_inodes_gives_exit_code_70(deployment: Deployment) -> None:
     if not shutil.which("unshare") or subprocess.run(["unshare", "-rm", "true"], check=False).returncode:
         pytest.skip("needs a mount namespace")

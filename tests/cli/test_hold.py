@@ -77,6 +77,7 @@ def test_hold_releases_if_its_output_cannot_be_written(service: str, client: les
     assert client.describe("x") == []
 
 
+@pytest.mark.deep
 def test_hold_waits_its_turn_and_a_signal_ends_the_wait(service: str, client: lessor.Client) -> None:
     with client.lock("x") as lease:
         result = run_process(*hold(service, "x", "--timeout", "0"))

@@ -216,6 +216,7 @@ def without_cap_kill() -> tuple[str, ...]:
 OTHER_USER = ("setpriv", "--reuid", "65534", "--clear-groups")
 
 
+@pytest.mark.deep
 def test_the_lock_is_held_while_a_command_of_another_user_runs(
     service: str, client: lessor.Client, without_cap_kill: tuple[str, ...], tmp_path: Path
 ) -> None:
@@ -236,6 +237,7 @@ def test_the_lock_is_held_while_a_command_of_another_user_runs(
         pass
 
 
+@pytest.mark.deep
 def test_a_command_that_cannot_be_stopped_is_reported(
     service: str, client: lessor.Client, without_cap_kill: tuple[str, ...], tmp_path: Path
 ) -> None:

@@ -139,6 +139,7 @@ def test_another_cluster_with_a_wrong_address_does_not_stop_an_established_one(d
     assert deployment.token()
 
 
+@pytest.mark.deep
 def test_empty_nodes_stop_when_a_restored_node_contacts_them(deployment, tmp_path):
     with lessor.embedded() as old:
         assert deployment._run("backup", str(tmp_path / "b"), "--endpoints", old.endpoints).code == exit_codes.OK
@@ -174,6 +175,7 @@ def test_init_says_what_it_is_waiting_for_without_a_terminal(run, monkeypatch):
     assert result.err.startswith("lessor init: waiting: no node is responding")
 
 
+@pytest.mark.deep
 def test_an_empty_node_is_no_follower_and_no_spare(deployment, run, caplog, monkeypatch):
     monkeypatch.setattr("lessor.core.diagnostics.maintenance.PEER_DISCOVERY_US", 0)
     for node in (1, 2, 3):
@@ -210,6 +212,7 @@ def test_a_restarting_node_never_looks_empty(deployment):
     assert (status.applied_upto > 0, status.includes(status)) == (True, True)
 
 
+@pytest.mark.deep
 def test_watch_describes_a_membership_change_in_words(deployment):
     deployment.start(1, [1])
     deployment.start(2, [1, 2], joins=True)

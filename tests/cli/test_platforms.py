@@ -125,6 +125,7 @@ print(signals.next(120).reached_command)
 
 
 @pytest.mark.skipif(not Path("/bin/ps").exists(), reason="ps is not installed")
+@pytest.mark.deep
 def test_lock_kills_a_child_that_outlives_the_command(
     start: Start, service: str, client: lessor.Client, tmp_path: Path
 ) -> None:

@@ -36,6 +36,7 @@ def test_restore_warns_what_must_be_stopped_first(
 
 
 @pytest.mark.system
+@pytest.mark.deep
 def test_lock_says_that_the_cluster_was_restored(restore: list[str], endpoint: str, run: Run, tmp_path: Path) -> None:
     assert run(*restore).code == exit_codes.OK
     with Node(NodeConfig(1, {1: endpoint}, tmp_path / "node1")).start():
@@ -79,6 +80,7 @@ def test_the_pause_is_not_counted_as_a_lapsed_lease(
 
 
 @pytest.mark.system
+@pytest.mark.deep
 def test_doctor_names_separate_restores(restore: list[str], run: Run, tmp_path: Path) -> None:
     endpoints = free_endpoints(2)
     members = ",".join(f"{node}={endpoint}" for node, endpoint in endpoints.items())

@@ -4,6 +4,7 @@ import dataclasses
 import time
 import tracemalloc
 from collections.abc import Callable, Iterator
+from functools import cache
 from random import Random
 from typing import Any
 
@@ -468,11 +469,13 @@ def random_messages(seed: int) -> list[bytes]:
     return [encode(random_instance(Random(seed), cls)) for cls in CLASSES.values()]
 
 
-MESSAGES = [data for seed in range(8) for data in random_messages(seed) if len(data) < 1000]
+@cache
+def small_messages() -> list[bytes]:
+    return [data for seed in range(8) for data in random_messages(seed) if len(data) < 1000]
 
 
 def mutated(rng: Random) -> bytes:
-    data = bytearray(rng.choice(MESSAGES))
+    data = bytearray(rng.choice(small_messages()))
     for _ in range(rng.choice((1, 1, 1, 2, 4))):
         at = rng.randrange(len(data) + 1)
         match rng.randrange(6):
@@ -487,7 +490,7 @@ def mutated(rng: Random) -> bytes:
             case 4:
                 data[at : at + rng.randrange(1, 9)] = b""
             case _:
-                other = rng.choice(MESSAGES)
+                other = rng.choice(small_messages())
                 data[at : at + 1] = other[rng.randrange(len(other)) :][:20]
     return bytes(data)
 

@@ -346,6 +346,7 @@ def test_a_peer_that_answers_late_still_stops_the_node(cluster: Cluster) -> None
 
 
 @pytest.mark.parametrize(("size", "down"), [(1, 0), (2, 0), (3, 0), (3, 1), (5, 2)])
+@pytest.mark.deep
 def test_comparing_does_not_delay_nodes_that_start_together(
     size: int, down: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

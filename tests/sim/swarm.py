@@ -157,10 +157,10 @@ def run_seeds(
             gc.enable()
 
 
-def until(seconds: float, seeds: Iterable[int]) -> Iterator[int]:
+def until(seconds: float, seeds: Iterable[int], clock: Callable[[], float] = time.monotonic) -> Iterator[int]:
     """Yield seeds until the time is up."""
-    end = time.monotonic() + seconds
+    end = clock() + seconds
     for seed in seeds:
-        if time.monotonic() >= end:
+        if clock() >= end:
             return
         yield seed

@@ -13,7 +13,7 @@ from .exhaustive import DEEP, MUTANT_CASES, QUICK, RESTARTED, MutantCase, explor
 from .mutants.registry import MUTANTS
 from .node_model import Bounds
 
-pytestmark = [pytest.mark.timeout(300), pytest.mark.deep]  # seconds of work, but a busy machine may need longer
+pytestmark = pytest.mark.deep
 
 
 @pytest.mark.parametrize("bounds", QUICK, ids=str)

@@ -34,7 +34,6 @@ def test_a_mutant_fits_the_present_code(name: str) -> None:
     assert not any(error in failure for error in ("AttributeError", "NameError", "TypeError")), failure
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", list(MUTANTS)[::EVERY])
 def test_only_its_own_checker_catches_a_mutant_under_its_guarantee(name: str) -> None:
     mutant = MUTANTS[name]

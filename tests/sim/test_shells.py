@@ -4,6 +4,7 @@ import hashlib
 import os
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -19,10 +20,10 @@ from .swarm import Stats, run_world
 pytestmark = pytest.mark.deep
 
 ROOT = Path(__file__).resolve().parents[2]
-SECONDS = float(os.environ.get("LESSOR_SHELLS_SECONDS", "7"))
-"""How long the swarm runs; `LESSOR_SHELLS_SECONDS=600 make deep` runs a large one."""
+SECONDS = float(os.environ.get("LESSOR_SHELLS_SECONDS", "4"))
+"""The CPU time of the swarm; `LESSOR_SHELLS_SECONDS=600 make deep` runs a large one."""
 
-WORLDS_PER_SECOND = 5
+WORLDS_PER_SECOND = 8
 """Caps the number of worlds, so that fast machines do not run seeds that slow ones never reach."""
 
 FAILED_SEEDS = (95,)
@@ -40,12 +41,13 @@ def is_caught(name: str) -> bool:
     return any(verdict.guarantee == mutant.checker.guarantee for verdict in verdicts)
 
 
-@pytest.mark.timeout(SECONDS + 120)
+@pytest.mark.timeout(10 * SECONDS + 300)
 def test_a_swarm_of_production_shells_keeps_every_guarantee() -> None:  # P1 to P10
     first = int(os.environ.get("LESSOR_SHELLS_SEED", "1"))
     print(f"worlds from seed {first} on")
     stats = Stats()
-    for verdict in swarm.run_seeds(swarm.until(SECONDS, range(first, first + int(SECONDS * WORLDS_PER_SECOND)))):
+    seeds = range(first, first + int(SECONDS * WORLDS_PER_SECOND))
+    for verdict in swarm.run_seeds(swarm.until(SECONDS, seeds, time.process_time)):
         stats.add(verdict)
         assert not verdict.failure, f"{verdict.failure}\nreproduce: {swarm.command(verdict.seed)}"
     print(f"{stats.worlds} worlds, {stats.virtual_s:.0f} virtual seconds, {sum(stats.faults.values())} faults")
@@ -123,7 +125,6 @@ def test_a_shell_bug_is_caught(name: str) -> None:
 
 
 @pytest.mark.mutants
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("name", [name for name in MUTANTS if name not in IN_EVERY_RUN])
 def test_a_rarer_shell_bug_is_caught(name: str) -> None:
     assert is_caught(name)

@@ -104,9 +104,9 @@ def test_exhaustive_search_refuses_options_of_random_worlds(flags: str, capsys: 
     assert f"{flags.split(maxsplit=1)[0]} cannot be used with --exhaustive" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize("name", OFF)
-def test_each_fault_is_on_in_some_worlds_and_off_in_others(name: str) -> None:
-    assert {bool(getattr(Options.draw(Random(seed)), name)) for seed in range(200)} == {False, True}
+def test_each_fault_is_on_in_some_worlds_and_off_in_others() -> None:
+    worlds = [Options.draw(Random(seed)) for seed in range(200)]
+    assert [name for name in OFF if {bool(getattr(world, name)) for world in worlds} != {False, True}] == []
 
 
 def test_the_reproducing_command_contains_the_options() -> None:
@@ -174,6 +174,7 @@ def test_a_mutant_that_was_not_caught_is_reported(capsys: pytest.CaptureFixture[
     assert capsys.readouterr().out.endswith("drift_margin_added was not caught\n")
 
 
+@pytest.mark.deep
 def test_the_simulator_refuses_to_run_without_assertions() -> None:
     process = subprocess.run(
         [sys.executable, "-O", "-m", "lessor", "sim", "--worlds", "1"], capture_output=True, text=True, check=False

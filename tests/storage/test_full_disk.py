@@ -75,6 +75,7 @@ def test_a_new_peer_that_cannot_be_stored_is_not_accepted(directory: DataDirecto
         directory.record(3, 5)
 
 
+@pytest.mark.deep
 def test_a_journal_that_cannot_grow_keeps_its_acknowledged_writes(tmp_path: Path) -> None:
     """The kernel refuses the write, as with a quota: first for the write-ahead log, then for the database."""
     for limit in (200_000, 3_000_000):

@@ -378,6 +378,7 @@ def test_a_secure_cluster_accepts_only_its_key_and_has_the_same_faults(*, proces
 
 
 @pytest.mark.usefixtures("nothing_left")
+@pytest.mark.deep
 def test_a_node_in_a_process_gets_real_signals() -> None:
     with Cluster(1, processes=True) as cluster:
         client = cluster.client(request_timeout=30)

@@ -212,6 +212,7 @@ def test_the_token_comes_from_a_private_file_or_the_environment(
 
 
 @pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
+@pytest.mark.deep
 def test_the_dashboard_prompts_for_the_token(protected: WebClient, tmp_path: Path) -> None:
     with launch_browser(tmp_path) as page:
 

@@ -46,6 +46,7 @@ def acquire_lock(client: ClientConnection) -> int:
 
 
 @pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM])
+@pytest.mark.deep
 def test_a_signal_stops_the_server_cleanly_and_its_locks_stay_held(service: str, signum: int) -> None:
     with (
         run_web_process(service, "--port", "0") as (process, address),
@@ -150,6 +151,7 @@ def test_a_port_in_use_is_reported(service: str) -> None:
 
 
 @pytest.mark.parametrize("missing", ["starlette", "uvicorn", "websockets"])
+@pytest.mark.deep
 def test_missing_packages_are_reported_with_the_command_to_install_them(missing: str) -> None:
     program = "import sys; sys.modules[sys.argv.pop(1)] = None; from lessor.cli.main import main; sys.exit(main())"
     result = subprocess.run(

@@ -306,6 +306,7 @@ def test_a_client_is_notified_of_a_lost_lock_if_no_node_responds(
         node.stop()
 
 
+@pytest.mark.deep
 def test_locks_and_queue_positions_survive_leader_failover(
     serve: Callable[..., "AbstractContextManager[WebClient]"],
 ) -> None:
