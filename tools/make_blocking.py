@@ -30,10 +30,10 @@ HANDWRITTEN = {
     "task_id.py",
     "loop.py",
     "scope.py",
-    "watch.py",
+    "watch_io.py",
     "recipes/__init__.py",
-    "recipes/stable_leadership.py",
-    "recipes/workers.py",
+    "recipes/monitor.py",
+    "recipes/task_batch.py",
 }
 """Modules that cannot be converted mechanically, because threads wait, get interrupted and watch events differently."""
 
@@ -136,7 +136,8 @@ def convert_module(source: str, origin: str) -> str:
             cursor = end
     code = convert_code("".join([*pieces, source[cursor:]]))
     tool = Path(__file__).relative_to(ROOT)
-    return f"# Generated from {origin} by {tool}: edit that file, then run `make format`.\n{replace_phrases(code)}"
+    notice = f"# Generated from {origin} by {tool}: edit that file, then run `make format`."
+    return f"{textwrap.fill(notice, 120, subsequent_indent='# ')}\n{replace_phrases(code)}"
 
 
 def strip_asyncio_only(source: str) -> str:

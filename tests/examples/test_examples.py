@@ -17,7 +17,7 @@ import pytest
 
 import lessor
 from lessor.actors.embedded import Embedded
-from lessor.client.sync.recipes import workers
+from lessor.client.sync.recipes import task_batch
 
 from ..support.children import default_signal_handling
 from ..support.project import ROOT
@@ -177,7 +177,7 @@ def test_no_task_has_two_workers_after_an_outage(node: Embedded, monkeypatch: py
     example = runpy.run_path(str(ROOT / "examples" / "workers.py"))
     away = threading.Event()
     with lessor.connect(node.endpoints) as client, lessor.connect(node.endpoints) as other:
-        really = workers._try_each
+        really = task_batch._try_each
 
         def flaky(client: lessor.Client, names: list[str], *args: Any, **kwargs: Any) -> list[Any]:
             first = "job-2" in names and not away.is_set()
@@ -185,7 +185,7 @@ def test_no_task_has_two_workers_after_an_outage(node: Embedded, monkeypatch: py
             away.set()
             return [*found, lessor.Unavailable("no node answers", indefinite=False)] if first else found
 
-        monkeypatch.setattr(workers, "_try_each", flaky)
+        monkeypatch.setattr(task_batch, "_try_each", flaky)
 
         def take() -> None:
             with suppress(lessor.ClientClosed):

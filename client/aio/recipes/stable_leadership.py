@@ -1,11 +1,12 @@
 """A context manager that detects leader changes."""
 
-import asyncio
+from functools import partial
 from types import TracebackType
 from typing import Protocol, Self
 
 from ...errors import ServiceBusy, Unavailable
 from ...shared.recipes import Leader, LeadershipChanged, is_same_leader, leader_changed_error, leader_unknown_error
+from .monitor import Event, Monitor, make_event
 from .observation import Observation
 
 
@@ -19,8 +20,9 @@ class Observable(Protocol):
 class StableLeadership:
     """A context manager that detects when the leader changes or disappears, like Juju's WithStableLeadership.
 
-    When that happens, `changed` is set, `check` raises LeadershipChanged, and the block is cancelled, so that the
-    `async with` statement raises LeadershipChanged too.
+    When that happens, `changed` is set, and LeadershipChanged is raised by `check` and at the end of the block.
+
+    In asyncio, the block is also cancelled.
 
     A new value proclaimed by the same leader does not count as a change. Changes are detected only while the service is
     reachable. The leader itself should use `Leadership.lost`, which works even when the service is unreachable.
@@ -37,12 +39,9 @@ class StableLeadership:
         self._election = election
         self._observation: Observation[Leader | None] | None = None
         self._change: LeadershipChanged | None = None
-        self.changed = asyncio.Event()
+        self.changed: Event = make_event()
         self.leader: Leader | None = None
-        self._monitor_task: asyncio.Task[None] | None = None
-        self._body_task: asyncio.Task[object] | None = None
-        self._initial_cancelling = 0
-        self._cancelled = False
+        self._monitor: Monitor | None = None
 
     def check(self) -> None:
         """Raise LeadershipChanged if the leader has changed or can no longer be determined."""
@@ -52,16 +51,14 @@ class StableLeadership:
     async def __aenter__(self) -> Self:
         """Record the current leader and start watching for changes."""
         observation = self._election.observe()
-        self._change, self.changed, self._cancelled = None, asyncio.Event(), False
+        self._change, self.changed = None, make_event()
         try:
             self.leader = await anext(observation)
         except BaseException:
             await observation.close()
             raise
         self._observation = observation
-        self._body_task = asyncio.current_task()
-        self._initial_cancelling = self._body_task.cancelling() if self._body_task else 0
-        self._monitor_task = asyncio.create_task(self._monitor(observation))
+        self._monitor = Monitor(partial(self._detect_change, observation))
         return self
 
     async def __aexit__(
@@ -72,20 +69,18 @@ class StableLeadership:
         Raises:
             LeadershipChanged: the leader changed during the block. An exception from the block takes precedence.
         """
-        task, self._body_task = self._body_task, None  # prevents any further cancellation
-        if self._monitor_task is not None:
-            self._monitor_task.cancel()
+        monitor = self._monitor  # asyncio only
+        if monitor is not None:  # asyncio only
+            monitor.stop()
         if self._observation is not None:
             await self._observation.close()
-        # Do not swallow a concurrent cancellation from another source.
-        cancelled_only_here = self._cancelled and task is not None and task.uncancel() <= self._initial_cancelling
-        if cancelled_only_here and isinstance(error, asyncio.CancelledError):
+        if monitor is not None and monitor.absorb_cancellation(error):  # asyncio only
             raise self._change or leader_changed_error(self.leader) from error
         if error is None:
             self.check()
 
-    async def _monitor(self, observation: Observation[Leader | None]) -> None:
-        while self._change is None:
+    async def _detect_change(self, observation: Observation[Leader | None]) -> None:
+        while observation is self._observation:
             try:
                 leader = await anext(observation)
             except (Unavailable, ServiceBusy):
@@ -93,14 +88,14 @@ class StableLeadership:
             except StopAsyncIteration:
                 return
             except Exception as error:  # noqa: BLE001 - reported as LeadershipChanged
-                self._report_change(leader_unknown_error(error))
-                return
-            if not is_same_leader(leader, self.leader):
-                self._report_change(leader_changed_error(self.leader))
-
-    def _report_change(self, change: LeadershipChanged) -> None:
-        self._change = change
-        self.changed.set()
-        if self._body_task is not None:
-            self._cancelled = True
-            self._body_task.cancel(str(change))
+                change = leader_unknown_error(error)
+            else:
+                if is_same_leader(leader, self.leader):
+                    continue
+                change = leader_changed_error(self.leader)
+            if observation is self._observation:  # otherwise the object has been reused for a new block
+                self._change = change
+                self.changed.set()
+                if self._monitor is not None:  # asyncio only
+                    self._monitor.cancel_block(str(change))
+            return

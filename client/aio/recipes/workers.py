@@ -1,7 +1,5 @@
 """Distributes named tasks among workers, so that each is held by one worker at a time."""
 
-import asyncio
-import functools
 import time
 from collections.abc import Iterable
 from types import TracebackType
@@ -12,15 +10,16 @@ from ...resources import Name
 from ...shared.recipes import TASK_RETRY_INTERVAL_S, Deadline, TaskAllocator, check_ttl
 from ..lease import Lease
 from ..lease_client import LeaseClient
+from .task_batch import TaskBatch
 
 
 class Workers:
     """Takes up to `capacity` of the named tasks, and leaves the rest to other workers that use the same names.
 
-    The worker concurrently tries to acquire every task that might be free, and immediately releases any grants beyond
-    its capacity. Iterating yields the lease of each task that it wins. Iteration blocks while the worker is at
-    capacity, and resumes when this or another worker releases or loses a lease. Only one coroutine should take tasks
-    from a worker.
+    The worker concurrently tries to acquire all tasks that might be free, and immediately releases any grants beyond
+    its capacity. Iterating yields the lease of each task it wins. Iteration blocks while the worker is at
+    capacity, and resumes when this or another worker releases or loses a lease. Only one caller at a time should
+    take tasks from a worker.
 
     Based on an example from YDB.
 
@@ -38,9 +37,8 @@ class Workers:
         self, client: LeaseClient, names: Iterable[Name], capacity: int, *, ttl: Duration | None = 30.0
     ) -> None:
         check_ttl(ttl)
-        self._client = client
-        self._ttl = ttl
         self._allocator: TaskAllocator[Lease] = TaskAllocator(names, capacity)
+        self._batch = TaskBatch(client, self._allocator, ttl)
         self._watch = client.watch((), below=True)
         self._started = False
 
@@ -50,7 +48,7 @@ class Workers:
         return [lease for lease in self._allocator.held if lease.held]
 
     async def take(self, timeout: Duration | None = None) -> Lease | None:
-        """Return the lease of the next task that this worker wins, or None on timeout or after `close`.
+        """Return the lease of the next task this worker wins, or None on timeout or after `close`.
 
         Raises:
             Unavailable, ServiceBusy: see `Client.acquire`. The call can be retried.
@@ -62,7 +60,7 @@ class Workers:
         rescan = Deadline(time.monotonic, TASK_RETRY_INTERVAL_S)
         while not self._is_closed():
             self._allocator.prune()
-            await self._try_tasks(self._allocator.pop_candidates())
+            await self._batch.try_acquire(self._allocator.pop_candidates())
             if self._is_closed():
                 break
             if self._allocator.won:
@@ -77,37 +75,18 @@ class Workers:
             if rescan.expired:
                 self._allocator.handle_event(None)
                 rescan = Deadline(time.monotonic, TASK_RETRY_INTERVAL_S)
-        await _release_all(self._allocator.held)  # including grants that arrived after `close`
+        await self._batch.release_all()  # including grants that arrived after `close`
         return None
 
     def _is_closed(self) -> bool:
         return self._watch.closed
-
-    async def _try_tasks(self, names: list[Name]) -> None:
-        if not names:
-            return
-        attempts = [asyncio.ensure_future(self._client.try_acquire(name, self._ttl)) for name in names]
-        try:
-            await asyncio.wait(attempts)
-        except BaseException:  # typically cancellation
-            for attempt in attempts:
-                attempt.cancel()
-            await _release_all(_granted_leases(attempts))
-            raise
-        leases = _granted_leases(attempts)
-        await _release_all(self._allocator.accept(leases))
-        errors = [error for attempt in attempts if (error := attempt.exception())]
-        if errors:
-            self._allocator.handle_event(None)  # retry the tasks whose requests failed
-            if not leases:
-                raise errors[0]
 
     async def close(self) -> None:
         """Release all tasks and wake any pending `take`."""
         try:
             await self._watch.close()
         finally:
-            await _release_all(self._allocator.held)
+            await self._batch.release_all()
 
     def __aiter__(self) -> Self:
         return self
@@ -120,33 +99,10 @@ class Workers:
         return lease
 
     async def __aenter__(self) -> Self:
+        self._batch.guard_exit()
         return self
 
     async def __aexit__(
         self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         await self.close()
-
-
-def _granted_leases(attempts: Iterable["asyncio.Future[Lease | None]"]) -> list[Lease]:
-    done = [
-        attempt for attempt in attempts if attempt.done() and not attempt.cancelled() and attempt.exception() is None
-    ]
-    return [lease for attempt in done if (lease := attempt.result()) is not None]
-
-
-async def _release_all(leases: Iterable[Lease]) -> None:
-    """Start all releases before waiting for any, so that cancellation cannot skip one."""
-    loop = asyncio.get_running_loop()
-    responses: list[asyncio.Future[object]] = []
-    for lease in list(leases):
-        responses.append(loop.create_future())
-        lease._begin_release(on_done=functools.partial(_resolve, responses[-1]))  # noqa: SLF001 - package-private
-    if responses:
-        # If there is no response, the client keeps retrying in the background, or else the lease expires.
-        await asyncio.wait(responses)
-
-
-def _resolve(future: "asyncio.Future[object]", value: object) -> None:
-    if not future.done():
-        future.set_result(value)

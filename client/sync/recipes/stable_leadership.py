@@ -1,14 +1,14 @@
+# Generated from client/aio/recipes/stable_leadership.py by tools/make_blocking.py: edit that file, then run `make
+# format`.
 """A context manager that detects leader changes."""
 
-import threading
 from functools import partial
 from types import TracebackType
 from typing import Protocol, Self
 
-from ....transport import native
 from ...errors import ServiceBusy, Unavailable
-from ...runtime import green
 from ...shared.recipes import Leader, LeadershipChanged, is_same_leader, leader_changed_error, leader_unknown_error
+from .monitor import Event, Monitor, make_event
 from .observation import Observation
 
 
@@ -22,8 +22,7 @@ class Observable(Protocol):
 class StableLeadership:
     """A context manager that detects when the leader changes or disappears, like Juju's WithStableLeadership.
 
-    When that happens, `changed` is set, and LeadershipChanged is raised by `check` and at the end of the `with`
-    block.
+    When that happens, `changed` is set, and LeadershipChanged is raised by `check` and at the end of the block.
 
     A new value proclaimed by the same leader does not count as a change. Changes are detected only while the service is
     reachable. The leader itself should use `Leadership.lost`, which works even when the service is unreachable.
@@ -38,8 +37,9 @@ class StableLeadership:
         self._election = election
         self._observation: Observation[Leader | None] | None = None
         self._change: LeadershipChanged | None = None
-        self.changed: threading.Event = green.Event()
+        self.changed: Event = make_event()
         self.leader: Leader | None = None
+        self._monitor: Monitor | None = None
 
     def check(self) -> None:
         """Raise LeadershipChanged if the leader has changed or can no longer be determined."""
@@ -49,14 +49,14 @@ class StableLeadership:
     def __enter__(self) -> Self:
         """Record the current leader and start watching for changes."""
         observation = self._election.observe()
-        self._change, self.changed = None, green.Event()
+        self._change, self.changed = None, make_event()
         try:
             self.leader = next(observation)
         except BaseException:
             observation.close()
             raise
         self._observation = observation
-        native.start_thread(partial(self._monitor, observation), "lessor-stable")
+        self._monitor = Monitor(partial(self._detect_change, observation))
         return self
 
     def __exit__(
@@ -72,7 +72,7 @@ class StableLeadership:
         if error is None:
             self.check()
 
-    def _monitor(self, observation: Observation[Leader | None]) -> None:
+    def _detect_change(self, observation: Observation[Leader | None]) -> None:
         while observation is self._observation:
             try:
                 leader = next(observation)

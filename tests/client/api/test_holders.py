@@ -142,11 +142,6 @@ def test_claims_work_in_the_asyncio_client(endpoints: str) -> None:
     asyncio.run(story())
 
 
-def test_a_ttl_of_zero_is_refused(client: Client) -> None:
-    with pytest.raises(lessor.BadRequest, match="duration"):
-        client.claim("app", "unit/0", 0)
-
-
 @pytest.mark.parametrize("method", ["claim", "extend"])
 def test_an_invalid_duration_is_reported_by_its_name(client: Client, method: str) -> None:
     with pytest.raises(lessor.BadRequest, match=r"^duration must be"):

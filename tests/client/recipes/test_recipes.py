@@ -11,7 +11,7 @@ import pytest
 import lessor
 from lessor import AcquireTimeout, BadRequest, LeaseLost, NotHeldError, Unavailable
 from lessor.client.shared import recipes
-from lessor.client.sync.recipes import barrier, workers
+from lessor.client.sync.recipes import barrier, task_batch
 from lessor.recipes import LeadershipChanged
 from lessor.testing import Cluster
 
@@ -487,7 +487,7 @@ def test_closing_a_worker_during_take_releases_its_late_grants(
 ) -> None:
     """Grants that arrive after `close` belong to nobody."""
     granted, answer = threading.Event(), threading.Event()
-    really = workers._try_each
+    really = task_batch._try_each
 
     def slow(client: Any, names: Any, ttl: Any, *, on_results: Callable[[Any], object]) -> Any:
         def delayed(found: Any) -> None:
@@ -497,7 +497,7 @@ def test_closing_a_worker_during_take_releases_its_late_grants(
 
         return really(client, names, ttl, on_results=delayed)
 
-    monkeypatch.setattr(workers, "_try_each", slow)
+    monkeypatch.setattr(task_batch, "_try_each", slow)
     worker = one.workers(["a", "b"], 2, ttl=600)
     taken = background(worker.take)
     assert granted.wait(SOON_S)
