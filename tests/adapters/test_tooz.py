@@ -7,6 +7,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -21,7 +22,7 @@ from lessor.transport.packets import decode_packet
 
 from ..docs.manual import example
 from ..support.project import ROOT
-from ..support.timeouts import extended_close_timeouts
+from ..support.timeouts import escalating_timeouts, extended_close_timeouts
 from ..support.waiting import until
 
 Start = Callable[..., LessorDriver]
@@ -29,6 +30,15 @@ Start = Callable[..., LessorDriver]
 
 def tooz_url(endpoints: str) -> str:
     return "lessor://" + endpoints.replace("tcp://", "")
+
+
+def acquire_briefly(lock: Any) -> bool:
+    """Acquire with a short timeout, and retry with a longer one if the machine stalls before the node responds."""
+    *shorter, longest = escalating_timeouts(0.1)
+    for timeout in shorter:
+        with suppress(coordination.ToozConnectionError):
+            return bool(lock.acquire(timeout=timeout))
+    return bool(lock.acquire(timeout=longest))
 
 
 @pytest.fixture(scope="module")
@@ -161,7 +171,7 @@ def test_a_lock_is_kept_without_heartbeats_and_any_thread_may_release_it(start: 
     lock = coordinator.get_lock(b"x")
     assert lock.acquire()
     assert lock.is_still_owner()
-    assert not other.get_lock(b"x").acquire(timeout=0.1)
+    assert not acquire_briefly(other.get_lock(b"x"))
     thread = threading.Thread(target=lock.release)
     thread.start()
     thread.join(60)

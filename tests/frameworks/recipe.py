@@ -46,7 +46,7 @@ class Recipe:
         self._environment = {name: text for name, text in os.environ.items() if not name.startswith(excluded)}
         self._environment |= {"LESSOR_ENDPOINTS": endpoints, "PYTHONPATH": str(folder), "PYTHONUNBUFFERED": "1"}
         self._environment["UVICORN_PORT"] = "0"  # any free port
-        self._environment["PYTEST_ADDOPTS"] = "-p no:hypothesispytest"  # it takes a second to load
+        self._environment["PYTEST_ADDOPTS"] = "-p no:hypothesispytest -p no:schemathesis"  # slow to import
         self._environment["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         for block in example(f"# {file_name}\n").siblings():
             if block.language in ("", "sh"):

@@ -381,8 +381,8 @@ def test_a_secure_cluster_accepts_only_its_key_and_has_the_same_faults(*, proces
 @pytest.mark.deep
 def test_a_node_in_a_process_gets_real_signals() -> None:
     with Cluster(1, processes=True) as cluster:
-        client = cluster.client(request_timeout=30)
-        lease = client.acquire("job", ttl=30)
+        client = cluster.client(request_timeout=120, session_timeout=600)
+        lease = client.acquire("job", ttl=600)  # outlasts two restarts on a slow machine
         process = process_of(cluster, 1)
         cluster.kill(1)
         assert process.returncode == -signal.SIGKILL

@@ -25,7 +25,8 @@ class Project:
     def run(self, source: str, *options: str) -> tuple[dict[str, int], str]:
         """Run a file of tests. Return how many passed, failed and so on, and the output of pytest."""
         (self.tests / "test_it.py").write_text(source, encoding="utf-8")
-        without = [part for name in ("cacheprovider", "xdist", "hypothesispytest") for part in ("-p", f"no:{name}")]
+        unused = ("cacheprovider", "xdist", "hypothesispytest", "schemathesis")  # slow to import
+        without = [part for name in unused for part in ("-p", f"no:{name}")]
         command = [sys.executable, "-m", "pytest", "-W", "error", "--strict-markers", *without]
         command += ["-o", "asyncio_default_fixture_loop_scope=function"]
         done = subprocess.run(

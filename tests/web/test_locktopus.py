@@ -4,6 +4,7 @@ import json
 import socket
 from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -308,8 +309,11 @@ def test_a_client_is_notified_of_a_lost_lock_if_no_node_responds(
 
 @pytest.mark.deep
 def test_locks_and_queue_positions_survive_leader_failover(
-    serve: Callable[..., "AbstractContextManager[WebClient]"],
+    serve: Callable[..., "AbstractContextManager[WebClient]"], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # On a slow machine, an election can take longer than the default timeouts.
+    connect = partial(lessor.aio.connect, request_timeout=60, session_timeout=120)
+    monkeypatch.setattr("lessor.web.clients.connect", connect)
     with Cluster(3) as cluster, serve(cluster.endpoints) as web, web.websocket() as holder, web.websocket() as waiter:
         assert lock(holder, ("write", ["x"])) == "acquired"
         assert lock(waiter, ("write", ["x"])) == "enqueued"
