@@ -4,6 +4,7 @@ Invariants:
 - A lease is reported lost no later than its deadline on the client's own clock, whatever the network does (P8).
 - Every loss has a reason. If a suspend or stall lasts past the deadline, the loss is the first thing reported.
 - From state version 5, renewals identify their holder, so a takeover is noticed by the deadline at the latest.
+- A renewal names its leases, so one that this client has stopped renewing, or never saw, is not kept alive.
 - A lease is *in doubt* while this client has a pending request that may end it, such as a transaction. While in
   doubt, it does not count as held (P3), but it can still expire or be lost.
 """
@@ -11,8 +12,10 @@ Invariants:
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from ...core.wire import causes
-from ...core.wire.commands import Cancel, Release, Validate
+from ...core import limits
+from ...core.errors import BadRequest
+from ...core.wire import causes, versions
+from ...core.wire.commands import Cancel, Release, RenewMany, Validate
 from ...core.wire.events import KINDS
 from ...core.wire.reasons import format_reason
 from ...core.wire.results import (
@@ -24,10 +27,12 @@ from ...core.wire.results import (
     ClaimStatus,
     NotHeld,
     Renewed,
+    RenewedMany,
     Valid,
 )
 from ..states import LeaseState, Loss
 from .records import LeaseRecord
+from .renewal_groups import EARLY_RENEWAL_DIVISOR, group_renewals
 from .requests import RequestTable, ResultCallback, ResultOrError, ignore_result
 from .session import RETRYABLE, SessionManager
 
@@ -112,7 +117,7 @@ class HeldLeases:
         lease.hold_until_ms = now_ms + max_hold_ms if max_hold_ms else 0
         lease.progress_ms = progress_ms
         self.held[lease.token] = lease
-        self._schedule_renewal(lease)
+        lease.renew_at_ms = self._next_renewal_ms(lease.ttl_ms)
         self.schedule_wake(lease)
 
     # --- deadlines ---------------------------------------------------------------------------------------------------
@@ -405,10 +410,19 @@ class HeldLeases:
             self._update_jeopardy(lease, self._granted_until_ms(lease))
 
     def renew_due(self) -> None:
-        for lease in list(self.held.values()):
-            is_due = self._requests.now_ms >= lease.renew_at_ms
-            if is_due and self._should_renew(lease, self._granted_until_ms(lease)):
-                self._renew(lease)
+        """Renew the leases that are due, and any that are nearly due and fit into the same requests."""
+        now_ms = self._requests.now_ms
+        leases = [
+            lease
+            for lease in self.held.values()
+            if now_ms >= lease.renew_at_ms - lease.ttl_ms // EARLY_RENEWAL_DIVISOR
+            and self._should_renew(lease, self._granted_until_ms(lease))
+        ]
+        size_max = limits.LEASES_PER_RENEWAL_MAX if self._requests.version >= versions.BULK_RENEWALS else 1
+        for group in group_renewals(leases, now_ms, size_max):
+            for lease in group:
+                lease.lateness_ms = max(0, now_ms - lease.renew_at_ms)
+            self._renew(group)
 
     def _should_renew(self, lease: LeaseRecord, granted_until_ms: int) -> bool:
         if self._session.closed or not lease.is_kept_alive or not lease.ttl_ms or lease.renewing:
@@ -417,24 +431,52 @@ class HeldLeases:
             return False
         return not lease.hold_until_ms or granted_until_ms < lease.hold_until_ms
 
-    def _renew(self, lease: LeaseRecord) -> None:
+    def _renew(self, leases: list[LeaseRecord]) -> None:
+        """Renew a group of leases with one request."""
+        first, deadline_ms = leases[0], min(map(self.safe_until_ms, leases))
+
         def done(result: ResultOrError) -> None:
-            lease.renewing = False
-            self._schedule_renewal(lease)
-            if not isinstance(result, Renewed):
-                retry_ms = self._requests.now_ms + max(1, lease.ttl_ms // RENEWAL_RETRY_DIVISOR)
-                lease.renew_at_ms = min(lease.renew_at_ms, retry_ms)
-            if not lease.has_ended:
-                self.schedule_wake(lease)
+            now_ms, renew_at_ms = self._requests.now_ms, self._next_renewal_ms(first.ttl_ms)
+            if not isinstance(result, Renewed | RenewedMany):
+                # If the request ran until the earliest deadline, the other leases have no time to lose.
+                retry_ms = first.ttl_ms // RENEWAL_RETRY_DIVISOR if now_ms < deadline_ms else 0
+                renew_at_ms = min(renew_at_ms, now_ms + max(1, retry_ms))
+            skipped = _find_skipped(leases, result)
+            for lease in leases:
+                lease.renewing = False
+                if lease.token in skipped:
+                    self._renew_skipped(lease)
+                else:
+                    lease.renew_at_ms = renew_at_ms
+                    if isinstance(result, RenewedMany):
+                        self._extend(lease, result.expires_at_ms)
+                if not lease.has_ended:
+                    self.schedule_wake(lease)
 
-        lease.renewing = True
-        lease.lateness_ms = self._requests.now_ms - lease.renew_at_ms
-        self.renew(lease, 0, on_done=done, deadline_ms=self.safe_until_ms(lease))
+        for lease in leases:
+            lease.renewing = True
+        if len(leases) == 1:
+            self.renew(first, 0, on_done=done, deadline_ms=deadline_ms)
+        else:
+            operation = RenewMany(tuple([lease.token for lease in leases]), first.ttl_ms, first.session, first.attach)
+            self._session.call(operation, on_done=done, deadline_ms=deadline_ms)
 
-    def _schedule_renewal(self, lease: LeaseRecord) -> None:
+    def _renew_skipped(self, lease: LeaseRecord) -> None:
+        """Renew a lease on its own. The response either extends it or says what has happened to it."""
+        if self.held.get(lease.token) is lease and self._should_renew(lease, self._granted_until_ms(lease)):
+            self._renew([lease])
+
+    def _next_renewal_ms(self, ttl_ms: int) -> int:
         # Renewing after a third of the TTL leaves time for two more attempts. The jitter spreads the load.
-        due_ms = self._requests.now_ms + int(lease.ttl_ms / 3 * (0.93 + 0.07 * self._random()))
-        lease.renew_at_ms = due_ms - due_ms % (lease.ttl_ms // RENEWAL_STEPS or 1)
+        due_ms = self._requests.now_ms + int(ttl_ms / 3 * (0.93 + 0.07 * self._random()))
+        return due_ms - due_ms % (ttl_ms // RENEWAL_STEPS or 1)
+
+
+def _find_skipped(leases: list[LeaseRecord], result: ResultOrError) -> set[int]:
+    """Return the tokens that a group's request has left to single renewals: all of them, if an older node got it."""
+    if isinstance(result, RenewedMany):
+        return set(result.skipped)
+    return {lease.token for lease in leases} if isinstance(result, BadRequest) and len(leases) > 1 else set()
 
 
 def _safe_until_ms(lease: LeaseRecord, granted_until_ms: int) -> int:

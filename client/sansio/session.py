@@ -24,6 +24,7 @@ from ...core.wire.commands import (
     Ping,
     Release,
     Renew,
+    RenewMany,
     Validate,
 )
 from ...core.wire.results import Cancelled, ClaimInfo, ClaimPage, ClaimPhase, NotHeld, SessionClosed, SessionOpened
@@ -41,6 +42,9 @@ RETRYABLE: Final = (ServiceBusy, Unavailable)
 
 _ALWAYS_RESENT: Final = (OpenSession, AttachSession, Claim, *commands.QUERIES)
 """Requests that are resent to a replacement cluster whether or not the old one executed them."""
+
+_SAFE_IN_NEW_SESSION: Final = (Claim, Renew, RenewMany, Release, Adopt)
+"""Requests that are resent in the next session even if the expired one may have executed them."""
 
 _ADDRESSED_BY_NAME: Final = (
     commands.CreateSemaphore,
@@ -316,7 +320,7 @@ class SessionManager:
                     call.on_done(Cancelled(ClaimPhase.GONE))
                 case CloseSession():
                     call.on_done(SessionClosed(0))
-                case operation if call.indefinite and not isinstance(operation, Claim | Renew | Release | Adopt):
+                case operation if call.indefinite and not isinstance(operation, _SAFE_IN_NEW_SESSION):
                     # A retry could apply it twice: the service discarded its cached responses with the session.
                     call.on_done(Unavailable("the session ended before a response arrived", indefinite=True))
                 case _:

@@ -10,7 +10,7 @@ from lessor.core import limits
 from lessor.core.errors import Malformed
 from lessor.core.wire.codec import dumps, loads
 from lessor.core.wire.compat import downgrade_to_v1
-from lessor.core.wire.events import Event
+from lessor.core.wire.events import Event, RenewalRun
 from lessor.core.wire.requests import Busy
 from lessor.transport import feed
 from lessor.transport.feed import FeedPublisher, FeedSubscriber, encode_event, encode_topic
@@ -54,6 +54,18 @@ def is_reached(publisher: FeedPublisher, reader: FeedSubscriber) -> bool:
 
 
 # --- events ----------------------------------------------------------------------------------------------------------
+
+
+def test_run_of_renewals_is_expanded_only_for_subscribers(
+    context: Context, endpoint: str, publisher: FeedPublisher
+) -> None:
+    leases = [[1, 1, "default", "me", ["a"]], [2, 2, "default", "me", ["b"]], [3, 3, "default", "me", ["c"], ["a"]]]
+    run = RenewalRun(9, 3, 1, 5, 2, 10_000, 0, "", dumps(leases))
+    publisher.publish((dataclasses.replace(run, leases=b""),))  # expanding this would fail
+    reader = FeedSubscriber(context, endpoint, namespace="default", path=("a",))
+    wait_for_topics(publisher, 1)
+    publisher.publish((run, event(10, "default", "a")))
+    assert receive_revisions(reader, 3) == [7, 9, 10]
 
 
 def test_events_arrive_in_order_without_gaps_in_their_revisions(
