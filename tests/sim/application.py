@@ -78,12 +78,23 @@ class Application:
             self._schedule_action()
 
     def _acquire(self) -> None:
-        client, world = self.client, self.world
-        options, rng, now = world.options, world.rng, client.now_ms
+        options, rng = self.world.options, self.world.rng
         try_only = rng.random() < options.try_share
         ttl_ms = rng.choice(options.ttls_ms)
         wait_ms = 0 if try_only else rng.choice(options.waits_ms)
-        op = self._begin("acquire", "abc"[rng.randrange(options.names)], ttl_ms=ttl_ms, wait_ms=wait_ms)
+        self._acquire_name("abc"[rng.randrange(options.names)], ttl_ms, wait_ms)
+        for name in self._list_free_siblings():
+            self._acquire_name(name, ttl_ms, 0)
+
+    def _list_free_siblings(self) -> list[str]:
+        held = [lease.path[0] for lease in self.client.protocol.leases.values() if lease.path]
+        names = [f"own{self.client.number}.{index}" for index in range(self.world.options.siblings)]
+        return [name for name in names if name not in held]
+
+    def _acquire_name(self, name: str, ttl_ms: int, wait_ms: int) -> None:
+        client, world = self.client, self.world
+        options, rng, now = world.options, world.rng, client.now_ms
+        op = self._begin("acquire", name, ttl_ms=ttl_ms, wait_ms=wait_ms)
         op.holder = f"c{client.number}#{op.number}"
         world.history.acquires[op.holder] = op
         claim = Claim(

@@ -18,6 +18,7 @@ from lessor.core.paxos.admission import Admission, NodeSettings
 from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.paxos.rollback import RollbackCheckingAcceptor, load_peer_positions
+from lessor.core.wire.events import expand_runs
 from lessor.core.wire.messages import Alive, Events, HandOver, LivenessCheck, Membership, PeerLost, ReplaceState, Tick
 from lessor.core.wire.requests import Announce, ChangeMember, InitCluster, Redirect, Request, StatusRequest
 from lessor.transport.packets import decode_packet, encode_packet
@@ -535,7 +536,7 @@ class Node:
         if role is Role.FEED:
             if isinstance(message, Events):
                 for checker in self.hooks.events:
-                    checker.events(self, message.events)
+                    checker.events(self, list(expand_runs(message.events)))
             return
         running = self.running_roles.get(role)
         if running is not None:

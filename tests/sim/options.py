@@ -176,6 +176,7 @@ class Options:
     majority: int = 0  # 1: at the end, only a majority heals at first
     transfer: int = 0  # not 0: at the end, bulk data crosses a slow link; see transfer.py for the kinds
     flood: int = 0  # 1: at the end, clients flood the leader with queries
+    siblings: int = 0  # leases on a client's own names that accompany each acquire, so that renewals are shared
     work_us: int = 0  # duration of one unit of a query's work
     bandwidth_kbit: int = 0  # of each machine's uplink and downlink; 0: unlimited
     members: int = 0  # not 0: members change, about every so many milliseconds
@@ -299,6 +300,10 @@ class Options:
             if rng.random() < 0.15:
                 later |= {"transfer": 0, "flood": 1}
         later["work_us"] = rng.choice((0, 1, 10))
+        if not (self.one_faulty or later.get("transfer") or later.get("flood")) and rng.random() < 0.15:
+            later |= {"siblings": rng.choice((2, 4)), "renew_share": rng.choice((0.7, 1))}
+            later |= {"hold_ms": max(self.hold_ms, 800), "ttls_ms": (rng.choice((300, 800)),)}
+            later["limits"] = tuple(sorted((*later["limits"], ("LEASES_PER_RENEWAL_MAX", rng.choice((2, 3, 500))))))
         return self.replace(**later).consistent()
 
     def _draw_later_limits(self, rng: random.Random, small: dict[str, int]) -> tuple[tuple[str, int], ...]:

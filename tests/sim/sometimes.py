@@ -29,6 +29,8 @@ SOMETIMES: Final = (
     "a straggler found and discarded",
     "two that believe to lead",
     "duelling candidates",
+    "leases renewed together",
+    "a lease skipped by a shared renewal",
     "a candidate that had to catch up first",
     "a node far behind that let the others stand",
     "catch-up by votes",

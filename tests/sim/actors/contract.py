@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from lessor.core.effects import Address, ClientConnection, DirectAddress, Effects, Role, Send
 from lessor.core.gateway import StatusUpdate
+from lessor.core.wire.events import expand_runs
 from lessor.core.wire.messages import Events, InboundPositionQuery, LaterEpoch, PeerLost, PositionQuery, Tick
 
 from ..checkers.base import Checker
@@ -190,7 +191,7 @@ def _group_by_receiver(sends: Sequence[Send]) -> dict[Address | DirectAddress | 
     for send in sends:
         messages = grouped.setdefault(send.to, [])
         if isinstance(send.message, Events):
-            messages += send.message.events  # the feed gets each event separately
+            messages += expand_runs(send.message.events)  # the feed gets each event separately
         else:
             messages.append(send.message)
     return {to: messages for to, messages in grouped.items() if messages}

@@ -28,6 +28,7 @@ from .p6_exactly_once import ExactlyOnce
 from .p7_departed_waiters import DepartedWaiters
 from .p7_fairness import Fairness
 from .p8_loss_reported import LossReported
+from .p8_shared_renewals import SharedRenewals
 from .p9_definite import DefiniteOutcomes
 from .p10_bounds import ResourceBounds
 from .p11_hostile_input import HostileInput
@@ -65,6 +66,7 @@ ALL: tuple[type[Checker], ...] = (
     Fairness,
     DepartedWaiters,
     LossReported,
+    SharedRenewals,
     DefiniteOutcomes,
     ResourceBounds,
     HostileInput,

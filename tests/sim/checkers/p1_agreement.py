@@ -9,7 +9,7 @@ from lessor.core.effects import Address, Send
 from lessor.core.state.machine import Outcome
 from lessor.core.wire import versions
 from lessor.core.wire.entries import Entry
-from lessor.core.wire.events import Event
+from lessor.core.wire.events import Event, expand_runs
 from lessor.core.wire.messages import Accept, Chosen, Fetched, Heartbeat, Prepare, WriteVote
 
 from .base import Checker, fingerprint
@@ -81,7 +81,7 @@ class Agreement(Checker):
     def _check_event_history(self, node: "Node") -> None:
         """A node's past events must be the published ones, complete up to its newest revision."""
         state = node.learner.state
-        events = state.history.after(0)
+        events = list(expand_runs(state.history.after(0)))
         self.events(node, events)
         first = state.revision - len(events) + 1
         if [event.revision for event in events] != list(range(first, state.revision + 1)):

@@ -5,7 +5,17 @@ from typing import TYPE_CHECKING, Any
 
 from lessor.core.effects import Send
 from lessor.core.state.machine import Outcome
-from lessor.core.wire.commands import IDEMPOTENT, Cancel, Claim, CloseSession, Command, Release, Renew, Transact
+from lessor.core.wire.commands import (
+    IDEMPOTENT,
+    Cancel,
+    Claim,
+    CloseSession,
+    Command,
+    Release,
+    Renew,
+    RenewMany,
+    Transact,
+)
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.messages import Applied
 from lessor.core.wire.results import ClaimStatus, Failed, Result
@@ -44,9 +54,7 @@ class ExactlyOnce(Checker):
             if event.kind == "released" and not any(_releases(command, event) for command in commands):
                 raise self.fail(f"token {event.token} was released although no command named it")
             if event.kind == "renewed" and not any(
-                isinstance(step, Renew) and step.token == event.token
-                for command in commands
-                for step in _steps(command)
+                _renews(step, event.token) for command in commands for step in _steps(command)
             ):
                 raise self.fail(f"token {event.token} was renewed although no command named it")
 
@@ -82,6 +90,10 @@ class ExactlyOnce(Checker):
 
 def _steps(command: Command) -> tuple[Any, ...]:
     return command.operation.steps if isinstance(command.operation, Transact) else (command.operation,)
+
+
+def _renews(step: object, token: int) -> bool:
+    return (isinstance(step, Renew) and step.token == token) or (isinstance(step, RenewMany) and token in step.tokens)
 
 
 def _releases(command: Command, event: object) -> bool:

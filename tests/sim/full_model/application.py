@@ -193,6 +193,8 @@ class FullModelApplication(Application):
     def _do_acquire(self) -> None:
         if len(self.acquiring) < PENDING_MAX:
             self._start_acquire(self._draw_resources(), self.world.rng.choice(NAMESPACES))
+            for name in self._list_free_siblings():
+                self._start_acquire((Resource((name,)),), NAMESPACES[0])
 
     def _do_chain(self) -> None:
         """Acquire one name, and then another while holding the first."""

@@ -3,9 +3,9 @@
 from lessor.core.state.machine import Outcome
 from lessor.core.state.records import ClaimRecord
 from lessor.core.wire import versions
-from lessor.core.wire.commands import Renew
+from lessor.core.wire.commands import Renew, RenewMany
 from lessor.core.wire.entries import Entry
-from lessor.core.wire.results import Renewed
+from lessor.core.wire.results import Renewed, RenewedMany
 
 from ...checkers.base import Checker
 from .view import View, slot_views
@@ -25,6 +25,13 @@ class HolderNotified(Checker):
             (command.session, command.operation.token, result.expires_at_ms)
             for command, (_, result) in zip(self.world.ledger.commands, outcome.responses, strict=False)
             if isinstance(command.operation, Renew) and isinstance(result, Renewed)
+        }
+        renewals |= {
+            (command.session, token, result.expires_at_ms)
+            for command, (_, result) in zip(self.world.ledger.commands, outcome.responses, strict=False)
+            if isinstance(command.operation, RenewMany) and isinstance(result, RenewedMany)
+            for token in command.operation.tokens
+            if token not in result.skipped
         }
         notified = {(notice.session, notice.status.claim) for notice in outcome.notices}
         for claim in after.claims.values():

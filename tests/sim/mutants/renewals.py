@@ -1,0 +1,64 @@
+"""Mutants of the renewals that leases share."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from typing import Any
+from unittest import mock
+
+from lessor.client.sansio import held_leases
+from lessor.core.state.claims import Claims
+from lessor.core.wire.events import RenewalRun
+
+from ..checkers.p1_agreement import Agreement
+from ..checkers.p8_shared_renewals import SharedRenewals
+from .registry import _mutant, _replacing
+
+SHARED: dict[str, Any] = {
+    "siblings": 4,
+    "renew_share": 0.7,
+    "ttls_ms": (800,),
+    "hold_ms": 1500,
+    "duration_ms": 3000,
+    "ticket_share": 0.3,
+    "replaced": 0,
+    "one_faulty": 0,
+    "limits": (),
+}
+"""Worlds in which most renewals are shared."""
+
+
+@_mutant("a client extends the leases that a shared renewal skipped", SharedRenewals, 30, changes=SHARED | {"wide": 31})
+def _skipped_leases_extended() -> Iterator[None]:
+    with mock.patch.object(held_leases, "_find_skipped", return_value=set()):
+        yield
+
+
+@_mutant("a shared renewal includes leases without auto_renew", SharedRenewals, 20, changes=SHARED)
+def _whole_session_renewed() -> Iterator[None]:
+    def wrap(original: Any) -> Any:
+        def renew(self: held_leases.HeldLeases, leases: list[Any]) -> None:
+            others = [lease for lease in self.held.values() if lease.ttl_ms and not lease.is_kept_alive]
+            original(self, leases + others if len(leases) > 1 else leases)
+
+        return renew
+
+    with _replacing(held_leases.HeldLeases, "_renew", wrap):
+        yield
+
+
+@_mutant("a shared renewal reports a deadline that it did not set", SharedRenewals, 20, changes=SHARED)
+def _last_lease_not_renewed() -> Iterator[None]:
+    def wrap(original: Any) -> Any:
+        return lambda self, operation, *args: original(self, replace(operation, tokens=operation.tokens[:-1]), *args)
+
+    with _replacing(Claims, "renew_many", wrap):
+        yield
+
+
+@_mutant("a run of renewals loses its first event", Agreement, 20, changes=SHARED)
+def _run_starts_late() -> Iterator[None]:
+    def wrap(original: Any) -> Any:
+        return lambda self, after=0: original(self, max(after, self.revision - self.count + 1))
+
+    with _replacing(RenewalRun, "expand", wrap):
+        yield
