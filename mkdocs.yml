@@ -14,13 +14,23 @@ validation:
 theme:
   name: material
   font: false
+  logo: icon.svg # the dashboard's, which tools/docs_site.py adds
+  favicon: icon.svg
   features: [content.code.copy, navigation.footer, navigation.sections, navigation.tabs, search.highlight]
   palette:
-    - { media: "(prefers-color-scheme: light)", scheme: default }
-    - { media: "(prefers-color-scheme: dark)", scheme: slate }
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+      primary: custom
+      accent: custom
+      toggle: { icon: material/circle-half-full, name: Switch to the dark theme }
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+      primary: custom
+      accent: custom
+      toggle: { icon: material/circle-half-full, name: Switch to the light theme }
 
 markdown_extensions:
-  - pymdownx.highlight
+  - pymdownx.highlight: { pygments_lang_class: true }
   - pymdownx.superfences
   - toc: { permalink: true, toc_depth: 3 }
 
@@ -38,80 +48,80 @@ plugins:
             docstring_section_style: list
             extensions: ["tools/docs_site.py:FenceDoctests"]
             inherited_members: true
+            line_length: 80
             filters: ["!^_"]
             merge_init_into_class: true
             show_bases: true
             show_if_no_docstring: true
+            show_overloads: false
             show_root_full_path: false
             show_root_heading: true
             show_signature_annotations: true
             separate_signature: true
             show_source: false
 
-# docs/README.md lists the same pages for readers of the repository.
+# docs/README.md lists the same pages. tools/docs_site.py adds the generated ones after api.md and cli.md.
 nav:
-  - Getting started:
-      - Contents: README.md
+  - Home: README.md
+  - Get started:
       - Overview: overview.md
       - install.md
+      - choosing.md
       - tutorial.md
+      - migrating.md
       - glossary.md
-  - How-to guides:
-      - Writing applications:
-          - client.md
+  - Applications:
+      - Common tasks:
           - transactions.md
-          - leases.md
-          - recipes.md
-          - fencing.md
           - operations/shell.md
-          - embedding.md
           - testing.md
       - Integrations:
-          - frameworks/apscheduler.md
-          - frameworks/celery.md
           - frameworks/django.md
           - frameworks/fastapi.md
+          - frameworks/celery.md
+          - frameworks/apscheduler.md
           - frameworks/kubernetes.md
           - frameworks/pytest-xdist.md
           - tooz.md
-      - Running a cluster:
-          - operations.md
-          - operations/checklist.md
-          - operations/cluster.md
+      - Advanced:
+          - client.md
+          - leases.md
+          - recipes.md
+          - fencing.md
+          - embedding.md
+  - Operations:
+      - Set up:
+          - production.md
           - deployment.md
+          - operations/cluster.md
           - security.md
+      - Observe:
           - monitoring.md
           - dashboard.md
-          - operations/namespaces.md
+          - operations/troubleshooting.md
+          - conditions.md
+      - Maintain:
           - operations/members.md
           - operations/backup.md
           - operations/upgrade.md
+      - Advanced:
+          - operations/namespaces.md
           - operations/storage.md
           - stores.md
-          - operations/troubleshooting.md
           - chaos.md
   - Reference:
-      - Python API:
-          - Overview: api.md
-          - lessor: api/lessor.md
-          - lessor.aio: api/lessor.aio.md
-          - lessor.recipes: api/lessor.recipes.md
-          - lessor.fencing: api/lessor.fencing.md
-          - lessor.adapters.django: api/lessor.adapters.django.md
-          - lessor.adapters.sqlalchemy: api/lessor.adapters.sqlalchemy.md
-          - lessor.store: api/lessor.store.md
-          - lessor.testing: api/lessor.testing.md
-      - cli.md
-      - web.md
-      - feed.md
-      - guarantees.md
-      - conditions.md
-      - limits.md
-      - runtimes.md
-      - performance.md
-      - compatibility.md
-      - complaints.md
-      - changelog.md
+      - Interfaces:
+          - Python API: [api.md]
+          - Command line: [cli.md]
+          - web.md
+          - feed.md
+      - Behavior:
+          - guarantees.md
+          - limits.md
+          - runtimes.md
+          - performance.md
+          - compatibility.md
+          - changelog.md
   - Internals:
       - architecture.md
       - protocol.md

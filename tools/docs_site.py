@@ -4,21 +4,17 @@ They add the pages from the repository root, generate the API and CLI references
 to work in the repository.
 """
 
-import importlib
-import os
 import posixpath
 import re
+from functools import cache
 from pathlib import Path
-from unittest import mock
+from typing import Any
 
+import docs_reference  # MkDocs puts the folder of a hook on the path
 import griffe
 from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
-
-from lessor.cli.app import build_parser
-from lessor.cli.command_tree import build_command_tree
-from lessor.cli.parser import HELP_FOOTER
 
 ROOT = Path(__file__).resolve().parents[1]
 ROOT_PAGES = {
@@ -29,10 +25,9 @@ ROOT_PAGES = {
 }
 """The pages in the repository root, and their names on the site."""
 
-API_PAGE = re.compile(r"api/(lessor[\w.]*)\.md")
-MAIN_NAMES = ("connect", "Client", "Lock", "Lease", "embedded", "Embedded")
-"""These come first on a module's page."""
+ICON = "web/dashboard/static/icon.svg"
 
+PUBLIC_NAME = re.compile(r"`(lessor(?:\.\w+)*)`")
 CODE_OR_LINK = re.compile(
     r"^ *```.*?^ *```$|(?P<label>!?\[[^\]]*\])\((?P<path>[^):#\s]+)(?P<anchor>#[^)\s]*)?\)", re.DOTALL | re.MULTILINE
 )
@@ -47,19 +42,55 @@ class FenceDoctests(griffe.Extension):
             obj.docstring.value = DOCTEST.sub(r"```pycon\n\g<0>\n```", obj.docstring.value)
 
 
+@cache
+def generated_pages() -> dict[str, dict[str, str]]:
+    """Return the Markdown of each generated page, by the page that introduces it and then by its own name."""
+    return {"api.md": docs_reference.api_pages(), "cli.md": docs_reference.command_pages()}
+
+
+def on_config(config: MkDocsConfig) -> None:
+    config.nav = extend_nav(config.nav)
+
+
+def extend_nav(nav: Any) -> Any:
+    """List the generated pages after the page that introduces them."""
+    match nav:
+        case [str(page)] if page in generated_pages():
+            return [{"Overview": page}, *generated_pages()[page]]
+        case list():
+            return [extend_nav(item) for item in nav]
+        case dict():
+            return {title: extend_nav(item) for title, item in nav.items()}
+    return nav
+
+
 def on_files(files: Files, config: MkDocsConfig) -> Files:
-    """Add the root pages, and a reference page for each module that the navigation lists under api/."""
-    for source, name in ROOT_PAGES.items():
+    """Add the root pages, the icon and the generated pages."""
+    for source, name in (ROOT_PAGES | {ICON: "icon.svg"}).items():
         files.append(File.generated(config, name, abs_src_path=str(ROOT / source)))
-    for module in API_PAGE.findall(str(config.nav)):
-        files.append(File.generated(config, f"api/{module}.md", content=render_module(module)))
+    for pages in generated_pages().values():
+        for name, markdown in pages.items():
+            files.append(File.generated(config, name, content=markdown))
     return files
 
 
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
     name = page.file.src_uri
+    if page.is_homepage:
+        page.meta["hide"] = ["navigation", "toc"]
+    if name == "api.md":
+        markdown = PUBLIC_NAME.sub(r"[`\1`][\1]", markdown)
     markdown = CODE_OR_LINK.sub(lambda match: adapt_link(match, name), markdown)
-    return markdown + render_commands() if name == "cli.md" else markdown
+    return markdown + docs_reference.root_help() if name == "cli.md" else markdown
+
+
+def on_page_content(html: str, page: Page, **_: object) -> str:
+    """Lay out the home page as an introduction, followed by one card for each section."""
+    if not page.is_homepage:
+        return html
+    introduction, *sections = re.split(r"(?=<h2)", html)
+    cards = "".join(f"<section>{section}</section>" for section in sections)
+    return f'<div class="hero">{introduction}</div><div class="cards">{cards}</div>'
 
 
 def adapt_link(match: re.Match[str], page: str) -> str:
@@ -72,25 +103,3 @@ def adapt_link(match: re.Match[str], page: str) -> str:
         return match["label"][1:-1]
     on_site = ROOT_PAGES.get(target, target.removeprefix("docs/"))
     return f"{match['label']}({posixpath.relpath(on_site, posixpath.dirname(page) or '.')}{match['anchor'] or ''})"
-
-
-def render_module(name: str) -> str:
-    """Return the mkdocstrings directives for a module's public names."""
-    module = importlib.import_module(name)
-    public = {*module.__all__} - {"aio", "recipes"}  # submodules have their own pages
-    if name == "lessor":
-        public.add("Embedded")  # not in `__all__`, because importing it requires the server extra
-    members = [member for member in MAIN_NAMES if member in public] + sorted(public - {*MAIN_NAMES})
-    directives = [f"::: {name}\n    options: {{members: false, heading_level: 1}}\n"]
-    return "\n".join(directives + [f"::: {name}.{member}\n" for member in members])
-
-
-def render_commands() -> str:
-    """Return the --help text of every command, each under its own heading."""
-    sections = []
-    with mock.patch.dict(os.environ, COLUMNS="100", NO_COLOR="1"):
-        for command in build_command_tree(build_parser()).walk():
-            level = "###" if " " in command.full_name else "##"
-            text = command.parser.format_help().replace(HELP_FOOTER.strip(), "").strip()
-            sections.append(f"\n{level} lessor {command.full_name}\n\n```text\n{text}\n```\n")
-    return "".join(sections)

@@ -37,7 +37,10 @@ def steps(*snippets: str) -> list[str]:
 def setup_steps() -> tuple[str, str, str]:
     """Return the commands that make the keys, start a node, and use the cluster."""
     make = example("lessor keys new service node-1 node-2 node-3 alice")
-    return make.text, example("lessor serve --keys").text, example("keys/alice.key", "lessor init").text
+    serve = example("lessor serve --node-id 1", "--bind 0.0.0.0").text.replace(
+        "--bind 0.0.0.0", "--keys /etc/lessor/keys"
+    )
+    return make.text, serve, example("keys/alice.key", "lessor init").text
 
 
 class Deployment:
@@ -48,6 +51,8 @@ class Deployment:
         self.endpoints = free_endpoints(3)
         self.nodes: dict[int, subprocess.Popen[str]] = {}
         self.exports = ""
+        for node in self.endpoints:
+            (root / f"h{node}/etc/lessor/keys").mkdir(parents=True)
 
     def localize(self, text: str) -> str:
         return re.sub(r"tcp://h(\d):7411", lambda match: self.endpoints[int(match[1])], text)
@@ -148,10 +153,9 @@ def test_a_node_is_replaced_and_a_backup_is_restored_as_documented(deployment: D
         lease = client.acquire("report", ttl=120, detached=True)
         lease.write(b"saved")
 
-    start, admit = example("lessor serve --node-id 2", "--join").text, example("lessor member replace 2\n").text
     deployment.destroy(2)
-    deployment.start(2, f"{start} --keys /etc/lessor/keys")
-    deployment.run_block(admit)
+    deployment.start(2, serve)
+    deployment.run_block(example("lessor member replace 2\n").text)
     deployment.destroy(3)  # the replacement is now needed for a quorum
     with deployment.connect() as client:
         assert client.validate(lease.token)

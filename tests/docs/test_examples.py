@@ -22,6 +22,7 @@ from .manual import Example, example
 
 RUN_ELSEWHERE = (
     "import psycopg",  # below
+    "    export()",  # test_migrating.py
     "sys.argv",  # tests/transport/test_feed_docs.py
     "def test_",  # tests/testing/test_pytest_plugin.py
     "from tooz ",  # tests/adapters/test_tooz.py
@@ -130,6 +131,6 @@ def test_postgresql_examples_run(names: dict[str, Any], postgres_host: str) -> N
     with psycopg.connect(dsn, autocommit=True) as connection:
         connection.execute("DROP SCHEMA public CASCADE")
         connection.execute("CREATE SCHEMA public")
-        blocks = [block for block in manual.examples("python") if "import psycopg" in block.text]
+        blocks = [block for block in manual.examples("python") if "SqlGuard.postgresql()" in block.text]
         manual.run(blocks, names, names["endpoints"])
         assert connection.execute("SELECT total FROM reports").fetchall() == [(42,)]

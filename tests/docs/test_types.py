@@ -24,6 +24,7 @@ GIVEN_IF_USED = {
     "Request(address": "address: str",
     "FencingMiddleware(app": "app: typing.Any",
     "INSTALLED_APPS +=": "INSTALLED_APPS: list[str]",
+    "    export()": "export: typing.Callable[[], None]",
 }
 
 CONFIG = """

@@ -18,7 +18,6 @@ from lessor.cli import exit_codes
 from lessor.testing import Cluster
 
 from ..cli.commands import run_process
-from ..docs.manual import example, inline_command
 from ..support import postgres
 from ..support.http_client import get
 from ..support.project import ROOT
@@ -66,13 +65,13 @@ class Host:
         self._process: subprocess.Popen[bytes] | None = None
 
     def install_keys(self, files: list[Path]) -> None:
-        """Run the documented commands."""
-        (self.root / "keys").mkdir()
+        """Install the key files and the drop-in that enables them."""
+        keys, drop_ins = self.root / "etc/lessor/keys", self.root / "etc/systemd/system/lessor.service.d"
+        keys.mkdir(parents=True)
+        drop_ins.mkdir(parents=True)
         for file in files:
-            shutil.copy(file, self.root / "keys")
-        (self.root / "deploy").symlink_to(ROOT / "deploy")
-        commands = self._local(example("install -d", "/etc/lessor/keys").text)
-        subprocess.run(["sh", "-ec", commands.replace("-o lessor", f"-o {os.geteuid()}")], cwd=self.root, check=True)
+            shutil.copy(file, keys)
+        shutil.copy(FILES / "keys.conf", drop_ins)
 
     def start(self) -> None:
         self.data.mkdir(int(UNIT["StateDirectoryMode"], 8), parents=True, exist_ok=True)
@@ -122,7 +121,7 @@ def test_a_node_that_lost_its_disk_waits_to_be_replaced(
     keys = tmp_path / "keys"
     key = keys / "operator.key" if secure else None
     if secure:
-        assert run_process(*inline_command("lessor keys new service node-1").split()[1:], cwd=tmp_path).code == 0
+        assert run_process("keys", "new", "service", "node-1", "node-2", "node-3", "operator", cwd=tmp_path).code == 0
         for node, host in enumerate(hosts, start=1):
             host.install_keys([keys / "service.key", keys / f"node-{node}.key", *keys.glob("*.pub")])
 
