@@ -311,7 +311,7 @@ def test_messages_that_arrive_during_a_failure_are_dropped(harness: Harness) -> 
     assert len(harness.fatal) == 1
 
 
-# --- startup and shutdown ---------------------------------------------------------------------------------------------
+# --- startup and shutdown --------------------------------------------------------------------------------------------
 
 
 def test_a_role_that_cannot_start_reports_why_and_leaves_nothing_running(harness: Harness) -> None:
@@ -322,7 +322,7 @@ def test_a_role_that_cannot_start_reports_why_and_leaves_nothing_running(harness
         harness.supervisor.wait_ready()
     harness.supervisor.wait_stopped(60)
     assert not ref.is_alive()
-    assert harness.fatal == [], "whoever starts the node is told"
+    assert harness.fatal == [], "whoever starts the node is notified"
     assert harness.recorder.select("tear down", "finish", "links closed") == [
         ("tear down", None),
         ("links closed", None),

@@ -175,8 +175,8 @@ def test_members_with_keys_accept_only_known_clients(members: Members, tmp_path:
     endpoints = members.start_all(keys=tmp_path / "keys")[1].endpoints
     with lessor.connect(endpoints, key=str(key), request_timeout=SOON_S) as client:
         assert client.acquire("x").held
-    with lessor.connect(endpoints, key="", request_timeout=SOON_S) as stranger, pytest.raises(lessor.KeyRefused):
-        stranger.try_acquire("x")
+    with lessor.connect(endpoints, key="", request_timeout=SOON_S) as unauthorized, pytest.raises(lessor.KeyRefused):
+        unauthorized.try_acquire("x")
 
 
 @pytest.mark.parametrize("by_name", [False, True], ids=["factory", "name"])

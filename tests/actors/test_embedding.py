@@ -41,18 +41,18 @@ def test_a_forked_child_keeps_neither_the_ports_nor_the_directory_of_its_parents
         port = int(node.endpoints.rpartition(":")[2])
         client = lessor.connect(node.endpoints)
         token = client.acquire("x").token
-        end, told = os.pipe(), os.pipe()
+        end, ready = os.pipe(), os.pipe()
         child = os.fork()
         if not child:
             os.close(end[1])
-            os.write(told[1], b"!")
+            os.write(ready[1], b"!")
             os.read(end[0], 1)
             os._exit(0)
-        os.read(told[0], 1)
+        os.read(ready[0], 1)
         client.close()
         node.stop()
         with lessor.embedded(sys.argv[1], port) as again, lessor.connect(again.endpoints) as client:
-            assert os.waitpid(child, os.WNOHANG) == (0, 0), "it lives"
+            assert os.waitpid(child, os.WNOHANG) == (0, 0), "it is still running"
             print(client.acquire("x").token > token)
         os.close(end[1])
         assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
@@ -108,7 +108,7 @@ def test_a_forked_child_does_not_wait_for_its_parents_node_or_keep_its_http_port
         asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
         node = lessor.embedded(http_port=0)
         node.wait_ready(60)
-        end, told = os.pipe(), os.pipe()
+        end, ready = os.pipe(), os.pipe()
         child = os.fork()
         if not child:
             os.close(end[1])
@@ -116,10 +116,10 @@ def test_a_forked_child_does_not_wait_for_its_parents_node_or_keep_its_http_port
                 node.wait_ready()
             except lessor.NodeNotReady as error:
                 print(node.running, node.ready, str(error).partition("; ")[2], flush=True)
-            os.write(told[1], b"!")
+            os.write(ready[1], b"!")
             os.read(end[0], 1)
             os._exit(0)
-        os.read(told[0], 1)
+        os.read(ready[0], 1)
         node.stop()
         socket.create_server(("127.0.0.1", urllib.parse.urlsplit(node.http_url).port)).close()
         os.close(end[1])

@@ -74,7 +74,7 @@ def test_messages_sent_to_a_paused_node_are_read_when_it_resumes(target: Target)
         with suppress(BlockingIOError):
             while True:
                 sent += peer.socket.send((frame * 2)[sent % len(frame) :])
-        assert sent > MB, "more than the node may be sent without a look at it"
+        assert sent > MB, "more than the node may be sent without inspection"
         peer.socket.settimeout(60)
         target.cluster.resume(1)
         assert peer.send((frame * packets)[sent:])

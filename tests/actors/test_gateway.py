@@ -75,14 +75,14 @@ def test_an_invalid_packet_is_rejected_with_the_reason_and_the_next_one_is_serve
     assert isinstance(raw_client.request(describe_request(8)), Response)
 
 
-def test_an_unreadable_message_is_rejected_and_the_others_of_its_packet_are_answered(
+def test_an_unreadable_message_is_rejected_and_the_others_of_its_packet_get_a_response(
     raw_client: RawClient,
 ) -> None:  # P11
     bad = to_list(describe_request(2))
     bad[4] = [9999]
     raw_client.send_frames([dumps([VERSION, [to_list(describe_request(1)), bad, to_list(describe_request(3))]])])
     assert "unknown message code" in receive_rejection(raw_client, 2).reason
-    responses = [raw_client.wait_for(lambda message: isinstance(message, Response), "an answer") for _ in range(2)]
+    responses = [raw_client.wait_for(lambda message: isinstance(message, Response), "a response") for _ in range(2)]
     assert [response.number for response in responses] == [1, 3]
     assert not raw_client.received
 
@@ -128,7 +128,7 @@ def test_large_burst_of_responses_arrives_in_full(raw_client: RawClient) -> None
         raw_client.send_frames([packet])
     received: list[int] = []
     while len(received) < count:
-        response = raw_client.wait_for(lambda _: True, "the next answer")
+        response = raw_client.wait_for(lambda _: True, "the next response")
         assert isinstance(response, StatusResponse)
         received.append(response.number)
         received += [response.number for response in raw_client.received]
@@ -165,7 +165,7 @@ def test_one_read_returns_at_most_one_packets_worth_of_messages(
 def test_a_client_may_put_an_empty_frame_before_its_packet(raw_client: RawClient) -> None:
     """A REQ socket sends one."""
     raw_client.send_frames([b"", encode_packet([describe_request(9)])])
-    assert raw_client.wait_for(lambda message: isinstance(message, Response) and message.number == 9, "the answer")
+    assert raw_client.wait_for(lambda message: isinstance(message, Response) and message.number == 9, "the response")
 
 
 def test_responses_to_a_disconnected_client_are_counted_as_dropped(raw_client: RawClient, endpoint: str) -> None:

@@ -266,7 +266,7 @@ def test_no_key_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> N
             pytest.raises(lessor.KeyRefused) as caught,
         ):
             client.leases()
-        keys = [word for file in tmp_path.rglob("*.key") for word in file.read_text().split() if len(word) == 64]
+        keys = [token for file in tmp_path.rglob("*.key") for token in file.read_text().split() if len(token) == 64]
         keys += [zmq.utils.z85.encode(bytes.fromhex(key)).decode() for key in keys]
     output = caplog.text + str(caught.value)
     assert len(keys) > 8

@@ -40,7 +40,7 @@ def request_change(nodes: Nodes, request: ChangeMember) -> str:
         assert result.response is not None, result.error
         return result.response if result.response.leader == result.response.node else None
 
-    return until(try_request, "the leader answers").refusal
+    return until(try_request, "the leader responds").refusal
 
 
 def change(nodes: Nodes, kind: ChangeKind, node: int, endpoint: str = "", incarnation: int = 0) -> bool:

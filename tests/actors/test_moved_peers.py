@@ -66,9 +66,11 @@ def test_peer_is_found_despite_stale_dns_responses(peer: MovingPeer, monkeypatch
     peer.records[PEER] = ["127.0.0.2"]
     peer.reach(peer.listen("127.0.0.2", Role.ACCEPTOR), Role.ACCEPTOR)
     host = resolver.get_host(PEER)
-    begun = host.lookups_started
+    started = host.lookups_started
     until(
-        lambda: peer.links.maintain_connections() and host.cached_sequence > begun + 1, "the old answer", interval=0.002
+        lambda: peer.links.maintain_connections() and host.cached_sequence > started + 1,
+        "the old response",
+        interval=0.002,
     )
     peer.records[PEER] = ["127.0.0.3"]
     peer.reach(peer.listen("127.0.0.3", Role.ACCEPTOR), Role.ACCEPTOR)

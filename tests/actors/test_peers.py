@@ -162,7 +162,7 @@ def test_a_node_logs_which_peers_are_missing_and_when_they_return(
         pair.start(2)
         until(lambda: "node 2 is responding again" in caplog.text, "the peer to return")
     before_warning, _, _ = caplog.text.partition("has been unreachable")
-    assert before_warning.count("no leader is known") == 1, "it stands again and again, and that is told once"
+    assert before_warning.count("no leader is known") == 1, "it campaigns repeatedly, and that is reported once"
 
 
 def test_peer_counts_as_seen_for_a_few_seconds_after_its_last_packet() -> None:

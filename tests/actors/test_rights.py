@@ -268,9 +268,9 @@ def test_feed_delivers_only_events_that_the_subscriber_may_see(single: Keyed, op
     feed = for_role(single.endpoints[1], Role.FEED)
     with context_with(key) as context, context_with(single.key("alice")) as admin_context:
         dora, alice = FeedSubscriber(context, feed), FeedSubscriber(admin_context, feed)
-        snooper = FeedSubscriber(context, feed, namespace="default", path=("secret",))
+        eavesdropper = FeedSubscriber(context, feed, namespace="default", path=("secret",))
         assert dora.wait_connected(60_000)
-        assert snooper.wait_connected(60_000)
+        assert eavesdropper.wait_connected(60_000)
         assert alice.wait_connected(60_000)
 
         def has_event() -> bool:
@@ -293,7 +293,7 @@ def test_feed_delivers_only_events_that_the_subscriber_may_see(single: Keyed, op
         until(has_all_events, "all events to reach the unrestricted subscriber")
         while (event := dora.next(50)) is not None:
             assert event.path == ("open",)
-        assert snooper.next(50) is None
+        assert eavesdropper.next(50) is None
 
         operator.revoke_key("dora", right="see", namespace="default", under="open")
         operator.allow_key("dora", right="see", namespace="default", under="later")
@@ -307,7 +307,7 @@ def test_feed_delivers_only_events_that_the_subscriber_may_see(single: Keyed, op
         operator.acquire("open", timeout=0).release()
         while (event := dora.next(50)) is not None:
             assert event.path == ("later",)
-        for reader in (dora, alice, snooper):
+        for reader in (dora, alice, eavesdropper):
             reader.close()
 
 
@@ -316,15 +316,15 @@ def test_stray_message_does_not_leak_another_readers_subscription(single: Keyed,
     key = register_key(single, operator, "eric", "see", under="open")
     feed = for_role(single.endpoints[1], Role.FEED)
     with context_with(key) as context, context_with(single.key("alice")) as admin_context:
-        snooper = context.socket(zmq.XSUB)
+        eavesdropper = context.socket(zmq.XSUB)
         credentials = read_client_credentials(key)
-        snooper.curve_publickey, snooper.curve_secretkey = credentials.public, credentials.secret
-        snooper.curve_serverkey = credentials.service_keys[0]
-        snooper.connect(feed)
-        snooper.send(b"\1")
-        until(lambda: operator.acquire("open", timeout=0).release() or snooper.poll(20), "the first event")
+        eavesdropper.curve_publickey, eavesdropper.curve_secretkey = credentials.public, credentials.secret
+        eavesdropper.curve_serverkey = credentials.service_keys[0]
+        eavesdropper.connect(feed)
+        eavesdropper.send(b"\1")
+        until(lambda: operator.acquire("open", timeout=0).release() or eavesdropper.poll(20), "the first event")
         for _ in range(5):
-            snooper.send(b"hello")
+            eavesdropper.send(b"hello")
             alice = FeedSubscriber(admin_context, feed)  # to everything
             assert alice.wait_connected(60_000)
             late = FeedSubscriber(context, feed)
@@ -335,7 +335,7 @@ def test_stray_message_does_not_leak_another_readers_subscription(single: Keyed,
                 assert event.path == ("open",)
             alice.close()
             late.close()
-        snooper.close()
+        eavesdropper.close()
 
 
 @pytest.mark.deep

@@ -62,7 +62,7 @@ def test_a_hung_role_stops_the_pings_and_then_ends_the_node(nodes: Callable[[int
         for _ in range(EXIT_TIMEOUT_S):
             watchdog.check()
             assert ("WATCHDOG" in systemd.last) == (not monitor.hung_roles(LIVENESS_TIMEOUT_S))
-            until(lambda: len(monitor.hung_roles(1)) <= 1, "the other roles to answer", interval=0.001)
+            until(lambda: len(monitor.hung_roles(1)) <= 1, "the other roles to respond", interval=0.001)
         assert "WATCHDOG" not in systemd.last
         with pytest.raises(NodeHung, match=f"acceptor of node 1 .* {EXIT_TIMEOUT_S} s"):
             watchdog.check()

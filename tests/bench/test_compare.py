@@ -17,8 +17,8 @@ pytestmark = pytest.mark.deep
 LITTLE = ["--rounds", "2", "--seconds", "0.3", "--workers", "3", "--kept", "0", "--failovers", "0"]
 
 
-def run(*words: str, path: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "bench.compare", *words]
+def run(*argv: str, path: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, "-m", "bench.compare", *argv]
     return subprocess.run(
         command, capture_output=True, text=True, check=False, cwd=ROOT, env={**build_environment(), "PATH": path}
     )

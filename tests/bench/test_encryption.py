@@ -10,7 +10,7 @@ from ..support.project import ROOT
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
-def test_both_ways_are_measured() -> None:
+def test_both_modes_are_measured() -> None:
     command = [sys.executable, str(ROOT / "bench" / "encryption.py"), "--rounds", "1", "--seconds", "0.5"]
     done = subprocess.run([*command, "--workers", "2"], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr

@@ -11,8 +11,8 @@ from .conftest import Program
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
-def run(*words: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, str(ROOT / "bench" / "large_state.py"), *words]
+def run(*argv: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, str(ROOT / "bench" / "large_state.py"), *argv]
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 

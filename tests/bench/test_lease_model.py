@@ -19,13 +19,13 @@ from .conftest import Program
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
-def run(*words: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, str(ROOT / "bench" / "lease_model.py"), *words]
+def run(*argv: str) -> subprocess.CompletedProcess[str]:
+    command = [sys.executable, str(ROOT / "bench" / "lease_model.py"), *argv]
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
 def test_requests_continue_at_a_new_leader_and_take_effect_once(program: Program) -> None:
-    """P6: requests without an answer are sent again."""
+    """P6: requests without a response are sent again."""
     raw, model = program("raw"), program("lease_model")
     with LocalCluster(3) as cluster:
         cluster.start()
@@ -40,24 +40,24 @@ def test_requests_continue_at_a_new_leader_and_take_effect_once(program: Program
                     cluster.kill(leader)
                 yield session, model.make_claim(f"name-{index}")
 
-        granted = [answer.result for answer in client.execute(claims())]
+        granted = [response.result for response in client.execute(claims())]
         assert {(type(one), one.phase) for one in granted} == {(ClaimStatus, ClaimPhase.HELD)}
         assert len({one.token for one in granted}) == 4_000
         assert client.leader_changes >= 1
         ended = client.execute((session, Release(one.token)) for one in granted)
-        assert {type(answer.result) for answer in ended} == {Released}
+        assert {type(response.result) for response in ended} == {Released}
         client.close()
 
 
 def test_churn_prints_its_results_and_refuses_a_used_directory(tmp_path: Path) -> None:
-    words = ("churn", "--names", "300", "--directory", str(tmp_path / "new"))
-    done = run(*words)
+    argv = ("churn", "--names", "300", "--directory", str(tmp_path / "new"))
+    done = run(*argv)
     assert done.returncode == 0, done.stderr
     first, *nodes = done.stdout.splitlines()
     assert first.startswith("300 names were acquired and released in ")
     assert "; the leader changed " in first
     assert [line.split(":")[0] for line in nodes] == ["node 1", "node 2", "node 3"]
-    again = run(*words)
+    again = run(*argv)
     assert (again.returncode, again.stdout) == (2, "")
     assert f"--directory: {tmp_path / 'new'} must be empty, but contains node1" in again.stderr
 

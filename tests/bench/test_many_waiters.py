@@ -7,7 +7,7 @@ import pytest
 from .conftest import Program
 
 SESSION_TIMEOUT_S = 300.0
-"""Long enough for a stalled machine: a client that loses its session would lose its places in the queue."""
+"""Long enough for a stalled machine: a client that loses its session would lose its positions in the queue."""
 
 pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.timeout(900)]
 

@@ -38,7 +38,7 @@ def lose_disk(cluster: LocalCluster, node: int) -> None:
     cluster.kill(node)
     shutil.rmtree(cluster.data_dir(node))
     cluster.start(node, options=("--join",))
-    until(lambda: cluster.status(node).responses, "the new node answers")
+    until(lambda: cluster.status(node).responses, "the new node responds")
 
 
 @pytest.mark.timeout(900)

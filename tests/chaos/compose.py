@@ -43,7 +43,7 @@ def compose_command() -> list[str]:
     if not shutil.which("docker"):
         pytest.skip("no `docker` command on this machine")
     if run(["docker", "info"], check=False).returncode != 0:
-        pytest.skip("no Docker engine answers on this machine")
+        pytest.skip("no Docker engine responds on this machine")
     for command in (["docker", "compose"], ["docker-compose"]):
         if shutil.which(command[0]) and run([*command, "version"], check=False).returncode == 0:
             return command
@@ -70,7 +70,7 @@ class Cluster:
         self.nodes = (1, 2, 3)
         self.clients: list[str] = []
 
-    def silence_name_servers(self, container: str) -> None:
+    def block_name_servers(self, container: str) -> None:
         """Make DNS lookups in this container hang if Docker does not know the name, as with a dead node."""
         process = run(["docker", "inspect", "--format", "{{.State.Pid}}", container]).stdout.strip()
         rule = ["iptables", "-I", "OUTPUT", "-p", "udp", "--dport", "53", "!", "-d", "127.0.0.0/8", "-j", "DROP"]
@@ -112,7 +112,7 @@ class Cluster:
         endpoints = ",".join(f"tcp://127.0.0.1:{port_prefix()}{node}1" for node in self.nodes)
         return run([sys.executable, "-m", "lessor", command, "--endpoints", endpoints, *arguments], check=False)
 
-    def ask(self, *arguments: str) -> Any:
+    def run_json(self, *arguments: str) -> Any:
         """Run a `lessor` command with `--json` and return the parsed output, or None if it printed no valid JSON."""
         try:
             return json.loads(self.lessor(*arguments, "--json").stdout)
@@ -123,14 +123,14 @@ class Cluster:
         """Wait for a leader other than `other_than`."""
 
         def found() -> int | None:
-            nodes = (self.ask("status") or {}).get("nodes", [])
+            nodes = (self.run_json("status") or {}).get("nodes", [])
             leaders = [node["id"] for node in nodes if node["role"] == "leader" and node["id"] != other_than]
             return leaders[0] if len(leaders) == 1 else None
 
         return until(found, f"a leader other than {other_than}", timeout=60)
 
     def role(self, node: int) -> str | None:
-        nodes = (self.ask("status") or {}).get("nodes", [])
+        nodes = (self.run_json("status") or {}).get("nodes", [])
         return next((found["role"] for found in nodes if found["id"] == node), None)
 
     def container(self, node: int) -> str:

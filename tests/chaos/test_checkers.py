@@ -47,7 +47,9 @@ def not_granted(client: str, outcome: str, wanted: ClaimedResource = DOOR) -> Ac
     return Acquire(client, (wanted,), 5.0, 0.0, 4.0, outcome)
 
 
-def told(revision: int, event: str, token: int, claim: int = 0, observer: str = "o1", holder: str = "a") -> FeedEvent:
+def feed_event(
+    revision: int, event: str, token: int, claim: int = 0, observer: str = "o1", holder: str = "a"
+) -> FeedEvent:
     return FeedEvent(observer, revision, event, DOOR.path, token, claim or token, holder)
 
 
@@ -74,11 +76,11 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
     ),
     "granted after a release": (
         feed.check_mutual_exclusion,
-        [*HANDOVER, told(1, "granted", 1), told(2, "released", 1), told(3, "granted", 2)],
+        [*HANDOVER, feed_event(1, "granted", 1), feed_event(2, "released", 1), feed_event(3, "granted", 2)],
     ),
     "release event missed": (
         feed.check_mutual_exclusion,
-        [*HANDOVER, told(1, "granted", 1), FeedGap("o1", 2, 2), told(3, "granted", 2)],
+        [*HANDOVER, feed_event(1, "granted", 1), FeedGap("o1", 2, 2), feed_event(3, "granted", 2)],
     ),
     "lost at its end": (
         leases.check_lease_duration,
@@ -102,25 +104,30 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
         [
             *HANDOVER,
             got("c", 3, 0.6),
-            *[told(1, "granted", 1), told(2, "queued", 0, 2), told(3, "queued", 0, 3)],
-            *[told(4, "released", 1), told(5, "granted", 2), told(6, "released", 2), told(7, "granted", 3)],
+            *[feed_event(1, "granted", 1), feed_event(2, "queued", 0, 2), feed_event(3, "queued", 0, 3)],
+            *[
+                feed_event(4, "released", 1),
+                feed_event(5, "granted", 2),
+                feed_event(6, "released", 2),
+                feed_event(7, "granted", 3),
+            ],
         ],
     ),
     "queue event missed": (
         feed.check_fairness,
-        [*HANDOVER, got("c", 3, 0.6), FeedGap("o1", 1, 2), told(3, "queued", 0, 3), told(4, "granted", 2)],
+        [*HANDOVER, got("c", 3, 0.6), FeedGap("o1", 1, 2), feed_event(3, "queued", 0, 3), feed_event(4, "granted", 2)],
     ),
-    "a grant whose answer was lost": (
+    "a grant whose response was lost": (
         feed.check_at_most_once,
-        [got("a", 1, 0.0), not_granted("a", UNKNOWN), told(1, "granted", 1), told(2, "granted", 2)],
+        [got("a", 1, 0.0), not_granted("a", UNKNOWN), feed_event(1, "granted", 1), feed_event(2, "granted", 2)],
     ),
-    "granted again since the first grant had expired before the answer": (
+    "granted again since the first grant had expired before the response": (
         feed.check_at_most_once,
         [
             Acquire("a", (DOOR,), 5.0, 0.0, 6.0, OK, 2),
-            told(1, "granted", 1),
-            told(2, "expired", 1),
-            told(3, "granted", 2),
+            feed_event(1, "granted", 1),
+            feed_event(2, "expired", 1),
+            feed_event(3, "granted", 2),
         ],
     ),
     "an old token is refused": (
@@ -132,13 +139,18 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
             *[StoreRow(1, "s", 1, "v1"), StoreRow(2, "s", 2, "v2")],
         ],
     ),
-    "a write without an answer is read": (
+    "a write without a response is read": (
         writes.check_registers,
         [put("x", 1, 0.0), put("y", 0, 1.0, UNKNOWN), saw("x", 1, 1.05), saw("y", 4, 2.0), put("z", 5, 3.0)],
     ),
     "what was missed is reported": (
         feed.check_completeness,
-        [told(1, "granted", 1), told(2, "released", 1), told(2, "released", 1, observer="o2"), FeedGap("o2", 1, 1)],
+        [
+            feed_event(1, "granted", 1),
+            feed_event(2, "released", 1),
+            feed_event(2, "released", 1, observer="o2"),
+            FeedGap("o2", 1, 1),
+        ],
     ),
     "all ended": (
         suite.check_liveness,
@@ -175,22 +187,27 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     ),
     "granted while it is held": (
         feed.check_mutual_exclusion,
-        [*HANDOVER, told(1, "granted", 1), told(2, "granted", 2)],
+        [*HANDOVER, feed_event(1, "granted", 1), feed_event(2, "granted", 2)],
         "door was granted (token 2) while held by token 1",
     ),
     "granted while it is held, after a gap": (
         feed.check_mutual_exclusion,
-        [*HANDOVER, FeedGap("o1", 1, 5), told(6, "granted", 1), told(7, "granted", 2)],
+        [*HANDOVER, FeedGap("o1", 1, 5), feed_event(6, "granted", 1), feed_event(7, "granted", 2)],
         "door was granted (token 2) while held by token 1",
     ),
-    "granted while it is held by one who was not told": (
+    "granted while it is held by one who was not notified": (
         feed.check_mutual_exclusion,
-        [not_granted("a", UNKNOWN), got("b", 2, 0.0), told(1, "granted", 1), told(2, "granted", 2, holder="b")],
+        [
+            not_granted("a", UNKNOWN),
+            got("b", 2, 0.0),
+            feed_event(1, "granted", 1),
+            feed_event(2, "granted", 2, holder="b"),
+        ],
         "door was granted (token 2) while held by token 1",
     ),
     "too many units by tokens": (
         feed.check_mutual_exclusion,
-        [got("a", 1, 0.0, POOL), got("b", 2, 0.0, POOL), told(1, "granted", 1), told(2, "granted", 2)],
+        [got("a", 1, 0.0, POOL), got("b", 2, 0.0, POOL), feed_event(1, "granted", 1), feed_event(2, "granted", 2)],
         "granting token 2 exceeded the limit of 1 on pool",
     ),
     "lost too early": (
@@ -211,7 +228,13 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     "a smaller token": (leases.check_token_order, [got("a", 2, 0.0), got("b", 1, 1.0)], "b got token 1 after a had"),
     "a smaller token for the next in the queue": (
         leases.check_token_order,
-        [got("a", 2, 0.0), got("b", 1, 0.0), told(1, "granted", 2), told(2, "released", 2), told(3, "granted", 1)],
+        [
+            got("a", 2, 0.0),
+            got("b", 1, 0.0),
+            feed_event(1, "granted", 2),
+            feed_event(2, "released", 2),
+            feed_event(3, "granted", 1),
+        ],
         "token 1 was granted after token 2",
     ),
     "the same token": (leases.check_token_order, [got("a", 2, 0.0), got("b", 2, 0.0)], "a and b both got token 2"),
@@ -220,8 +243,13 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         [
             *HANDOVER,
             got("c", 3, 0.6),
-            *[told(1, "granted", 1), told(2, "queued", 0, 2), told(3, "queued", 0, 3)],
-            *[told(4, "released", 1), told(5, "granted", 3), told(6, "released", 3), told(7, "granted", 2)],
+            *[feed_event(1, "granted", 1), feed_event(2, "queued", 0, 2), feed_event(3, "queued", 0, 3)],
+            *[
+                feed_event(4, "released", 1),
+                feed_event(5, "granted", 3),
+                feed_event(6, "released", 3),
+                feed_event(7, "granted", 2),
+            ],
         ],
         "claim 3 of a overtook claim 2 for door",
     ),
@@ -229,8 +257,16 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         feed.check_fairness,
         [
             *[*HANDOVER, not_granted("c", REFUSED)],
-            *[told(1, "granted", 1), told(2, "queued", 0, 2, holder="c"), told(3, "queued", 0, 3, holder="b")],
-            *[told(4, "released", 1), told(5, "granted", 2, 3, holder="b"), told(6, "timed_out", 0, 2, holder="c")],
+            *[
+                feed_event(1, "granted", 1),
+                feed_event(2, "queued", 0, 2, holder="c"),
+                feed_event(3, "queued", 0, 3, holder="b"),
+            ],
+            *[
+                feed_event(4, "released", 1),
+                feed_event(5, "granted", 2, 3, holder="b"),
+                feed_event(6, "timed_out", 0, 2, holder="c"),
+            ],
         ],
         "claim 3 of b overtook claim 2 for door",
     ),
@@ -238,13 +274,13 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         feed.check_at_most_once,
         [
             *[got("a", 1, 0.0), not_granted("b", UNKNOWN), not_granted("a", UNKNOWN, POOL)],
-            *[told(1, "granted", 1), told(2, "granted", 2)],
+            *[feed_event(1, "granted", 1), feed_event(2, "granted", 2)],
         ],
         "a was granted door more often than requested (1 extra)",
     ),
     "written twice": (
         feed.check_at_most_once,
-        [RegisterWrite("a", "door", 1, "x", 1.0, 1.1, OK, 2), told(2, "written", 1), told(3, "written", 1)],
+        [RegisterWrite("a", "door", 1, "x", 1.0, 1.1, OK, 2), feed_event(2, "written", 1), feed_event(3, "written", 1)],
         "register door was written more often (2) than requested (1)",
     ),
     "an old token is accepted": (
@@ -280,7 +316,7 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         [put("x", 0, 0.0, REFUSED), saw("x", 1, 1.0)],
         "b read 'x' as version 1 of r, but no such write exists",
     ),
-    "a write without an answer takes effect twice": (
+    "a write without a response takes effect twice": (
         writes.check_registers,
         [put("x", 0, 0.0, UNKNOWN), saw("x", 1, 1.0), put("y", 2, 2.0), saw("x", 3, 3.0)],
         "b read 'x' as version 3 of r, but no such write exists",
@@ -297,27 +333,27 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
     ),
     "an event is missing": (
         feed.check_completeness,
-        [told(1, "granted", 1), told(2, "released", 1), told(2, "released", 1, observer="o2")],
+        [feed_event(1, "granted", 1), feed_event(2, "released", 1), feed_event(2, "released", 1, observer="o2")],
         "o2 never received revision 1 (granted)",
     ),
     "an event comes twice": (
         feed.check_completeness,
-        [told(1, "granted", 1), told(1, "granted", 1)],
+        [feed_event(1, "granted", 1), feed_event(1, "granted", 1)],
         "o1 received revision 1 after 1",
     ),
-    "an observer was told nothing": (
+    "an observer got no events": (
         feed.check_completeness,
-        [told(1, "granted", 1), ProcessExit("observer-1")],
+        [feed_event(1, "granted", 1), ProcessExit("observer-1")],
         "observer-1 never received revision 1 (granted)",
     ),
     "a write without an event": (
         feed.check_completeness,
-        [told(1, "granted", 1), put("x", 2, 0.0)],
+        [feed_event(1, "granted", 1), put("x", 2, 0.0)],
         "no observer received revision 2, a write to r",
     ),
     "a grant without an event": (
         feed.check_completeness,
-        [told(1, "granted", 1), got("a", 2, 0.0)],
+        [feed_event(1, "granted", 1), got("a", 2, 0.0)],
         "no observer received the grant of token 2 to a",
     ),
     "no answer": (suite.check_liveness, [ProcessExit("a", "it has not ended")], "a: it has not ended"),

@@ -15,19 +15,19 @@ pytestmark = [pytest.mark.chaos, pytest.mark.timeout(600)]  # the image may need
 
 
 @pytest.mark.deep
-def test_the_next_leader_answers_with_the_grant_that_the_dead_one_made(
+def test_the_next_leader_responds_with_the_grant_that_the_dead_one_made(
     tmp_path_factory: pytest.TempPathFactory,
 ) -> None:
     """P6. If the machine stalls, the grant may expire before it is delivered, in which case the run is repeated."""
 
-    def answered_later() -> set[int]:
+    def granted_later() -> set[int]:
         directory = tmp_path_factory.mktemp("chaos")
         result = chaos(seconds=10, seed=1, size=3, clients=2, directory=directory, faults="during a grant")
         assert result.passed, format_result(result)
-        unanswered = re.findall(r"killed before answering with token (\d+)", (directory / "nodes.log").read_text())
-        return set(map(int, unanswered)) & {each.token for each in select(result.history, Acquire)}
+        unreported = re.findall(r"killed before answering with token (\d+)", (directory / "nodes.log").read_text())
+        return set(map(int, unreported)) & {each.token for each in select(result.history, Acquire)}
 
-    until(answered_later, "a client gets a token that a dead leader has granted")
+    until(granted_later, "a client gets a token that a dead leader has granted")
 
 
 @pytest.mark.deep

@@ -38,24 +38,24 @@ def test_a_held_lock_survives_the_death_of_the_leader(cluster: Cluster) -> None:
 
     # Simulate an unreachable name server, so that resolving a dead container's name takes ten seconds or more.
     for container in (holder, cluster.speaker, *(cluster.container(node) for node in cluster.nodes if node != leader)):
-        cluster.silence_name_servers(container)
+        cluster.block_name_servers(container)
     cluster.kill(leader)
     cluster.leader(other_than=leader)
 
-    after = until(lambda: cluster.ask("show", NAME), "the new leader answers")
+    after = until(lambda: cluster.run_json("show", NAME), "the new leader responds")
     assert (after["token"], after["holder"]) == (before["token"], before["holder"])
     assert cluster.lessor("lock", NAME, "--timeout", "1", "--", "true").returncode != 0
     # Wait longer than the TTL, so the lock stays held only if its holder renews it with the new leader.
     assert cluster.lessor("lock", NAME, "--timeout", str(TTL_S + 2), "--", "true").returncode != 0
-    assert cluster.ask("show", NAME)["token"] == before["token"]
+    assert cluster.run_json("show", NAME)["token"] == before["token"]
 
     cluster.restart(leader)
     until(lambda: cluster.role(leader) in ("leader", "follower"), "the killed node is back among its peers", timeout=60)
-    assert cluster.ask("show", NAME)["token"] == before["token"]
+    assert cluster.run_json("show", NAME)["token"] == before["token"]
 
     cluster.compose("up", "--detach", timeout=120)
     assert cluster.init_result() == "0", "a second `up` finds the cluster"
-    assert cluster.ask("show", NAME)["token"] == before["token"]
+    assert cluster.run_json("show", NAME)["token"] == before["token"]
 
     run(["docker", "kill", holder])
     successor = cluster.client("successor", "client", "lock", NAME, "--timeout", "60", "--", "sleep", "infinity")
@@ -64,5 +64,5 @@ def test_a_held_lock_survives_the_death_of_the_leader(cluster: Cluster) -> None:
 
 
 def held(cluster: Cluster, *, other_than: int | None = None) -> dict[str, int] | None:
-    shown: dict[str, int] = cluster.ask("show", NAME) or {}
-    return shown if shown.get("holder") and shown["token"] != other_than else None
+    description: dict[str, int] = cluster.run_json("show", NAME) or {}
+    return description if description.get("holder") and description["token"] != other_than else None

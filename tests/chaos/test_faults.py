@@ -58,7 +58,7 @@ def test_a_fault_that_needs_the_others_never_overlaps(
     assert together == {("replace",), ("pause",), ("pause", "pause")}
 
 
-def test_an_interruption_ends_all_faults_even_if_one_has_only_half_begun(
+def test_an_interruption_ends_all_faults_even_if_one_has_only_half_started(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     machine = FakeClocks()

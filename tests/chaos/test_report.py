@@ -19,7 +19,7 @@ def granted(at: float, token: int, client: str = "a") -> Acquire:
     return Acquire(client, (ClaimedResource(("run", "door")),), 5.0, at - 0.01, at, OK, token)
 
 
-GRANTS_WITH_GAP = [granted(place / 10, place + 1) for place in range(100) if not 20 < place < 35]
+GRANTS_WITH_GAP = [granted(index / 10, index + 1) for index in range(100) if not 20 < index < 35]
 
 
 @pytest.mark.parametrize(
@@ -38,7 +38,7 @@ def test_the_longest_time_without_a_grant_is_attributed_to_the_active_fault(
     assert {each.fault: round(each.longest, 1) for each in found} == expected
 
 
-def test_without_faults_in_nodes_the_longest_times_without_a_grant_are_shown_with_their_begin() -> None:
+def test_without_faults_in_nodes_the_longest_times_without_a_grant_are_shown_with_their_start() -> None:
     history: list[Record] = [*GRANTS_WITH_GAP, Fault(PAUSE_CLIENT, "1", 1.0, 5.0)]
     result = RunResult(1.0, 12.0, 9.9, history, [])
     assert re.search(r"^1\.5s +1\.0 s$", format_result(result), re.MULTILINE)
@@ -78,11 +78,11 @@ def test_names_in_the_report_are_escaped_and_nothing_is_loaded() -> None:
         HeldInterval(name, 2, 1.1, 1.5),
         Fault(name, "1", 1.0, 2.0),
     ]
-    shown = render_report(RunResult(0.5, 3.0, 2.0, history, check_history(history)), f"lessor chaos {name}")
-    assert "both held door" in shown
-    assert "&lt;script" in shown
-    assert "<script" not in shown
-    assert not re.findall(r"<[^>]*(?:src|href)=", shown)
+    report = render_report(RunResult(0.5, 3.0, 2.0, history, check_history(history)), f"lessor chaos {name}")
+    assert "both held door" in report
+    assert "&lt;script" in report
+    assert "<script" not in report
+    assert not re.findall(r"<[^>]*(?:src|href)=", report)
 
 
 def test_the_names_of_faults_neither_overlap_nor_are_cut_off() -> None:

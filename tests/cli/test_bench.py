@@ -77,7 +77,7 @@ def test_bench_ignores_the_endpoints_in_the_environment(
     assert f"not the service in LESSOR_ENDPOINTS (to measure it, pass --endpoints {service})" in first
 
 
-def test_bench_reports_a_service_that_does_not_answer(run: Run) -> None:
+def test_bench_reports_a_service_that_does_not_respond(run: Run) -> None:
     done = run("bench", "--endpoints", DEAD_ENDPOINT)
     assert (done.code, done.out) == (exit_codes.UNAVAILABLE, "")
     assert f"no response from {DEAD_ENDPOINT}" in done.err
@@ -89,9 +89,9 @@ def test_bench_refuses_an_unusable_directory(
 ) -> None:
     plain = tmp_path / "plain"
     plain.touch()
-    for path, words in ((tmp_path / "absent", "does not exist; create it first"), (plain, "is not a directory")):
+    for path, message in ((tmp_path / "absent", "does not exist; create it first"), (plain, "is not a directory")):
         monkeypatch.setenv("LESSOR_DIRECTORY", "" if by_flag else str(path))
         done = run("bench", *(("--directory", str(path)) if by_flag else ()))
         assert (done.code, done.out) == (exit_codes.USAGE, "")
-        assert f"'{path}' {words}" in done.err
+        assert f"'{path}' {message}" in done.err
         assert ("--directory" if by_flag else "LESSOR_DIRECTORY") in done.err.splitlines()[0]

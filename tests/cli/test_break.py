@@ -82,12 +82,12 @@ def test_break_of_a_free_name_or_an_old_token_fails(service: str, client: lessor
     assert "nobody holds 'y'" in result.err
 
 
-@pytest.mark.parametrize(("answer", "broken"), [("y\n", True), ("n\n", False), ("\n", False), ("", False)])
+@pytest.mark.parametrize(("typed", "broken"), [("y\n", True), ("n\n", False), ("\n", False), ("", False)])
 def test_break_asks_for_a_confirmation_on_a_terminal(
-    answer: str, service: str, client: lessor.Client, run: Run, terminal_input: io.StringIO, *, broken: bool
+    typed: str, service: str, client: lessor.Client, run: Run, terminal_input: io.StringIO, *, broken: bool
 ) -> None:
     lease = client.acquire("asked", ttl=60)
-    terminal_input.write(answer)
+    terminal_input.write(typed)
     terminal_input.seek(0)
     result = run("break", "asked", "--reason", "r", "--endpoints", service)
     assert f"lease on 'asked' in namespace 'default' (tester, token {lease.token})" in result.err

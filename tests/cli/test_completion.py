@@ -65,17 +65,17 @@ def require_shell(shell: str) -> str:
 def test_tab_completes_what_is_typed(shell: str, folder: Path, run: Run) -> None:
     program, (options, prepare) = require_shell(shell), SHELLS[shell]
     script = write_script(shell, folder, run)
-    master, slave = pty.openpty()
+    master, terminal = pty.openpty()
     with subprocess.Popen(
         [program, *options],
-        stdin=slave,
-        stdout=slave,
-        stderr=slave,
+        stdin=terminal,
+        stdout=terminal,
+        stderr=terminal,
         cwd=folder,
         env=environment(folder),
         start_new_session=True,
     ) as process:
-        os.close(slave)
+        os.close(terminal)
         try:
             # A shell function stands in for the program and writes its arguments to a pipe.
             os.write(master, f"{prepare}source {script}; lessor() {{ printf '%s\\n' \"$@\" > said; }}\n".encode())
@@ -99,7 +99,7 @@ def test_fish_completes(typed: str, expected: list[str], folder: Path, run: Run)
     assert (completions, result.stderr) == ([expected[len(words) - 1]], "")
 
 
-def visible_words(parser: Parser) -> set[str]:
+def visible_arguments(parser: Parser) -> set[str]:
     """Return the subcommands and options that the help of a command shows."""
     visible = [action for action in parser._actions if action.help != argparse.SUPPRESS]
     return {flag for action in visible for flag in action.option_strings or action.choices or ()}
@@ -117,7 +117,7 @@ def test_bash_knows_every_command_and_option(folder: Path, run: Run) -> None:
     assert result.stderr == ""
     completions = [set(line.split()) for line in result.stdout.splitlines()]
     assert dict(zip(parsers, completions, strict=True)) == {
-        name: visible_words(parser) for name, parser in parsers.items()
+        name: visible_arguments(parser) for name, parser in parsers.items()
     }
 
 

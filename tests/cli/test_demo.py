@@ -181,9 +181,9 @@ def test_the_output_has_no_colours_without_a_terminal() -> None:
     narrator.update_progress("alive", [1, 2])
     narrator.print_step("turn", "of the story")
     assert stream.getvalue() == "  turn       of the story\n"
-    silent = io.StringIO()
-    Narrator(silent, quiet=True).print_step("turn", "of the story")
-    assert silent.getvalue() == ""
+    quiet_output = io.StringIO()
+    Narrator(quiet_output, quiet=True).print_step("turn", "of the story")
+    assert quiet_output.getvalue() == ""
 
 
 def test_only_zero_has_no_bar() -> None:

@@ -60,6 +60,6 @@ def test_the_documented_commands_break_a_lease(service: str, run: Run, client: l
     assert run(*split_arguments(by_name), "--yes", "--endpoints", service).code == 0
     assert client.validate(lease.token) is None
     second = client.acquire("nightly-report", ttl=60)
-    args = [str(second.token) if word == "41" else word for word in split_arguments(by_token)]
+    args = [str(second.token) if arg == "41" else arg for arg in split_arguments(by_token)]
     assert run(*args, "--endpoints", service).code == 0
     assert client.validate(second.token) is None

@@ -106,11 +106,11 @@ def test_a_node_that_is_down_leaves_no_spare_node() -> None:
     assert "only 2 of 3 nodes are running" in spare.text
 
 
-def test_a_silent_endpoint_may_be_the_wrong_port() -> None:
+def test_an_unresponsive_endpoint_may_be_the_wrong_port() -> None:
     result = probe(status(1, unseen=[3], closed=[3]), status(2, unseen=[3]), "no response in 2 s")
-    silent, _ = problems(result)
-    assert "not a client port" in silent.text
-    assert "correct the endpoint" in silent.remedy
+    unresponsive, _ = problems(result)
+    assert "not a client port" in unresponsive.text
+    assert "correct the endpoint" in unresponsive.remedy
 
 
 def test_status_refers_to_doctor_if_only_this_machine_cannot_reach_a_majority() -> None:

@@ -116,7 +116,7 @@ def test_errors_do_not_reach_stdout_if_stderr_is_closed(service: str) -> None:
 
 
 @pytest.mark.deep
-def test_no_confirmation_is_asked_if_stdin_is_closed(service: str, client: lessor.Client) -> None:
+def test_no_confirmation_is_requested_if_stdin_is_closed(service: str, client: lessor.Client) -> None:
     with client.lock("x"):
         result = run_after("os.close(0)", "break", "x", "--reason", "r", "--endpoints", service)
     assert result.code == exit_codes.USAGE

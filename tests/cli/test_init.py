@@ -213,7 +213,7 @@ def test_a_restarting_node_never_looks_empty(deployment):
 
 
 @pytest.mark.deep
-def test_watch_describes_a_membership_change_in_words(deployment):
+def test_watch_describes_a_membership_change_as_text(deployment):
     deployment.start(1, [1])
     deployment.start(2, [1, 2], joins=True)
     assert deployment.run("member", "add", "2", deployment.addresses[2]).code == exit_codes.OK

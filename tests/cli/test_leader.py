@@ -38,7 +38,7 @@ def transfer(cluster: Cluster, run: Run, *args: str, endpoints: str = "") -> tup
     def try_transfer() -> tuple[int, CliResult] | None:
         before = leading_ballot(nodes)
         node_ids = {"leader": before.node, "next": before.node % 3 + 1}
-        result = run("leader", "transfer", *(word.format_map(node_ids) for word in args), *target_args)
+        result = run("leader", "transfer", *(arg.format_map(node_ids) for arg in args), *target_args)
         elections = leading_ballot(nodes).counter - before.counter
         return (before.node, result) if elections == has_moved(result) else None
 

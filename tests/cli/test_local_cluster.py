@@ -28,7 +28,7 @@ def test_nodes_can_be_killed_stopped_paused_and_restarted(tmp_path: Path) -> Non
         cluster.start(leader)
         cluster.wait_until_caught_up(leader)
         cluster.pause(leader)
-        until(lambda: len(cluster.status().responses) == 2, "the others to answer")
+        until(lambda: len(cluster.status().responses) == 2, "the others to respond")
         assert cluster.wait_for_leader() != leader
         cluster.resume(leader)
         cluster.wait_until_caught_up(leader)

@@ -281,7 +281,7 @@ def test_quiet_hides_progress_messages(service: str, client: lessor.Client) -> N
 
 
 @pytest.mark.deep
-def test_lock_exits_with_121_if_the_service_does_not_answer() -> None:
+def test_lock_exits_with_121_if_the_service_does_not_respond() -> None:
     result = run_process(*lock(DEAD_ENDPOINT, "x", "--timeout", "200ms"), "true")
     assert result.code == exit_codes.UNAVAILABLE
     assert "the service is unavailable" in result.err

@@ -49,7 +49,7 @@ SHORT = ("--request-timeout", "200ms")
         ("--endpoints tcp://h:1 ls", "options must come after the command, as in: lessor COMMAND --endpoints"),
     ],
 )
-def test_a_mistyped_word_gets_a_suggestion(line: str, expected: str, run: Run) -> None:
+def test_a_mistyped_argument_gets_a_suggestion(line: str, expected: str, run: Run) -> None:
     result = run(*line.split())
     assert (result.code, result.out) == (exit_codes.USAGE, "")
     assert expected in result.err
@@ -86,7 +86,7 @@ def test_default_endpoint_gets_a_hint_about_the_option(monkeypatch: pytest.Monke
 
 
 def test_a_lack_of_file_descriptors_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The message must not say that no node answers, and there must be no traceback."""
+    """The message must not say that no node responds, and there must be no traceback."""
 
     def descriptors_exhausted(*_: object) -> None:
         raise NoDescriptors("this process has no file descriptors left")
@@ -120,7 +120,7 @@ def test_exhausted_system_resource_is_named(
 def test_without_a_leader_the_missing_nodes_are_named(run: Run) -> None:
     with LocalCluster(3) as cluster:
         cluster.start(1)
-        until(lambda: cluster.status().responses, "a node answers")
+        until(lambda: cluster.status().responses, "a node responds")
         target_args = ("--endpoints", cluster.endpoints, *SHORT)
         listing = run("ls", *target_args)
         missing = f"{cluster.endpoint_of[2]}, {cluster.endpoint_of[3]} are not responding"

@@ -171,7 +171,7 @@ def test_unusable_options_are_rejected(options: tuple[str, ...], message: str, r
 
 
 @pytest.mark.parametrize("min_hold", ["1h", "0"])
-def test_a_skip_due_to_the_marker_of_another_job_is_never_silent(
+def test_a_skip_due_to_the_marker_of_another_job_is_always_reported(
     min_hold: str, service: str, client: lessor.Client, run: Run
 ) -> None:
     client.singleton(("jobs", "backup"), min_hold="1h")(lambda: None)()
@@ -180,7 +180,7 @@ def test_a_skip_due_to_the_marker_of_another_job_is_never_silent(
     assert "'jobs' is not free: '/jobs/backup.started' records the start of another job" in result.err
 
 
-def test_only_a_lease_on_the_job_itself_causes_a_silent_skip(service: str, client: lessor.Client, run: Run) -> None:
+def test_only_a_lease_on_the_job_itself_causes_a_quiet_skip(service: str, client: lessor.Client, run: Run) -> None:
     with client.lock("jobs", ttl=600):
         assert run(*job(service, "jobs")) == SKIPPED
         assert "'jobs' is held by" in run(*job(service, "--path", "/jobs/backup")).err

@@ -113,8 +113,8 @@ signals = SignalReceiver(FORWARDED)
 print("ready", flush=True)
 print(signals.next(120).reached_command)
 """
-    master, slave = pty.openpty()
-    with os.fdopen(master, "wb", 0) as keyboard, os.fdopen(slave) as terminal, default_signal_handling():
+    master, child_end = pty.openpty()
+    with os.fdopen(master, "wb", 0) as keyboard, os.fdopen(child_end) as terminal, default_signal_handling():
         process = subprocess.Popen(
             [sys.executable, "-c", program], stdin=terminal, stdout=subprocess.PIPE, text=True, start_new_session=True
         )

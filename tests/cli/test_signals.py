@@ -45,9 +45,9 @@ def test_process_stopped_past_its_timeout_receives_no_spurious_signal() -> None:
 
 def test_ctrl_c_is_recognized_as_coming_from_the_terminal() -> None:
     """The child command has already received it, and must not get it twice."""
-    master, slave = pty.openpty()
+    master, child_end = pty.openpty()
     program = f"import fcntl, termios; fcntl.ioctl(0, termios.TIOCSCTTY, 0){RECEIVER}"
-    with os.fdopen(master, "wb", 0) as keyboard, os.fdopen(slave) as terminal, default_signal_handling():
+    with os.fdopen(master, "wb", 0) as keyboard, os.fdopen(child_end) as terminal, default_signal_handling():
         process = subprocess.Popen(
             [sys.executable, "-c", program], stdin=terminal, stdout=subprocess.PIPE, text=True, start_new_session=True
         )

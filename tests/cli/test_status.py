@@ -103,7 +103,7 @@ def test_ping_succeeds_without_a_leader_and_fails_for_an_unresponsive_node(run: 
     """Otherwise an orchestrator would restart healthy nodes, and delay the return of a majority."""
     with LocalCluster(3) as cluster:
         cluster.start(1)
-        until(lambda: cluster.status().responses, "it answers")
+        until(lambda: cluster.status().responses, "it responds")
         alone = cluster.endpoint_of[1]
         assert run("status", "--endpoints", alone).code == exit_codes.FAILED
         assert run("ping", "--endpoints", alone).code == exit_codes.OK

@@ -55,7 +55,7 @@ def test_top_shows_holders_queues_and_losses(service: str, client: lessor.Client
         until(lambda: len(client.describe("busy")) == 3, "both wait")
         lost = client.acquire("lost", ttl=60)
         client.break_lease(lost.token, reason="[red]maintenance")
-        result = until(try_top, "the service answers in time")
+        result = until(try_top, "the service responds in time")
         waiter.close()
         assert all(wait.exception() for wait in waits)
     lines = result.out.splitlines()

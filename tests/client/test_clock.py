@@ -20,10 +20,10 @@ from ..support.machine import FakeClocks
 DRIFT = limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
 
 
-# --- one answer ------------------------------------------------------------------------------------------------------
+# --- one response ----------------------------------------------------------------------------------------------------
 
 
-def test_no_lease_is_safe_before_the_first_answer() -> None:
+def test_no_lease_is_safe_before_the_first_response() -> None:
     anchor = Anchor()
     assert not anchor.is_set
     assert anchor.safe_until_ms(10**12) == 0
@@ -39,17 +39,17 @@ def test_a_lease_is_safe_for_its_remaining_time_from_sending_less_the_margin() -
     assert anchor.safe_until_ms(7_000 + left_ms) <= 50_000 + left_ms * (1 - DRIFT_MARGIN)
 
 
-def test_a_later_answer_never_shortens_a_lease() -> None:  # P4
+def test_a_later_response_never_shortens_a_lease() -> None:  # P4
     anchor = Anchor()
     anchor.update(1_000, 1_001, 500)
     before = anchor.safe_until_ms(9_000)
     anchor.update(1_000, 4_000, 900)
-    assert anchor.safe_until_ms(9_000) == before, "a slow answer knows less"
+    assert anchor.safe_until_ms(9_000) == before, "a slow response gives a looser bound"
     anchor.update(6_000, 6_001, 5_000)
     assert anchor.safe_until_ms(9_000) >= before
 
 
-def test_a_paused_lease_clock_is_noticed_at_the_next_answer() -> None:
+def test_a_paused_lease_clock_is_noticed_at_the_next_response() -> None:
     anchor = Anchor()
     anchor.update(1_000, 1_001, 500)
     anchor.update(61_000, 61_001, 510)
@@ -61,10 +61,10 @@ def test_others_consider_a_lease_over_late_enough_even_on_a_fast_clock() -> None
     anchor.update(1_000, 1_200, 500)
     assert anchor.estimate_expiry_ms(10_500) >= 1_200 + 10_000 * (1 + DRIFT_MARGIN) - 1
     anchor.update(2_000, 2_100, 400)
-    assert anchor.clock_ms == 500, "an answer that comes late is not the newest"
+    assert anchor.clock_ms == 500, "a response that comes late is not the newest"
 
 
-# --- many answers, drifting clocks, a paused lease clock -------------------------------------------------------------
+# --- many responses, drifting clocks, a paused lease clock -----------------------------------------------------------
 
 
 @dataclass
@@ -145,7 +145,7 @@ def test_a_lease_loses_only_the_margin_and_the_request_time(ttl_ms: int) -> None
     )
 
 
-def test_a_late_answer_to_the_first_sending_counts_from_the_first_sending() -> None:  # P3
+def test_a_late_response_to_the_first_attempt_counts_from_the_first_attempt() -> None:  # P3
     world = World()
     client = world.client()
     world.finish(client.acquire("warm"))

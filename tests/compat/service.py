@@ -353,6 +353,6 @@ class Watch:
         missed = page.missed_upto > self._revision
         assert not missed or user.service.way == "restarted", "only a restarted node may miss events"
         self._revision = page.cursor
-        words = {"data": events.DATA_CHANGED, "owners": events.OWNERS_CHANGED, "deleted": events.DELETED}
-        seen = {word for word, kinds in words.items() if any(event.kind in kinds for event in page.events)}
+        kinds_by_label = {"data": events.DATA_CHANGED, "owners": events.OWNERS_CHANGED, "deleted": events.DELETED}
+        seen = {label for label, kinds in kinds_by_label.items() if any(event.kind in kinds for event in page.events)}
         return {"lost"} if missed else seen

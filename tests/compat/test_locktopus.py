@@ -402,8 +402,8 @@ def test_random_sets_never_conflict_overtake_or_wait_needlessly(rng: random.Rand
         elif alive:
             alive.pop(rng.randrange(len(alive)))[0].cancel()
         held = {turn.number: turn.held for turn, _ in alive}
-        for place, (turn, wants) in enumerate(alive):
-            earlier = [(held[other.number], overlap(wants, has)) for other, has in alive[:place]]
+        for index, (turn, wants) in enumerate(alive):
+            earlier = [(held[other.number], overlap(wants, has)) for other, has in alive[:index]]
             must_wait = any((overlaps and not has) or (conflicts and has) for has, (overlaps, conflicts) in earlier)
             assert held[turn.number] == (not must_wait), f"{wants} behind {earlier}"
     for turn, _ in alive:

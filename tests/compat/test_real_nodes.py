@@ -71,7 +71,7 @@ def claim(*resources: Resource, wait_ms: int = FOREVER, ttl_ms: int = 0) -> Clai
     return Claim("default", resources, "holder", b"", ttl_ms, wait_ms, detached=False)
 
 
-def ask(client: lessor.Client, operation: Operation) -> Any:
+def execute(client: lessor.Client, operation: Operation) -> Any:
     """Send an operation that has no public method."""
     return client._execute(operation)
 
@@ -81,7 +81,7 @@ def run(client: lessor.Client, steps: holders.Steps[T]) -> T:
     operation = next(steps)
     try:
         while True:
-            operation = steps.send(ask(client, operation))
+            operation = steps.send(execute(client, operation))
     except StopIteration as end:
         found: T = end.value
         return found
@@ -147,10 +147,10 @@ def test_the_queue_order_survives_the_death_of_the_leader(cluster: Cluster) -> N
         assert [wire.status(number).waiters_ahead for wire, number in order] == [0, 1, 2]
         token = holder.token
         released_by = wires[0]
-        for place, (wire, number) in enumerate(order):
+        for index, (wire, number) in enumerate(order):
             released_by.execute(Release(token))
-            phases = [other.status(another).phase for other, another in order[place:]]
-            assert phases == [HELD] + [WAITING] * (2 - place)
+            phases = [other.status(another).phase for other, another in order[index:]]
+            assert phases == [HELD] + [WAITING] * (2 - index)
             assert wire.status(number).token > token
             token, released_by = wire.status(number).token, wire
     finally:

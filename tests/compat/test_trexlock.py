@@ -110,7 +110,7 @@ def test_a_repeated_request_gets_the_same_token(anna: User, ben: User) -> None:
     late = anna.number()
     assert anna.execute(Release(first.token), late) == Released()
     new = ben.lock("job", ttl=30)
-    assert anna.execute(Release(first.token), late) == Released(), "the first answer"
+    assert anna.execute(Release(first.token), late) == Released(), "the first response"
     assert new.held
 
 

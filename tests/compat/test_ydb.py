@@ -422,9 +422,9 @@ def test_describing_a_missing_semaphore_shows_no_limit(anna: User) -> None:
     assert (page.claims, page.path_info[0].limit) == ((), 0)
 
 
-def reported(seen: set[str], *words: str) -> bool:
+def reported(seen: set[str], *labels: str) -> bool:
     """Return whether a watcher saw exactly these changes, or that some may be lost."""
-    return seen in (set(words), {"lost"})
+    return seen in (set(labels), {"lost"})
 
 
 def test_a_watch_reports_changes_of_data_and_owners_and_the_deletion(anna: User, ben: User) -> None:

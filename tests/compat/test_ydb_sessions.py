@@ -157,9 +157,9 @@ def test_the_former_owner_of_a_session_is_refused_every_request(service: Service
 
 
 def test_attaching_can_change_timeout_and_description(service: Service, anna: User) -> None:
-    anna.attach(1, timeout=120.0, description="the second life of anna")
+    anna.attach(1, timeout=120.0, description="the second process of anna")
     [info] = [info for info in anna.listed("sessions") if info.number == anna.session]
-    assert (info.timeout_ms, info.description, info.attach) == (120_000, "the second life of anna", 1)
+    assert (info.timeout_ms, info.description, info.attach) == (120_000, "the second process of anna", 1)
     service.wait(119)
     assert anna.ping().expires_at_ms > service.state.clock_ms + 119_000
 

@@ -72,7 +72,7 @@ class Wire:
                     leader = getattr(message, "endpoint", "")
                     if leader in self._sockets and leader != self._target:
                         self._target, sent_at = leader, 0.0
-        raise AssertionError(f"no answer to {operation} in {TIMEOUT_S} s")
+        raise AssertionError(f"no response to {operation} in {TIMEOUT_S} s")
 
     def status(self, claim: int) -> ClaimStatus:
         """Return the status of a claim of this session."""

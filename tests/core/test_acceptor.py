@@ -88,7 +88,7 @@ def vote(slot: int, ballot: Ballot = OLD, entry: bytes = b"value") -> Vote:
 
 
 @pytest.mark.parametrize("promised", PROMISES, ids=str)
-def test_a_prepare_is_answered_with_a_promise_and_all_votes_unless_a_higher_ballot_was_promised(
+def test_a_prepare_gets_a_promise_and_all_votes_unless_a_higher_ballot_was_promised(
     promised: Ballot,
 ) -> None:
     """P1 and P2, for every ballot, first slot and set of votes. A non-member gets no response (P11)."""
@@ -184,7 +184,7 @@ def test_a_watermark_is_stored_only_if_its_ballot_or_slot_is_higher(promised: Ba
 
 
 @pytest.mark.parametrize("promised", PROMISES, ids=str)
-def test_a_repeated_message_is_answered_again_and_writes_nothing(promised: Ballot) -> None:
+def test_a_repeated_message_gets_a_response_again_and_writes_nothing(promised: Ballot) -> None:
     """P2: the first response is on disk, so it may be repeated."""
     for ballot, slot in product(BALLOTS, (2, 3, 5, 7)):
         for message in (Prepare(ballot, slot), Accept(ballot, slot, b"value", 4)):

@@ -648,7 +648,7 @@ COSTLY = {
     "a map of lists of one hash": lambda: mapping(*(part for key in colliding_lists(8000) for part in (key, FALSE))),
     "a set of members of one hash": lambda: tag(258, array(*keys(12_000))),
     "a pattern of many choices": lambda: tag(35, text("a|" * 100_000)),
-    "one answer a thousand times": billion_laughs,
+    "one response a thousand times": billion_laughs,
 }
 
 

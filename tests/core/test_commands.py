@@ -72,22 +72,35 @@ DETACHED = replace(CLAIM, detached=True)
 RENEW = Renew(1, 30_000)
 DESCRIBE = Describe("default", ("nightly",))
 LISTING = ListClaims("default", 0, 100)
-PLACE = ("default", ("nightly", "report"))
+LOCATION = ("default", ("nightly", "report"))
 CONFIG = NamespaceConfig(default_ttl_ms=1000, lock_delay_ms=KEEP)
 ALL_OPERATIONS = [
     *(OPEN, CloseSession(), EndSession(1), Ping((1,)), CLAIM, DETACHED, Cancel(1), RENEW, Release(1)),
     *(DESCRIBE, LISTING, RenewMany((1, 2), 30_000, 1, 0)),
     *(AttachSession(1, KEY, 1, 10_000, "again"), Amend(1, 2), Break(1, "it hangs"), Adopt(1), Validate(1)),
-    *(CreateSemaphore(*PLACE, 3, b""), UpdateSemaphore(*PLACE, b"x"), DeleteSemaphore(*PLACE, force=True)),
-    *(ResizeSemaphore(*PLACE, 5), PurgeRegisters(*PLACE, below=True)),
-    *(Pin(*PLACE, "machine-1"), Unpin(*PLACE, "machine-1"), PutRegister(*PLACE, 1, 0, b"x"), GetRegister(*PLACE)),
-    *(EraseRegister(*PLACE, 1, ANY_VERSION), CreateNamespace("n", CONFIG), AlterNamespace("n", CONFIG)),
+    *(CreateSemaphore(*LOCATION, 3, b""), UpdateSemaphore(*LOCATION, b"x"), DeleteSemaphore(*LOCATION, force=True)),
+    *(ResizeSemaphore(*LOCATION, 5), PurgeRegisters(*LOCATION, below=True)),
+    *(
+        Pin(*LOCATION, "machine-1"),
+        Unpin(*LOCATION, "machine-1"),
+        PutRegister(*LOCATION, 1, 0, b"x"),
+        GetRegister(*LOCATION),
+    ),
+    *(EraseRegister(*LOCATION, 1, ANY_VERSION), CreateNamespace("n", CONFIG), AlterNamespace("n", CONFIG)),
     *(DropNamespace("n", force=False), DescribeNamespace("n"), ListRecords("sessions", "", 0, 10)),
-    ReadEvents(*PLACE, below=True, after=7, limit=100),
-    ReadRegisters(*PLACE, with_data=True, after=7, numbers=(3,)),
-    *(Search("claims", "name"), ListBlockers(1), ReadTimeline(Scope(*PLACE, 9), 5), ReadActivity(Scope(*PLACE, 9), 5)),
-    *(Allow("ann", b"k" * 32, (Grant(Right.HOLD, *PLACE),)), Revoke("ann", b"", ()), ListKeys(0, 10)),
-    Transact((HeldBy(*PLACE, "host"), TokenHeld(1), PathIsFree(*PLACE), RegisterHasVersion(*PLACE, 0)), (Release(1),)),
+    ReadEvents(*LOCATION, below=True, after=7, limit=100),
+    ReadRegisters(*LOCATION, with_data=True, after=7, numbers=(3,)),
+    *(
+        Search("claims", "name"),
+        ListBlockers(1),
+        ReadTimeline(Scope(*LOCATION, 9), 5),
+        ReadActivity(Scope(*LOCATION, 9), 5),
+    ),
+    *(Allow("ann", b"k" * 32, (Grant(Right.HOLD, *LOCATION),)), Revoke("ann", b"", ()), ListKeys(0, 10)),
+    Transact(
+        (HeldBy(*LOCATION, "host"), TokenHeld(1), PathIsFree(*LOCATION), RegisterHasVersion(*LOCATION, 0)),
+        (Release(1),),
+    ),
     Claim("default", (Resource(("a",), Mode.READ), Resource(("b",), Mode.COUNT, 2, 5)), "h", b"", 0, 0, False, 500, 1),
 ]
 
@@ -129,7 +142,7 @@ def test_a_number_out_of_range_is_refused_with_both_limits_in_the_error(case: tu
         assert "between {} and {}, got {}".format(*named) in str(refused.value)
 
 
-def test_a_lease_without_a_ttl_lives_as_long_as_its_session() -> None:
+def test_a_lease_without_a_ttl_lasts_as_long_as_its_session() -> None:
     check_operation(replace(CLAIM, ttl_ms=0))
 
 

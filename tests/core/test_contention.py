@@ -1,4 +1,4 @@
-"""A holder is told that a conflicting claim is waiting. Random histories also check this against the model."""
+"""A holder is notified that a conflicting claim is waiting. Random histories also check this against the model."""
 
 from dataclasses import replace
 from typing import Any

@@ -206,7 +206,7 @@ def test_a_task_with_many_claims_is_searched_once_within_the_limit(
     claims.by_number = CountingDict(claims.by_number)
     request = Claim("n", (Resource(("p" if requester else "q",)),), "flow", b"", 0, FOREVER, False, 0, 1)
     assert phase(tasks.leases.execute(tasks.sessions[requester], request)) == ClaimPhase.WAITING
-    assert claims.by_number.lookups <= 2 * 25 + 10, "each claim is looked at for itself, and as one that is in the way"
+    assert claims.by_number.lookups <= 2 * 25 + 10, "each claim is examined once as a waiter and once as a blocker"
 
 
 def test_a_deadlock_through_a_task_with_many_blocking_claims_is_found() -> None:
@@ -227,7 +227,7 @@ def test_a_very_long_cycle_is_truncated_to_its_tail_and_a_count_of_omitted_links
     for index in range(size - 1):
         tasks.acquire(index, Resource(paths[index + 1]))
     result = tasks.acquire(size - 1, Resource(paths[0]))
-    assert [link.path for link in result.cycle] == paths[-len(result.cycle) :], "up to the one who asked"
+    assert [link.path for link in result.cycle] == paths[-len(result.cycle) :], "up to the requester"
     assert len(result.cycle) + result.omitted == size
     assert limits.DEADLOCK_BYTES_MAX / 2 < len(encode(result)) < limits.DEADLOCK_BYTES_MAX + 100
 

@@ -1,4 +1,4 @@
-"""During an election, the gateway defers requests briefly and then answers each of them exactly once."""
+"""During an election, the gateway defers requests briefly and then responds to each of them exactly once."""
 
 from typing import Any
 
@@ -32,7 +32,7 @@ def gateway() -> Gateway:
 
 
 def redirects(gateway: Gateway, message: Any) -> list[tuple[int, int]]:
-    """Return the number of each answered request, with the leader that its response names."""
+    """Return the number of each completed request, with the leader that its response names."""
     sends = gateway.step(message).sends
     return [(send.message.number, send.message.leader) for send in sends if isinstance(send.message, Redirect)]
 

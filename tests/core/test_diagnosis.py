@@ -143,7 +143,7 @@ def test_a_node_that_missed_its_removal_is_not_mistaken_for_a_lost_majority() ->
     assert cluster_conditions(*[status(node, epoch=2) for node in (1, 2, 3)], stale) == [("removed", 4)]
 
 
-def test_empty_nodes_are_not_told_to_found_a_cluster_if_one_has_contacted_them() -> None:
+def test_empty_nodes_are_not_advised_to_found_a_cluster_if_one_has_contacted_them() -> None:
     assert cluster_conditions(status(1, **EMPTY), status(2, **EMPTY)) == [("waiting_for_init", 0)]
     assert cluster_conditions(status(1, **EMPTY), status(2, **EMPTY, contacted=True)) == [("waiting_for_admission", 2)]
 
@@ -220,7 +220,7 @@ def test_conditions_that_only_show_across_several_nodes() -> None:
     assert cluster_conditions(status(1), status(2), status(3, leader=0)) == [("leader_mismatch", 3)]
 
 
-def test_a_waiting_node_explains_an_outage_only_if_no_member_answers() -> None:
+def test_a_waiting_node_explains_an_outage_only_if_no_member_responds() -> None:
     waits = status(2, **EMPTY, contacted=True)
     assert find_outage(diagnose_cluster({"a": waits}), leader=0) == waits.conditions[0]
     assert find_outage(diagnose_cluster({"a": waits, "b": status(unheard=(2,))}), leader=1) is None

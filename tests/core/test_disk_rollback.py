@@ -329,7 +329,7 @@ def test_a_cluster_can_restart_from_simultaneous_copies_of_all_disks(cluster: Cl
     assert all(node.up for node in cluster.nodes.values())
 
 
-def test_a_peer_that_answers_late_still_stops_the_node(cluster: Cluster) -> None:
+def test_a_peer_that_responds_late_still_stops_the_node(cluster: Cluster) -> None:
     leader, other, _ = restore_older_copy(cluster)
     cluster.kill(leader)
     cluster.partitioned = set()
@@ -391,7 +391,7 @@ def queried_nodes(effects: Effects) -> list[int]:
     ]
 
 
-def test_requests_deferred_during_the_comparison_are_answered_afterwards() -> None:
+def test_requests_deferred_during_the_comparison_get_a_response_afterwards() -> None:
     one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     assert one.recover().writes
     assert queried_nodes(one.step(Tick(0))) == [2, 3]
@@ -469,7 +469,7 @@ def test_an_unreachable_new_member_delays_the_others_only_briefly() -> None:
     one.recover()
     one.step(Tick(0))
     one.step(PositionReport(2, one.boot_id, ()))
-    one.step(Tick(1))  # a majority has answered
+    one.step(Tick(1))  # a majority has responded
     one.step(PositionReport(3, one.boot_id, ()))
     one.step(membership(1, (1, 0), (2, 0), (3, 0), (4, 1)))
     one.step(Tick(5_000))
@@ -492,8 +492,8 @@ def test_with_nodes_of_older_releases_a_node_votes_without_comparing() -> None:
     assert not one.recover().writes
     assert one.step(Prepare(Ballot(5, 2), 1)).sends
     assert not queried_nodes(one.step(Tick(0)))
-    begun = one.step(Progress(1, 1, version=versions.LATEST))
-    assert begun.writes, "from now on its commits count"
+    started = one.step(Progress(1, 1, version=versions.LATEST))
+    assert started.writes, "from now on its commits count"
     assert queried_nodes(one.step(Tick(5))) == [2, 3]
     assert one.step(Prepare(Ballot(6, 2), 1)).sends, "it has voted all along"
 

@@ -17,7 +17,7 @@ LEADERLESS = Leadership("follower", NO_BALLOT, 0)
 OTHERS = Leadership("follower", Ballot(4, 1), 1)
 NOT_MINE = (CANDIDATE, LEADERLESS, OTHERS)
 EXPIRY_DUE = Effects([], [Send(Address(NODE, Role.PROPOSER), ExpiryDue())])
-SILENCE = Effects()
+NO_EFFECTS = Effects()
 START_MS = 70_000  # the node's clock, independent of the lease clock
 
 
@@ -25,7 +25,7 @@ def timer(*messages: Any) -> ExpiryTimer:
     """Return a timer that has received the messages, none of which may cause output before the next tick."""
     core = ExpiryTimer(NODE)
     for message in messages:
-        assert core.step(message) == SILENCE, f"{message}"
+        assert core.step(message) == NO_EFFECTS, f"{message}"
     return core
 
 
@@ -34,7 +34,7 @@ def fire_times(core: ExpiryTimer, upto_ms: int) -> list[int]:
     sent = []
     for after_ms in range(upto_ms):
         effects = core.step(Tick(START_MS + after_ms))
-        assert effects in (EXPIRY_DUE, SILENCE)
+        assert effects in (EXPIRY_DUE, NO_EFFECTS)
         if effects == EXPIRY_DUE:
             sent.append(after_ms)
         wake_at_ms = core.wake_at_ms
@@ -54,9 +54,9 @@ def test_the_timer_requests_a_batch_at_the_deadline_and_retries_until_one_is_app
 
 def test_p4_a_deadline_counts_from_the_tick_after_its_message_so_it_is_never_early() -> None:
     core = timer(OWN_BALLOT, Tick(START_MS), NextDeadline(100, 400))
-    assert core.step(Tick(START_MS + 1_000)) == SILENCE
+    assert core.step(Tick(START_MS + 1_000)) == NO_EFFECTS
     assert core.wake_at_ms == START_MS + 1_300
-    assert core.step(Tick(START_MS + 1_299)) == SILENCE
+    assert core.step(Tick(START_MS + 1_299)) == NO_EFFECTS
     assert core.step(Tick(START_MS + 1_300)) == EXPIRY_DUE
 
 
@@ -79,12 +79,12 @@ def test_the_timer_is_active_only_on_the_leader_whatever_the_order_of_messages()
                 left_ms = left_ms if leads else None
         core = ExpiryTimer(NODE)
         for message in messages:
-            assert core.step(message) == SILENCE, f"{messages}"
+            assert core.step(message) == NO_EFFECTS, f"{messages}"
             if ticks:
                 core.step(Tick(START_MS))
         expected = [] if not leads or left_ms is None else list(range(left_ms, 12, EXPIRY_RETRY_MS))
         assert fire_times(core, 12) == expected, f"{messages}, with{'' if ticks else 'out'} ticks between"
-        assert (core.wake_at_ms is not None) == bool(expected), f"{messages}: sleeps until it is told"
+        assert (core.wake_at_ms is not None) == bool(expected), f"{messages}: sleeps until it is notified"
 
 
 @pytest.mark.parametrize("other", NOT_MINE, ids=lambda leadership: f"{leadership.role}-of-{leadership.leader}")
@@ -93,7 +93,7 @@ def test_losing_the_leadership_clears_the_deadline(other: Leadership) -> None:
         core = timer(OWN_BALLOT, NextDeadline(100, 110), *[Tick(START_MS)] * ticked, other)
         assert fire_times(core, 20) == []
         assert core.wake_at_ms is None
-        assert core.step(OWN_BALLOT) == SILENCE
+        assert core.step(OWN_BALLOT) == NO_EFFECTS
         assert fire_times(core, 20) == []
         core.step(NextDeadline(100, 105))
         assert fire_times(core, 20) == [5]
@@ -104,7 +104,7 @@ def test_a_deadline_that_arrives_before_the_leadership_counts() -> None:
     early = NextDeadline(100, 110), Tick(START_MS)
     assert timer(*early).wake_at_ms is None
     core = timer(*early)
-    assert core.step(OWN_BALLOT) == SILENCE
+    assert core.step(OWN_BALLOT) == NO_EFFECTS
     assert core.wake_at_ms == START_MS + 10
     assert fire_times(core, 20) == [10]
 
@@ -124,7 +124,7 @@ def test_a_later_deadline_message_replaces_the_earlier_one() -> None:
 def test_a_late_tick_requests_only_one_batch() -> None:
     core = timer(OWN_BALLOT, NextDeadline(100, 110), Tick(START_MS))
     assert core.step(Tick(START_MS + 60_000)) == EXPIRY_DUE
-    assert core.step(Tick(START_MS + 60_000)) == SILENCE
+    assert core.step(Tick(START_MS + 60_000)) == NO_EFFECTS
     assert core.wake_at_ms == START_MS + 60_000 + EXPIRY_RETRY_MS
 
 

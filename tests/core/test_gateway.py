@@ -1,4 +1,4 @@
-"""The gateway answers every request exactly once, reports indefinite outcomes, and bounds the requests in flight."""
+"""The gateway responds to every request once, reports indefinite outcomes, and bounds the requests in flight."""
 
 import dataclasses
 import random
@@ -85,7 +85,7 @@ def test_no_tag_is_used_twice(leader: GatewayHarness) -> None:
     assert 0 not in tags
 
 
-# --- every request is answered once ----------------------------------------------------------------------------------
+# --- every request gets one response ------------------------------------------------------------------------------
 
 
 def test_a_repeated_outcome_is_not_sent_again(leader: GatewayHarness) -> None:
@@ -142,7 +142,7 @@ def test_a_retry_during_the_first_request_is_also_answered_over_its_own_connecti
     ]
 
 
-def test_a_request_repeated_within_one_batch_is_answered_as_often_as_it_was_sent(leader: GatewayHarness) -> None:
+def test_a_request_repeated_within_one_batch_gets_one_response_per_copy(leader: GatewayHarness) -> None:
     leader.send_requests(*[request(3)] * 3)
     responses = leader.apply([(command.tag, Released()) for _, command in leader.submitted])
     assert responses == [(ALICE, Response(3, 4_000, Released()))] * 3
@@ -158,10 +158,10 @@ def test_two_clients_with_the_same_request_numbers_get_their_own_responses(leade
     ]
 
 
-def test_every_request_is_answered_exactly_once_in_random_runs(rng: random.Random) -> None:
-    """A request is pending until it is answered; a final leader change flushes the remaining ones."""
+def test_every_request_gets_exactly_one_response_in_random_runs(rng: random.Random) -> None:
+    """A request is pending until it gets a response; a final leader change flushes the remaining ones."""
     harness = GatewayHarness()
-    asked: list[tuple[ClientConnection, int]] = []
+    requested: list[tuple[ClientConnection, int]] = []
     leading = NO_BALLOT
     old: list[tuple[Ballot, int]] = []  # submitted commands, to be answered late, repeatedly, or under another ballot
     for turn in range(1, 1500):
@@ -180,14 +180,14 @@ def test_every_request_is_answered_exactly_once_in_random_runs(rng: random.Rando
                 harness.apply([(tag, NotHeld()) for _, tag in rng.sample(old, min(5, len(old)))], ballot)
             case _:
                 connection = rng.choice((ALICE, BOB))
-                numbers = [len(asked) + more for more in range(1, rng.randrange(1, 5))]
-                asked += [(connection, number) for number in numbers]
+                numbers = [len(requested) + more for more in range(1, rng.randrange(1, 5))]
+                requested += [(connection, number) for number in numbers]
                 requests = [ClientMessage(connection, request(number)) for number in numbers]
                 harness.step(*requests, tick=rng.random() < 0.8)
         old = [(ballot, command.tag) for ballot, command in harness.submitted[-20:]]
     harness.step(Leadership("follower", Ballot(10_000, 3), 3))
-    answered = [(to, number) for to, message in harness.sent if (number := getattr(message, "number", 0))]
-    assert sorted(answered, key=repr) == sorted(asked, key=repr)
+    responded = [(to, number) for to, message in harness.sent if (number := getattr(message, "number", 0))]
+    assert sorted(responded, key=repr) == sorted(requested, key=repr)
     assert {type(message) for _, message in harness.sent} == {Response, Redirect}
     assert harness.gateway._pending == {}
     assert harness.gateway._pending_bytes == 0
@@ -196,7 +196,7 @@ def test_every_request_is_answered_exactly_once_in_random_runs(rng: random.Rando
 # --- leadership ------------------------------------------------------------------------------------------------------
 
 
-def test_a_node_that_knows_no_leader_answers_with_a_definite_redirect(leader: GatewayHarness) -> None:
+def test_a_node_that_knows_no_leader_responds_with_a_definite_redirect(leader: GatewayHarness) -> None:
     harness = GatewayHarness()
     assert harness.send_requests(request(3)) == [(ALICE, Redirect(3, 0, "", indefinite=False))]
     assert harness.submitted == []
@@ -253,7 +253,7 @@ def test_a_repeated_message_about_the_same_leader_changes_nothing(leader: Gatewa
     assert leader.apply([(leader.last_tag(), Released())]) == [(ALICE, Response(3, 4_000, Released()))]
 
 
-def test_tags_of_an_old_ballot_are_never_answered(leader: GatewayHarness) -> None:
+def test_tags_of_an_old_ballot_never_get_a_response(leader: GatewayHarness) -> None:
     leader.send_requests(request(3))
     old_tag = leader.last_tag()
     leader.step(Leadership("leader", Ballot(6, 2), 2))
@@ -270,7 +270,7 @@ def test_tags_of_an_old_ballot_are_never_answered(leader: GatewayHarness) -> Non
 # --- bounds ----------------------------------------------------------------------------------------------------------
 
 
-def test_too_many_requests_in_flight_are_answered_busy_until_others_finish(
+def test_too_many_requests_in_flight_get_busy_until_others_finish(
     leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
     monkeypatch.setattr(limits, "GATEWAY_IN_FLIGHT_MAX", 3)
@@ -282,7 +282,7 @@ def test_too_many_requests_in_flight_are_answered_busy_until_others_finish(
     assert leader.gateway.busy_count == 3
 
 
-def test_too_many_bytes_in_flight_are_answered_busy_but_smaller_requests_are_accepted(
+def test_too_many_bytes_in_flight_get_busy_but_smaller_requests_are_accepted(
     leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10
     monkeypatch.setattr(limits, "GATEWAY_IN_FLIGHT_BYTES_MAX", 2_500)
@@ -395,7 +395,7 @@ def test_pushes_follow_an_attached_session_and_its_former_client_is_notified(lea
         [(BOB, Response(1, 4_000, opened))],
     ):
         leader.send_requests(request(1, session=0, operation=attach), connection=BOB)
-        assert leader.apply([(leader.last_tag(), opened)]) == sent, "told exactly once"
+        assert leader.apply([(leader.last_tag(), opened)]) == sent, "reported exactly once"
     notice = Notice(7, 4_000, status(7))
     assert leader.apply([], notices=[notice]) == [(BOB, notice)]
 

@@ -70,12 +70,12 @@ def test_the_status_contains_what_the_node_knows_about_itself(leader: GatewayHar
     assert leader.submitted == []
 
 
-def test_a_leadership_transfer_request_is_forwarded_and_answered_with_the_status(leader: GatewayHarness) -> None:
+def test_a_leadership_transfer_request_is_forwarded_and_returns_the_status(leader: GatewayHarness) -> None:
     effects = leader.gateway.step(ClientMessage(BOB, TransferLeadership(12, 3)))
     assert effects.sends[1:] == [Send(PROPOSER, HandOver(3))]
 
 
-def test_followers_and_busy_nodes_also_answer_status_requests(
+def test_followers_and_busy_nodes_also_respond_to_status_requests(
     leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "GATEWAY_IN_FLIGHT_MAX", 0)
@@ -165,7 +165,7 @@ def test_a_departed_client_is_forgotten_and_an_active_one_is_not(leader: Gateway
     assert leader.step(Applied(OWN_BALLOT, 4_000, (), notices, 77)) == [(ALICE, Notice(7, 4_000, status(1), 77))]
 
 
-def test_a_silent_client_is_remembered_for_as_long_as_its_session_can_last(leader: GatewayHarness) -> None:
+def test_an_idle_client_is_remembered_for_as_long_as_its_session_can_last(leader: GatewayHarness) -> None:
     leader.step(ClientMessage(ALICE, Announce(2)))
     leader.bind_session(7, ALICE)
     leader.now_ms += 10**9  # a pause of the node, or a long time without a tick, counts as one sweep

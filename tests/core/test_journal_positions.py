@@ -105,7 +105,7 @@ def test_positions_from_a_finished_boot_are_ignored() -> None:
     assert peers.observe(PEER, JournalPosition(B, 4))
     assert not peers.observe(PEER, JournalPosition(A, 9))
     assert peers.observe(PEER, UNKNOWN_POSITION)
-    assert peers.observe((3, 33), JournalPosition(A, 1)), "each peer has lives of its own"
+    assert peers.observe((3, 33), JournalPosition(A, 1)), "each peer has boots of its own"
     assert peers.positions(PEER) == (JournalPosition(A, 5), JournalPosition(B, 4))
 
 
@@ -115,7 +115,7 @@ def test_after_a_report_positions_from_earlier_boots_are_ignored() -> None:
     peers.observe(PEER, JournalPosition(A, 5))
     assert peers.record_boot(PEER, B) == (JournalPosition(A, 5),)
     assert not peers.observe(PEER, JournalPosition(A, 6))
-    assert peers.observe(PEER, JournalPosition(2 * RANDOM_RANGE, 6)), "two lives may begin from one copy"
+    assert peers.observe(PEER, JournalPosition(2 * RANDOM_RANGE, 6)), "two boots may begin from one copy"
     assert peers.record_boot(PEER, B) == (JournalPosition(A, 5), JournalPosition(2 * RANDOM_RANGE, 6))
 
 

@@ -234,7 +234,7 @@ def test_a_chosen_entry_that_cannot_be_read_stops_the_node(data: bytes) -> None:
 # --- responses, events, deadlines ------------------------------------------------------------------------------------
 
 
-def test_commands_are_answered_only_while_this_node_leads_under_their_term() -> None:
+def test_commands_get_a_response_only_while_this_node_leads_under_their_term() -> None:
     """P6 and P9, for every possible leader and ballot, before and after the batch is known."""
     for leader, ballot in product((0, *MEMBERS), (NO_BALLOT, *BALLOTS)):
         learner = CheckedLearner.at()
@@ -247,7 +247,7 @@ def test_commands_are_answered_only_while_this_node_leads_under_their_term() -> 
         assert any(isinstance(send.message, Applied) for send in sends) == (leader == ME and ballot == TERM)
 
 
-def test_a_deposed_leader_answers_no_more_commands() -> None:
+def test_a_deposed_leader_responds_to_no_more_commands() -> None:
     for after in (NO_BALLOT, LOWER, HIGHER):
         for leader in (0, 1, 3, ME):
             learner = CheckedLearner.at(1)
@@ -302,19 +302,19 @@ def test_the_timer_of_a_leader_is_never_set_later_than_the_next_deadline() -> No
                 learner.last_deadline = None
                 learner.step(Leadership("leader", Ballot(99, ME), ME))
             learner.step(Chosen(Vote(slot, TERM, encode(item))))
-            before, news = learner.last_deadline, learner.step_and_collect(Tick(slot), NextDeadline)
-            sent += len(news)
+            before, deadlines = learner.last_deadline, learner.step_and_collect(Tick(slot), NextDeadline)
+            sent += len(deadlines)
             state = learner.core.state
             clock, deadline = state.clock_ms, state.next_deadline_ms()
             if slot <= start:
-                assert news == [], "a follower has no deadlines to keep"
+                assert deadlines == [], "a follower has no deadlines to keep"
                 continue
             known = before.deadline_ms if before is not None else 0
             due = (deadline and (not known or deadline < known)) or 0 < known <= clock
-            assert news == ([NextDeadline(clock, deadline)] if due else []), (start, slot)
+            assert deadlines == ([NextDeadline(clock, deadline)] if due else []), (start, slot)
             received = learner.last_deadline
             assert deadline == 0 or (received is not None and 0 < received.deadline_ms <= deadline), (start, slot)
-            assert learner.step_and_collect(Tick(slot), NextDeadline) == [], "told twice"
+            assert learner.step_and_collect(Tick(slot), NextDeadline) == [], "reported twice"
         learner.step(Leadership("leader", Ballot(100, ME), ME))
         assert bool(learner.step_and_collect(Tick(10**6), NextDeadline)) == bool(learner.core.state.next_deadline_ms())
         assert start or sent
@@ -430,15 +430,15 @@ def test_summary_updates_to_the_gateway_are_rate_limited() -> None:
                 learner.step(Watermark(max(ballot, LOWER), upto + 1))
             elif change == "slot":
                 learner.step(Chosen(vote(learner.applied_upto + 1)))
-            news = learner.step_and_collect(Tick(now), Summary)
+            deadlines = learner.step_and_collect(Tick(now), Summary)
             figures = (learner.applied_upto, max(learner.applied_upto, learner.core.watermark[1]))
             if figures != sent and now - sent_at >= every:
-                assert news == [learner.core.summary()], (changes, pause)
+                assert deadlines == [learner.core.summary()], (changes, pause)
                 sent, sent_at = figures, now
             else:
-                assert news == [], (changes, pause)
+                assert deadlines == [], (changes, pause)
             wake = learner.core.wake_at_ms
-            assert figures == sent or (wake is not None and wake <= sent_at + every), "told too late"
+            assert figures == sent or (wake is not None and wake <= sent_at + every), "reported too late"
 
 
 def test_a_batch_of_a_deposed_leader_is_applied_in_its_slot_and_has_no_effect() -> None:

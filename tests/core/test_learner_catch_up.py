@@ -48,7 +48,7 @@ def chunk_request(slot: int, offset: int, sender: int = PEER) -> list[Send]:
 
 
 def needing_snapshot(upto: int = 9, now_ms: int = 1000) -> CheckedLearner:
-    """Return a learner that was just told to fetch a snapshot from `PEER`."""
+    """Return a learner that was just instructed to fetch a snapshot from `PEER`."""
     learner = CheckedLearner.at()
     learner.step(Watermark(TERM, upto))
     learner.step(Tick(now_ms))
@@ -167,13 +167,13 @@ def retries(learner: CheckedLearner, times: int) -> list[tuple[int, list[Send]]]
     return repeated
 
 
-def test_each_member_is_asked_in_turn_until_one_answers() -> None:
+def test_each_member_is_queried_in_turn_until_one_responds() -> None:
     """If the leader has died, this node should catch up before it campaigns."""
     learner = CheckedLearner.at(members=(1, 2, 3, 4, 5))
     learner.step(Watermark(OF_THREE, 9))
     assert fetched_from(learner, 1000, 7) == [3, 1, 4, 5, 3, 1]
     learner.step(Chosen(vote(1)))
-    assert fetched_from(learner, 20_000, 2) == [1, 4], "the one that answers is asked again"
+    assert fetched_from(learner, 20_000, 2) == [1, 4], "the one that responds is queried again"
     learner.step(Watermark(Ballot(9, 5), 9))
     assert fetched_from(learner, 26_000, 2) == [5, 1], "the new leader comes first"
     for slot in range(2, 10):
@@ -184,7 +184,7 @@ def test_each_member_is_asked_in_turn_until_one_answers() -> None:
 
 
 @pytest.mark.parametrize(("leader", "requested"), [(NO_BALLOT, [3, 1, 3]), (Ballot(9, 4), [3, 4, 1])])
-def test_the_only_non_member_asked_is_a_known_leader(leader: Ballot, requested: list[int]) -> None:
+def test_the_only_non_member_queried_is_a_known_leader(leader: Ballot, requested: list[int]) -> None:
     """The members may have changed in the slots that this node is missing."""
     learner = CheckedLearner.at()
     learner.step(Watermark(leader, 5 if leader != NO_BALLOT else 0))
@@ -192,8 +192,8 @@ def test_the_only_non_member_asked_is_a_known_leader(leader: Ballot, requested: 
     assert fetched_from(learner, 1000, 4) == requested
 
 
-def test_an_unresponsive_peer_is_asked_alternately_with_the_leader() -> None:
-    """Seed 8000003770 kept asking a former member forever; in seed 8100000893 that peer was the only one left."""
+def test_an_unresponsive_peer_is_queried_alternately_with_the_leader() -> None:
+    """Seed 8000003770 kept querying a former member forever; in seed 8100000893 that peer was the only one left."""
     learner = CheckedLearner.at()
     learner.step(Watermark(TERM, 5))
     learner.step(CatchUpFrom(3, INT_MAX))
@@ -211,8 +211,8 @@ def test_a_snapshot_is_served_in_chunks_that_add_up_to_its_bytes(monkeypatch: py
     for size in (1, 7, 100, len(snapshot_after(2)) - 1, len(snapshot_after(2)), 10_000):
         monkeypatch.setattr(limits, "SNAPSHOT_CHUNK_BYTES", size)
         learner, total = CheckedLearner.at(2), len(snapshot_after(2))
-        for asking in (0, ME):
-            assert learner.step(FetchSnapshot(asking, 0, 0)) == []
+        for requester in (0, ME):
+            assert learner.step(FetchSnapshot(requester, 0, 0)) == []
         for slot, offset in product((0, 1, 2, 3, 10**9), (0, 1, size, total - 1, total, total + 1, 10**9)):
             learner.step(FetchSnapshot(PEER, 0, 0))
             start = offset if slot == 2 and offset < total else 0
@@ -348,7 +348,9 @@ def test_installing_a_snapshot_applies_later_votes_and_drops_earlier_ones() -> N
         assert learner.effects.sends[:3] == installed(3).sends
 
 
-@pytest.mark.parametrize("fault", ["none", "lost ask", "lost piece", "repeated ask", "repeated piece", "moved on"])
+@pytest.mark.parametrize(
+    "fault", ["none", "lost request", "lost piece", "repeated request", "repeated piece", "moved on"]
+)
 @pytest.mark.parametrize("size", [60, 150])
 def test_a_snapshot_transfer_survives_the_loss_or_duplication_of_any_one_message(
     fault: str, size: int, monkeypatch: pytest.MonkeyPatch
@@ -366,9 +368,13 @@ def test_a_snapshot_transfer_survives_the_loss_or_duplication_of_any_one_message
             is_request = isinstance(send.message, FetchSnapshot)
             if faulted and fault == "moved on":  # restarted with a newer state and without a snapshot
                 learners[PEER] = CheckedLearner.at(6, node=PEER)
-            if faulted and fault == ("lost ask" if is_request else "lost piece"):
+            if faulted and fault == ("lost request" if is_request else "lost piece"):
                 return []
-            return [send, send] if faulted and fault == ("repeated ask" if is_request else "repeated piece") else [send]
+            return (
+                [send, send]
+                if faulted and fault == ("repeated request" if is_request else "repeated piece")
+                else [send]
+            )
 
         sends = chunk_request(0, 0)
         for retry in range(1, 6):
@@ -409,7 +415,7 @@ def test_a_wrong_chunk_is_ignored_or_ends_the_transfer_and_the_next_transfer_suc
             assert learner.applied_upto == 4, chunk
 
 
-def test_an_operator_is_told_why_a_node_cannot_catch_up() -> None:
+def test_the_log_explains_why_a_node_cannot_catch_up() -> None:
     """P10: an oversized or unreadable snapshot is otherwise retried forever."""
     learner = needing_snapshot()
     learner.step(SnapshotChunk(PEER, 4, 0, limits.SNAPSHOT_BYTES_MAX + 1, b"\xff"))
@@ -495,7 +501,7 @@ def test_a_snapshot_is_fetched_from_the_new_leader_at_once_if_nothing_has_arrive
 
 @pytest.mark.parametrize("lost", [False, True], ids=["it takes long", "its first piece is lost"])
 def test_a_snapshot_is_fetched_from_another_member_if_the_leader_never_responds(*, lost: bool) -> None:
-    """Regression: with a one-way link from the leader, the node asked it forever and refused other snapshots."""
+    """Regression: with a one-way link from the leader, the node queried it forever and refused other snapshots."""
     learner = CheckedLearner.at()
     learner.step(Watermark(TERM, 9))
     learner.step(Tick(1000))

@@ -95,16 +95,16 @@ def test_a_wait_times_out_exactly_and_later_claims_move_up() -> None:
     leases = StateDriver()
     anna, ben, carl = leases.session(), leases.session(), leases.session()
     leases.claim(anna, "x")
-    impatient = leases.claim(ben, "x", wait_ms=300).claim
-    patient = leases.claim(carl, "x", wait_ms=FOREVER).claim
+    with_timeout = leases.claim(ben, "x", wait_ms=300).claim
+    without_timeout = leases.claim(carl, "x", wait_ms=FOREVER).claim
     leases.advance(299)
-    assert leases.ping(ben, impatient).claims[0].phase == WAITING
+    assert leases.ping(ben, with_timeout).claims[0].phase == WAITING
     leases.advance(1)
-    assert leases.pop_notices(ben) == [ClaimStatus(impatient, GONE, 0, 0, 0, reason="timed_out")]
-    assert leases.ping(ben, impatient).claims[0].phase == GONE
-    assert leases.ping(carl, patient).claims[0].waiters_ahead == 0
+    assert leases.pop_notices(ben) == [ClaimStatus(with_timeout, GONE, 0, 0, 0, reason="timed_out")]
+    assert leases.ping(ben, with_timeout).claims[0].phase == GONE
+    assert leases.ping(carl, without_timeout).claims[0].waiters_ahead == 0
     leases.advance(5000)
-    assert leases.ping(carl, patient).claims[0].phase == WAITING
+    assert leases.ping(carl, without_timeout).claims[0].phase == WAITING
 
 
 def test_a_claim_that_is_cancelled_while_it_waits_is_never_granted() -> None:
@@ -351,7 +351,7 @@ def test_a_client_with_too_many_unacknowledged_bytes_is_refused_until_it_acknowl
     assert StateMachine.restore(leases.state.snapshot()).open_sessions[anna].cached_bytes == cached_bytes, (
         "on every node (P1)"
     )
-    assert leases.execute(anna, too_long, number=2) == responses[1], "stored answers are still sent (P6)"
+    assert leases.execute(anna, too_long, number=2) == responses[1], "stored responses are still sent (P6)"
     assert leases.execute(anna, claim("y"), number=5).code == TOO_MANY  # type: ignore[union-attr]
     granted: Any = leases.execute(anna, claim("y"), number=6, acked_below=5)
     assert granted.phase == HELD
@@ -366,7 +366,7 @@ def test_typical_responses_hit_the_count_limit_before_the_size_limit() -> None:
 
 def test_a_late_copy_of_a_refused_command_has_no_effect(
     monkeypatch: pytest.MonkeyPatch,
-) -> None:  # P6, P9: the client was told "no effect", so nobody would hold a lock granted now
+) -> None:  # P6, P9: the client received "no effect", so nobody would hold a lock granted now
     monkeypatch.setattr(limits, "REPLIES_PER_SESSION_MAX", 3)
     leases = StateDriver()
     anna = leases.session()

@@ -144,11 +144,11 @@ def stale_leader_accepted(apply: Around, self: StateMachine, slot: int, entry: A
 
 
 @patches(StateMachine, "_execute")
-def responding_changes_state(execute: Around, self: StateMachine, command: Any, answering: bool) -> Any:  # noqa: FBT001
+def responding_changes_state(execute: Around, self: StateMachine, command: Any, responding: bool) -> Any:  # noqa: FBT001
     session = self.open_sessions.get(command.session)
-    if answering and session is not None:
+    if responding and session is not None:
         session.record.description = "answered"
-    return execute(self, command, answering)
+    return execute(self, command, responding)
 
 
 @patches(StateMachine, "_restore_claims")

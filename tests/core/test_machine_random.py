@@ -55,7 +55,7 @@ SMALL: Final[dict[str, tuple[int, ...]]] = {
     "STATE_BYTES_MAX": (1000, 3000, 5000),
     "WAITERS_COUNTED_MAX": (1, 2),
 }
-"""Every limit that affects the state machine's decisions. Page limits do not: only one node answers a query."""
+"""Every limit that affects the state machine's decisions. Page limits do not: only one node responds to a query."""
 
 
 @pytest.mark.deep

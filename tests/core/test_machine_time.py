@@ -334,7 +334,7 @@ def test_only_unrequested_changes_are_pushed() -> None:
     anna, ben = leases.session(), leases.session()
     leases.claim(anna, "x", ttl_ms=1000)
     leases.claim(ben, "x", ttl_ms=1000, wait_ms=FOREVER)
-    assert leases.notices == [], "answered changes are not pushed"
+    assert leases.notices == [], "acknowledged changes are not pushed"
     leases.advance(1000)
     leases.cancel(ben, 2)
     pushed = [(notice.session, notice.clock_ms, notice.status.claim, notice.status.phase) for notice in leases.notices]
@@ -344,11 +344,11 @@ def test_only_unrequested_changes_are_pushed() -> None:
 def test_a_node_that_does_not_respond_to_clients_reaches_the_same_state() -> None:  # P1
     history = sample_history()
     history.describe("x")
-    silent = StateMachine()
+    follower = StateMachine()
     events = []
     for slot, entry in enumerate(history.log, start=1):
-        outcome = silent.apply(slot, entry, responding=False)
+        outcome = follower.apply(slot, entry, responding=False)
         assert outcome.responses == []
         events += outcome.events
-    assert silent.snapshot() == history.state.snapshot()
+    assert follower.snapshot() == history.state.snapshot()
     assert events == history.events

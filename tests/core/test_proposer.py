@@ -246,7 +246,7 @@ def test_p1_every_message_in_every_stage_follows_its_rule(scenario: Scenario, me
             and message.node != NODE
             and scenario.name == "candidate, before its own promise"
         ):
-            continue  # nobody was asked yet
+            continue  # no request was sent yet
         core = proposer.core
         before = (core.stage, core.ballot, core.leader, core.highest_ballot, core.applied_upto)
         rule = Rule(scenario, core, message)
@@ -314,14 +314,14 @@ def test_a_pre_vote_changes_no_promise_and_is_resent_only_to_unresponsive_peers(
     sent = proposer.tick(350)
     own = Ballot(PROMISED.counter + 1, NODE)
     peers = [member for member in members if member != NODE]
-    asked = [to_proposer(peer, PreVote(own, NODE)) for peer in peers]
-    assert sent == announcements("candidate") + asked
+    requests = [to_proposer(peer, PreVote(own, NODE)) for peer in peers]
+    assert sent == announcements("candidate") + requests
     assert proposer.core.highest_ballot == PROMISED, "a pre-vote uses no ballot"
     assert proposer.tick(29) == []
-    assert proposer.tick(1) == asked
+    assert proposer.tick(1) == requests
     if quorum(size) > 2:
         proposer.run(PreVoteResponse(own, 1, True, NO_BALLOT), PreVoteResponse(own, 3, False, NO_BALLOT))
-        assert proposer.tick(30) == asked[1:]
+        assert proposer.tick(30) == requests[1:]
     start_ms = proposer.now_ms
     while proposer.core.stage is Stage.PRE_CANDIDATE:
         sent = proposer.tick(proposer.core.wake_at_ms - proposer.now_ms)
@@ -337,11 +337,11 @@ def test_phase_1_begins_when_any_majority_has_granted_the_pre_vote(size: int) ->
     for given in product(responses, repeat=len(peers)):
         proposer = CheckedProposer(members)
         start_pre_vote(proposer)
-        asked = proposer.core.ballot
+        requests = proposer.core.ballot
         for peer, granted in zip(peers, given, strict=True):
             for _ in range(2):  # a repeated response counts once
                 if granted is not None:
-                    proposer.run(PreVoteResponse(asked, peer, granted, NO_BALLOT))
+                    proposer.run(PreVoteResponse(requests, peer, granted, NO_BALLOT))
         won = 1 + given.count(True) >= quorum(size)
         assert proposer.core.stage is (Stage.CANDIDATE if won else Stage.PRE_CANDIDATE), f"{given}"
 
@@ -433,14 +433,14 @@ def test_a_broken_connection_in_the_same_batch_does_not_shorten_that_wait() -> N
         assert granted == [yields], f"{batch}: competes with the node that it has just let go first"
 
 
-@pytest.mark.parametrize("silent_ms", [700, 701, 1_000])
-def test_a_follower_that_slept_through_its_timeout_grants_the_repeated_pre_vote(silent_ms: int) -> None:
+@pytest.mark.parametrize("idle_ms", [700, 701, 1_000])
+def test_a_follower_that_slept_through_its_timeout_grants_the_repeated_pre_vote(idle_ms: int) -> None:
     proposer = CheckedProposer()
     proposer.run(Tick(START_MS), Heartbeat(LEADER_BALLOT, APPLIED), Tick(START_MS, 0.999))
-    asked = PreVote(Ballot(9, 3), 3)
-    sent = proposer.run(asked)  # no message arrived for this long, so nothing woke it earlier
-    sent += proposer.tick(silent_ms, 0.999) + proposer.run(asked)
-    assert sent[-1] == to_proposer(3, PreVoteResponse(asked.ballot, NODE, True, LEADER_BALLOT))
+    requests = PreVote(Ballot(9, 3), 3)
+    sent = proposer.run(requests)  # no message arrived for this long, so nothing woke it earlier
+    sent += proposer.tick(idle_ms, 0.999) + proposer.run(requests)
+    assert sent[-1] == to_proposer(3, PreVoteResponse(requests.ballot, NODE, True, LEADER_BALLOT))
 
 
 @pytest.mark.parametrize("gap_ms", [0, 99, 5_000])
@@ -463,21 +463,21 @@ def test_after_a_failed_election_the_random_wait_counts_from_the_next_tick(
 
 
 @pytest.mark.parametrize("size", SIZES)
-def test_p1_the_local_acceptor_promises_before_any_peer_is_asked(size: int) -> None:
+def test_p1_the_local_acceptor_promises_before_any_peer_is_contacted(size: int) -> None:
     members = tuple(range(1, size + 1))
     proposer = CheckedProposer(members)
     prepare(proposer)
-    asked = Prepare(proposer.core.ballot, APPLIED + 1)
+    requests = Prepare(proposer.core.ballot, APPLIED + 1)
     for _ in range(15):
         assert proposer.tick(30) == [], "however long the own acceptor takes"
-    peers = [to_acceptor(peer, asked) for peer in members if peer != NODE]
+    peers = [to_acceptor(peer, requests) for peer in members if peer != NODE]
     assert proposer.run(promise(proposer, NODE)) == peers
     assert proposer.tick(29) == []
-    assert proposer.tick(1) == peers, "asks again"
+    assert proposer.tick(1) == peers, "retries"
     if quorum(size) > 2:
         proposer.run(promise(proposer, 1))
         assert proposer.tick(59) == [], "backs off"
-        assert proposer.tick(1) == peers[1:], "asks again those that have not answered"
+        assert proposer.tick(1) == peers[1:], "retries the peers that have not responded"
 
 
 @pytest.mark.parametrize("size", SIZES)
@@ -531,8 +531,8 @@ def test_a_single_node_leads_at_its_first_tick() -> None:
         proposer = CheckedProposer((NODE,))
         sent = proposer.step(Tick(now_ms, random))
         own = Ballot(PROMISED.counter + 1, NODE)
-        asked = to_acceptor(NODE, Prepare(own, APPLIED + 1))
-        assert sent == Effects([], [*announcements("candidate"), asked]), "no wait and no pre-vote"
+        requests = to_acceptor(NODE, Prepare(own, APPLIED + 1))
+        assert sent == Effects([], [*announcements("candidate"), requests]), "no wait and no pre-vote"
         assert proposer.run(promise(proposer, NODE)) == announcements("leader", own)
         assert list(entries(proposer.tick(3))) == [APPLIED + 1]
 

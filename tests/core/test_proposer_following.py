@@ -83,7 +83,7 @@ def test_followers_start_an_election_immediately_when_the_connection_to_the_lead
 # --- heartbeat responses ---------------------------------------------------------------------------------------------
 
 
-def test_an_idle_follower_answers_at_least_three_times_a_second() -> None:
+def test_an_idle_follower_responds_at_least_three_times_a_second() -> None:
     """A leader considers a follower lost after a second without a response."""
     proposer = CheckedProposer()
     follow(proposer)
@@ -96,7 +96,7 @@ def test_an_idle_follower_answers_at_least_three_times_a_second() -> None:
     assert responses[1:] == [number % 3 == 0 for number in range(1, 30)]
 
 
-def test_a_follower_that_has_applied_something_answers_the_next_heartbeat() -> None:
+def test_a_follower_that_has_applied_something_acknowledges_the_next_heartbeat() -> None:
     proposer = CheckedProposer()
     follow(proposer)
     proposer.run(IDLE)

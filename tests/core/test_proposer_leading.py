@@ -124,7 +124,7 @@ def test_p1_a_promise_counts_only_with_its_last_page() -> None:
                     sent = proposer.run(promise(proposer, node, page, more, from_slot=page[0].slot if at else 0))
                     if more:
                         requests = to_acceptor(node, Prepare(ballot, more)) in sent
-                        assert requests == (turn == 0), "asks for the next page, once"
+                        assert requests == (turn == 0), "requests the next page, once"
                     elif node == 3:
                         break
         assert proposer.core.stage is Stage.LEADER
@@ -198,16 +198,16 @@ def test_p10_no_more_slots_are_in_flight_than_the_window_allows(monkeypatch: pyt
 
 def test_progress_messages_are_deferrable_unless_proposals_wait_for_a_free_slot() -> None:
     proposer = leader()
-    patient = [proposer.core.deferrable]
+    deferrable = [proposer.core.deferrable]
     for _ in range(limits.WINDOW_SLOTS + 1):
         proposer.run(Submit(proposer.core.ballot, (b"x",)))
         proposer.tick()
-        patient.append(proposer.core.deferrable)
+        deferrable.append(proposer.core.deferrable)
     apply(proposer, FIRST + 1)
     proposer.tick()
-    patient.append(proposer.core.deferrable)
+    deferrable.append(proposer.core.deferrable)
     can_wait = (Progress,)
-    assert patient == [can_wait, *[can_wait] * limits.WINDOW_SLOTS, (), can_wait], (
+    assert deferrable == [can_wait, *[can_wait] * limits.WINDOW_SLOTS, (), can_wait], (
         "something waited only before the end"
     )
 
@@ -391,11 +391,11 @@ def test_p1_a_candidate_that_gave_up_ignores_later_promises(which: int) -> None:
 @pytest.mark.parametrize("size", SIZES)
 def test_p1_a_leader_that_loses_contact_with_the_majority_steps_down(size: int) -> None:
     members = tuple(range(1, size + 1))
-    for answering in product((False, True), repeat=size - 1):
+    for responding in product((False, True), repeat=size - 1):
         proposer = leader(members, node=1)
         ballot = proposer.core.ballot
         since_ms = proposer.now_ms
-        received = [peer for peer, responses in zip(members[1:], answering, strict=True) if responses]
+        received = [peer for peer, responses in zip(members[1:], responding, strict=True) if responses]
         while proposer.now_ms - since_ms < 1_399:
             proposer.tick(min(100, 1_399 - (proposer.now_ms - since_ms)))
             # a response for another ballot, or from a non-member, does not count
@@ -404,9 +404,9 @@ def test_p1_a_leader_that_loses_contact_with_the_majority_steps_down(size: int) 
             assert proposer.core.stage is Stage.LEADER, "the timeout is the longest one of a follower"
         sent = proposer.tick(1, 0.3)
         if 1 + len(received) >= quorum(size):
-            assert proposer.core.stage is Stage.LEADER, f"{answering}"
+            assert proposer.core.stage is Stage.LEADER, f"{responding}"
         else:
-            assert proposer.core.stage is Stage.FOLLOWER, f"{answering}"
+            assert proposer.core.stage is Stage.FOLLOWER, f"{responding}"
             assert sent == [*resignations(ballot, FIRST, members[1:]), *announcements("follower", node=1)]
             assert proposer.core.wake_at_ms == proposer.now_ms + 700 + 210
 
@@ -446,9 +446,9 @@ def test_time_in_which_a_leader_stalled_does_not_count_against_its_peers() -> No
 def test_a_leader_grants_no_pre_vote_and_refuses_heartbeats_of_a_former_leader() -> None:
     proposer = leader()
     for node, counter in product((1, 3), (0, 99)):
-        asked = Ballot(counter, node)
-        response = PreVoteResponse(asked, NODE, False, proposer.core.highest_ballot)
-        assert proposer.run(PreVote(asked, node)) == [to_proposer(node, response)]
+        requested = Ballot(counter, node)
+        response = PreVoteResponse(requested, NODE, False, proposer.core.highest_ballot)
+        assert proposer.run(PreVote(requested, node)) == [to_proposer(node, response)]
     old = Ballot(1, 1)
     assert proposer.run(Heartbeat(old, 99)) == [to_proposer(1, Nack(old, NODE, proposer.core.highest_ballot))]
 
@@ -459,7 +459,7 @@ GAPS = (0, 1, STALL, STALL + 1, 5_000)
 
 
 def test_p4_timestamps_exclude_stalls_and_never_run_ahead_of_the_clock(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "ELECTION_TIMEOUT_MIN_MS", 10**9)  # no peer answers here
+    monkeypatch.setattr(limits, "ELECTION_TIMEOUT_MIN_MS", 10**9)  # no peer responds here
     for gaps in product(GAPS, repeat=4):
         proposer = CheckedProposer()
         lead(proposer)

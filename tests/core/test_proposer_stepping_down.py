@@ -47,11 +47,11 @@ def pass_time(proposer: CheckedProposer, for_ms: int, *, present: tuple[Role, ..
     while proposer.now_ms < end_ms and proposer.core.stage is Stage.LEADER:
         sent = proposer.tick(min(100, end_ms - proposer.now_ms))
         proposer.run(*[HeartbeatResponse(proposer.core.ballot, peer, 0) for peer in PEERS])
-        proposer.run(*[Alive(send.to.role) for send in asked(sent) if send.to.role in present])
+        proposer.run(*[Alive(send.to.role) for send in health_checks(sent) if send.to.role in present])
     return sent
 
 
-def asked(sends: list[Send]) -> list[Any]:
+def health_checks(sends: list[Send]) -> list[Any]:
     return [send for send in sends if isinstance(send.message, LivenessCheck)]
 
 
@@ -97,7 +97,7 @@ def propose(proposer: CheckedProposer) -> None:
 # --- nothing is chosen -----------------------------------------------------------------------------------------------
 
 
-def test_a_leader_without_progress_steps_down_and_tells_its_peers() -> None:
+def test_a_leader_without_progress_steps_down_and_notifies_its_peers() -> None:
     proposer = leader()
     ballot, chosen_upto = proposer.core.ballot, proposer.applied
     propose(proposer)
@@ -203,7 +203,7 @@ def test_with_a_slow_disk_the_wait_after_a_failed_election_is_longer() -> None:
 
 
 @pytest.mark.parametrize("hangs", [Role.GATEWAY, Role.EXPIRY_TIMER])
-def test_a_leader_with_a_role_that_hangs_steps_down_until_the_role_answers(hangs: Role) -> None:
+def test_a_leader_with_a_role_that_hangs_steps_down_until_the_role_responds(hangs: Role) -> None:
     proposer = leader()
     roles = (Role.GATEWAY, Role.EXPIRY_TIMER)
     proposer.run(*map(Alive, roles))
@@ -221,17 +221,17 @@ def test_a_leader_with_a_role_that_hangs_steps_down_until_the_role_answers(hangs
     start_pre_vote(proposer)
 
 
-def test_the_other_roles_are_checked_regularly_and_not_again_before_they_answer() -> None:
+def test_the_other_roles_are_checked_regularly_and_not_again_before_they_respond() -> None:
     proposer = CheckedProposer()
     lead(proposer)
     apply(proposer, proposer.applied + 1)
-    checks = asked(proposer.tick())
+    checks = health_checks(proposer.tick())
     assert [send.to for send in checks] == [Address(NODE, Role.GATEWAY), Address(NODE, Role.EXPIRY_TIMER)]
     proposer.run(Alive(Role.GATEWAY), Alive(Role.EXPIRY_TIMER))
-    assert asked(proposer.tick(limits.ROLE_CHECK_INTERVAL_MS - 1)) == []
-    assert asked(proposer.tick(1)) == checks
+    assert health_checks(proposer.tick(limits.ROLE_CHECK_INTERVAL_MS - 1)) == []
+    assert health_checks(proposer.tick(1)) == checks
     proposer.run(Alive(Role.GATEWAY))
-    assert asked(proposer.tick(limits.ROLE_CHECK_INTERVAL_MS)) == checks[:1]
+    assert health_checks(proposer.tick(limits.ROLE_CHECK_INTERVAL_MS)) == checks[:1]
 
 
 # --- the other nodes -------------------------------------------------------------------------------------------------

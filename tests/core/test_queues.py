@@ -129,7 +129,7 @@ class NonIterableDict(dict[str, Any]):
     """Paths that must not be iterated."""
 
     def values(self) -> Any:
-        raise AssertionError("everybody below is looked at")
+        raise AssertionError("every claim below is examined")
 
 
 HELD_AND_WAITING: dict[str, tuple[Resource, Resource | None, list[int]]] = {

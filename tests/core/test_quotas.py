@@ -284,7 +284,7 @@ def test_the_number_of_rate_buckets_is_bounded(monkeypatch: pytest.MonkeyPatch) 
     assert list(rates._buckets) == ["c7", "c8", "c9"]
 
 
-def test_the_gateway_answers_busy_over_the_quota_and_others_are_served() -> None:
+def test_the_gateway_returns_busy_over_the_quota_and_others_are_served() -> None:
     harness = GatewayHarness()
     harness.step(Leadership("leader", OWN_BALLOT, 2))
     harness.gateway.summary = replace(harness.gateway.summary, version=versions.LATEST)

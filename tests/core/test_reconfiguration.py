@@ -196,7 +196,7 @@ def test_checks_leave_the_link_to_a_node_that_is_catching_up():
     assert 0 < sum(probes) <= 20 * 18, "two checks a second, each with nine probes in either direction"
 
 
-def test_a_new_node_that_falls_silent_is_not_to_be_emptied():
+def test_a_new_node_that_becomes_unresponsive_is_not_to_be_emptied():
     network = Network()
     network.start(4, 4)
     network.copies = False

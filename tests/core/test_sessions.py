@@ -146,7 +146,7 @@ ACTS: list[Any] = [CloseSession(), Ping((1,)), claim("y"), Cancel(1), Release(1)
 
 @pytest.mark.parametrize("operation", ACTS, ids=lambda one: type(one).__name__)
 @pytest.mark.parametrize("mode", STRANGE)
-def test_requests_without_the_key_of_a_session_are_answered_as_if_it_did_not_exist(mode: str, operation: Any) -> None:
+def test_requests_without_the_key_of_a_session_are_handled_as_if_it_did_not_exist(mode: str, operation: Any) -> None:
     service = Service()
     service.claim(service.anna, "x", ttl_ms=5_000)
     service.advance(500)
@@ -183,7 +183,9 @@ def test_any_session_can_renew_or_release_a_lease_with_its_token() -> None:  # t
     token = service.claim(service.anna, "x", ttl_ms=1_000).token
     assert service.renew(ben, token, 1_500) == Renewed(1_500)
     assert service.release(ben, token) == Released()
-    assert [status.phase for status in service.pop_notices(service.anna)] == [ClaimPhase.GONE], "and the holder is told"
+    assert [status.phase for status in service.pop_notices(service.anna)] == [ClaimPhase.GONE], (
+        "and the holder is notified"
+    )
 
 
 def test_an_operator_ends_a_session_by_its_number_once() -> None:
@@ -195,7 +197,7 @@ def test_an_operator_ends_a_session_by_its_number_once() -> None:
     check_consistent(service.state)
 
 
-def test_an_attachment_out_of_sequence_is_refused_and_a_repeated_one_is_answered_again() -> None:
+def test_an_attachment_out_of_sequence_is_refused_and_a_repeated_one_gets_a_response_again() -> None:
     service = Service()
     assert isinstance(service.attach(3), SessionOpened)
     for times in (1, 2):

@@ -216,7 +216,7 @@ class Sender:
 
 
 @pytest.mark.usefixtures("small_slices")
-def test_peers_that_ask_while_a_snapshot_is_being_built_share_it() -> None:
+def test_peers_that_request_a_snapshot_while_it_is_being_built_share_it() -> None:
     sender = Sender(records=50)
     assert [sender.fetch(node) for node in (2, 3, 2, 2, 4)] == [[]] * 5
     sent = sender.tick_until_built()

@@ -56,18 +56,18 @@ def test_a_restored_node_finds_the_same_deadlocks_as_the_others(
     monkeypatch.setattr(limits, "DEADLOCK_SEARCH_MAX", 3)
     service = Service(version)
 
-    def asks(leases: StateDriver, session: int, name: str) -> Any:
+    def enqueue(leases: StateDriver, session: int, name: str) -> Any:
         return leases.execute(session, Claim("default", (Resource((name,)),), "h", b"", 0, FOREVER, False, 0, session))
 
     service.claim(service.session(), "x")
     for _ in range(limits.DEADLOCK_SEARCH_MAX):
-        asks(service, service.anna, "x")
-    asks(service, service.anna, "h")
-    asks(service, service.ben, "y")
-    asks(service, service.ben, "h")
+        enqueue(service, service.anna, "x")
+    enqueue(service, service.anna, "h")
+    enqueue(service, service.ben, "y")
+    enqueue(service, service.ben, "h")
     twin = StateDriver(StateMachine.restore(service.state.snapshot()))
     twin.last_number = service.last_number
-    assert asks(service, service.anna, "y") == asks(twin, service.anna, "y")
+    assert enqueue(service, service.anna, "y") == enqueue(twin, service.anna, "y")
     assert service.state.snapshot() == twin.state.snapshot()
 
 

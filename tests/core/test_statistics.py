@@ -69,8 +69,8 @@ def test_a_late_expiry_records_its_delay() -> None:
 def test_each_loss_is_counted_by_its_reason() -> None:
     leases = StateDriver(version=versions.LATEST)
     anna, ben = leases.session(timeout_ms=60_000), leases.session(timeout_ms=60_000)
-    silent, ended = leases.session(timeout_ms=1000), leases.session()
-    leases.claim(silent, "no ttl")
+    idle, ended = leases.session(timeout_ms=1000), leases.session()
+    leases.claim(idle, "no ttl")
     leases.claim(ended, "ended")
     leases.claim(anna, "expired", ttl_ms=1000)
     leases.claim(anna, "pinned", ttl_ms=1000)

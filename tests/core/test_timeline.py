@@ -57,7 +57,7 @@ def bars(timeline: Any) -> list[tuple[str, str, int, int, str]]:
     ]
 
 
-def eventful() -> Service:
+def service_with_events() -> Service:
     service = Service()
     service.acquire("anna", "x", ttl_ms=3_000)
     service.advance(1_000)
@@ -73,7 +73,7 @@ def eventful() -> Service:
 
 
 def test_holds_and_waits_appear_on_each_of_their_paths() -> None:
-    timeline = eventful().timeline()
+    timeline = service_with_events().timeline()
     assert bars(timeline) == [
         ("pool", "ben", 1_000, 3_000, "granted"),
         ("pool", "ben", 3_000, 4_000, "broken"),
@@ -92,7 +92,7 @@ def test_holds_and_waits_appear_on_each_of_their_paths() -> None:
 
 
 def test_a_fixed_range_has_only_the_intervals_that_touch_it() -> None:
-    timeline = eventful().query(ReadTimeline(Scope("n", ("x",), 400, EPOCH_MS + 2_900), 5))
+    timeline = service_with_events().query(ReadTimeline(Scope("n", ("x",), 400, EPOCH_MS + 2_900), 5))
     assert [(holder, outcome) for _, holder, _, _, outcome in bars(timeline)] == [
         ("anna", "expired"),
         ("ben", "granted"),
@@ -101,7 +101,7 @@ def test_a_fixed_range_has_only_the_intervals_that_touch_it() -> None:
 
 
 def test_activity_counts_a_claim_on_several_paths_once() -> None:
-    activity = eventful().query(ReadActivity(Scope("", (), 5_000), 2))
+    activity = service_with_events().query(ReadActivity(Scope("", (), 5_000), 2))
     assert activity.buckets == (Bucket(1, 0, 0, 0), Bucket(2, 2_000, 2_000, 2))
 
 
@@ -150,7 +150,7 @@ def test_a_busy_lock_does_not_evict_long_intervals_or_losses(monkeypatch: pytest
 def test_renewals_do_not_evict_anything(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "EVENTS_RETAINED", 10)
     monkeypatch.setattr(limits, "INTERVALS_RETAINED", 10)
-    service = eventful()
+    service = service_with_events()
     token, before = service.acquire("emil", "y", ttl_ms=5_000).token, service.timeline("x").losses
     for _ in range(30):
         service.advance(1_000)
@@ -203,7 +203,7 @@ def test_a_wall_clock_that_is_set_back_yields_no_negative_interval() -> None:
 
 def test_a_full_timeline_keeps_the_troubled_names_and_says_what_it_omits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "TIMELINE_INTERVALS_MAX", 4)
-    service = eventful()
+    service = service_with_events()
     for _ in range(20):
         service.release(service.admin, service.acquire("emil", "busy").token)
     timeline = service.timeline(lanes=2)
@@ -223,7 +223,7 @@ def test_a_timeline_with_the_longest_names_fits_in_a_packet() -> None:  # P10
 
 
 def test_a_key_sees_only_its_own_paths() -> None:
-    service = eventful()
+    service = service_with_events()
     service.acquire("anna", "a/b/c", "secret")
     service.acquire("ben", "a")
     assert bars(service.timeline(key_name="ann")) == [("a/b/c", "anna", 5_000, 5_000, "")]
@@ -235,7 +235,7 @@ def test_a_key_sees_only_its_own_paths() -> None:
 
 
 def test_a_snapshot_includes_the_timeline_only_from_state_version_4() -> None:
-    service = eventful()
+    service = service_with_events()
     service.lead()
     expected, original = service.timeline(), service.state
     service.state = StateMachine.restore(build_snapshot(original))
@@ -249,7 +249,7 @@ def test_a_snapshot_includes_the_timeline_only_from_state_version_4() -> None:
 def test_a_snapshot_has_only_the_latest_intervals_if_they_are_too_large(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
     monkeypatch.setattr(snapshots, "EVENTS_PER_SLICE", 1)
     monkeypatch.setattr(snapshots, "EVENTS_BYTES_MAX", 150)
-    state = eventful().state
+    state = service_with_events().state
     restored = StateMachine.restore(build_snapshot(state)).intervals
     assert list(restored.notable.rows) == list(state.intervals.notable.rows)[-2:]
     assert restored.history_start_ms == restored.complete_from_ms(restored.notable) == EPOCH_MS + 4_001

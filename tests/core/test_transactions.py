@@ -44,11 +44,11 @@ class Service:
         check_consistent(self.leases.state)
         if isinstance(response, Declined):
             assert len(self.leases.events) == events, "nothing happened"
-            assert len(self.leases.state.snapshot()) < len(before) + 300, "except for the stored answer"
+            assert len(self.leases.state.snapshot()) < len(before) + 300, "except for the stored response"
         return response
 
 
-def test_all_steps_run_together_and_are_answered_in_order() -> None:
+def test_all_steps_run_together_and_return_results_in_order() -> None:
     service = Service()
     steps = [
         Release(1),

@@ -20,7 +20,9 @@ def sections(*headings: str) -> str:
 
 
 def test_every_state_and_loss_is_documented() -> None:
-    assert [word for word in [*lessor.LeaseState, *lessor.Loss] if f"| `{word.name}` |" not in manual_text()] == []
+    assert [
+        member for member in [*lessor.LeaseState, *lessor.Loss] if f"| `{member.name}` |" not in manual_text()
+    ] == []
 
 
 def test_every_recipe_is_documented() -> None:

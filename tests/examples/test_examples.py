@@ -35,11 +35,11 @@ class Child:
     """A running example and its captured output."""
 
     def __init__(self, node: Embedded, name: str, *arguments: object) -> None:
-        words = [sys.executable, str(ROOT / "examples" / f"{name}.py"), *map(str, arguments)]
+        argv = [sys.executable, str(ROOT / "examples" / f"{name}.py"), *map(str, arguments)]
         environment = {**os.environ, "LESSOR_ENDPOINTS": node.endpoints}
         with default_signal_handling():
             self.process = subprocess.Popen(
-                words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environment
+                argv, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=environment
             )
         self._lines: queue.Queue[str] = queue.Queue()
         self.lines: list[str] = []
@@ -175,14 +175,14 @@ def test_workers_share_tasks_and_take_over_from_one_that_stops(start: Start, nod
 def test_no_task_has_two_workers_after_an_outage(node: Embedded, monkeypatch: pytest.MonkeyPatch) -> None:
     """P3: a running task stays with its worker. When its lease is released, its thread has ended."""
     example = runpy.run_path(str(ROOT / "examples" / "workers.py"))
-    away = threading.Event()
+    outage = threading.Event()
     with lessor.connect(node.endpoints) as client, lessor.connect(node.endpoints) as other:
-        really = task_batch._try_each
+        original = task_batch._try_each
 
         def flaky(client: lessor.Client, names: list[str], *args: Any, **kwargs: Any) -> list[Any]:
-            first = "job-2" in names and not away.is_set()
-            found = really(client, ["job-1"], *args, **kwargs) if "job-1" in names else []
-            away.set()
+            first = "job-2" in names and not outage.is_set()
+            found = original(client, ["job-1"], *args, **kwargs) if "job-1" in names else []
+            outage.set()
             return [*found, lessor.Unavailable("no node answers", indefinite=False)] if first else found
 
         monkeypatch.setattr(task_batch, "_try_each", flaky)
@@ -193,7 +193,7 @@ def test_no_task_has_two_workers_after_an_outage(node: Embedded, monkeypatch: py
 
         threading.Thread(target=take, daemon=True).start()
         until(working, "it is at work")
-        assert away.wait(TIMEOUT_S)
+        assert outage.wait(TIMEOUT_S)
         assert other.try_acquire("job-1") is None
         client.close()
         until(lambda: not working(), "the work has ended with its lease")

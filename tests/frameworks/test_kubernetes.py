@@ -22,7 +22,7 @@ def container_command(site: Recipe, manifest: str) -> str:
     assert pod["restartPolicy"] in ("Never", "OnFailure"), "others are refused for a job"
     (container,) = pod["containers"]
     assert container.keys() == {"name", "image", "command", "env"}
-    assert all(isinstance(word, str) for word in container["command"]), "YAML reads some words as numbers or flags"
+    assert all(isinstance(arg, str) for arg in container["command"]), "YAML reads some arguments as numbers or flags"
     (variable,) = container["env"]
     assert variable["name"] == "LESSOR_ENDPOINTS"
     assert len(parse_list(variable["value"])) == 3

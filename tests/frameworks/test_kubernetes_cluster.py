@@ -56,12 +56,12 @@ class Shop:
 
     def waiting(self) -> int:
         """Return how many jobs wait for the lock."""
-        shown = self._ask("lessor", "show", "import-orders", "--json", "--endpoints", self._endpoints)
-        return len(yaml.safe_load(shown)["waiting"])
+        output = self._query("lessor", "show", "import-orders", "--json", "--endpoints", self._endpoints)
+        return len(yaml.safe_load(output)["waiting"])
 
     def endings(self) -> dict[str, str]:
         """Return how each lease ended, by its token."""
-        return json.loads(self._ask("python", "-c", ENDINGS, self._endpoints))
+        return json.loads(self._query("python", "-c", ENDINGS, self._endpoints))
 
     def ending(self, worker: Process) -> str:
         """Return how the lease of a worker ended."""
@@ -80,7 +80,7 @@ class Shop:
     def node_of(self, worker: Process) -> str:
         return self._cluster.kubectl("get", "pod", worker.pod, "--output=jsonpath={.spec.nodeName}")
 
-    def _ask(self, *command: str) -> str:
+    def _query(self, *command: str) -> str:
         return self._cluster.kubectl("exec", "lessor-0", "--", *command)
 
 
@@ -174,8 +174,8 @@ def test_neither_a_repair_nor_an_upgrade_takes_the_majority_down(cluster: Kubern
         return [pod.uid for name, pod in list_pods(cluster).items() if name in names]
 
     run(*with_keys, *commands(INSTALL)[1:])
-    stranger = run("kubectl exec lessor-0 -- env --unset LESSOR_KEY lessor ls", check=False)
-    assert "accepts only clients with a key" in stranger.stderr
+    unauthorized = run("kubectl exec lessor-0 -- env --unset LESSOR_KEY lessor ls", check=False)
+    assert "accepts only clients with a key" in unauthorized.stderr
     first, tokens = ready_pods(cluster), [token("lessor-0")]
 
     # The lowest pod loses its volume, and the template changes while it is down.

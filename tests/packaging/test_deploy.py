@@ -28,7 +28,7 @@ IMAGE = {"LESSOR_DATA": "/data", "LESSOR_BIND": "0.0.0.0"}
 
 
 def parse_node_options(
-    monkeypatch: pytest.MonkeyPatch, words: list[str], variables: dict[str, Any], config: str = ""
+    monkeypatch: pytest.MonkeyPatch, argv: list[str], variables: dict[str, Any], config: str = ""
 ) -> Any:
     """Return the options with which a node starts."""
     for name in [name for name in os.environ if name.startswith("LESSOR_")]:
@@ -36,7 +36,7 @@ def parse_node_options(
     for name, value in variables.items():
         monkeypatch.setenv(name, str(value))
     parser = build_parser()
-    found = parser.parse_args(words)
+    found = parser.parse_args(argv)
     found.parser.resolve_options(found, load_config(config, parser))
     return found
 
@@ -44,11 +44,11 @@ def parse_node_options(
 def test_the_systemd_unit_starts_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
     unit = (DEPLOY / "systemd/lessor.service").read_text()
     settings = dict(re.findall(r"^(\w+)=(.*)$", unit, re.MULTILINE))
-    program, *words = settings["ExecStart"].split()
+    program, *argv = settings["ExecStart"].split()
     assert program.endswith("/bin/lessor")
-    place = words.index("/etc/lessor.toml")
-    words[place] = config = str(DEPLOY / "systemd/lessor.toml")
-    found = parse_node_options(monkeypatch, words, {}, config)
+    index = argv.index("/etc/lessor.toml")
+    argv[index] = config = str(DEPLOY / "systemd/lessor.toml")
+    found = parse_node_options(monkeypatch, argv, {}, config)
     assert found.node_id in found.cluster
     assert str(found.data) == f"/var/lib/{settings['StateDirectory']}"
     assert found.join
@@ -69,8 +69,8 @@ def test_the_kubernetes_pods_are_the_cluster_members(monkeypatch: pytest.MonkeyP
     for pod_number in range(count):
         host = f"{name}-{pod_number}"
         path = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "HOSTNAME": host}
-        words = subprocess.run(container["command"], env=path, capture_output=True, text=True, check=True).stdout
-        found = parse_node_options(monkeypatch, words.split(), variables)
+        argv = subprocess.run(container["command"], env=path, capture_output=True, text=True, check=True).stdout
+        found = parse_node_options(monkeypatch, argv.split(), variables)
         assert found.cluster[found.node_id] == f"tcp://{host}.{service['metadata']['name']}:7411"
         assert len(found.cluster) == count
         assert found.join

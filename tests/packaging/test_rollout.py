@@ -15,43 +15,43 @@ case "$*" in
   "get pods"*) [ -e evicted ] && STATES="new True,new True,new True"
     echo "$STATES" | tr , '\\n' | awk 'NF {print "lessor-" NR - 1, $0}' ;;
   exec*status*) [ "$2" = "$SERVING" ] ;;
-  exec*) echo "$*" >asked; echo "$ANSWER" >&2; [ -z "$ANSWER" ] ;;
+  exec*) echo "$*" >queried; echo "$REFUSAL" >&2; [ -z "$REFUSAL" ] ;;
   create*) echo "$3" >evicted ;;
 esac
 """
 UNSAFE, OLD_RELEASE = "node 2 must keep running", "lessor member: unknown command 'can-stop'"
 
 
-def roll_out(directory: Path, pods: str, answer: str, serving: str = "") -> tuple[str, bool]:
+def roll_out(directory: Path, pods: str, refusal: str, serving: str = "") -> tuple[str, bool]:
     """Return the pod that was asked about lessor-1, and whether lessor-1 was evicted."""
     (directory / "kubectl").write_text(KUBECTL)
     (directory / "kubectl").chmod(0o755)
     variables = {"PATH": f"{directory}:{os.environ['PATH']}", "TIMEOUT": "0"}
-    variables |= {"STATES": pods, "ANSWER": answer, "SERVING": serving}
+    variables |= {"STATES": pods, "REFUSAL": refusal, "SERVING": serving}
     script = ROOT / "deploy/kubernetes/rollout.sh"
     result = subprocess.run(["sh", script], cwd=directory, env=variables, capture_output=True, text=True, check=False)
-    asked, evicted = (
-        path.read_text() if path.exists() else "" for path in map(directory.joinpath, ("asked", "evicted"))
+    queried, evicted = (
+        path.read_text() if path.exists() else "" for path in map(directory.joinpath, ("queried", "evicted"))
     )
     assert (result.returncode == 0) == ("/lessor-1/" in evicted) == bool(evicted)
     assert evicted or "lessor-1 cannot be restarted" in result.stderr
-    assert not asked or " -- lessor member can-stop 2 " in asked
-    assert not asked or answer != UNSAFE or answer in result.stderr
-    return asked and asked.split()[1], bool(evicted)
+    assert not queried or " -- lessor member can-stop 2 " in queried
+    assert not queried or refusal != UNSAFE or refusal in result.stderr
+    return queried and queried.split()[1], bool(evicted)
 
 
 @pytest.mark.parametrize(
-    ("answer", "is_evicted"),
+    ("refusal", "is_evicted"),
     [("", True), (UNSAFE, False), (OLD_RELEASE, True), ("a cluster of 1 needs every node", True)],
 )
 def test_a_ready_pod_is_evicted_only_if_the_cluster_can_do_without_it(
-    tmp_path: Path, answer: str, *, is_evicted: bool
+    tmp_path: Path, refusal: str, *, is_evicted: bool
 ) -> None:
-    assert roll_out(tmp_path, "new True,old True,new True", answer) == ("lessor-2", is_evicted)
+    assert roll_out(tmp_path, "new True,old True,new True", refusal) == ("lessor-2", is_evicted)
 
 
 @pytest.mark.parametrize(
-    ("pods", "answer", "serving", "expected"),
+    ("pods", "refusal", "serving", "expected"),
     [
         pytest.param("new True,old False,old True", "", "", ("lessor-0", True), id="spare"),
         pytest.param("old True,old False,new False", UNSAFE, "", ("lessor-0", False), id="it votes while catching up"),
@@ -63,9 +63,9 @@ def test_a_ready_pod_is_evicted_only_if_the_cluster_can_do_without_it(
     ],
 )
 def test_an_unready_pod_is_not_evicted_while_a_working_cluster_needs_its_vote(
-    tmp_path: Path, pods: str, answer: str, serving: str, expected: tuple[str, bool]
+    tmp_path: Path, pods: str, refusal: str, serving: str, expected: tuple[str, bool]
 ) -> None:
-    assert roll_out(tmp_path, pods, answer, serving) == expected
+    assert roll_out(tmp_path, pods, refusal, serving) == expected
 
 
 def test_the_disruption_budget_lets_unready_pods_go() -> None:

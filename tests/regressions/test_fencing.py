@@ -69,10 +69,10 @@ def test_jraft_users_ask_how_to_use_a_fencing_token(make: Make) -> None:
 def test_shedlock_leaves_the_check_to_the_resource(make: Make) -> None:
     """For ShedLock, a generic check is not possible. Here a middleware checks the token before the service runs."""
     first, second = overtake(make)
-    asked: list[str] = []
+    tokens_received: list[str] = []
 
     def service(environ: dict[str, Any], start_response: Any) -> Iterable[bytes]:
-        asked.append(environ["HTTP_X_LESSOR_TOKEN"])
+        tokens_received.append(environ["HTTP_X_LESSOR_TOKEN"])
         start_response("200 OK", [])
         return [b""]
 
@@ -87,7 +87,7 @@ def test_shedlock_leaves_the_check_to_the_resource(make: Make) -> None:
     respond(second)
     respond(first)
     assert statuses == [HTTPStatus.OK, HTTPStatus.PRECONDITION_FAILED]
-    assert len(asked) == 1, "the refused request did not reach the service"
+    assert len(tokens_received) == 1, "the refused request did not reach the service"
 
 
 def test_etcd_example_does_not_compare_the_order_of_tokens(make: Make) -> None:

@@ -33,8 +33,8 @@ def test_consul_and_kazoo_cannot_resume_a_lock_after_a_restart(run: Run, node: E
     acquire = "lease = client.acquire('x', ttl=None)"
     died = run(CRASHES.format(acquire=acquire, ticket="client.session_ticket()"))
     token, ticket = died.stdout.split()
-    with lessor.connect(node.endpoints, namespace, session=ticket) as heir:
-        [lease] = heir.recover()
+    with lessor.connect(node.endpoints, namespace, session=ticket) as successor:
+        [lease] = successor.recover()
         assert (lease.name, lease.token, lease.held) == ("x", int(token), True)
         assert lease.release()
 
@@ -51,9 +51,9 @@ def test_redis_py_lock_cannot_be_released_by_another_thread(client: lessor.Clien
 
 def test_hazelcast_lock_cannot_be_passed_to_another_thread(make: Make) -> None:
     """Hazelcast does that by design. Here a ticket passes a lease to another client, and informs the old holder."""
-    owner, heir = make(), make()
+    owner, successor = make(), make()
     lease = owner.acquire("x", ttl=600)
-    taken = heir.resume(lease.ticket())
+    taken = successor.resume(lease.ticket())
     assert lease.lost.wait(60)
     assert (lease.loss, lease.release()) == (Loss.TAKEN_OVER, False), "the old holder cannot release it"
     assert (taken.token, taken.held) == (lease.token, True)

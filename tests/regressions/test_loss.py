@@ -38,10 +38,10 @@ def test_consul_kills_the_command_long_after_the_next_grant() -> None:
             argv = ("lock", "x", "--endpoints", node.endpoints, "--ttl", ttl, "--grace", "500ms", "--")
             process = lessor_process(*argv, "sh", "-c", "echo go; exec sleep 80", stdout=subprocess.PIPE)
             assert process.stdout is not None
-            begun = process.stdout.readline() == "go\n"
+            started = process.stdout.readline() == "go\n"
         done = finish(process, timeout=60)
         assert done.code == exit_codes.LEASE_LOST
-        return begun
+        return started
 
     assert any(is_killed(ttl) for ttl in ("2", "20")), "it started before, unless the machine stalled"
 

@@ -82,11 +82,11 @@ class Script:
         self.world = World()
         self.acquires: dict[tuple[str, str], Acquire] = {}
 
-    def perform(self, words: list[str]) -> list[str]:
+    def perform(self, args: list[str]) -> list[str]:
         """Run one command; return its output."""
         world = self.world
         world.lines, world.level, world.prefix = [], MESSAGES, str
-        command, *rest = words
+        command, *rest = args
         if command in world.clients:
             self._program(world.clients[command], *rest)
         elif command in COMMANDS:
@@ -98,26 +98,26 @@ class Script:
 
     # --- nodes and clients -------------------------------------------------------------------------------------------
 
-    def nodes(self, words: list[str]) -> None:
+    def nodes(self, args: list[str]) -> None:
         world = self.world
-        world.members = tuple(range(1, int(words[0]) + 1))
+        world.members = tuple(range(1, int(args[0]) + 1))
         world.nodes = {f"n{number}": Node(world, number) for number in world.members}
         for node in world.nodes.values():
             node.start()
 
-    def limit(self, words: list[str]) -> None:
-        name, value = words
+    def limit(self, args: list[str]) -> None:
+        name, value = args
         self.patch.setattr(limits, name, int(value))
 
-    def client(self, words: list[str]) -> None:
-        (name, *known), options = split_options(words)
+    def client(self, args: list[str]) -> None:
+        (name, *known), options = split_options(args)
         timeout_ms = duration(options.pop("timeout", "30s"))
         assert not options, options
         self.world.clients[name] = Client(self.world, name, known or list(self.world.nodes), timeout_ms)
 
-    def cluster(self, words: list[str]) -> None:
+    def cluster(self, args: list[str]) -> None:
         world = self.world
-        (size, *names), options = split_options(words)
+        (size, *names), options = split_options(args)
         world.level = NOTHING
         self.nodes([size])
         for name in names:
@@ -145,95 +145,95 @@ class Script:
 
     # --- messages ----------------------------------------------------------------------------------------------------
 
-    def deliver(self, words: list[str]) -> None:
+    def deliver(self, args: list[str]) -> None:
         world = self.world
-        for flight in world.find(words):
+        for flight in world.find(args):
             world.prefix = str
             world.log(MESSAGES, str(flight))
             world.prefix = lambda: "  "
             if flight in world.flights:  # its receiver may have stopped meanwhile
                 world.deliver(flight)
 
-    def drop(self, words: list[str]) -> None:
-        for flight in self.world.find(words):
+    def drop(self, args: list[str]) -> None:
+        for flight in self.world.find(args):
             self.world.flights.remove(flight)
             self.world.log(MESSAGES, f"{flight}, lost")
 
-    def duplicate(self, words: list[str]) -> None:
-        for flight in self.world.find(words):
+    def duplicate(self, args: list[str]) -> None:
+        for flight in self.world.find(args):
             copy = replace(flight, copy=True)
             self.world.flights.append(copy)
             self.world.log(MESSAGES, str(copy))
 
-    def hold(self, words: list[str]) -> None:
-        self.world.held.append(words)
+    def hold(self, args: list[str]) -> None:
+        self.world.held.append(args)
 
-    def free(self, words: list[str]) -> None:
-        self.world.held.remove(words)
+    def free(self, args: list[str]) -> None:
+        self.world.held.remove(args)
 
-    def cut(self, words: list[str]) -> None:
-        self.world.cut.append(words)
+    def cut(self, args: list[str]) -> None:
+        self.world.cut.append(args)
 
-    def heal(self, words: list[str]) -> None:
-        assert not words
+    def heal(self, args: list[str]) -> None:
+        assert not args
         self.world.cut = []
 
-    def flight(self, words: list[str]) -> None:
+    def flight(self, args: list[str]) -> None:
         for flight in self.world.flights:
-            if flight.matches(words):
+            if flight.matches(args):
                 self.world.log(MESSAGES, str(flight))
 
-    def settle(self, words: list[str]) -> None:
-        self._flow(SLOTS, words)
+    def settle(self, args: list[str]) -> None:
+        self._flow(SLOTS, args)
 
     # --- time --------------------------------------------------------------------------------------------------------
 
-    def run(self, words: list[str]) -> None:
-        self._flow(OUTCOMES, words)
+    def run(self, args: list[str]) -> None:
+        self._flow(OUTCOMES, args)
 
-    def _flow(self, level: int, words: list[str]) -> None:
+    def _flow(self, level: int, args: list[str]) -> None:
         world = self.world
-        world.level, world.prefix = level, world.stamp if words else str
+        world.level, world.prefix = level, world.stamp if args else str
         world.deliver_all()
-        world.advance(sum(map(duration, words)), world.deliver_all)
+        world.advance(sum(map(duration, args)), world.deliver_all)
 
-    def advance(self, words: list[str]) -> None:
+    def advance(self, args: list[str]) -> None:
         world = self.world
         world.prefix = world.stamp
-        world.advance(duration(*words), lambda: None)
+        world.advance(duration(*args), lambda: None)
 
     # --- nodes -------------------------------------------------------------------------------------------------------
 
-    def suspect(self, words: list[str]) -> None:
-        (name,) = words
+    def suspect(self, args: list[str]) -> None:
+        (name,) = args
         node = self.world.nodes[name]
-        rng, node.luck = node.luck, 0.0  # so that it starts an election at once
+        rng, node.random_value = node.random_value, 0.0  # so that it starts an election at once
         node.inboxes[Role.PROPOSER].append(PeerLost(node.proposer.leader.node))
         self.world.settle()
-        node.luck = rng
+        node.random_value = rng
 
-    def crash(self, words: list[str]) -> None:
-        for name in words:
+    def crash(self, args: list[str]) -> None:
+        for name in args:
             self.world.nodes[name].stop()
 
-    def restart(self, words: list[str]) -> None:
-        for name in words:
+    def restart(self, args: list[str]) -> None:
+        for name in args:
             assert not self.world.nodes[name].up, f"{name} runs"
             self.world.nodes[name].start()
 
-    def wipe(self, words: list[str]) -> None:
-        for name in words:
+    def wipe(self, args: list[str]) -> None:
+        for name in args:
             assert not self.world.nodes[name].up, f"{name} runs"
             self.world.nodes[name].wipe()
 
-    def stall(self, words: list[str]) -> None:
-        *names, time = words
+    def stall(self, args: list[str]) -> None:
+        *names, time = args
         for name in names:
             self.world.nodes[name].stalled_until = self.world.now + duration(time)
 
-    def show_nodes(self, words: list[str]) -> None:
+    def show_nodes(self, args: list[str]) -> None:
         for name, node in self.world.nodes.items():
-            if words and name not in words:
+            if args and name not in args:
                 continue
             leader = node.proposer.leader
             stage = f"{node.proposer.stage.value}" + (f" under {leader}" if leader.node else "")
@@ -241,8 +241,8 @@ class Script:
             where = f"{stage}, applied {node.learner.applied_upto}, clock {clock}"
             self.world.log(OUTCOMES, f"{name} {where if node.up else 'down'}")
 
-    def show_leases(self, words: list[str]) -> None:
-        assert not words
+    def show_leases(self, args: list[str]) -> None:
+        assert not args
         state = max(
             (node.learner for node in self.world.nodes.values() if node.up), key=lambda it: it.applied_upto
         ).state
@@ -254,11 +254,11 @@ class Script:
 
     # --- clients -----------------------------------------------------------------------------------------------------
 
-    def _program(self, client: Client, verb: str, *words: str) -> None:
+    def _program(self, client: Client, verb: str, *args: str) -> None:
         world, protocol = self.world, client.protocol
         protocol.now_ms = world.now
         deadline_ms = world.now + REQUEST_TIMEOUT_MS
-        plain, options = split_options(list(words))
+        plain, options = split_options(list(args))
         token = int(options.get("token", 0))
 
         def on_event(outcome: Any) -> None:
@@ -266,7 +266,7 @@ class Script:
 
         match verb:
             case "acquire":
-                asked = claim(client.name, list(words))
+                operation = claim(client.name, list(args))
                 wait_ms = duration(options.get("wait", "5s"))
                 until_ms = None if options.get("wait") == "forever" else world.now + wait_ms
                 renew = "norenew" not in plain
@@ -277,7 +277,7 @@ class Script:
                     on_event(outcome)
 
                 acquire = protocol.acquire(
-                    asked, on_done=acquired, deadline_ms=until_ms, terms=LeaseTerms(auto_renew=renew)
+                    operation, on_done=acquired, deadline_ms=until_ms, terms=LeaseTerms(auto_renew=renew)
                 )
                 self.acquires[client.name, plain[0]] = acquire
             case "cancel":
@@ -301,14 +301,14 @@ class Script:
                 raise ValueError(f"unknown verb: {verb}")
 
 
-def _operation(verb: str, words: list[str], options: dict[str, str]) -> Operation:
+def _operation(verb: str, args: list[str], options: dict[str, str]) -> Operation:
     match verb:
         case "release":
             return Release(int(options["token"]))
         case "renew":
             return Renew(int(options["token"]), duration(options.get("ttl", "0s")))
         case _:
-            return Describe(NAMESPACE, (words[0],))
+            return Describe(NAMESPACE, (args[0],))
 
 
 def _watch(world: World, client: Client) -> Callable[[LeaseRecord], None]:

@@ -42,15 +42,15 @@ def duration(text: str) -> int:
     return round(float(number) * factor)
 
 
-def split_options(words: list[str]) -> tuple[list[str], dict[str, str]]:
-    """Split a command's words into positional arguments and `name=value` options."""
-    options = dict(word.split("=", 1) for word in words if "=" in word)
-    return [word for word in words if "=" not in word], options
+def split_options(args: list[str]) -> tuple[list[str], dict[str, str]]:
+    """Split a command's arguments into positional arguments and `name=value` options."""
+    options = dict(arg.split("=", 1) for arg in args if "=" in arg)
+    return [arg for arg in args if "=" not in arg], options
 
 
-def claim(holder: str, words: list[str]) -> Claim:
+def claim(holder: str, args: list[str]) -> Claim:
     """Parse `NAME [ttl=10s] [wait=5s] [data=TEXT] [detached]` into a claim."""
-    (name, *flags), options = split_options(words)
+    (name, *flags), options = split_options(args)
     built = Claim(
         namespace=NAMESPACE,
         resources=(Resource((name,)),),
@@ -61,7 +61,7 @@ def claim(holder: str, words: list[str]) -> Claim:
         detached="detached" in flags,
     )
     if options or set(flags) - {"detached", "norenew"}:
-        raise ValueError(f"unknown words in: {' '.join(words)}")
+        raise ValueError(f"unknown words in: {' '.join(args)}")
     return built
 
 

@@ -48,10 +48,10 @@ class Flight:
     def __str__(self) -> str:
         return f"{self.sender}->{self.to} {show(self.message)}{' (copy)' if self.copy else ''}"
 
-    def matches(self, words: list[str]) -> bool:
-        """Return whether its line has all these words. `n1->` and `->n2` match the sender and the receiver."""
+    def matches(self, terms: list[str]) -> bool:
+        """Return whether its line has all these strings. `n1->` and `->n2` match the sender and the receiver."""
         ends = {f"{self.sender}->", f"->{self.to}"}
-        return set(words) <= ends | {type(self.message).__name__} | set(
+        return set(terms) <= ends | {type(self.message).__name__} | set(
             str(self).replace("[", " ").replace("]", " ").replace(";", " ").split()
         )
 
@@ -66,8 +66,8 @@ class KnownPeers(dict[int, int]):
 class PeerGate(Links):
     """The production admission check for peer messages, without sockets."""
 
-    def __init__(self, node: "Node", facts: NodeSettings) -> None:
-        headers = Headers(Admission(facts, node.met))
+    def __init__(self, node: "Node", settings: NodeSettings) -> None:
+        headers = Headers(Admission(settings, node.met))
         super().__init__(node.identity, headers, node.met, NodeCounters(), None, {}, node.disowned)  # type: ignore[arg-type]
         self.node = node
 
@@ -96,7 +96,7 @@ class Node:
     def __init__(self, world: "World", number: int) -> None:
         self.world, self.number, self.name = world, number, f"n{number}"
         self.incarnation = number
-        self.luck = 0.3 * (number - 1)
+        self.random_value = 0.3 * (number - 1)
         self.up = False
         self.stalled_until = 0
         self.wipe()
@@ -129,11 +129,11 @@ class Node:
         # the comparison of journals has its own tests
         acceptor = self.disk.plain_acceptor(self.number, world.members, state.applied_upto)
         self.proposer = Proposer(self.number, world.members, acceptor.promised, state.applied_upto, LATEST)
-        facts = NodeSettings(self.number, "scenario", "0", {number: f"n{number}" for number in world.members})
-        cores = (self.learner, Gateway(facts), ExpiryTimer(self.number), acceptor, self.proposer)
+        settings = NodeSettings(self.number, "scenario", "0", {number: f"n{number}" for number in world.members})
+        cores = (self.learner, Gateway(settings), ExpiryTimer(self.number), acceptor, self.proposer)
         self.cores: dict[Role, Any] = dict(zip(ROLES, cores, strict=True))
         self.inboxes: dict[Role, list[Any]] = {role: [] for role in ROLES}
-        self.door = PeerGate(self, replace(facts, incarnation=self.incarnation))
+        self.peer_gate = PeerGate(self, replace(settings, incarnation=self.incarnation))
         self.up = True
         self.speak(acceptor.recover().sends)
         for role in ROLES:
@@ -152,13 +152,13 @@ class Node:
 
     def disowned(self, peer: int, age_ms: int) -> None:
         """Mirror actors/node.py when a peer knows this node by another incarnation."""
-        if self.door.admission.must_yield(age_ms):
+        if self.peer_gate.admission.must_yield(age_ms):
             self.world.log(OUTCOMES, f"{self.name} stops for good: the cluster knows it with another journal")
             self.stop()
 
     def arrive(self, flight: Flight) -> None:
         if flight.identity is not None:
-            messages = self.door.enter(flight)
+            messages = self.peer_gate.enter(flight)
         else:
             (message,) = decode_packet(encode_packet([flight.message]))
             messages = [ClientMessage(ClientConnection(flight.sender.encode()), message)]
@@ -173,7 +173,7 @@ class Node:
         stood = (self.proposer.stage, self.proposer.leader)
         writes: list[Any] = []
         sends: list[Send] = []
-        for message in [*batch, Tick(self.clock, self.luck)]:
+        for message in [*batch, Tick(self.clock, self.random_value)]:
             effects = core.step(message)
             writes += effects.writes
             sends += effects.sends
@@ -301,18 +301,18 @@ class World:
 
     def send(self, flight: Flight) -> None:
         """Add a message to those in flight."""
-        lost = any(flight.matches(words) for words in self.cut) or (
+        lost = any(flight.matches(terms) for terms in self.cut) or (
             flight.to in self.nodes and not self.nodes[flight.to].up
         )
         self.log(MESSAGES, f"{flight}{', lost' if lost else ''}")
         if not lost:
             self.flights.append(flight)
 
-    def find(self, words: list[str]) -> list[Flight]:
+    def find(self, terms: list[str]) -> list[Flight]:
         """Return the messages in flight that match."""
-        found = [flight for flight in self.flights if flight.matches(words)]
+        found = [flight for flight in self.flights if flight.matches(terms)]
         if not found:
-            raise ValueError(f"nothing on its way matches: {' '.join(words)}")
+            raise ValueError(f"nothing on its way matches: {' '.join(terms)}")
         return found
 
     def deliver(self, flight: Flight) -> None:
@@ -328,7 +328,7 @@ class World:
     def deliver_all(self) -> None:
         """Deliver all messages except those that are held back."""
         for _ in range(10_000):
-            free = [flight for flight in self.flights if not any(flight.matches(words) for words in self.held)]
+            free = [flight for flight in self.flights if not any(flight.matches(terms) for terms in self.held)]
             if not free:
                 return
             self.deliver(free[0])

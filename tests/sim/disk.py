@@ -109,7 +109,7 @@ class Disk:
         return Acceptor(node, members, self.promised, votes, self.truncated_upto, self.watermark, applied_upto)
 
     def acceptor(
-        self, node: int, members: tuple[int, ...], state: StateMachine, peers: PeerJournals, luck: float
+        self, node: int, members: tuple[int, ...], state: StateMachine, peers: PeerJournals, random_value: float
     ) -> RollbackCheckingAcceptor:
         """Return the acceptor that starts from this journal."""
         votes = [self.votes[slot] for slot in sorted(self.votes)]
@@ -122,7 +122,7 @@ class Disk:
             self.truncated_upto,
             self.watermark,
             state.applied_upto,
-            boot_id=next_boot_id(self.lives, luck),
+            boot_id=next_boot_id(self.lives, random_value),
             boot_history=self.lives,
             position=self.position,
             peers=peers,

@@ -66,7 +66,7 @@ class DiskRollback:
             members, tuple(node.endpoints), self.number, node.incarnation, joined=node.joined
         )
         if old_membership.nodes == (self.number,):
-            return  # it would lead alone, and ask nobody
+            return  # it would lead alone, and contact no peer
         world.run_until(world.now_us + SETTLE_MS * MS)
         boots = (*copy.lives, JournalPosition(next_boot_id(copy.lives, 0.5), copy.position))
         awake = [other for other in world.nodes.values() if other.up and world.now_us >= other.paused_until_us]
@@ -77,7 +77,7 @@ class DiskRollback:
             return
         world.count_fault("a disk put back to an older copy")
         former = [stopped for stopped in world.member_changes.former if stopped.up]
-        for stopped in (node, *former):  # the copy may name former members: they would answer
+        for stopped in (node, *former):  # the copy may name former members: they would respond
             stopped.crash()
         newest, node.disk = node.disk, copy
         propagated, world.propagated_errors = world.propagated_errors, (*world.propagated_errors, JournalRolledBack)

@@ -58,7 +58,7 @@ class FakeSocket:
         """Discard the message."""
 
 
-class SilentCounters(NodeCounters):
+class QuietCounters(NodeCounters):
     """Counts warnings without logging them."""
 
     def warn(self, name: str, text: str) -> None:
@@ -72,13 +72,13 @@ class PeerIngress(Links):
         """Read packets for `node`, which already knows every member. Node n has incarnation n."""
         self.reported_peers: list[Any] = []
         unused = cast(Any, None)
-        facts = NodeSettings(
+        settings = NodeSettings(
             node, "sim", "0", {member: f"tcp://n{member}:7411" for member in members}, incarnation=node
         )
-        headers = Headers(Admission(facts, {member: member for member in members}))
+        headers = Headers(Admission(settings, {member: member for member in members}))
         sender = Sender(CLUSTER, node, node)
         super().__init__(
-            sender, headers, unused, SilentCounters(), unused, {}, lambda peer, _: self.reported_peers.append(peer)
+            sender, headers, unused, QuietCounters(), unused, {}, lambda peer, _: self.reported_peers.append(peer)
         )
 
     def send_all(self, sends: list[Send]) -> None:

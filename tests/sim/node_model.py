@@ -75,10 +75,10 @@ class Bounds:
             (self.timers, "timer"),
             (self.submits, "command"),
         )
-        words = [f"{count} {noun}{('es' if noun == 'crash' else 's') * (count > 1)}" for count, noun in counts if count]
-        words += ["heartbeats"] * self.heartbeats + ["no learners"] * (not self.learners)
-        words += ["roles apart"] * self.split + [f"to depth {self.depth}"] * (self.depth is not None)
-        return ", ".join(words)
+        parts = [f"{count} {noun}{('es' if noun == 'crash' else 's') * (count > 1)}" for count, noun in counts if count]
+        parts += ["heartbeats"] * self.heartbeats + ["no learners"] * (not self.learners)
+        parts += ["roles apart"] * self.split + [f"to depth {self.depth}"] * (self.depth is not None)
+        return ", ".join(parts)
 
 
 @dataclass(frozen=True, slots=True)

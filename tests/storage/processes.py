@@ -13,8 +13,8 @@ from lessor.core.wire.messages import *
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.storage.failures import StorageFailed
 ALICE = Identity("lessor", 1, (1, 2, 3))
-def report(*words):
-    os.write(1, (" ".join(map(str, words)) + "\\n").encode())
+def report(*fields):
+    os.write(1, (" ".join(map(str, fields)) + "\\n").encode())
 def vote(slot, entry):
     return WriteVote(Vote(slot, Ballot(1, 1), entry))
 """

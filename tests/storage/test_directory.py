@@ -396,7 +396,7 @@ def test_after_a_change_the_command_line_may_name_other_members(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("joins", [False, True])
-def test_only_a_joining_node_is_told_that_it_may_delete_its_directory(tmp_path: Path, *, joins: bool) -> None:
+def test_only_a_joining_node_is_advised_to_delete_its_directory(tmp_path: Path, *, joins: bool) -> None:
     DataDirectory(tmp_path, ALICE, joins=joins).close()
     with pytest.raises(ForeignDatabase) as renamed:
         DataDirectory(tmp_path, replace(ALICE, cluster="other"), joins=True)

@@ -1,6 +1,6 @@
 """Lost writes: a disk reports a page as written, but keeps its old content. The loss is detected, or has no effect.
 
-The old page is at the right place and its checksums are correct, so only other pages can show that it is old.
+The old page is at the right offset and its checksums are correct, so only other pages can show that it is old.
 """
 
 import random
@@ -85,7 +85,7 @@ def test_p2_a_lost_page_write_in_the_journal_stops_the_node(tmp_path: Path, writ
 
 
 def test_p2_an_old_version_of_another_page_in_the_journal_stops_the_node(tmp_path: Path) -> None:
-    """Free pages still contain truncated votes with correct checksums. Any of them may appear at any place."""
+    """Free pages still contain truncated votes with correct checksums. Any of them may appear at any offset."""
     path = tmp_path / "data"
     file = path / "journal.db"
     with DataDirectory(path, ALICE) as directory, directory.open_journal() as journal:

@@ -64,7 +64,7 @@ QUERIES: Final[tuple[Callable[[Any], float], ...]] = (
     passes_check,
     lambda lease: lease.state in (lessor.LeaseState.HELD, lessor.LeaseState.JEOPARDY),
 )
-"""Every way to ask a lease whether it is held."""
+"""Every way to check whether a lease is held."""
 
 
 def now_ns() -> int:
@@ -96,9 +96,9 @@ class ProbeRecorder:
             os.write(self._file, records)
 
 
-def report(*words: object) -> None:
+def report(*fields: object) -> None:
     """Print one line, unbuffered."""
-    os.write(1, (" ".join(map(str, words)) + "\n").encode())
+    os.write(1, (" ".join(map(str, fields)) + "\n").encode())
 
 
 def watch_stdin() -> threading.Event:

@@ -149,7 +149,7 @@ class GuaranteeChecker:
     def __init__(self) -> None:
         self.last_token = 0
         self.promised_ms: dict[int, int] = {}  # by token
-        self.by_session: dict[int, bool] = {}  # by token: whether it lives as long as its session
+        self.by_session: dict[int, bool] = {}  # by token: whether it lasts as long as its session
         self.session_until_ms: dict[int, int] = {}
         self.queue: dict[int, tuple[str, tuple[tuple[str, ...], ...]]] = {}  # waiting claims in order of arrival
 
@@ -247,14 +247,14 @@ def run_with_restored_nodes(
     entries: list[Entry], cls: type[StateMachine] = StateMachine, counts: Counter[str] | None = None
 ) -> None:
     """Apply a history on four nodes: normal, non-responding, restored halfway, and restored before every entry."""
-    normal, silent, once, often = cls(), cls(), cls(), cls()
+    normal, follower, once, often = cls(), cls(), cls(), cls()
     resized_at: dict[tuple[str, tuple[str, ...]], int] = {}
     for slot, entry in enumerate(entries, start=1):
         if slot == len(entries) // 2:
             once = cls.restore(normal.snapshot())
         often = cls.restore(often.snapshot())
         outcome, after_one, after_many = (node.apply(slot, entry) for node in (normal, once, often))
-        silent.apply(slot, entry, responding=False)
+        follower.apply(slot, entry, responding=False)
         expected = normalize_outcome(entry, outcome)
         assert normalize_outcome(entry, after_one) == expected, "a restored node has the same outcomes (P1)"
         assert normalize_outcome(entry, after_many) == expected, "so does a node restored before every entry (P1)"
@@ -271,7 +271,7 @@ def run_with_restored_nodes(
         check_exclusion(normal, resized_at)
         if counts is not None:
             count_coverage(entry, outcome, counts)
-    assert silent.snapshot() == normal.snapshot(), "a non-responding node reaches the same state (P1)"
+    assert follower.snapshot() == normal.snapshot(), "a non-responding node reaches the same state (P1)"
 
 
 def find_false_gaps(state: StateMachine, outcome: Outcome) -> list[EventPage]:

@@ -83,10 +83,10 @@ exec env -i container=tests {path} \\
 SSH = """
 ssh() { host=$1; shift; nsenter --target "$(cat /run/$host/pid)" --mount --pid --net --uts --ipc sh -ec "$*"; }
 scp() {
-  for word; do
+  for arg; do
     shift
-    case $word in h?:*) word=/run/${word%%:*}/root${word#*:} ;; esac
-    set -- "$@" "$word"
+    case $arg in h?:*) arg=/run/${arg%%:*}/root${arg#*:} ;; esac
+    set -- "$@" "$arg"
   done
   cp "$@"
 }

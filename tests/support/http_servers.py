@@ -12,7 +12,7 @@ from wsgiref.validate import validator
 
 
 class _QuietHandler(WSGIRequestHandler):
-    def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - the base class's own word
+    def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - the base class's parameter name
         pass
 
 

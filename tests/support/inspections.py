@@ -24,8 +24,8 @@ def random_inspection(rng: Random, namespace: str, path: tuple[str, ...], claims
     def number() -> int:
         return rng.choice((0, 0, 0, 0, 1, 3, INT_MAX))
 
-    def rarely(*words: str) -> str:
-        return rng.choice(words) if rng.random() < 0.2 else ""
+    def rarely(*choices: str) -> str:
+        return rng.choice(choices) if rng.random() < 0.2 else ""
 
     def bound() -> Bound:
         return (SortKey(number(), rng.choice(((), ("",), (namespace, *path))), number()),) if rng.random() < 0.2 else ()

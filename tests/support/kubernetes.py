@@ -174,7 +174,7 @@ class Kubernetes:
         """Start all parts, and wait until the nodes are ready."""
         self._start_server()
         self._load(images)
-        until(lambda: self.kubectl("get", "--raw=/readyz", check=False) == "ok", "Kubernetes answers", timeout=SOON_S)
+        until(lambda: self.kubectl("get", "--raw=/readyz", check=False) == "ok", "Kubernetes responds", timeout=SOON_S)
         self._run("kube-controller-manager", "--kubeconfig=/run/access", "--leader-elect=false")
         self._run("kube-scheduler", "--kubeconfig=/run/access", "--leader-elect=false")
         self._write("names", COREDNS.format(gateway=GATEWAY))
@@ -248,10 +248,10 @@ class Kubernetes:
         for top in control_groups():
             (top / group).mkdir()
         self._run("containerd", f"--config={home}/containerd.toml")
-        ask = partial(
+        probe = partial(
             subprocess.run, [*self._enter, "ctr", f"--address={home}/containerd", "version"], capture_output=True
         )
-        until(lambda: ask().returncode == 0, "containerd answers", timeout=SOON_S)  # or the kubelet gives up
+        until(lambda: probe().returncode == 0, "containerd responds", timeout=SOON_S)  # or the kubelet gives up
         settings = {
             "apiVersion": "kubelet.config.k8s.io/v1beta1",
             "kind": "KubeletConfiguration",
@@ -290,7 +290,7 @@ class Kubernetes:
                     read_proc_strings(path / "cmdline") == command
                     and f"/{self._name}-" in (path / "cgroup").read_text()
                 ):
-                    variables = dict(word.split("=", 1) for word in read_proc_strings(path / "environ"))
+                    variables = dict(arg.split("=", 1) for arg in read_proc_strings(path / "environ"))
                     found.append(Process(int(path.name), variables))
         return found
 
@@ -300,7 +300,7 @@ class Kubernetes:
         space = self._first.joinpath("ns/pid").readlink()
         for path in Path("/proc").glob("[0-9]*"):
             with suppress(OSError):  # the process has exited
-                manages = any(f"/run/{node}/" in word for word in read_proc_strings(path / "cmdline"))
+                manages = any(f"/run/{node}/" in arg for arg in read_proc_strings(path / "cmdline"))
                 manages = manages and path.joinpath("ns/pid").readlink() == space
                 if manages or f"/{self._name}-{node}/" in (path / "cgroup").read_text():
                     os.kill(int(path.name), signal.SIGKILL)

@@ -128,9 +128,9 @@ def outcome_sends(slots: Iterable[int], after: int, *, leading: Ballot = NO_BALL
     state, sends = state_after(after), []
     for slot in slots:
         item = entry(slot)
-        answering = isinstance(item, Batch) and item.term == leading
-        outcome = state.apply(slot, item, responding=answering)
-        if answering:
+        responding = isinstance(item, Batch) and item.term == leading
+        outcome = state.apply(slot, item, responding=responding)
+        if responding:
             applied = Applied(leading, state.clock_ms, tuple(outcome.responses), tuple(outcome.notices))
             sends.append(Send(Address(ME, Role.GATEWAY), applied))
     return sends

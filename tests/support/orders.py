@@ -27,10 +27,10 @@ def logged(token: int) -> Iterator[None]:
         log("ended", token)
 
 
-def log(*words: object) -> None:
+def log(*fields: object) -> None:
     """Append one line to the log in a single write."""
     with LOG_FILE.open("a") as notes:
-        notes.write(f"{' '.join(map(str, words))} {os.getpid()}\n")
+        notes.write(f"{' '.join(map(str, fields))} {os.getpid()}\n")
 
 
 def import_orders(token: int = 0) -> None:

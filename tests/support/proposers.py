@@ -251,7 +251,7 @@ def entries(sends: Iterable[Send], node: int = NODE) -> dict[int, Any]:
 
 @dataclass(frozen=True)
 class Scenario:
-    """A way to set up a proposer, plus facts about the result that the proposer does not expose."""
+    """A way to set up a proposer, plus details of the result that the proposer does not expose."""
 
     name: str
     stage: Stage
@@ -275,7 +275,7 @@ def _suspecting(proposer: CheckedProposer) -> None:
     proposer.run(PeerLost(LEADER_BALLOT.node))
 
 
-def _silent(after_ms: int) -> Callable[[CheckedProposer], None]:
+def _after_idle(after_ms: int) -> Callable[[CheckedProposer], None]:
     def make(proposer: CheckedProposer) -> None:
         proposer.run(
             Tick(START_MS), Heartbeat(LEADER_BALLOT, APPLIED), Tick(START_MS, 0.9), Tick(START_MS + after_ms, 0.9)
@@ -316,7 +316,7 @@ def _recovered_open_slots(proposer: CheckedProposer) -> None:
     proposer.tick()
 
 
-def _answered(proposer: CheckedProposer) -> None:
+def _acknowledged(proposer: CheckedProposer) -> None:
     establish(proposer)
     proposer.run(HeartbeatResponse(proposer.core.ballot, 1, APPLIED), ExpiryDue())
 
@@ -328,8 +328,8 @@ SCENARIOS = (
     Scenario("follower without a leader", Stage.FOLLOWER, lambda watched: watched.tick(START_MS)),
     Scenario("follower, heard since the last tick", Stage.FOLLOWER, _heard_since_the_last_tick, has_live_leader=True),
     Scenario("follower", Stage.FOLLOWER, follow, has_live_leader=True),
-    Scenario("follower, silence nearly long enough", Stage.FOLLOWER, _silent(MINIMUM_MS - 1), has_live_leader=True),
-    Scenario("follower, silence just long enough", Stage.FOLLOWER, _silent(MINIMUM_MS)),
+    Scenario("follower, just before its timeout", Stage.FOLLOWER, _after_idle(MINIMUM_MS - 1), has_live_leader=True),
+    Scenario("follower, just after its timeout", Stage.FOLLOWER, _after_idle(MINIMUM_MS)),
     Scenario("follower that suspects its leader", Stage.FOLLOWER, _suspecting),
     Scenario("pre-candidate", Stage.PRE_CANDIDATE, start_pre_vote),
     Scenario("pre-candidate, former follower", Stage.PRE_CANDIDATE, _pre_candidate_after_following),
@@ -339,7 +339,7 @@ SCENARIOS = (
     Scenario("leader before its first tick", Stage.LEADER, lead),
     Scenario("leader that re-proposes", Stage.LEADER, _recovered_open_slots),
     Scenario("leader with an empty window", Stage.LEADER, establish),
-    Scenario("leader with a heartbeat response and a due expiry", Stage.LEADER, _answered),
+    Scenario("leader with a heartbeat response and a due expiry", Stage.LEADER, _acknowledged),
     Scenario("leader with a full window", Stage.LEADER, _full_window),
     Scenario("leader after a stall", Stage.LEADER, _stalled),
 )

@@ -116,7 +116,7 @@ class RawClient:
         """Send a request and return its response."""
         self.send(message)
         return self.wait_for(
-            lambda response: getattr(response, "number", None) == message.number, f"an answer to {message}", timeout
+            lambda response: getattr(response, "number", None) == message.number, f"a response to {message}", timeout
         )
 
     def status(self) -> StatusResponse:

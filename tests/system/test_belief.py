@@ -1,6 +1,6 @@
 """No two clients count the same lease as held (P3, P8), even if processes are killed, paused, cut off or forked.
 
-A client process checks its lease all the time, with every method there is, and records the answers with their times.
+A client process checks its lease all the time, with every method there is, and records the responses with their times.
 All processes share one clock. A second process waits for the same name. At the end the records are compared.
 """
 
@@ -36,7 +36,7 @@ machine needs less than a hundredth of this."""
 LONG_TTL: Final = 60
 """The ttl of undisturbed clients, so that they hold their lease even if the machine stalls."""
 
-FACES: Final = ("thread", "asyncio", "keeper", "forked")
+APIS: Final = ("thread", "asyncio", "keeper", "forked")
 
 TRANSLATION: Final = """
 import os
@@ -51,11 +51,11 @@ sockets.Dealer.connect_endpoint = lambda dealer, endpoint: go(dealer, proxies[en
 class Believer:
     """A process that holds a lease or waits for it, and its records."""
 
-    def __init__(self, face: str, endpoints: str, name: str, ttl: float, files: Path, **environment: str) -> None:
+    def __init__(self, api: str, endpoints: str, name: str, ttl: float, files: Path, **environment: str) -> None:
         """Start the process."""
         self._files = files
         self._records = Path(f"{files}.records")
-        command = [sys.executable, believer.__file__, face, endpoints, name, str(ttl), str(self._records)]
+        command = [sys.executable, believer.__file__, api, endpoints, name, str(ttl), str(self._records)]
         with Path(f"{files}.output").open("wb") as output, Path(f"{files}.log").open("wb") as log:
             self._process = subprocess.Popen(
                 command, stdin=subprocess.PIPE, stdout=output, stderr=log, env=os.environ | environment
@@ -82,11 +82,11 @@ class Believer:
         return read_probes(Path(f"{self._records}.child"))
 
     def has_printed(self, what: str, times: int = 1) -> bool:
-        """Return whether it has printed `times` lines that start with this word."""
+        """Return whether it has printed `times` lines that start with this keyword."""
         return len(re.findall(f"^{what}.*\n", Path(f"{self._files}.output").read_text("utf-8"), re.MULTILINE)) >= times
 
     def line(self, what: str, *, which: int = 0) -> list[str]:
-        """Wait for a line that starts with this word, and return the other words of the line."""
+        """Wait for a line that starts with this keyword, and return the other fields of the line."""
 
         def found() -> list[list[str]]:
             assert self._process.poll() in (None, 0, -signal.SIGKILL), Path(f"{self._files}.log").read_text("utf-8")
@@ -104,7 +104,7 @@ class Believer:
 
     def latest_deadline(self) -> int:
         """Return the latest deadline that the client has reported."""
-        return max(look.until for look in self.records)
+        return max(check.until for check in self.records)
 
     def wait_for_checks(self, records: Callable[[], list[Probe]] | None = None) -> None:
         """Wait until it has checked its lease with every method, at least 20 times from now on."""
@@ -157,10 +157,10 @@ class Stage:
         self.connect()
         self.network.heal()
 
-    def first(self, face: str) -> Believer:
+    def first(self, api: str) -> Believer:
         """Start the client that the test disturbs, and wait until it holds the lease and checks it."""
         files, environment = self._files / "one", self._through_proxies
-        first = self._start(Believer(face, self.cluster.endpoints, self.name, TTL, files, **environment))
+        first = self._start(Believer(api, self.cluster.endpoints, self.name, TTL, files, **environment))
         first.wait_until_held()
         first.wait_for_checks()
         return first
@@ -259,16 +259,16 @@ def check_one_after_the_other(first: list[Probe], second: list[Probe], *, alive:
     """
     (first_span,), (second_span,) = list(spans(first)), list(spans(second))
     assert first_span[2] < second_span[2], "the second token is larger"
-    meanwhile = [look for look in first if second_span[0] <= look.before <= second_span[1]]
+    meanwhile = [check for check in first if second_span[0] <= check.before <= second_span[1]]
     assert overlaps(first, second) == []
-    assert [look for look in meanwhile if look.held] == []
-    assert not alive or {look.kind for look in meanwhile} == set(range(len(QUERIES))), "it checked its lease"
+    assert [check for check in meanwhile if check.held] == []
+    assert not alive or {check.kind for check in meanwhile} == set(range(len(QUERIES))), "it checked its lease"
 
 
-@pytest.mark.parametrize("face", FACES)
-def test_the_lease_of_a_killed_client_is_granted_after_its_deadline(stage: Stage, face: str) -> None:
+@pytest.mark.parametrize("api", APIS)
+def test_the_lease_of_a_killed_client_is_granted_after_its_deadline(stage: Stage, api: str) -> None:
     """P3, P4: not before the killed client would have counted it as lost."""
-    first = stage.first(face)
+    first = stage.first(api)
     second = stage.second()
     os.kill(first.pids[0], signal.SIGKILL)
     killed = now_ns()
@@ -280,10 +280,10 @@ def test_the_lease_of_a_killed_client_is_granted_after_its_deadline(stage: Stage
     assert first.latest_deadline() <= granted <= killed + (TTL + LATE) * 1e9
 
 
-@pytest.mark.parametrize("face", FACES)
-def test_a_client_that_was_stopped_past_its_ttl_notices_the_loss_at_once(stage: Stage, face: str) -> None:
+@pytest.mark.parametrize("api", APIS)
+def test_a_client_that_was_stopped_past_its_ttl_notices_the_loss_at_once(stage: Stage, api: str) -> None:
     """P8: it is stopped until the next client holds the lease."""
-    first = stage.first(face)
+    first = stage.first(api)
     second = stage.second()
     first.pause()
     second.wait_until_held()
@@ -293,8 +293,8 @@ def test_a_client_that_was_stopped_past_its_ttl_notices_the_loss_at_once(stage: 
     second.wait_for_checks()
     first.end()
     second.end()
-    assert [look for look in first.records if look.before >= resumed and look.held] == []
-    assert {look.kind for look in first.records if look.before >= resumed} == set(range(len(QUERIES)))
+    assert [check for check in first.records if check.before >= resumed and check.held] == []
+    assert {check.kind for check in first.records if check.before >= resumed} == set(range(len(QUERIES)))
     check_one_after_the_other(first.records, second.records)
     assert first.line("lost"), "and its `with` raises LeaseLost"
     second.line("released")
@@ -305,13 +305,13 @@ def cut_both_ways(stage: Stage, _: Believer) -> None:
     stage.network.block(stage.up + stage.down)
 
 
-def lose_answers(stage: Stage, _: Believer) -> None:
-    """Let requests arrive, but no answers. So the service accepts renewals that the client does not know of."""
+def drop_responses(stage: Stage, _: Believer) -> None:
+    """Let requests arrive, but no responses. So the service accepts renewals that the client does not know of."""
     stage.network.block(stage.down)
 
 
 def lose_requests(stage: Stage, _: Believer) -> None:
-    """Let answers and notifications arrive, but no requests."""
+    """Let responses and notifications arrive, but no requests."""
     stage.network.block(stage.up)
 
 
@@ -320,8 +320,8 @@ def reset(stage: Stage, _: Believer) -> None:
     stage.break_connections()
 
 
-def answer_late(stage: Stage, first: Believer) -> None:
-    """Delay the answer to a renewal, and block everything else. The new deadline must count from the request."""
+def delay_response(stage: Stage, first: Believer) -> None:
+    """Delay the response to a renewal, and block everything else. The new deadline must count from the request."""
     with lessor.connect(stage.cluster.endpoints) as client:
 
         def held() -> lessor.LeaseView | None:
@@ -336,21 +336,21 @@ def answer_late(stage: Stage, first: Believer) -> None:
             lambda: (lease := held()) is None or lease.expire_time_unsafe() > before + TTL * 100,
             "a renewal arrives",
         )
-        until(lambda: (lease := held()) is None or lease.expires_in < 0.7 * TTL, "its answer is late")
+        until(lambda: (lease := held()) is None or lease.expires_in < 0.7 * TTL, "its response is late")
     known = first.latest_deadline()
     stage.network.block(stage.up)
     stage.network.heal(stage.down)
-    until(lambda: first.latest_deadline() > known or not first.records[-1].held, "the answer arrives")
+    until(lambda: first.latest_deadline() > known or not first.records[-1].held, "the response arrives")
     stage.network.block(stage.down)
 
 
-@pytest.mark.parametrize("cut", [cut_both_ways, lose_answers, lose_requests, reset, answer_late])
-@pytest.mark.parametrize("face", FACES)
+@pytest.mark.parametrize("cut", [cut_both_ways, drop_responses, lose_requests, reset, delay_response])
+@pytest.mark.parametrize("api", APIS)
 def test_a_client_without_network_notices_the_loss_before_the_next_grant(
-    stage: Stage, face: str, cut: Callable[[Stage, Believer], None]
+    stage: Stage, api: str, cut: Callable[[Stage, Believer], None]
 ) -> None:
     """P3, P8: and when the network works again, it does not disturb the new holder."""
-    first = stage.first(face)
+    first = stage.first(api)
     second = stage.second()
     cut(stage, first)
     second.wait_until_held()
@@ -379,6 +379,6 @@ def test_parent_and_forked_child_never_hold_the_lease_of_the_other(stage: Stage)
     parent.wait_for_checks(lambda: parent.child_records)
     parent.end()
     assert inherited
-    assert [look for look in inherited if look.held] == []
-    assert [look for look in parent.records if look.before >= resumed and look.held] == []
+    assert [check for check in inherited if check.held] == []
+    assert [check for check in parent.records if check.before >= resumed and check.held] == []
     check_one_after_the_other(parent.records, parent.child_records)

@@ -1,4 +1,4 @@
-"""Nodes killed at any moment: every answered grant survives, and a majority of the nodes is enough."""
+"""Nodes killed at any moment: every acknowledged grant survives, and a majority of the nodes is enough."""
 
 import random
 import threading
@@ -16,12 +16,12 @@ pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 class Grants:
-    """A worker that acquires detached leases all the time, and records those that were answered."""
+    """A worker that acquires detached leases all the time, and records those that were acknowledged."""
 
     def __init__(self, endpoints: str, prefix: str) -> None:
         self.endpoints = endpoints
         self.prefix = prefix
-        self.answered: dict[str, int] = {}
+        self.acknowledged: dict[str, int] = {}
         self.errors: list[Exception] = []
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run)
@@ -30,9 +30,9 @@ class Grants:
         with lessor.connect(self.endpoints, request_timeout=30) as client:
             try:
                 while not self._stop.is_set():
-                    name = f"{self.prefix}-{len(self.answered)}"
+                    name = f"{self.prefix}-{len(self.acknowledged)}"
                     lease = client.acquire(name, ttl=600, detached=True, auto_renew=False)
-                    self.answered[name] = lease.token
+                    self.acknowledged[name] = lease.token
             except Exception as error:  # noqa: BLE001 - every error fails the test, in the main thread
                 self.errors.append(error)
 
@@ -41,8 +41,8 @@ class Grants:
         return self
 
     def has_at_least(self, count: int) -> Callable[[], bool]:
-        """Return a function that tells whether there are so many grants."""
-        return lambda: len(self.answered) >= count
+        """Return a function that returns whether there are so many grants."""
+        return lambda: len(self.acknowledged) >= count
 
     def __exit__(self, *_: object) -> None:
         self._stop.set()
@@ -54,25 +54,25 @@ def all_held(endpoints: str) -> dict[str, int]:
         return {lease.name: lease.token for lease in client.leases()}
 
 
-def test_answered_grants_survive_the_kill_of_any_node(cluster: LocalCluster, rng: random.Random) -> None:
+def test_acknowledged_grants_survive_the_kill_of_any_node(cluster: LocalCluster, rng: random.Random) -> None:
     """P2, P5: each node in turn gets SIGKILL at a random moment, while leases are granted."""
     with Grants(cluster.endpoints, "a") as one, Grants(cluster.endpoints, "b") as two:
         for node in rng.sample(cluster.nodes, 3):
-            cluster.wait_until(one.has_at_least(len(one.answered) + rng.randrange(1, 20)), "grants")
+            cluster.wait_until(one.has_at_least(len(one.acknowledged) + rng.randrange(1, 20)), "grants")
             cluster.kill(node)
             cluster.wait_for_leader()
             cluster.start(node)
             cluster.wait_until_caught_up(node)
     assert one.errors + two.errors == []
-    answered = one.answered | two.answered
+    acknowledged = one.acknowledged | two.acknowledged
     held = all_held(cluster.endpoints)
-    assert {name: held.get(name) for name in answered} == answered
+    assert {name: held.get(name) for name in acknowledged} == acknowledged
     assert len(set(held.values())) == len(held), "no token was given twice"
 
 
-def test_answered_grants_survive_the_kill_of_all_nodes(cluster: LocalCluster) -> None:
+def test_acknowledged_grants_survive_the_kill_of_all_nodes(cluster: LocalCluster) -> None:
     """P2, P5: also if no node is left for a moment."""
-    answered: dict[str, int] = {}
+    acknowledged: dict[str, int] = {}
     for round_ in range(2):
         with Grants(cluster.endpoints, f"round{round_}") as grants:
             cluster.wait_until(grants.has_at_least(20), "grants")
@@ -81,10 +81,10 @@ def test_answered_grants_survive_the_kill_of_all_nodes(cluster: LocalCluster) ->
             cluster.start()
             cluster.wait_for_leader()
         assert grants.errors == []
-        assert not answered or min(grants.answered.values()) > max(answered.values())
-        answered |= grants.answered
+        assert not acknowledged or min(grants.acknowledged.values()) > max(acknowledged.values())
+        acknowledged |= grants.acknowledged
         held = all_held(cluster.endpoints)
-        assert {name: held.get(name) for name in answered} == answered
+        assert {name: held.get(name) for name in acknowledged} == acknowledged
 
 
 def test_two_of_three_nodes_are_enough(cluster: LocalCluster, client: lessor.Client) -> None:
@@ -140,4 +140,4 @@ def test_a_node_that_was_paused_catches_up(cluster: LocalCluster, client: lessor
         client.acquire(f"n-{number}", ttl=600)
     cluster.resume(follower)
     cluster.wait_until_caught_up(follower)
-    until(lambda: len(cluster.status().responses) == len(cluster.nodes), "all nodes to answer")
+    until(lambda: len(cluster.status().responses) == len(cluster.nodes), "all nodes to respond")

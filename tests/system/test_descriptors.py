@@ -20,7 +20,7 @@ from ..support.sockets import free_port, make_context
 from ..support.waiting import until
 
 DESCRIPTORS, CLIENTS = 256, 400
-LOOKS = 500
+POLLS = 500
 """The shortage is watched at least so often, so that the arrival of all clients at once is a small part of it."""
 
 pytestmark = [pytest.mark.deep, pytest.mark.system, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
@@ -56,13 +56,13 @@ def test_connected_clients_are_served_when_descriptors_run_short(node: "subproce
         clients: list[Dealer] = [connect_dealer(context, endpoint) for _ in range(CLIENTS)]
         read_until(node, "file descriptors are running out")
 
-        waiting, looks = list(clients), itertools.count(1)
+        waiting, polls = list(clients), itertools.count(1)
 
         def all_were_connected() -> bool:
-            if (look := next(looks)) % 10 == 0:
+            if (poll := next(polls)) % 10 == 0:
                 assert client.try_acquire("other", ttl=60).release()
             waiting[:] = [each for each in waiting if not each.poll(0, zmq.POLLOUT)]
-            return not waiting and look >= LOOKS
+            return not waiting and poll >= POLLS
 
         began, used = time.monotonic(), processor_s(node)
         until(all_were_connected, "every client to be connected once", timeout=300, interval=0.02)
@@ -84,12 +84,14 @@ def test_status_reports_a_node_without_free_descriptors(node: "subprocess.Popen[
             clients.append(connect_dealer(context, endpoint))
             until(lambda: clients[-1].poll(0, zmq.POLLOUT), "one more client to be connected")
 
-        def asked(*arguments: str) -> CliResult:
-            # a late question finds its temporary connection closed, so it is asked again
+        def run_status(*arguments: str) -> CliResult:
+            # a late query finds its temporary connection closed, so it is retried
             return run_process("status", "--endpoints", endpoint, "--request-timeout", "20", *arguments)
 
-        until(lambda: "node 1 has no file descriptors for more clients" in asked().out, "the shortage to be reported")
-        until(lambda: asked("--json").json["nodes"][0]["short_of_descriptors"], "the same in JSON")
+        until(
+            lambda: "node 1 has no file descriptors for more clients" in run_status().out, "the shortage to be reported"
+        )
+        until(lambda: run_status("--json").json["nodes"][0]["short_of_descriptors"], "the same in JSON")
 
 
 def new_output(process: "subprocess.Popen[str]") -> Iterator[str]:

@@ -79,12 +79,14 @@ def test_subscribers_of_two_nodes_get_the_same_events_despite_kills(tmp_path: Pa
             for each in both:
                 until(lambda each=each: each.last >= last, f"it prints revision {last}")  # type: ignore[misc]
             events = client.events(None, since=0).events
-            told = [each.lines for each in both]
+            outputs = [each.lines for each in both]
         finally:
             for each in both:
                 each.kill()
     assert sum(each.runs for each in both) > 4, "some were restarted"
     whole = [f"{event.revision} {event.kind} {'/'.join(event.path)}\n" for event in events]
-    assert [line.split()[0] for line in told[0][: len(whole)]] == [str(number) for number in range(1, len(whole) + 1)]
-    assert told[0][: len(whole)] == whole
-    assert told[1][: last - firsts[1]] == told[0][firsts[1] : last]
+    assert [line.split()[0] for line in outputs[0][: len(whole)]] == [
+        str(number) for number in range(1, len(whole) + 1)
+    ]
+    assert outputs[0][: len(whole)] == whole
+    assert outputs[1][: last - firsts[1]] == outputs[0][firsts[1] : last]

@@ -45,8 +45,8 @@ def is_watched(lessor: list[str], endpoints: list[str], output: Path) -> bool:
 
 def test_nodes_work_at_the_second_address_of_their_host_names(seeing: list[str], tmp_path: Path) -> None:
     port = free_port()
-    places = {node: f"tcp://node{node}:{port}" for node in NODES}
-    cluster = ",".join(f"{node}={place}" for node, place in places.items())
+    addresses = {node: f"tcp://node{node}:{port}" for node in NODES}
+    cluster = ",".join(f"{node}={endpoint}" for node, endpoint in addresses.items())
     serve = [*seeing, *LESSOR, "serve", "--cluster", cluster]
     nodes = [
         subprocess.Popen(
@@ -55,7 +55,7 @@ def test_nodes_work_at_the_second_address_of_their_host_names(seeing: list[str],
         for node in NODES
     ]
     try:
-        endpoints = ["--endpoints", ",".join(places.values())]
+        endpoints = ["--endpoints", ",".join(addresses.values())]
         until(lambda: run([*seeing, *LESSOR, "status", *endpoints]).returncode == 0, "the service to be ready")
         done = run([*seeing, *LESSOR, "lock", *endpoints, "job", "--", "echo", "held"])
         assert done.stdout == "held\n", done.stderr
@@ -66,7 +66,7 @@ def test_nodes_work_at_the_second_address_of_their_host_names(seeing: list[str],
             node.wait()
 
 
-LOOKED_UP_FOR_LONG = """
+SLOW_LOOKUP = """
 import fcntl, socket, struct
 fcntl.ioctl(socket.socket(), 0x8914, struct.pack("16sH14x", b"lo", 1))  # SIOCSIFFLAGS: up
 server = socket.socket(type=socket.SOCK_DGRAM)
@@ -88,5 +88,5 @@ def test_a_slow_lookup_of_a_host_named_by_a_node_does_not_delay_the_given_endpoi
     alone = [*OWN, "--net", "sh", "-c", 'mount --bind "$0" /etc/resolv.conf && exec "$@"', str(resolver)]
     if not shutil.which("unshare") or run([*alone, "true"]).returncode:
         pytest.skip("this machine does not allow a separate network for a process")
-    done = run([*alone, sys.executable, "-c", LOOKED_UP_FOR_LONG])
+    done = run([*alone, sys.executable, "-c", SLOW_LOOKUP])
     assert done.stdout == "held\n", done.stderr

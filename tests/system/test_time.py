@@ -42,12 +42,12 @@ def test_jumps_of_the_wall_clock_have_no_effect(tmp_path_factory: pytest.TempPat
         cluster.wait_for_leader()
         with lessor.connect(cluster.endpoints, request_timeout=60, session_timeout=60) as client:
             kept = client.acquire("kept", ttl=30)
-            asked_at = time.monotonic()  # before the grant
+            requested_at = time.monotonic()  # before the grant
             short = client.acquire("short", ttl=2, auto_renew=False)
             for node, offset in ((1, "+9h"), (2, "-3h"), (3, "+30d")):
                 files[node].write_text(offset)
             waiting = client.acquire("short", ttl=2, timeout=60)  # the jump must not extend the first lease
-            waited = time.monotonic() - asked_at
+            waited = time.monotonic() - requested_at
             assert waited >= 2 * 0.99, "not a moment early"
             assert waiting.token > short.token
             assert kept.held
@@ -91,7 +91,7 @@ def test_a_leader_that_stalls_for_five_seconds_loses_no_lease(cluster: LocalClus
 def test_an_unrenewed_lease_ends_in_time_although_leaders_are_killed(cluster: LocalCluster) -> None:
     """P3, P4: the lease clock stands still during each change of leader, and continues after it."""
     with lessor.connect(cluster.endpoints, request_timeout=60, session_timeout=60) as client:
-        begun = time.monotonic()
+        started = time.monotonic()
         lease = client.acquire("x", ttl=3, auto_renew=False)
         for _ in range(2):
             leader = cluster.wait_for_leader()
@@ -101,5 +101,5 @@ def test_an_unrenewed_lease_ends_in_time_although_leaders_are_killed(cluster: Lo
             cluster.wait_until_caught_up(leader)
         following = client.acquire("x", ttl=3, timeout=60)
         assert not lease.held
-        assert time.monotonic() - begun >= 3 * 0.99
+        assert time.monotonic() - started >= 3 * 0.99
         assert following.token > lease.token

@@ -60,7 +60,7 @@ def read(end: socket.socket, size: int) -> bytes:
     return bytes(data)
 
 
-def is_silent(end: socket.socket) -> bool:
+def receives_nothing(end: socket.socket) -> bool:
     """Return whether nothing arrives for a moment. On a slow machine this can miss an error, but not invent one."""
     end.settimeout(0.05)
     try:
@@ -123,33 +123,33 @@ def test_a_blocked_direction_holds_messages_back_until_it_is_healed(two: Two, so
         near.sendall(b"held ")
         far.sendall(b"heard")
         assert read(near, 5) == b"heard"
-        assert is_silent(far)
+        assert receives_nothing(far)
         near.sendall(b"back")
         two.network.heal()
         assert read(far, 9) == b"held back"
 
 
-def test_a_connection_through_a_blocked_network_is_accepted_but_silent(two: Two, source: int) -> None:
+def test_a_connection_through_a_blocked_network_is_accepted_but_unresponsive(two: Two, source: int) -> None:
     two.network.block([(source, 2), (2, source)])
     near, far = two.call(source)
     with near, far:
         near.sendall(b"hello")
-        assert is_silent(far)
+        assert receives_nothing(far)
         far.sendall(b"hello")
-        assert is_silent(near)
+        assert receives_nothing(near)
         two.network.heal()
         assert read(far, 5) == read(near, 5) == b"hello"
 
 
-def test_a_paused_node_stays_silent_when_the_network_heals(two: Two, source: int) -> None:
+def test_a_paused_node_stays_unresponsive_when_the_network_heals(two: Two, source: int) -> None:
     near, far = two.call(source)
     with near, far:
         two.network.pause(2)
         two.network.heal()
         near.sendall(b"hello")
         far.sendall(b"hello")
-        assert is_silent(near)
-        assert is_silent(far)
+        assert receives_nothing(near)
+        assert receives_nothing(far)
         two.network.resume(2)
         assert read(far, 5) == read(near, 5) == b"hello"
 
@@ -160,7 +160,7 @@ def test_the_end_of_a_connection_arrives_after_a_block(two: Two, source: int) ->
         two.network.block([(source, 2), (2, source)])
         near.sendall(b"last words")
         near.close()
-        assert is_silent(far)
+        assert receives_nothing(far)
         two.network.heal()
         assert read(far, 10) == b"last words"
         assert far.recv(1) == b""

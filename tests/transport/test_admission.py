@@ -52,7 +52,7 @@ def port(context: Context, endpoint: str) -> Iterator[GuardedPort]:
     port.guard.close()
 
 
-def test_a_temporary_connection_is_answered_and_closed_and_others_stay(port: GuardedPort, limits: list[int]) -> None:
+def test_a_temporary_connection_is_served_and_closed_and_others_stay(port: GuardedPort, limits: list[int]) -> None:
     with port.peer() as early:
         limits.append(SHORT)
         with port.peer() as late:
@@ -150,7 +150,7 @@ def test_temporary_connections_are_closed_sooner_while_no_descriptor_is_free(
     assert port.poll() == closed
 
 
-# --- the process limit ------------------------------------------------------------------------------------------------
+# --- the process limit -----------------------------------------------------------------------------------------------
 
 
 def run_with_limits(lines: str, soft: int, hard: int) -> str:

@@ -35,7 +35,7 @@ def test_only_one_clock_advances_while_the_machine_sleeps() -> None:
     awake_ns, elapsed_ns = select_clocks(machine)
     awake, initial = awake_ns(), elapsed_ns()
     machine.sleep(30)
-    assert (elapsed_ns() - initial) / NS == pytest.approx(30, abs=1e-5), "at the first look"
+    assert (elapsed_ns() - initial) / NS == pytest.approx(30, abs=1e-5), "on the first check"
     assert (awake_ns() - awake) / NS == pytest.approx(0, abs=1e-5)
 
 

@@ -263,7 +263,7 @@ def test_a_connection_with_many_whole_messages_is_not_closed(port: GuardedPort, 
             port.guard.check()
             suspected |= bool(port.guard.suspect_count)
         sender.join()
-        assert suspected, "the guard had reason to look closer"
+        assert suspected, "the guard had reason to inspect it"
         assert port.counts.texts == []
 
 
@@ -373,7 +373,7 @@ def test_a_descriptor_that_now_belongs_to_another_file_is_forgotten_and_not_clos
         assert port.counts.texts == []
 
 
-# --- check frequency --------------------------------------------------------------------------------------------------
+# --- check frequency -------------------------------------------------------------------------------------------------
 
 
 def test_checks_are_frequent_while_a_suspect_connection_sends(
@@ -413,7 +413,7 @@ def test_without_suspects_messages_are_read_normally(port: GuardedPort, monkeypa
             count += len(until(port.turn, "three messages", interval=0.002))
 
 
-# --- unread messages --------------------------------------------------------------------------------------------------
+# --- unread messages -------------------------------------------------------------------------------------------------
 
 
 @pytest.mark.deep

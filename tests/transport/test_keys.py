@@ -56,7 +56,7 @@ def test_a_public_file_is_not_mistaken_for_a_readable_private_one(keys: Path) ->
         read_client_credentials(keys / "alice.pub")
 
 
-def test_a_key_is_not_overwritten_unless_asked_to(keys: Path) -> None:
+def test_a_key_is_not_overwritten_unless_requested(keys: Path) -> None:
     before = (keys / "alice.pub").read_text()
     with pytest.raises(BadRequest, match=r"'alice'.*--replace"):
         make_key(keys, "alice")

@@ -299,10 +299,10 @@ class AddressHarness:
 
     def attempts(self, seconds: float) -> list[tuple[float, str]]:
         """Fail a send every 10 ms; return when each address was tried."""
-        begun, attempts = self.now, []
-        while self.now - begun < seconds:
+        started, attempts = self.now, []
+        while self.now - started < seconds:
             if address := self.connection.on_unreachable():
-                attempts.append((round(self.now - begun, 1), address))
+                attempts.append((round(self.now - started, 1), address))
             self.now += 0.01
         return attempts
 
@@ -322,7 +322,7 @@ def test_a_name_with_one_address_or_none_has_no_other_to_try(
     assert AddressHarness(monkeypatch, *addresses).attempts(20) == []
 
 
-def test_an_address_that_has_answered_is_kept_during_a_short_outage(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_address_that_has_responded_is_kept_during_a_short_outage(monkeypatch: pytest.MonkeyPatch) -> None:
     harness = AddressHarness(monkeypatch, "10.0.0.1", "[fd::1]")
     for _ in range(5):
         harness.connection.on_reachable()
@@ -342,13 +342,13 @@ def test_a_connected_name_is_looked_up_after_each_connection_and_regularly(monke
     harness = AddressHarness(monkeypatch, "10.0.0.1")
     for _ in range(3):
         harness.connection.on_connect()
-        begun = harness.lookups_started
+        started = harness.lookups_started
         assert harness.resolve_to("10.0.0.1") is None
-        assert harness.lookups_started == begun + 1
-        assert harness.resolve_to("10.0.0.2") is None, "nobody asked again"
+        assert harness.lookups_started == started + 1
+        assert harness.resolve_to("10.0.0.2") is None, "no further lookup was made"
         harness.now += resolver.REVALIDATE_S
         assert harness.resolve_to("10.0.0.1") is None
-        assert harness.lookups_started == begun + 2
+        assert harness.lookups_started == started + 2
 
 
 def test_lookup_started_before_the_connection_is_ignored(monkeypatch: pytest.MonkeyPatch) -> None:

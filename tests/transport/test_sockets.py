@@ -254,7 +254,7 @@ def test_a_connection_without_a_handshake_is_closed(
     assert receive(port) == []
 
 
-# --- binding and closing ----------------------------------------------------------------------------------------------
+# --- binding and closing ---------------------------------------------------------------------------------------------
 
 
 @pytest.mark.parametrize("bind", [bind_router, bind_publisher])
@@ -341,7 +341,7 @@ def test_client_reconnects_if_a_proxy_accepts_but_never_responds(
     polls = itertools.count(1)
     with socketlib.create_server((HOST, 0)) as proxy:
         client, monitor = connect_monitored_dealer(context, f"tcp://{HOST}:{proxy.getsockname()[1]}")
-        silent, _ = proxy.accept()
+        unresponsive, _ = proxy.accept()
         proxy.setblocking(False)
 
         def next_connection() -> socketlib.socket | None:
@@ -359,7 +359,7 @@ def test_client_reconnects_if_a_proxy_accepts_but_never_responds(
             until(lambda: client.read_monitor(monitor) and client.is_up, "the connection")
             until(lambda: send(client, [b"hello"]), "the message to be sent", interval=0.005)
             assert node.read(7) == b"\x00\x05hello"
-        silent.close()
+        unresponsive.close()
 
 
 def test_context_creation_fails_cleanly_if_threads_cannot_start(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -31,7 +31,7 @@ def test_a_waker_is_readable_only_between_ringing_and_clearing(waker: Waker) -> 
     assert not is_readable(waker)
     waker.wake()
     assert is_readable(waker)
-    assert is_readable(waker), "looking does not clear"
+    assert is_readable(waker), "polling does not clear it"
     waker.clear()
     assert not is_readable(waker)
 

@@ -130,16 +130,16 @@ class Page:
         finally:
             self.call("Page.removeScriptToEvaluateOnNewDocument", **handle)
 
-    def wait_for(self, selector: str, *words: str) -> str:
-        """Wait until an element contains these words in this order, and return its text."""
+    def wait_for(self, selector: str, *texts: str) -> str:
+        """Wait until an element contains these strings in this order, and return its text."""
 
-        pattern = re.compile(".*".join(map(re.escape, words)), re.DOTALL)
+        pattern = re.compile(".*".join(map(re.escape, texts)), re.DOTALL)
 
         def matching_text() -> str | None:
             text = self.text(selector)
             return text if pattern.search(text) else None
 
-        return until(matching_text, f"{selector} contains {words}")
+        return until(matching_text, f"{selector} contains {texts}")
 
 
 @contextmanager

@@ -126,7 +126,7 @@ def enqueue(service: str) -> Iterator[Enqueue]:
 
 
 def stub_api(page: Page, route: str, body: Any, status: int = 200) -> "AbstractContextManager[None]":
-    """Answer the page's requests for one route with a fixed response."""
+    """Respond to the page's requests for one route with a fixed response."""
     return page.preload(f"""{{
         const original = fetch;
         window.fetch = async (url, options) => url.startsWith("api/{route}")
@@ -403,16 +403,16 @@ def test_the_timeline_pans_and_zooms_with_the_mouse(page: Page) -> None:
     track = page.box(".track")
     middle, y = track["x"] + track["width"] / 2, track["y"] + 2
 
-    def shown_seconds() -> list[int]:
+    def displayed_seconds() -> list[int]:
         query = parse_qs(page.evaluate("location.search")[1:])
         return [round((int(query[name][0]) - START_MS) / 1_000) for name in ("from", "to")]
 
     page.mouse("Pressed", middle, y, button="left")
     page.mouse("Moved", middle - track["width"] / 10, y, button="left", buttons=1)
     page.mouse("Released", middle - track["width"] / 10, y, button="left")
-    until(lambda: shown_seconds() == [10, 110], "the range has moved")
+    until(lambda: displayed_seconds() == [10, 110], "the range has moved")
     page.mouse("Wheel", middle, y, deltaX=0, deltaY=-200, modifiers=CONTROL)
-    until(lambda: shown_seconds() == [35, 85], "the range has halved around the pointer")
+    until(lambda: displayed_seconds() == [35, 85], "the range has halved around the pointer")
 
 
 # Lists.
@@ -475,8 +475,8 @@ def test_untrusted_text_stays_text_and_fits_in_a_narrow_window(page: Page, visit
     holder = "<b>bold</b>" + "w" * 100
     connect(holder).acquire(lessor.units(MARKUP, limit=2), data=MARKUP.encode())
 
-    def check(selector: str, *words: str) -> None:
-        page.wait_for(selector, *words)
+    def check(selector: str, *texts: str) -> None:
+        page.wait_for(selector, *texts)
         assert page.evaluate("document.querySelectorAll('main :is(script, img)').length") == 0
         assert page.evaluate("document.documentElement.scrollWidth <= document.documentElement.clientWidth")
 

@@ -16,8 +16,8 @@ from pathlib import Path
 
 real_time_ns = time.time_ns
 with Path("/faults").open("rb") as file:
-    asked = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)).cast("q")
-time.time_ns = lambda: real_time_ns() + asked[0]
+    requested_faults = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)).cast("q")
+time.time_ns = lambda: real_time_ns() + requested_faults[0]
 time.time = lambda: time.time_ns() / 1e9
 
 if "serve" in sys.orig_argv:  # not a health check
@@ -26,13 +26,13 @@ if "serve" in sys.orig_argv:  # not a health check
     from lessor.core.wire.messages import Applied
     from lessor.core.wire.results import ClaimStatus
 
-    answer = Gateway._handle_applied
+    handle_applied = Gateway._handle_applied
 
     def respond_or_crash(gateway: Gateway, applied: Applied, effects: Effects) -> None:
-        for _, result in applied.responses if asked[1] and gateway.is_leader else ():
+        for _, result in applied.responses if requested_faults[1] and gateway.is_leader else ():
             if isinstance(result, ClaimStatus) and result.token:
                 os.write(2, f"killed before answering with token {result.token}\n".encode())
                 os.kill(os.getpid(), signal.SIGKILL)
-        answer(gateway, applied, effects)
+        handle_applied(gateway, applied, effects)
 
     Gateway._handle_applied = respond_or_crash

@@ -82,7 +82,7 @@ async def waiting(client: Client, name: str) -> int:
 
 def test_a_lease_is_renewed_in_the_background_and_on_request(run: Callable[[Body], None]) -> None:  # P4
     async def body(client: Client) -> None:
-        async def lives_on(ttl: float) -> bool:
+        async def survives(ttl: float) -> bool:
             lease = await client.acquire("x", ttl=ttl)
             first = lease.expire_time_unsafe()
 
@@ -95,7 +95,7 @@ def test_a_lease_is_renewed_in_the_background_and_on_request(run: Callable[[Body
 
         lived_on = False
         for ttl in escalating_timeouts(0.6):
-            lived_on = lived_on or await lives_on(ttl)
+            lived_on = lived_on or await survives(ttl)
         assert lived_on
         async with client.lock("x") as lease:
             since = Stopwatch()
@@ -119,16 +119,16 @@ def test_ended_is_set_on_both_release_and_loss(run: Callable[[Body], None]) -> N
 
 def test_a_loss_sets_the_event_and_calls_the_callbacks(run: Callable[[Body], None]) -> None:  # P8
     async def body(client: Client) -> None:
-        told: list[tuple[int, LeaseState]] = []
+        notifications: list[tuple[int, LeaseState]] = []
         lost: list[str] = []
         lease = await client.acquire(
             "x", ttl=0.3, auto_renew=False, on_lost=lambda lease: lost.append(lease.lost_reason)
         )
-        lease.on_change(lambda lease, state: told.append((lease.token, state)))
+        lease.on_change(lambda lease, state: notifications.append((lease.token, state)))
         await lease.lost.wait()
         await asyncio.sleep(0)
         assert (lease.state, lease.loss, lease.held) == (LeaseState.LOST, Loss.EXPIRED, False)
-        assert told == [(lease.token, LeaseState.LOST)]
+        assert notifications == [(lease.token, LeaseState.LOST)]
         assert [why.startswith("it expired") for why in lost] == [True], "while this process stood still, perhaps"
         with pytest.raises(LeaseLost) as caught:
             lease.check()
@@ -206,11 +206,11 @@ def test_concurrent_requests_travel_in_one_packet(
             await client.describe("x")
             sent: list[int] = []
             pump = client._connection._engine._pump  # type: ignore[union-attr]
-            really = pump.send
+            original = pump.send
 
             def send(packets: Any) -> Any:
                 sent.extend(requests(packet.frame) for packet in packets)
-                return really(packets)
+                return original(packets)
 
             with monkeypatch.context() as patched:
                 patched.setattr(pump, "send", send)
@@ -223,43 +223,43 @@ def test_concurrent_requests_travel_in_one_packet(
     run(body)
 
 
-def test_the_engine_reads_all_answers_when_zmq_signals_only_once(
+def test_the_engine_reads_all_responses_when_zmq_signals_only_once(
     node: Embedded, run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
         "lessor.client.sansio.requests.RESPONSE_TIMEOUT_MS", 600_000
-    )  # an unread answer is not requested again
+    )  # an unread response is not requested again
 
     async def body(unused: Client) -> None:
         async with lessor.aio.connect(node.endpoints, unused.namespace, session_timeout=600) as client:
-            await ask_in_many_packets(client)
+            await query_in_many_packets(client)
 
-    async def ask_in_many_packets(client: Client) -> None:
+    async def query_in_many_packets(client: Client) -> None:
         await client.describe("x")
         pump = client._connection._engine._pump  # type: ignore[union-attr]
         at_a_time = sockets.receive
         sent: list[int] = []
-        really = pump.send
+        original = pump.send
 
         def send(packets: Any) -> Any:
             sent.extend(requests(packet.frame) for packet in packets)
-            return really(packets)
+            return original(packets)
 
-        async def ask(number: int) -> None:
+        async def query(number: int) -> None:
             for _ in range(number):
-                await asyncio.sleep(0)  # so that each request and each answer gets its own packet
+                await asyncio.sleep(0)  # so that each request and each response gets its own packet
             await client.describe("x")
 
         with monkeypatch.context() as slow:
             slow.setattr(sockets, "receive", lambda socket: at_a_time(socket, 1))
             slow.setattr("lessor.core.limits.RECEIVE_BURST", 1)
             slow.setattr(pump, "send", send)
-            asked = asyncio.gather(*[ask(number) for number in range(100)])
+            queries = asyncio.gather(*[query(number) for number in range(100)])
             slow.setattr(pump, "wait_ms", lambda: None)  # no timer helps
             while sum(sent) < 100:  # noqa: ASYNC110 - it counts turns of the loop
                 await asyncio.sleep(0)
-            threading.Event().wait(0.3)  # the loop is blocked while many answers arrive
-            await asked
+            threading.Event().wait(0.3)  # the loop is blocked while many responses arrive
+            await queries
         assert sum(sent) == 100
 
     run(body)
@@ -380,9 +380,9 @@ def test_a_suspended_machine_loses_its_leases_on_resume(
         protocol = client._connection.protocol
         while (protocol.wake_at_ms() or 0) < clock.now_ms() + 20_000:  # noqa: ASYNC110 - so that nothing is due
             await asyncio.sleep(0)
-        really = clock._read_ns
-        monkeypatch.setattr(clock, "_read_ns", lambda: really() + 3_600_000_000_000)
-        assert not lease.held, "whoever looks knows at once"
+        original = clock._read_ns
+        monkeypatch.setattr(clock, "_read_ns", lambda: original() + 3_600_000_000_000)
+        assert not lease.held, "the state changes immediately"
         async with asyncio.timeout(50):
             await lease.lost.wait()
         assert lease.loss is Loss.SUSPENDED
@@ -396,13 +396,13 @@ def test_an_error_in_a_callback_is_logged_and_the_others_still_run(
     run: Callable[[Body], None], caplog: pytest.LogCaptureFixture
 ) -> None:
     async def body(client: Client) -> None:
-        told: list[LeaseState] = []
+        notifications: list[LeaseState] = []
         lease = await client.acquire("x")
         lease.on_change(lambda *_: 1 / 0)
-        lease.on_change(lambda _, state: told.append(state))
+        lease.on_change(lambda _, state: notifications.append(state))
         await lease.release()
         await asyncio.sleep(0)
-        assert told == [LeaseState.RELEASED]
+        assert notifications == [LeaseState.RELEASED]
 
     with caplog.at_level(logging.ERROR):
         run(body)
@@ -414,7 +414,7 @@ def test_a_failing_engine_fails_all_calls_and_loses_its_leases(
 ) -> None:  # P8
     async def body(unused: Client) -> None:
         client = lessor.aio.connect(node.endpoints, unused.namespace, session_timeout=600)
-        lease = await client.acquire("x", ttl=600)  # so that the only answer to come is the one asked for here
+        lease = await client.acquire("x", ttl=600)  # so that the only response to come is the one requested here
         monkeypatch.setattr(client._connection.protocol, "receive", lambda *_: 1 / 0)
         with pytest.raises(Unavailable, match="division by zero") as caught:
             await client.describe("x")
@@ -483,9 +483,9 @@ def test_a_client_belongs_to_the_loop_that_first_used_it(node: Embedded) -> None
 def test_an_unreachable_service_raises_unavailable_with_a_definite_outcome() -> None:  # P9
     async def body() -> None:
         async with lessor.aio.connect(f"tcp://127.0.0.1:{free_port()}", request_timeout=0.3) as client:
-            for ask in (client.acquire("x", timeout=0.2), client.try_acquire("x"), client.describe("x")):
+            for query in (client.acquire("x", timeout=0.2), client.try_acquire("x"), client.describe("x")):
                 with pytest.raises(Unavailable) as caught:
-                    await ask
+                    await query
                 assert not caught.value.indefinite
             with pytest.raises(BadRequest):
                 await client.acquire("")

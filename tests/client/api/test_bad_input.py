@@ -88,14 +88,14 @@ def test_invalid_arguments_are_refused_at_the_call(
         with lessor.connect(ENDPOINT) as client:
             call(client)
 
-    async def play() -> None:
+    async def scenario() -> None:
         async with lessor.aio.connect(ENDPOINT) as client:
-            answer = call(client)
-            if inspect.isawaitable(answer):
-                await answer
+            result = call(client)
+            if inspect.isawaitable(result):
+                await result
 
     with pytest.raises(BadRequest) as caught:
-        block() if api == "blocking" else asyncio.run(play())
+        block() if api == "blocking" else asyncio.run(scenario())
     assert text in str(caught.value)
 
 
@@ -157,16 +157,16 @@ def test_the_asyncio_singleton_refuses_a_plain_function() -> None:
 
 def test_singleton_accepts_any_callable_of_the_right_kind() -> None:
     class Job:
-        async def __call__(self, word: str) -> str:
-            return word
+        async def __call__(self, text: str) -> str:
+            return text
 
     @functools.wraps(Job.__call__)
-    def traced(*words: str) -> Awaitable[str]:
-        return Job()(*words)
+    def traced(*texts: str) -> Awaitable[str]:
+        return Job()(*texts)
 
     @functools.wraps(Job.__call__)
-    def waited_for(*words: str) -> str:
-        return asyncio.run(Job()(*words))
+    def waited_for(*texts: str) -> str:
+        return asyncio.run(Job()(*texts))
 
     for awaited in (Job(), functools.partial(Job(), "x"), functools.partial(Job.__call__, Job())):
         recipes.aio.singleton("x")(awaited)
@@ -182,7 +182,7 @@ def test_updating_a_lease_with_none_is_refused(api: str) -> None:
     """None used to count as no change, and the lease then showed None as its data."""
     with lessor.embedded() as node:
 
-        async def play() -> None:
+        async def scenario() -> None:
             async with lessor.aio.connect(node.endpoints) as client:
                 lease = await client.acquire(lessor.units("x", 2, 3), data=b"mine")
                 with pytest.raises(BadRequest, match=r"data.*got NoneType"):
@@ -194,7 +194,7 @@ def test_updating_a_lease_with_none_is_refused(api: str) -> None:
                 assert (lease.data, lease.resources[0].count) == (b"mine", 2)
 
         if api == "asyncio":
-            return asyncio.run(play())
+            return asyncio.run(scenario())
         with lessor.connect(node.endpoints) as client:
             lease = client.acquire(lessor.units("x", 2, 3), data=b"mine")
             with pytest.raises(BadRequest, match=r"data.*got NoneType"):

@@ -16,7 +16,7 @@ def wait_until_closed(client: lessor.Client) -> None:
         client.acquire("x", data=DATA, timeout=60)
 
 
-def test_describe_returns_a_queue_larger_than_one_answer() -> None:
+def test_describe_returns_a_queue_larger_than_one_response() -> None:
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
         held = client.acquire("x", data=DATA)
         other = client.acquire("y", data=DATA)

@@ -128,7 +128,7 @@ def test_breaking_its_own_lease_ends_it_in_the_client(client: Client) -> None:  
 
 
 def test_claims_work_in_the_asyncio_client(endpoints: str) -> None:
-    async def story() -> None:
+    async def scenario() -> None:
         async with lessor.aio.connect(endpoints) as client:
             token = await client.claim("awaited", "a", 60)
             assert await client.extend("awaited", "a", 60) == await client.check_holder("awaited", "a") == token
@@ -139,7 +139,7 @@ def test_claims_work_in_the_asyncio_client(endpoints: str) -> None:
             assert await client.revoke("awaited", "me")
             assert not lease.held, "P3"
 
-    asyncio.run(story())
+    asyncio.run(scenario())
 
 
 @pytest.mark.parametrize("method", ["claim", "extend"])

@@ -26,44 +26,44 @@ def test_callbacks_run_in_their_own_thread_in_order(monkeypatch: pytest.MonkeyPa
         "lessor.client.sync.connection.CLOSE_TIMEOUT_MS", 100
     )  # the service is gone: nothing to wait for
 
-    def is_told_of_both(ttl: float) -> bool:
-        told: list[tuple[LeaseState, str]] = []
-        with lessor.embedded() as other, lessor.connect(other.endpoints) as away:
-            lease = away.acquire("x", ttl=ttl)
-            lease.on_change(lambda _, state: told.append((state, threading.current_thread().name)))
+    def is_notified_of_both(ttl: float) -> bool:
+        notifications: list[tuple[LeaseState, str]] = []
+        with lessor.embedded() as other, lessor.connect(other.endpoints) as other_client:
+            lease = other_client.acquire("x", ttl=ttl)
+            lease.on_change(lambda _, state: notifications.append((state, threading.current_thread().name)))
             other.stop()
             assert lease.lost.wait(60)
-        until(lambda: told and told[-1] == (LeaseState.LOST, "lessor-tell"), "the loss was told")
+        until(lambda: notifications and notifications[-1] == (LeaseState.LOST, "lessor-tell"), "the loss was reported")
         assert lease.state is LeaseState.LOST
         both = [(LeaseState.JEOPARDY, "lessor-tell"), (LeaseState.LOST, "lessor-tell")]
-        return told == both and lease.loss is Loss.UNREACHABLE
+        return notifications == both and lease.loss is Loss.UNREACHABLE
 
     # a stalled process may find the lease lost without having seen it in jeopardy
-    assert any(is_told_of_both(ttl) for ttl in escalating_timeouts(0.9))
+    assert any(is_notified_of_both(ttl) for ttl in escalating_timeouts(0.9))
 
 
 def test_a_change_is_delivered_later_when_no_thread_can_start(
     client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lease = client.acquire("x", ttl=60)
-    told: list[LeaseState] = []
-    lease.on_change(lambda _, state: told.append(state))
+    notifications: list[LeaseState] = []
+    lease.on_change(lambda _, state: notifications.append(state))
 
     with monkeypatch.context() as patched:
         patched.setattr(threading.Thread, "start", refuse_thread)
         client._connection.run_step(lambda: held_leases._set_state(lease._record, LeaseState.JEOPARDY))
     client.break_lease(lease.token, "in the way")
-    until(lambda: LeaseState.LOST in told, "the loss was told")
+    until(lambda: LeaseState.LOST in notifications, "the loss was reported")
     # in between, the client may have found the lease healthy again
-    assert [state for state in told if state is not LeaseState.HELD] == [LeaseState.JEOPARDY, LeaseState.LOST]
+    assert [state for state in notifications if state is not LeaseState.HELD] == [LeaseState.JEOPARDY, LeaseState.LOST]
 
 
 def test_a_loss_is_reported_once_threads_can_start_again(
     client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    told: list[object] = []
-    lease = client.acquire("x", ttl=60, on_lost=lambda lease: told.append(lease.name))
-    lease.on_change(lambda _, state: told.append(state))
+    notifications: list[object] = []
+    lease = client.acquire("x", ttl=60, on_lost=lambda lease: notifications.append(lease.name))
+    lease.on_change(lambda _, state: notifications.append(state))
     refused: list[threading.Thread] = []
 
     def refuse(thread: threading.Thread) -> None:
@@ -73,11 +73,11 @@ def test_a_loss_is_reported_once_threads_can_start_again(
     with monkeypatch.context() as patched:
         patched.setattr(threading.Thread, "start", refuse)
         client.break_lease(lease.token, "in the way")
-        until(lambda: len(refused) >= 2, "nobody could be told")
-        assert told == []
-    until(lambda: len(told) >= 2, "both callbacks were called")
-    assert set(told) == {"x", LeaseState.LOST}
-    assert len(told) == 2
+        until(lambda: len(refused) >= 2, "nobody could be notified")
+        assert notifications == []
+    until(lambda: len(notifications) >= 2, "both callbacks were called")
+    assert set(notifications) == {"x", LeaseState.LOST}
+    assert len(notifications) == 2
 
 
 def test_a_stuck_callback_delays_nothing_else(client: lessor.Client) -> None:
@@ -93,7 +93,7 @@ def test_a_stuck_callback_delays_nothing_else(client: lessor.Client) -> None:
     second = client.acquire("y", ttl=0.6, auto_renew=False, on_lost=lambda lease: lost.append(lease.name))
     assert stuck.wait(60)
     assert second.lost.wait(60)
-    until(lambda: sorted(lost) == ["x", "y"], "both losses were told")
+    until(lambda: sorted(lost) == ["x", "y"], "both losses were reported")
     until(lambda: client.describe("x") == [], "and the service has ended the lease")
     assert not leave.is_set()
     leave.set()
@@ -102,37 +102,37 @@ def test_a_stuck_callback_delays_nothing_else(client: lessor.Client) -> None:
 def test_an_error_in_a_callback_is_logged_and_the_others_still_run(
     client: lessor.Client, caplog: pytest.LogCaptureFixture
 ) -> None:
-    told: list[LeaseState] = []
+    notifications: list[LeaseState] = []
     with caplog.at_level(logging.ERROR):
         lease = client.acquire("x", on_lost=lambda _: 1 / 0)
         lease.on_change(lambda *_: 1 / 0)
-        lease.on_change(lambda _, state: told.append(state))
+        lease.on_change(lambda _, state: notifications.append(state))
         client.break_lease(lease.token, "for a test")
-        until(lambda: told, "the second callback was called all the same")
+        until(lambda: notifications, "the second callback was called all the same")
         until(lambda: caplog.text.count("a callback failed") == 2, "both errors are in the log")
-    assert told == [LeaseState.LOST]
+    assert notifications == [LeaseState.LOST]
 
 
 def test_a_callback_added_after_the_loss_is_called_at_once(client: lessor.Client) -> None:
     lease = client.acquire("x")
     client.break_lease(lease.token, "for a test")
     assert lease.lost.wait(60)
-    told: list[LeaseState] = []
-    lease.on_change(lambda _, state: told.append(state))
-    until(lambda: told == [LeaseState.LOST], "it was told")
+    notifications: list[LeaseState] = []
+    lease.on_change(lambda _, state: notifications.append(state))
+    until(lambda: notifications == [LeaseState.LOST], "it was notified")
     with pytest.raises(LeaseLost) as caught:
         lease.check()
     assert caught.value.loss is lease.loss is Loss.BROKEN
 
 
 def test_a_release_is_a_change_but_not_a_loss(client: lessor.Client) -> None:
-    told: list[LeaseState] = []
-    lease = client.acquire("x", on_lost=lambda _: told.append(LeaseState.LOST))
-    lease.on_change(lambda _, state: told.append(state))
+    notifications: list[LeaseState] = []
+    lease = client.acquire("x", on_lost=lambda _: notifications.append(LeaseState.LOST))
+    lease.on_change(lambda _, state: notifications.append(state))
     lease.check()
     lease.release()
-    until(lambda: told, "it was told")
-    assert told == [LeaseState.RELEASED]
+    until(lambda: notifications, "it was notified")
+    assert notifications == [LeaseState.RELEASED]
     assert not lease.lost.is_set()
     with pytest.raises(LeaseLost, check=lambda error: error.loss is None):
         lease.check()
@@ -148,7 +148,7 @@ def test_ended_is_set_on_both_release_and_loss(client: lessor.Client) -> None:
     assert [lease.lost.is_set() for lease in (released, lost)] == [False, True]
     late = client.acquire("x")
     late.release()
-    assert late.ended.is_set(), "also if nobody had asked for it before"
+    assert late.ended.is_set(), "also if nobody had requested it before"
 
 
 def test_a_loss_is_noticed_while_the_main_thread_is_busy(client: lessor.Client) -> None:
@@ -170,10 +170,10 @@ def test_a_suspended_machine_loses_its_leases_on_resume(node: Embedded, monkeypa
         lost = lease.lost
         protocol = client._connection.protocol
         until(lambda: (protocol.wake_at_ms() or 0) > clock.now_ms() + 20_000, "nothing is due")
-        really = clock._read_ns
+        original = clock._read_ns
         with monkeypatch.context() as asleep:
-            asleep.setattr(clock, "_read_ns", lambda: really() + 3_600_000_000_000)
-            assert not lease.held, "whoever looks knows at once"
+            asleep.setattr(clock, "_read_ns", lambda: original() + 3_600_000_000_000)
+            assert not lease.held, "the state changes immediately"
             assert lost.wait(60)
             assert lease.loss is Loss.SUSPENDED
             client.close()
@@ -187,9 +187,9 @@ threading.Event().wait(90)
 """
 
 
-@pytest.mark.parametrize(("word", "number"), [("terminate", signal.SIGTERM), ("kill", signal.SIGKILL)])
-def test_on_lost_ends_the_process_with_the_chosen_signal(node: Embedded, word: str, number: signal.Signals) -> None:
-    done = subprocess.run([sys.executable, "-c", TERMINATED, node.endpoints, word], timeout=60, check=False)
+@pytest.mark.parametrize(("action", "number"), [("terminate", signal.SIGTERM), ("kill", signal.SIGKILL)])
+def test_on_lost_ends_the_process_with_the_chosen_signal(node: Embedded, action: str, number: signal.Signals) -> None:
+    done = subprocess.run([sys.executable, "-c", TERMINATED, node.endpoints, action], timeout=60, check=False)
     assert done.returncode == -number
 
 
@@ -240,7 +240,7 @@ def test_a_lease_ends_after_max_hold(client: lessor.Client) -> None:
 
 
 def test_a_detached_lease_can_be_resumed_with_its_ticket(node: Embedded, client: lessor.Client) -> None:
-    def lives_on(ttl: float) -> bool:
+    def survives(ttl: float) -> bool:
         with lessor.connect(node.endpoints, client.namespace, holder="first") as first:
             lease = first.acquire("x", ttl=ttl, detached=True, auto_renew=False)
             handed = lease.ticket()
@@ -253,7 +253,7 @@ def test_a_detached_lease_can_be_resumed_with_its_ticket(node: Embedded, client:
         assert (taken.name, taken.token, taken.holder, taken.namespace) == ("x", lease.token, "first", client.namespace)
         return outlives(taken, ttl) and taken.release()
 
-    assert any(lives_on(ttl) for ttl in escalating_timeouts(0.6))
+    assert any(survives(ttl) for ttl in escalating_timeouts(0.6))
     assert client.describe("x") == []
 
 
@@ -265,7 +265,7 @@ def test_a_ticket_can_renew_and_release_a_lease_of_another_session(node: Embedde
         taken.renew(60)
         assert since.has_remaining(60, taken.remaining)
         assert taken.release()
-        assert lease.lost.wait(60), "its owner is told"
+        assert lease.lost.wait(60), "its owner is notified"
     with pytest.raises(LeaseLost):
         client.resume(lease.ticket())
 

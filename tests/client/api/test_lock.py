@@ -15,15 +15,15 @@ from ...support.waiting import until
 from .. import loops
 
 
-def answer(acquire: Callable[[float], bool]) -> bool:
-    """Acquire with a short timeout, and return the result. Try a longer timeout if the service did not answer."""
-    told: list[Exception] = []
+def acquire_result(acquire: Callable[[float], bool]) -> bool:
+    """Acquire with a short timeout, and return the result. Try a longer timeout if the service did not respond."""
+    outcomes: list[Exception] = []
     for timeout in escalating_timeouts(0.1):
         try:
             return acquire(timeout)
         except (AcquireTimeout, Unavailable) as error:
-            told.append(error)
-    raise AssertionError(f"there was never an answer: {told}")
+            outcomes.append(error)
+    raise AssertionError(f"there was never a response: {outcomes}")
 
 
 def test_acquire_release_locked_and_owned(client: lessor.Client) -> None:
@@ -34,7 +34,7 @@ def test_acquire_release_locked_and_owned(client: lessor.Client) -> None:
     assert lock.lease.held
     assert (lock.locked(), lock.owned(), other.locked(), other.owned()) == (True, True, True, False)
     assert other.acquire(blocking=False) is False
-    assert answer(lambda timeout: other.acquire(timeout=timeout)) is False
+    assert acquire_result(lambda timeout: other.acquire(timeout=timeout)) is False
     assert other.acquire(True, 0) is False
     lock.release()
     assert (lock.locked(), lock.owned(), lock.lease) == (False, False, None)
@@ -53,20 +53,20 @@ def test_any_thread_may_release_it(client: lessor.Client) -> None:
 
 
 def test_threads_sharing_a_lock_object_take_turns(client: lessor.Client) -> None:
-    lock, told = client.lock("x"), []
+    lock, outcomes = client.lock("x"), []
     assert lock.acquire()
 
     def work() -> None:
-        told.append(lock.acquire())
+        outcomes.append(lock.acquire())
         lock.release()
 
     thread = threading.Thread(target=work)
     thread.start()
     until(lambda: any(view.waiting for view in client.describe("x")), "the other thread waits")
-    assert told == []
+    assert outcomes == []
     lock.release()
     thread.join(60)
-    assert told == [True]
+    assert outcomes == [True]
     assert not lock.locked()
 
 
@@ -91,7 +91,9 @@ def test_acquiring_a_held_lock_again_is_refused_instead_of_deadlocking(client: l
     with pytest.raises(LockMisused, match="would wait forever; release it first"):
         lock.acquire()
     assert lock.acquire(blocking=False) is False
-    assert answer(lambda timeout: lock.acquire(timeout=timeout)) is False, "another thread could release it meanwhile"
+    assert acquire_result(lambda timeout: lock.acquire(timeout=timeout)) is False, (
+        "another thread could release it meanwhile"
+    )
     assert lock.owned()
     lock.release()
     assert not lock.locked()
@@ -137,7 +139,7 @@ def test_release_reports_a_lost_lease_and_the_lock_stays_usable(client: lessor.C
         assert lock.acquire()
         assert lock.lease is not None
         client.break_lease(lock.lease.token, "host h7 is gone")
-        until(lambda: not lock.owned(), "the loss is told")
+        until(lambda: not lock.owned(), "the loss is reported")
         with pytest.raises(lessor.LeaseLost, check=lambda error: error.loss is lessor.Loss.BROKEN):
             lock.release()
         with pytest.raises(LockMisused):
@@ -145,7 +147,7 @@ def test_release_reports_a_lost_lease_and_the_lock_stays_usable(client: lessor.C
     assert lock.acquire()
     assert lock.lease is not None
     client.break_lease(lock.lease.token, "again")
-    until(lambda: not lock.owned(), "the loss is told")
+    until(lambda: not lock.owned(), "the loss is reported")
     assert lock.acquire(), "without a release of what was lost"
     lock.release()
     with pytest.raises(LockMisused):
@@ -175,20 +177,20 @@ def test_with_and_acquire_can_be_combined(client: lessor.Client) -> None:
 
 
 def test_acquire_uses_the_locks_timeout_and_can_be_cancelled(client: lessor.Client) -> None:
-    lock, told = client.lock("x", timeout=0.1), []
+    lock, outcomes = client.lock("x", timeout=0.1), []
     with client.lock("x"):
-        assert answer(lambda timeout: client.lock("x", timeout=timeout).acquire()) is False
+        assert acquire_result(lambda timeout: client.lock("x", timeout=timeout).acquire()) is False
 
         def wait() -> None:
             with pytest.raises(lessor.AcquireCancelled):
                 lock.acquire(timeout=None)
-            told.append("cancelled")
+            outcomes.append("cancelled")
 
         thread = threading.Thread(target=wait)
         thread.start()
         until(lock.cancel, "somebody waits")
         thread.join(60)
-    assert told == ["cancelled"]
+    assert outcomes == ["cancelled"]
     assert lock.acquire(timeout=60)
     lock.release()
 

@@ -24,7 +24,7 @@ def holder(node: Embedded, request: pytest.FixtureRequest) -> Iterator[lessor.Cl
 
 @pytest.fixture
 def _long_cancel_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Give the service ample time to confirm a cancel, even on a slow machine. Without an answer, it is indefinite."""
+    """Give the service ample time to confirm a cancel, even on a slow machine. Without a response, it is indefinite."""
     monkeypatch.setattr(waiting, "WITHDRAW_GRACE_MS", 60_000)
 
 
@@ -48,15 +48,15 @@ def test_entering_a_lock_while_another_thread_leaves_it_works(holder: lessor.Cli
 
 
 @pytest.mark.usefixtures("_long_cancel_timeout")
-def test_cancel_fails_waiting_threads_and_frees_their_queue_places(node: Embedded, holder: lessor.Client) -> None:
-    told: list[AcquireCancelled] = []
+def test_cancel_fails_waiting_threads_and_frees_their_queue_positions(node: Embedded, holder: lessor.Client) -> None:
+    errors: list[AcquireCancelled] = []
     with lessor.connect(node.endpoints, holder.namespace) as client:
         lock, other = client.lock("x"), client.lock("x")
 
         def wait() -> None:
             with pytest.raises(AcquireCancelled, match="'x'") as caught, lock:
                 pass
-            told.append(caught.value)
+            errors.append(caught.value)
 
         with holder.lock("x"):
             threads = [threading.Thread(target=wait) for _ in range(2)]
@@ -67,7 +67,7 @@ def test_cancel_fails_waiting_threads_and_frees_their_queue_places(node: Embedde
             assert lock.cancel()
             for thread in threads:
                 thread.join(60)
-            assert [error.indefinite for error in told] == [False, False]
+            assert [error.indefinite for error in errors] == [False, False]
             assert [view.waiting for view in holder.describe("x")] == [False]
         assert not lock.cancel(), "nobody waits any more"
         with lock as lease:
@@ -79,18 +79,18 @@ def test_cancel_fails_waiting_threads_and_frees_their_queue_places(node: Embedde
 def test_a_wait_for_an_unreachable_service_can_be_cancelled() -> None:
     with lessor.connect(f"tcp://127.0.0.1:{free_port()}") as client:
         lock = client.lock("x")
-        told: list[AcquireCancelled] = []
+        errors: list[AcquireCancelled] = []
 
         def wait() -> None:
             with pytest.raises(AcquireCancelled) as caught:
                 lock.__enter__()
-            told.append(caught.value)
+            errors.append(caught.value)
 
         thread = threading.Thread(target=wait)
         thread.start()
         until(lock.cancel, "it waits")
         thread.join(60)
-        assert not told[0].indefinite, "nothing was ever asked"
+        assert not errors[0].indefinite, "no request was ever sent"
 
 
 @pytest.mark.usefixtures("_long_cancel_timeout")

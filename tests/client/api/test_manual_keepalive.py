@@ -33,25 +33,25 @@ def pings(world: World) -> list[Ping]:
 
 
 def test_a_manually_pinged_session_lasts_as_long_as_its_pings() -> None:
-    world, told = World(), list[str]()
+    world, notifications = World(), list[str]()
     client = world.client(SESSION_MS, auto_ping=False)
-    client.protocol.on_session_end.append(told.append)
+    client.protocol.on_session_end.append(notifications.append)
     taken = client.acquire(ttl_ms=0)
     world.finish(taken)
     for _ in range(10):
         world.run(600)
         ping(client)
         assert client.holds(taken.lease)
-    assert pings(world) == [Ping((taken.lease.claim,))] * 10, "they also ask whether it is held"
+    assert pings(world) == [Ping((taken.lease.claim,))] * 10, "they also check whether it is held"
     world.run(2 * SESSION_MS)
     assert taken.lease.state is LeaseState.LOST
-    assert (world.claims(), told) == ([], [])
+    assert (world.claims(), notifications) == ([], [])
     ended = ping(client)
     assert isinstance(ended, Unavailable)
-    assert (str(ended), told) == ("the session ended", [told[0]])
+    assert (str(ended), notifications) == ("the session ended", [notifications[0]])
     assert not isinstance(ping(client), Unavailable), "it goes on with a new session"
-    assert len(told) == 1
-    assert told[0].startswith("the service ended the session: it timed out")
+    assert len(notifications) == 1
+    assert notifications[0].startswith("the service ended the session: it timed out")
 
 
 def test_a_client_that_waits_for_a_lease_needs_no_manual_pings() -> None:
@@ -72,12 +72,12 @@ def test_a_client_that_waits_for_a_lease_needs_no_manual_pings() -> None:
 
 
 def test_a_client_is_notified_that_its_session_was_taken_over() -> None:
-    told: list[tuple[str, str]] = []
+    notifications: list[tuple[str, str]] = []
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
-        client.on_session_end(lambda why: told.append((why, threading.current_thread().name)))
+        client.on_session_end(lambda why: notifications.append((why, threading.current_thread().name)))
         with lessor.connect(node.endpoints, session=client.session_ticket()) as other:
             other.ping()
-            [(why, thread)] = until(lambda: list(told), "it is told")
+            [(why, thread)] = until(lambda: list(notifications), "it is notified")
             assert "session" in why
             assert thread == "lessor-tell"
         with pytest.raises(lessor.BadRequest, match=r"callback.*got 'log'"):
@@ -88,10 +88,10 @@ def test_a_client_is_notified_that_its_session_was_taken_over() -> None:
 
 def test_a_task_is_notified_in_its_event_loop_but_not_after_close() -> None:
     async def use(endpoints: str) -> None:
-        told = asyncio.Event()
+        notifications = asyncio.Event()
         other = lessor.aio.connect(endpoints)
         async with other, lessor.aio.connect(endpoints, session_timeout=0.5, auto_ping=False) as client:
-            client.on_session_end(lambda _: told.set())
+            client.on_session_end(lambda _: notifications.set())
             await client.ping()
 
             async def ended() -> bool:
@@ -100,11 +100,11 @@ def test_a_task_is_notified_in_its_event_loop_but_not_after_close() -> None:
             await until_awaited(ended, "the session ends without pings")
             with pytest.raises(Unavailable, match="the session ended"):
                 await client.ping()
-            await asyncio.wait_for(told.wait(), 60)
-            told.clear()
+            await asyncio.wait_for(notifications.wait(), 60)
+            notifications.clear()
             await client.ping()
         await asyncio.sleep(0)
-        assert not told.is_set()
+        assert not notifications.is_set()
 
     with lessor.embedded() as node:
         asyncio.run(use(node.endpoints))

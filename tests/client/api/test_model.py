@@ -345,20 +345,20 @@ def test_a_broken_lease_is_lost_with_the_operators_reason(play: Any) -> None:
 
 def test_resuming_with_a_ticket_moves_the_lease_with_its_details(play: Any) -> None:
     async def body(connect: Connect) -> None:
-        owner, heir = connect(), connect()
+        owner, successor = connect(), connect()
         lease = await owner.acquire([lessor.write("a", "b"), lessor.units("s", 2, limit=3)], ttl=60, data=b"d")
-        taken = await heir.resume(f" {lease.ticket()}\n")  # with white space, as read from a file
+        taken = await successor.resume(f" {lease.ticket()}\n")  # with white space, as read from a file
         assert (taken.token, taken.path, taken.data) == (lease.token, ("a", "b"), b"d")
         assert taken.resources == lease.resources
         assert await lost(lease) is Loss.TAKEN_OVER
         assert not await lease.release(), "and leaves it to whoever has it now"
         await owner.close()
         await taken.renew()
-        assert await is_renewed(connect(), heir)
+        assert await is_renewed(connect(), successor)
         await taken.shrink(1)
         assert await taken.release()
         with pytest.raises(lessor.LeaseLost):
-            await heir.resume(lease.ticket())
+            await successor.resume(lease.ticket())
 
     play(body)
 
@@ -528,20 +528,20 @@ def test_a_new_client_takes_over_the_leases_of_a_killed_process(play: Any, node:
             check=False,
         )
         assert ran.returncode == -9
-        heir = connect(session=ran.stdout.strip())
-        found = {lease.name: lease for lease in await heir.recover()}
+        successor = connect(session=ran.stdout.strip())
+        found = {lease.name: lease for lease in await successor.recover()}
         assert set(found) == {"kept", "also"}
         assert found["kept"].data == b"of the dead"
         assert all(lease.held for lease in found.values())
-        assert await heir.recover() == []
+        assert await successor.recover() == []
         thief = connect(session=ran.stdout.strip())
         with pytest.raises(lessor.OutOfSequence):
             await thief.recover()
-        last = connect(session=await heir.session_ticket())
+        last = connect(session=await successor.session_ticket())
         assert len(await last.recover()) == 2
         assert await lost(found["kept"]) is Loss.STOLEN
         with pytest.raises(lessor.ClientClosed, match="taken over"):
-            await heir.leases()
+            await successor.leases()
 
     play(body)
 
@@ -551,11 +551,11 @@ def test_the_ticket_of_an_ended_session_is_refused(play: Any) -> None:
         client = connect()
         ticket = await client.session_ticket()
         await client.close()
-        heir = connect(session=ticket)
+        successor = connect(session=ticket)
         with pytest.raises(lessor.SessionExpired):
-            await heir.recover()
+            await successor.recover()
         with pytest.raises(lessor.SessionExpired):
-            await heir.acquire("x")
+            await successor.acquire("x")
         with pytest.raises(lessor.BadRequest, match="ticket"):
             connect(session="nonsense")
         with pytest.raises(lessor.BadRequest, match="namespace"):

@@ -32,7 +32,7 @@ ONLY_ASYNCIO = {
 }
 """A thread cannot be cancelled, so only the asyncio client has these."""
 
-WORDS = {
+TRANSLATIONS = {
     "async with": "with",
     "tasks of an event loop": "threads of a process",
     "__aenter__": "__enter__",
@@ -62,8 +62,8 @@ APIS = [lessor, lessor.aio]
 
 def as_blocking(text: str) -> str:
     """Translate asyncio terms into those of the blocking client."""
-    for word, other in WORDS.items():
-        text = text.replace(word, other)
+    for phrase, other in TRANSLATIONS.items():
+        text = text.replace(phrase, other)
     return text
 
 
@@ -125,8 +125,8 @@ WATCH_MEMBERS = "revision closed next close"
 @pytest.mark.parametrize("api", [holding, aio_holding, watching, aio_watching])
 def test_leases_and_watches_expose_only_their_documented_members(api: Any) -> None:
     """Internal methods with public names gave users confusing errors."""
-    shown, names = (api.Lease, LEASE_MEMBERS) if hasattr(api, "Lease") else (api.Watch, WATCH_MEMBERS)
-    assert {name for name in dir(shown) if not name.startswith("_")} == set(names.split())
+    cls, names = (api.Lease, LEASE_MEMBERS) if hasattr(api, "Lease") else (api.Watch, WATCH_MEMBERS)
+    assert {name for name in dir(cls) if not name.startswith("_")} == set(names.split())
 
 
 @pytest.mark.parametrize("name", [*SHAPE, "connect"])
@@ -184,8 +184,8 @@ def test_every_type_that_a_public_call_returns_is_exported() -> None:
 
 def test_types_that_users_annotate_are_exported() -> None:
     """These are the return values and arguments of client calls."""
-    shown = {name for name in dir(lessor) if name in lessor.__all__}
-    assert {type(lessor.read("x")).__name__, type(lessor.read("x").mode).__name__} <= shown
+    cls = {name for name in dir(lessor) if name in lessor.__all__}
+    assert {type(lessor.read("x")).__name__, type(lessor.read("x").mode).__name__} <= cls
     classes = {
         operations.Events,
         operations.Namespace,
@@ -227,7 +227,7 @@ def test_an_unknown_keyword_argument_is_reported_with_the_public_function(api: A
 @pytest.mark.parametrize("api", APIS)
 def test_reprs_are_readable(api: Any) -> None:
     client = api.connect("tcp://127.0.0.1:7411", "reports", holder="me")
-    shown = {
+    cls = {
         client: "<Client 'reports' holder='me' at tcp://127.0.0.1:7411>",
         client.lock(("users", "42")): "<Lock 'users/42'>",
         client.lock_all(["a", "b"]): "<Lock 'a', 'b'>",
@@ -238,4 +238,4 @@ def test_reprs_are_readable(api: Any) -> None:
         client.watch("x", below=True): "<Watch 'x' and below revision=0>",
         client.watch(): "<Watch everything revision=0>",
     }
-    assert [repr(each) for each in shown] == list(shown.values())
+    assert [repr(each) for each in cls] == list(cls.values())

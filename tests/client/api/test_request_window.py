@@ -77,20 +77,20 @@ def test_queued_requests_can_time_out_or_be_abandoned_unsent() -> None:  # P9
     assert not world.claims(outcomes[-1].tag)
 
 
-def test_an_answer_to_an_unsent_request_is_ignored() -> None:  # P11
+def test_a_response_to_an_unsent_request_is_ignored() -> None:  # P11
     world = World()
     client = world.client()
     first = client.acquire("first", 3_000)
     world.finish(first)
     calls = client.protocol._requests
-    answers: list[Any] = []
-    client.protocol.call(Describe("default", ("first",)), on_done=answers.append)  # created, not sent
+    responses: list[Any] = []
+    client.protocol.call(Describe("default", ("first",)), on_done=responses.append)  # created, not sent
     (unsent,) = calls.list_pending()
     for number in (unsent.number, 10**6):
         calls.receive(calls.target, encode_packet([Response(number, 5, NotHeld())]))
-    assert not answers
+    assert not responses
     world.run(1_500)
-    assert [type(answer) for answer in answers] == [ClaimPage]
+    assert [type(response) for response in responses] == [ClaimPage]
     assert client.holds(first.lease)
 
 

@@ -134,11 +134,11 @@ def test_with_is_not_entered_without_the_lease(make: Callable[..., Client], why:
 def test_a_lease_is_renewed_in_the_background(make: Callable[..., Client]) -> None:
     client = make()
 
-    def lives_on(ttl: float) -> bool:
+    def survives(ttl: float) -> bool:
         lease = client.acquire("x", ttl=ttl)
         return outlives(lease, ttl) and [view.token for view in client.describe("x")] == [lease.token]
 
-    assert any(lives_on(ttl) for ttl in escalating_timeouts(0.4))
+    assert any(survives(ttl) for ttl in escalating_timeouts(0.4))
 
 
 def test_a_lease_without_auto_renew_expires_at_its_deadline(make: Callable[..., Client]) -> None:  # P8
@@ -347,16 +347,16 @@ def test_a_closed_client_refuses_every_call(make: Callable[..., Client], *, used
     client = make()
     lease = client.acquire("x") if used else None
     client.close()
-    asked: list[Callable[[], Any]] = [
+    calls: list[Callable[[], Any]] = [
         lambda: client.acquire("x"),
         lambda: client.try_acquire("x"),
         lambda: client.lock("x").__enter__(),
         lambda: client.describe("x"),
         client.leases,
     ]
-    for ask in asked:
+    for call in calls:
         with pytest.raises(ClientClosed):
-            ask()
+            call()
     if lease is not None:
         assert lease.release() is False
         with pytest.raises(LeaseLost):
@@ -365,10 +365,10 @@ def test_a_closed_client_refuses_every_call(make: Callable[..., Client], *, used
 
 def test_close_fails_a_call_to_an_unreachable_service() -> None:
     client = lessor.connect(unused_endpoint(), request_timeout=60)
-    asked = in_thread(lambda: client.describe("x"))
-    until(client._connection.protocol._requests.list_pending, "it has asked")
+    calls = in_thread(lambda: client.describe("x"))
+    until(client._connection.protocol._requests.list_pending, "it has sent the request")
     client.close()
-    assert isinstance(asked.exception(timeout=50), ClientClosed)
+    assert isinstance(calls.exception(timeout=50), ClientClosed)
 
 
 def test_a_detached_lease_outlives_its_client(make: Callable[..., Client]) -> None:
@@ -381,14 +381,14 @@ def test_a_detached_lease_outlives_its_client(make: Callable[..., Client]) -> No
 
 def test_an_unreachable_service_raises_unavailable_with_a_definite_outcome() -> None:  # P9
     with lessor.connect(unused_endpoint(), request_timeout=0.3) as client:
-        asked: list[Callable[[], Any]] = [
+        calls: list[Callable[[], Any]] = [
             lambda: client.acquire("x", timeout=0.2),
             lambda: client.try_acquire("x"),
             lambda: client.describe("x"),
         ]
-        for ask in asked:
+        for call in calls:
             with pytest.raises(Unavailable) as caught:
-                ask()
+                call()
             assert isinstance(caught.value, ConnectionError)
             assert not caught.value.indefinite
 
@@ -397,7 +397,7 @@ def test_a_failing_client_thread_fails_all_calls_and_the_client_can_be_closed(
     make: Callable[..., Client], monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     client = make(session_timeout=600)
-    lease = client.acquire("x", ttl=600)  # so that the only answer to come is the one asked for here
+    lease = client.acquire("x", ttl=600)  # so that the only response to come is the one requested here
     monkeypatch.setattr(client._connection.protocol, "receive", lambda *_: 1 / 0)
     with pytest.raises(Unavailable, match="division by zero") as caught:
         client.describe("x")

@@ -80,12 +80,12 @@ def test_every_way_to_acquire_refuses_invalid_arguments(client: Client, argument
     def enter(**rest: Any) -> Lease:
         return client.lock(**rest).__enter__()
 
-    ways: list[Callable[..., Any]] = [client.acquire, client.try_acquire]
+    methods: list[Callable[..., Any]] = [client.acquire, client.try_acquire]
     if "detached" not in arguments:
-        ways.append(enter)
-    for way in ways:
+        methods.append(enter)
+    for method in methods:
         with pytest.raises(BadRequest) as caught:
-            way(**arguments)
+            method(**arguments)
         assert text in str(caught.value)
 
 
@@ -178,7 +178,7 @@ def test_endpoints_can_be_text_or_a_list() -> None:
         client.close()
 
 
-NOT_SHOWN = {"expire_time_unsafe"}
+WITHOUT_EXAMPLE = {"expire_time_unsafe"}
 """Its use is discouraged."""
 
 RECIPES = {name for name in vars(Client) if not name.startswith("_")}
@@ -233,14 +233,14 @@ def test_no_example_uses_a_timeout_too_short_for_a_slow_machine(module: str) -> 
     assert [line for line in examples if re.search(r"timeout=(0\.\d|[1-4]\b)", line)] == []
 
 
-@pytest.mark.parametrize("shown", [Client, Lease])
-def test_every_public_method_has_an_example(shown: type) -> None:
+@pytest.mark.parametrize("cls", [Client, Lease])
+def test_every_public_method_has_an_example(cls: type) -> None:
     documented = [found for module in EXAMPLES for found in members(importlib.import_module(module))]
     lines = [line for found in documented for line in (inspect.getdoc(found) or "").splitlines()]
     examples = "\n".join(line for line in lines if line.startswith((">>>", "...")))
-    calls = [name for name, found in inspect.getmembers(shown, inspect.isfunction) if not name.startswith("_")]
+    calls = [name for name, found in inspect.getmembers(cls, inspect.isfunction) if not name.startswith("_")]
     assert len(calls) > 10
-    assert [name for name in calls if f".{name}(" not in examples and name not in NOT_SHOWN | RECIPES] == []
+    assert [name for name in calls if f".{name}(" not in examples and name not in WITHOUT_EXAMPLE | RECIPES] == []
 
 
 def members(module: Any) -> Iterator[Any]:
@@ -277,10 +277,12 @@ def work_until_lost(lease: Lease, error: type[Exception] | None) -> None:
         raise error
 
 
-@pytest.mark.parametrize(("error", "told"), [(None, lessor.LeaseLost), (ZeroDivisionError, ZeroDivisionError)])
-def test_a_lock_lost_during_its_body_raises_lease_lost(error: type[Exception] | None, told: type[Exception]) -> None:
+@pytest.mark.parametrize(("error", "expected"), [(None, lessor.LeaseLost), (ZeroDivisionError, ZeroDivisionError)])
+def test_a_lock_lost_during_its_body_raises_lease_lost(
+    error: type[Exception] | None, expected: type[Exception]
+) -> None:
     """P8: `with` raises LeaseLost when the lease was lost meanwhile, but keeps an error of the body."""
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client, pytest.raises(told):  # noqa: SIM117
+    with lessor.embedded() as node, lessor.connect(node.endpoints) as client, pytest.raises(expected):  # noqa: SIM117
         with client.lock("x", ttl=0.2, auto_renew=False) as lease:
             work_until_lost(lease, error)
 
@@ -420,7 +422,7 @@ def test_client_release_accepts_a_lease_or_a_token() -> None:
         former = client.acquire("z", detached=True)
         with lessor.connect(node.endpoints) as other:
             resumed = other.resume(former.ticket())
-            until(lambda: not former.held, "the former owner is told")
+            until(lambda: not former.held, "the former owner is notified")
             assert not client.release(former), "it is the other's by now, under the same token"
             assert resumed.held
         assert taken.release()

@@ -23,7 +23,7 @@ CONFLICT = "belong to different clusters"
 
 @pytest.fixture(autouse=True)
 def _long_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """On a machine that stalls, a live node must not count as silent."""
+    """On a machine that stalls, a live node must not count as unresponsive."""
     for name in ("CONNECT_WAIT_MS", "RESPONSE_WAIT_MS", "ROUND_MS"):
         monkeypatch.setattr(f"lessor.client.sansio.endpoint_probes.{name}", 30_000)
 

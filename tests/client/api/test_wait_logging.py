@@ -14,7 +14,7 @@ from lessor.core.wire.commands import OpenSession, Operation, Ping
 
 from ...support.sockets import free_port
 
-QUESTION = OpenSession(b"", 1, "", "")
+REQUEST = OpenSession(b"", 1, "", "")
 
 
 def client_with(calls: list[Call]) -> Any:
@@ -22,44 +22,44 @@ def client_with(calls: list[Call]) -> Any:
     return SimpleNamespace(closed=False, endpoints=["tcp://h1:1", "tcp://h2:1"], _requests=requests)
 
 
-def asked(operation: Operation, sent_ms: int) -> Call:
+def sent_call(operation: Operation, sent_ms: int) -> Call:
     call = Call(operation, on_done=lambda _: None)
     call.first_sent_ms = sent_ms
     return call
 
 
 def logged_after(
-    protocol: Any, patience: ProgressLog, caplog: pytest.LogCaptureFixture, begin: int, end: int
+    protocol: Any, progress_log: ProgressLog, caplog: pytest.LogCaptureFixture, begin: int, end: int
 ) -> list[int]:
     """Let time pass; return the seconds after which a message was logged."""
     after = []
     for now_ms in range(begin, end, 250):
         caplog.clear()
-        patience.poll(protocol, now_ms)
+        progress_log.poll(protocol, now_ms)
         after += [(now_ms - begin) // 1000 for _ in caplog.records]
     return after
 
 
 def test_a_long_wait_is_logged_at_growing_intervals(caplog: pytest.LogCaptureFixture) -> None:
-    protocol = client_with([asked(QUESTION, 10_000), asked(QUESTION, 20_000)])
+    protocol = client_with([sent_call(REQUEST, 10_000), sent_call(REQUEST, 20_000)])
     assert logged_after(protocol, ProgressLog(), caplog, 10_000, 1_100_000) == [1, 5, 25, 125, 425, 725, 1025]
 
 
-def test_each_wait_is_logged_separately_and_fast_answers_are_not(caplog: pytest.LogCaptureFixture) -> None:
-    calls, patience = [asked(QUESTION, 10_000)], ProgressLog()
+def test_each_wait_is_logged_separately_and_fast_responses_are_not(caplog: pytest.LogCaptureFixture) -> None:
+    calls, progress_log = [sent_call(REQUEST, 10_000)], ProgressLog()
     protocol = client_with(calls)
-    assert logged_after(protocol, patience, caplog, 10_000, 13_000) == [1]
+    assert logged_after(protocol, progress_log, caplog, 10_000, 13_000) == [1]
     for second in range(13, 60):
-        calls[0] = asked(QUESTION, 1_000 * second)
-        assert logged_after(protocol, patience, caplog, 1_000 * second, 1_000 * second + 1_000) == []
+        calls[0] = sent_call(REQUEST, 1_000 * second)
+        assert logged_after(protocol, progress_log, caplog, 1_000 * second, 1_000 * second + 1_000) == []
     calls.clear()
-    assert logged_after(protocol, patience, caplog, 60_000, 70_000) == []
-    calls.append(asked(QUESTION, 70_000))
-    assert logged_after(protocol, patience, caplog, 70_000, 77_000) == [1, 5]
+    assert logged_after(protocol, progress_log, caplog, 60_000, 70_000) == []
+    calls.append(sent_call(REQUEST, 70_000))
+    assert logged_after(protocol, progress_log, caplog, 70_000, 77_000) == [1, 5]
 
 
 def test_background_requests_are_not_logged_as_waits(caplog: pytest.LogCaptureFixture) -> None:
-    assert logged_after(client_with([asked(Ping(()), 10_000)]), ProgressLog(), caplog, 10_000, 99_000) == []
+    assert logged_after(client_with([sent_call(Ping(()), 10_000)]), ProgressLog(), caplog, 10_000, 99_000) == []
 
 
 @pytest.mark.parametrize("awaited", [False, True], ids=["blocking", "asyncio"])
@@ -80,8 +80,8 @@ def test_waiting_for_an_unreachable_service_logs_its_endpoint(
         caplog.clear()
         with caplog.at_level(logging.WARNING), pytest.raises(lessor.Unavailable):
             asyncio.run(wait_awaited(seconds)) if awaited else wait(seconds)
-        told = [record for record in caplog.records if record.name.startswith("lessor.")]
-        return [(record.levelno, record.getMessage().partition(": ")[0]) for record in told]
+        records = [record for record in caplog.records if record.name.startswith("lessor.")]
+        return [(record.levelno, record.getMessage().partition(": ")[0]) for record in records]
 
     once = [(logging.WARNING, f"waiting for the lock service at {endpoint} for 1 s")]
     assert once in map(logged, (1.5, 4.5, 4.5)), "again and again, though a stalled client may log late or not at all"

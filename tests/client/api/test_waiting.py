@@ -12,8 +12,8 @@ from ...support.waiting import until
 from ..loops import until as until_awaited
 
 
-def places(line: list[lessor.Waiting]) -> list[tuple[str, int, int]]:
-    return [(one.name, one.waiters_ahead, one.position) for one in line]
+def positions(queue: list[lessor.Waiting]) -> list[tuple[str, int, int]]:
+    return [(one.name, one.waiters_ahead, one.position) for one in queue]
 
 
 def test_waiting_shows_how_many_waiters_are_ahead_and_updates() -> None:
@@ -23,17 +23,17 @@ def test_waiting_shows_how_many_waiters_are_ahead_and_updates() -> None:
         assert other.waiting() == client.waiting() == []
         with ThreadPoolExecutor() as pool:
             first = pool.submit(other.acquire, "x")
-            until(lambda: places(other.waiting()) == [("x", 0, 1)], "the first stands in line")
+            until(lambda: positions(other.waiting()) == [("x", 0, 1)], "the first is queued")
             below = pool.submit(client.acquire, ("x", "below"), holder="me")
-            until(lambda: places(client.waiting()) == [("x/below", 1, 2)], "it stands behind the first")
+            until(lambda: positions(client.waiting()) == [("x/below", 1, 2)], "it is queued behind the first")
             apart = pool.submit(client.acquire, lessor.read("y"))
-            until(lambda: places(client.waiting()) == [("x/below", 1, 2), ("y", 0, 1)], "so does the other")
+            until(lambda: positions(client.waiting()) == [("x/below", 1, 2), ("y", 0, 1)], "so does the other")
             (one, two) = client.waiting()
             assert (one.path, one.holder, two.resources) == (("x", "below"), "me", (lessor.read("y"),))
-            pool.submit(client.wait_free, "y")  # takes no place in the queue
+            pool.submit(client.wait_free, "y")  # does not join the queue
             held[0].release()
             first.result(60)
-            until(lambda: places(client.waiting()) == [("x/below", 0, 1), ("y", 0, 1)], "it is the next one now")
+            until(lambda: positions(client.waiting()) == [("x/below", 0, 1), ("y", 0, 1)], "it is the next one now")
             first.result().release()
             held[1].release()
             assert below.result(60).held
@@ -46,17 +46,17 @@ def test_waiting_works_in_the_asyncio_client() -> None:
         async with lessor.aio.connect(endpoints) as client:
             held = await client.acquire("x")
             waits = []
-            for place in range(3):
+            for index in range(3):
                 waits.append(asyncio.create_task(client.acquire("x")))
 
-                async def in_line(behind: int = place) -> Any:
-                    return places(await client.waiting()) == [("x", ahead, ahead + 1) for ahead in range(behind + 1)]
+                async def in_line(behind: int = index) -> Any:
+                    return positions(await client.waiting()) == [("x", ahead, ahead + 1) for ahead in range(behind + 1)]
 
-                await until_awaited(in_line, "it stands behind those before")
+                await until_awaited(in_line, "it is queued behind those before")
             waits[0].cancel()
 
             async def moved_up() -> Any:
-                return places(await client.waiting()) == [("x", 0, 1), ("x", 1, 2)]
+                return positions(await client.waiting()) == [("x", 0, 1), ("x", 1, 2)]
 
             await until_awaited(moved_up, "the others have moved up")
             for wait in waits[1:]:
@@ -82,6 +82,6 @@ def test_waiting_is_current_for_more_claims_than_one_ping_holds() -> None:
     assert not any(wait.done for wait in [before, *waits])
     other.abandon(before)
     world.run(50)
-    told = client.begin(lambda done: client.protocol.list_waiting(on_done=done))
-    world.finish(told)
-    assert places(told.value) == [(name, 0, 1) for name in names]
+    result = client.begin(lambda done: client.protocol.list_waiting(on_done=done))
+    world.finish(result)
+    assert positions(result.value) == [(name, 0, 1) for name in names]

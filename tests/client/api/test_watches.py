@@ -32,7 +32,7 @@ def run(node: Embedded, request: pytest.FixtureRequest) -> Callable[[Body], None
 
 
 def without_polling(watch: Any) -> Any:
-    """Make a watch ask only when the feed announces something."""
+    """Make a watch poll only when the feed announces something."""
     watch._state._poll_interval_s = 3600.0
     return watch
 
@@ -44,7 +44,7 @@ def next_events(watch: Any, count: int) -> list[Any]:
 
 def kinds(watch: Any, count: int) -> list[str]:
     """Return the kinds of the next events."""
-    return [getattr(told, "kind", repr(told)) for told in next_events(watch, count)]
+    return [getattr(item, "kind", repr(item)) for item in next_events(watch, count)]
 
 
 # --- the watch's logic, without I/O ----------------------------------------------------------------------------------
@@ -116,17 +116,17 @@ def test_a_new_cluster_is_read_from_its_start() -> None:
 def test_polling_slows_down_but_never_stops() -> None:
     """P10: a watch must not poll fast."""
     state = WatchState("n", "x", None, below=False)
-    looks = [state.next_poll_interval() for _ in range(20)]
-    assert looks == sorted(looks)
-    assert sum(looks[:5]) > 2
-    assert looks[-1] == POLL_INTERVAL_MAX_S
+    intervals = [state.next_poll_interval() for _ in range(20)]
+    assert intervals == sorted(intervals)
+    assert sum(intervals[:5]) > 2
+    assert intervals[-1] == POLL_INTERVAL_MAX_S
 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_each_event_is_delivered_once_whatever_the_feed_loses(seed: int) -> None:
     rng = random.Random(seed)
     history: list[Event] = []
-    state, told = WatchState("n", "x", 0, below=False), []
+    state, item = WatchState("n", "x", 0, below=False), []
     for _ in range(2000):
         for _ in range(rng.choice((0, 0, 1, 5))):
             history.append(event(len(history) + 1, rng.choice("xy")))
@@ -139,14 +139,14 @@ def test_each_event_is_delivered_once_whatever_the_feed_loses(seed: int) -> None
             state.handle_page(
                 Events(tuple(e for e in span if e.path == ("x",)), span[-1].revision if span else after, 0)
             )
-        told += drained(state) if rng.random() < 0.5 else []
+        item += drained(state) if rng.random() < 0.5 else []
     state.request_poll()
     while state.is_poll_due:
         rest = history[state._cursor or 0 :][:600]
         state.handle_page(
             Events(tuple(e for e in rest if e.path == ("x",)), rest[-1].revision if rest else len(history), 0)
         )
-    assert told + drained(state) == [each for each in history if each.path == ("x",)]
+    assert item + drained(state) == [each for each in history if each.path == ("x",)]
 
 
 # --- the blocking client with nodes ----------------------------------------------------------------------------------
@@ -158,11 +158,11 @@ def test_a_watch_reports_owner_data_and_release_of_its_name_only(client: lessor.
             lease.update(b"data")
             lease.write(b"register")
             lease.erase()
-        told = kinds(watch, 5)
-    assert told == ["granted", "amended", "written", "erased", "released"]
-    assert [kind in OWNERS_CHANGED for kind in told] == [True, True, False, False, True]
-    assert told[2] in DATA_CHANGED
-    assert told[3] in DELETED
+        item = kinds(watch, 5)
+    assert item == ["granted", "amended", "written", "erased", "released"]
+    assert [kind in OWNERS_CHANGED for kind in item] == [True, True, False, False, True]
+    assert item[2] in DATA_CHANGED
+    assert item[3] in DELETED
 
 
 def test_a_watch_with_below_includes_names_under_the_prefix(client: lessor.Client) -> None:
@@ -191,14 +191,14 @@ def test_a_watch_omits_events_from_before_its_start(client: lessor.Client) -> No
     client.acquire("x").release()
     before = client.revision()
     with client.watch("x") as watch:
-        told: list[Any] = []
+        item: list[Any] = []
 
         def until_started() -> bool:
-            told.append(watch.next(timeout=0))
+            item.append(watch.next(timeout=0))
             return watch.revision > 0
 
         until(until_started, "its start is known")
-        assert set(told) == {None}
+        assert set(item) == {None}
         assert before <= watch.revision <= client.revision()
 
 
@@ -247,7 +247,7 @@ def test_closing_a_watch_ends_its_reader_at_once(client: lessor.Client) -> None:
     assert list(watch) == []
 
 
-def test_a_watch_closes_at_once_while_no_node_answers() -> None:
+def test_a_watch_closes_at_once_while_no_node_responds() -> None:
     with lessor.connect(f"tcp://127.0.0.1:{free_port()}", request_timeout=600) as client:
         watch = client.watch("x")
         ended = threading.Event()
@@ -258,21 +258,21 @@ def test_a_watch_closes_at_once_while_no_node_answers() -> None:
 
         reader = threading.Thread(target=read, daemon=True)
         reader.start()
-        until(lambda: watch._interrupt, "it asks")
+        until(lambda: watch._interrupt, "it polls")
         watch.close()
         assert ended.wait(SOON_S)
         reader.join()
 
 
 @pytest.mark.deep
-def test_next_respects_its_timeout_while_no_node_answers() -> None:
+def test_next_respects_its_timeout_while_no_node_responds() -> None:
     """In both clients: the request itself would wait much longer."""
-    away = f"tcp://127.0.0.1:{free_port()}"
-    with lessor.connect(away, request_timeout=3_600) as client:
+    unreachable = f"tcp://127.0.0.1:{free_port()}"
+    with lessor.connect(unreachable, request_timeout=3_600) as client:
         assert client.watch("x").next(timeout=0.1) is None
 
     async def in_asyncio() -> None:
-        async with lessor.aio.connect(away, request_timeout=3_600) as client:
+        async with lessor.aio.connect(unreachable, request_timeout=3_600) as client:
             assert await client.watch("x").next(timeout=0.1) is None
 
     asyncio.run(in_asyncio())
@@ -311,20 +311,20 @@ def test_the_watches_of_a_client_share_its_threads(client: lessor.Client) -> Non
 def test_closing_the_client_raises_client_closed_in_a_watchs_reader(node: Embedded) -> None:
     client = lessor.connect(node.endpoints)
     watch = without_polling(client.watch("x"))
-    told: list[Any] = []
+    item: list[Any] = []
 
     def read() -> None:
         try:
             next(watch)
         except lessor.ClientClosed as error:
-            told.append(error)
+            item.append(error)
 
     reader = threading.Thread(target=read, daemon=True)
     reader.start()
     until(lambda: watch._state.has_started, "it has begun")
     client.close()
     reader.join(SOON_S)
-    assert len(told) == 1
+    assert len(item) == 1
 
 
 @pytest.mark.parametrize(("name", "since"), [(7, None), ("x", -1), ("x", "now"), (("a", 1.5), None)])
@@ -383,9 +383,9 @@ def test_a_watch_survives_a_leaders_death_and_restarts() -> None:
             cluster.restart(killed)
             cluster.kill(cluster.wait_for_leader())
             tokens += [acquire_and_release(client), acquire_and_release(client)]
-            told = next_events(watch, 8)
-        events = [each for each in told if isinstance(each, Event)]
-        assert len(events) == len(told), told
+            item = next_events(watch, 8)
+        events = [each for each in item if isinstance(each, Event)]
+        assert len(events) == len(item), item
         assert [each.token for each in events if each.kind == "granted"] == tokens
         assert [each.revision for each in events] == sorted({each.revision for each in events})
 
@@ -414,8 +414,8 @@ def test_cancelling_a_read_loses_no_event(run: Callable[[Body], None]) -> None:
                 await waiting
             for _ in range(3):
                 await (await client.acquire("x")).release()
-                told = [await anext(watch), await watch.next(timeout=SOON_S)]
-                assert [getattr(each, "kind", None) for each in told] == ["granted", "released"]
+                item = [await anext(watch), await watch.next(timeout=SOON_S)]
+                assert [getattr(each, "kind", None) for each in item] == ["granted", "released"]
             assert await watch.next(timeout=0.01) is None
 
     run(body)
@@ -424,7 +424,7 @@ def test_cancelling_a_read_loses_no_event(run: Callable[[Body], None]) -> None:
 def test_an_asyncio_watch_ends_when_it_or_its_client_is_closed(run: Callable[[Body], None]) -> None:
     async def body(client: lessor.aio.Client) -> None:
         async def read(watch: Any) -> list[Any]:
-            return [told async for told in watch]
+            return [item async for item in watch]
 
         watch = without_polling(client.watch("x"))
         reader = asyncio.create_task(read(watch))
@@ -447,9 +447,9 @@ def test_cancelling_reads_at_any_moment_loses_no_event(run: Callable[[Body], Non
         for _ in range(10):
             await (await client.acquire("x")).release()
         watch, turns = client.watch("x", since=since), 0
-        told: list[Any] = []
+        item: list[Any] = []
         async with watch:
-            while len(told) < 20:
+            while len(item) < 20:
                 reading = asyncio.create_task(anext(watch))
                 for _ in range(turns % 7):
                     await asyncio.sleep(0)
@@ -457,10 +457,10 @@ def test_cancelling_reads_at_any_moment_loses_no_event(run: Callable[[Body], Non
                 if turns < 200:
                     reading.cancel()
                 try:
-                    told.append(await reading)
+                    item.append(await reading)
                 except asyncio.CancelledError:
                     continue
-        revisions = [each.revision for each in told if isinstance(each, Event)]
+        revisions = [each.revision for each in item if isinstance(each, Event)]
         assert len(revisions) == 20
         assert revisions == sorted(set(revisions))
 

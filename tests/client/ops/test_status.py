@@ -16,16 +16,16 @@ from lessor.transport.packets import encode_packet
 
 from ...support.timeouts import escalating_timeouts
 
-ANSWER = StatusResponse(1, 1, "lessor", "0", "leader", Ballot(3, 1), 1, "tcp://a:1", 7, 7, 0, 0, 0, 0, 0, ())
+RESPONSE = StatusResponse(1, 1, "lessor", "0", "leader", Ballot(3, 1), 1, "tcp://a:1", 7, 7, 0, 0, 0, 0, 0, ())
 
 
-def cluster(*answers: StatusResponse | None) -> ClusterStatus:
-    return ClusterStatus(tuple(NodeStatus(f"tcp://h{number}:1", each) for number, each in enumerate(answers)))
+def cluster(*responses: StatusResponse | None) -> ClusterStatus:
+    return ClusterStatus(tuple(NodeStatus(f"tcp://h{number}:1", each) for number, each in enumerate(responses)))
 
 
 @contextmanager
-def answering(frame: bytes) -> Iterator[str]:
-    """Run a ROUTER socket that answers every message with this frame."""
+def responding_with(frame: bytes) -> Iterator[str]:
+    """Run a ROUTER socket that responds to every message with this frame."""
     context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
     router = context.socket(zmq.ROUTER)
     port = router.bind_to_random_port("tcp://127.0.0.1")
@@ -50,7 +50,7 @@ def test_a_node_reports_its_status() -> None:
     with lessor.embedded() as node:
         found = query_status([node.endpoints], timeout=60)
         assert found.nodes[0].endpoint == node.endpoints
-        assert [answer.node for answer in found.responses] == [1]
+        assert [response.node for response in found.responses] == [1]
 
 
 def test_an_unreachable_node_is_reported_before_the_timeout() -> None:
@@ -58,9 +58,9 @@ def test_an_unreachable_node_is_reported_before_the_timeout() -> None:
     assert found.nodes == (NodeStatus("tcp://127.0.0.1:9", None, "cannot be reached"),)
 
 
-def test_a_silent_node_costs_one_timeout_and_hides_no_other_node() -> None:
-    with socket.create_server(("127.0.0.1", 0)) as silent, lessor.embedded() as node:
-        endpoint = f"tcp://127.0.0.1:{silent.getsockname()[1]}"
+def test_an_unresponsive_node_costs_one_timeout_and_hides_no_other_node() -> None:
+    with socket.create_server(("127.0.0.1", 0)) as unresponsive, lessor.embedded() as node:
+        endpoint = f"tcp://127.0.0.1:{unresponsive.getsockname()[1]}"
         for timeout in escalating_timeouts(0.3):
             found = query_status([endpoint, node.endpoints], timeout)
             assert found.nodes[0] == NodeStatus(endpoint, None, f"no response in {timeout:g} s")
@@ -69,17 +69,17 @@ def test_a_silent_node_costs_one_timeout_and_hides_no_other_node() -> None:
     raise AssertionError("the other is hidden")
 
 
-def test_an_answer_in_another_protocol_is_reported_as_an_error() -> None:
+def test_a_response_in_another_protocol_is_reported_as_an_error() -> None:
     """P11."""
-    for frame, words in (
+    for frame, message in (
         (b"\xff\xff", "malformed response"),
         (encode_packet([]), "unexpected response"),
         (encode_packet([Rejected(1, "never heard of it")]), "never heard of it"),
     ):
-        with answering(frame) as endpoint:
+        with responding_with(frame) as endpoint:
             node = query_status([endpoint], timeout=60).nodes[0]
         assert node.response is None
-        assert words in node.error
+        assert message in node.error
 
 
 def test_an_endpoint_given_twice_is_listed_twice() -> None:
@@ -90,15 +90,15 @@ def test_an_endpoint_given_twice_is_listed_twice() -> None:
 
 def test_the_leader_is_the_one_of_the_highest_ballot() -> None:
     """A node that was cut off may still consider itself the leader."""
-    newer = replace(ANSWER, node=2, ballot=Ballot(4, 2), leader=2)
-    found = cluster(ANSWER, newer, None)
+    newer = replace(RESPONSE, node=2, ballot=Ballot(4, 2), leader=2)
+    found = cluster(RESPONSE, newer, None)
     assert (found.leader, found.ballot) == (2, Ballot(4, 2))
     assert found.healthy
 
 
 def test_a_cluster_without_a_majority_or_leader_is_unhealthy() -> None:
-    assert not cluster(ANSWER, None, None).healthy
-    lost = replace(ANSWER, role="follower", ballot=NO_BALLOT, leader=0)
+    assert not cluster(RESPONSE, None, None).healthy
+    lost = replace(RESPONSE, role="follower", ballot=NO_BALLOT, leader=0)
     found = cluster(lost, lost, lost)
     assert (found.leader, found.healthy) == (0, False)
     assert not cluster(None).healthy

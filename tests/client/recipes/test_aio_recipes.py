@@ -131,16 +131,16 @@ def test_a_stable_leadership_body_is_cancelled_when_another_candidate_leads(
     async def body(client: Client) -> None:
         async with twin(node, client) as other:
             leading = await client.election("e").campaign()
-            begun, steps = asyncio.Event(), []
+            started, steps = asyncio.Event(), []
 
             async def work() -> None:
                 async with other.stable_leadership("e"):
                     steps.append("in")
-                    begun.set()
+                    started.set()
                     await asyncio.Event().wait()
 
             working = asyncio.create_task(work())
-            await soon(begun.wait())
+            await soon(started.wait())
             await leading.proclaim(b"no change")
             await leading.resign()
             with pytest.raises(LeadershipChanged):
@@ -174,15 +174,15 @@ def test_a_stable_leadership_can_be_entered_again_and_ends_when_its_watch_fails(
 
 def test_a_cancellation_from_outside_passes_through_a_stable_leadership(run: Callable[[Body], None]) -> None:
     async def body(client: Client) -> None:
-        begun = asyncio.Event()
+        started = asyncio.Event()
 
         async def work() -> None:
             async with client.stable_leadership("e"):
-                begun.set()
+                started.set()
                 await asyncio.Event().wait()
 
         working = asyncio.create_task(work())
-        await soon(begun.wait())
+        await soon(started.wait())
         working.cancel()
         with pytest.raises(asyncio.CancelledError):
             await working
@@ -232,7 +232,7 @@ def test_two_parties_giving_up_at_a_barrier_both_time_out(
         given_up, left = asyncio.Event(), asyncio.Event()
         acquire, try_acquire = one.acquire, one.try_acquire
 
-        async def unanswered(*arguments: Any, **options: Any) -> Any:
+        async def time_out(*arguments: Any, **options: Any) -> Any:
             if options.get("timeout") == leave_s:
                 raise Unavailable("no answer", indefinite=True)
             return await acquire(*arguments, **options)
@@ -250,7 +250,7 @@ def test_two_parties_giving_up_at_a_barrier_both_time_out(
                     await given_up.wait()
                 return await acquire_of_other(*arguments, **options)
 
-            monkeypatch.setattr(one, "acquire", unanswered)
+            monkeypatch.setattr(one, "acquire", time_out)
             monkeypatch.setattr(one, "try_acquire", later)
             monkeypatch.setattr(other, "acquire", in_between)
             outcomes = [asyncio.ensure_future(client.barrier("b", 3).wait()) for client in (one, other)]
@@ -267,7 +267,7 @@ def test_two_parties_giving_up_at_a_barrier_both_time_out(
     run(body)
 
 
-def test_giving_up_at_a_barrier_leaves_nothing_behind_when_its_gate_does_not_answer(
+def test_giving_up_at_a_barrier_leaves_nothing_behind_when_its_gate_does_not_respond(
     run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P10: the register with the round number used to stay until the next round."""
@@ -306,9 +306,9 @@ def test_a_barrier_times_out_while_its_name_or_gate_is_held(run: Callable[[Body]
                 await asyncio.gather(waiting_there, return_exceptions=True)
                 return False
             async with client.lock(("b", "gate"), ttl=600) as gate:
-                [told] = await asyncio.gather(waiting_there, return_exceptions=True)
+                [outcome] = await asyncio.gather(waiting_there, return_exceptions=True)
                 await gate.erase()
-            return isinstance(told, AcquireTimeout)
+            return isinstance(outcome, AcquireTimeout)
 
         gave_up = False
         for timeout in escalating_timeouts(2.0):
@@ -365,11 +365,11 @@ def test_a_cancelled_take_holds_only_what_the_worker_lists(run: Callable[[Body],
         taking.cancel()
         await asyncio.wait([taking])
 
-        async def all_is_shown() -> bool:
-            shown = {lease.name for lease in worker.held}
-            return {view.name for view in await client.leases()} == shown
+        async def all_are_listed() -> bool:
+            listed = {lease.name for lease in worker.held}
+            return {view.name for view in await client.leases()} == listed
 
-        await until(all_is_shown, "what is held is shown")
+        await until(all_are_listed, "the held tasks are listed")
         await worker.close()
 
     run(body)
@@ -379,13 +379,13 @@ def test_closing_a_worker_during_take_releases_its_late_grants(
     run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def body(client: Client) -> None:
-        granted, answer = asyncio.Event(), asyncio.Event()
-        really = client.try_acquire
+        granted, may_respond = asyncio.Event(), asyncio.Event()
+        original = client.try_acquire
 
         async def slow(*arguments: Any) -> Any:
-            lease = await really(*arguments)
+            lease = await original(*arguments)
             granted.set()
-            await answer.wait()
+            await may_respond.wait()
             return lease
 
         monkeypatch.setattr(client, "try_acquire", slow)
@@ -393,7 +393,7 @@ def test_closing_a_worker_during_take_releases_its_late_grants(
         taken = asyncio.create_task(worker.take())
         await soon(granted.wait())
         await worker.close()
-        answer.set()
+        may_respond.set()
         assert await soon(taken) is None
         assert worker.held == []
         await until(lambda: no_leases(client), "all are given back")
@@ -405,11 +405,11 @@ def test_a_cancelled_worker_releases_grants_beyond_its_capacity(
     run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def body(client: Client) -> None:
-        really = TaskAllocator.accept
+        original = TaskAllocator.accept
 
         def cancelled(share: TaskAllocator, leases: Any) -> Any:
             taken.cancel()  # while it waits for the first release
-            return really(share, leases)
+            return original(share, leases)
 
         monkeypatch.setattr(TaskAllocator, "accept", cancelled)
         async with client.workers(["a", "b", "c", "d"], 1, ttl=600) as worker:
@@ -452,15 +452,15 @@ def test_a_cancelled_take_releases_its_first_grants(
 
 def test_a_singleton_runs_once_at_a_time_and_is_cancelled_on_loss(run: Callable[[Body], None]) -> None:
     async def body(client: Client) -> None:
-        begun = asyncio.Event()
+        started = asyncio.Event()
 
         @client.singleton("job")
         async def job() -> None:
-            begun.set()
+            started.set()
             await asyncio.Event().wait()
 
         running = asyncio.ensure_future(job())
-        await soon(begun.wait())
+        await soon(started.wait())
         assert await job() is SKIPPED
         [view] = await client.leases()
         await client.break_lease(view.token, "a test")

@@ -21,16 +21,16 @@ SOON_S = 60.0
 def test_a_singleton_skips_or_waits_while_another_runs(
     one: lessor.Client, other: lessor.Client, background: Callable[..., "Future[Any]"]
 ) -> None:
-    begun, go = threading.Event(), threading.Event()
+    started, go = threading.Event(), threading.Event()
 
     @one.singleton("job")
-    def long_job(word: str) -> str:
-        begun.set()
+    def long_job(text: str) -> str:
+        started.set()
         assert go.wait(SOON_S)
-        return word
+        return text
 
     running = background(long_job, "done")
-    assert begun.wait(SOON_S)
+    assert started.wait(SOON_S)
     skipping = other.singleton("job")(lambda: "ran")
     waiting = other.singleton("job", timeout=None)(lambda: "ran")
     assert skipping() is SKIPPED
@@ -74,13 +74,13 @@ def test_a_job_that_fails_or_loses_its_lease_raises(one: lessor.Client, other: l
     def fail() -> None:
         raise ZeroDivisionError
 
-    told = threading.Event()
+    notified = threading.Event()
 
-    @one.singleton("job", on_lost=lambda _: told.set())
+    @one.singleton("job", on_lost=lambda _: notified.set())
     def lose() -> None:
         [view] = other.describe("job")
         other.break_lease(view.token, "a test")
-        assert told.wait(SOON_S)
+        assert notified.wait(SOON_S)
 
     with pytest.raises(ZeroDivisionError):
         fail()
@@ -90,13 +90,13 @@ def test_a_job_that_fails_or_loses_its_lease_raises(one: lessor.Client, other: l
 
 
 def test_a_job_can_access_its_lease(one: lessor.Client, background: Callable[..., "Future[Any]"]) -> None:
-    def ask() -> tuple[str, bool]:
+    def inspect_job() -> tuple[str, bool]:
         lease = job_lease()
         return lease.name, lease.held
 
     @one.singleton("outer")
     def outer() -> list[Any]:
-        return [ask(), one.singleton("inner")(ask)(), ask()]
+        return [inspect_job(), one.singleton("inner")(inspect_job)(), inspect_job()]
 
     assert outer() == [("outer", True), ("inner", True), ("outer", True)]
     with pytest.raises(lessor.LockMisused, match="outside a singleton job"):

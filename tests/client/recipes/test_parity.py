@@ -60,7 +60,7 @@ def members(found: type) -> dict[str, Any]:
     }
 
 
-def words(found: Any) -> str:
+def summary(found: Any) -> str:
     text = (inspect.getdoc(found) or "").split("\n", maxsplit=1)[0]
     return text.replace("async with", "with").replace("this task", "this thread").replace("task that", "thread that")
 
@@ -86,7 +86,7 @@ def test_both_recipes_have_the_same_calls_and_parameters(name: str) -> None:
     assert list(one) == list(two)
     assert len(one) > 1
     for member, ours in one.items():
-        assert words(ours) == words(two[member]), member
+        assert summary(ours) == summary(two[member]), member
         if inspect.isfunction(ours):
             assert parameters(ours) == parameters(two[member]), member
             waits = name != "Client" and member not in NOT_COROUTINES
@@ -101,7 +101,7 @@ def test_both_watches_have_the_same_calls_and_parameters(name: str) -> None:
     assert list(one) == list(two)
     assert one
     for member, ours in one.items():
-        assert words(ours) == words(two[member]), member
+        assert summary(ours) == summary(two[member]), member
         if inspect.isfunction(ours):
             assert parameters(ours) == parameters(two[member]), member
             waits = member not in {"__init__", "__iter__", "add", "close_all"}
@@ -129,9 +129,9 @@ def test_clients_offer_each_recipe() -> None:
 
 def test_every_recipe_has_an_example() -> None:
     recipes = [getattr(lessor.recipes, name) for name in lessor.recipes.__all__ if name not in SHARED | {"aio"}]
-    shown = [found.__name__ for found in recipes if ">>>" in (inspect.getdoc(found) or "")]
+    documented = [found.__name__ for found in recipes if ">>>" in (inspect.getdoc(found) or "")]
     made_by_others = {"Leadership", "Observation"}
-    assert {found.__name__ for found in recipes} - set(shown) == made_by_others
+    assert {found.__name__ for found in recipes} - set(documented) == made_by_others
 
 
 async def play(endpoints: str, example: Callable[[Any], Any]) -> None:

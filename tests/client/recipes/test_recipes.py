@@ -163,11 +163,11 @@ def test_candidates_lead_in_turn_and_observers_see_each_leader(
 
 def test_losing_a_leadership_calls_on_lost_and_raises(one: lessor.Client, other: lessor.Client) -> None:
     """P8."""
-    told = threading.Event()
-    with pytest.raises(LeaseLost), one.election("e").campaign(on_lost=lambda _: told.set()) as leading:  # noqa: PT012
+    event = threading.Event()
+    with pytest.raises(LeaseLost), one.election("e").campaign(on_lost=lambda _: event.set()) as leading:  # noqa: PT012
         other.break_lease(leading.token, "a test")
         assert leading.lost.wait(SOON_S)
-    assert told.wait(SOON_S)
+    assert event.wait(SOON_S)
 
 
 def test_closing_an_observation_ends_its_reader(one: lessor.Client, background: Callable[..., "Future[Any]"]) -> None:
@@ -181,7 +181,7 @@ def test_closing_an_observation_ends_its_reader(one: lessor.Client, background: 
 def test_a_stable_leadership_ends_when_the_leader_changes(one: lessor.Client, other: lessor.Client) -> None:
     """Juju's WithStableLeadership."""
     leading = one.election("e").campaign()
-    with pytest.raises(LeadershipChanged) as told, other.stable_leadership("e") as scope:  # noqa: PT012
+    with pytest.raises(LeadershipChanged) as event, other.stable_leadership("e") as scope:  # noqa: PT012
         scope.check()
         leading.proclaim(b"no change")
         assert not scope.changed.wait(0.1)
@@ -189,7 +189,7 @@ def test_a_stable_leadership_ends_when_the_leader_changes(one: lessor.Client, ot
         assert scope.changed.wait(SOON_S)
         with pytest.raises(LeadershipChanged):
             scope.check()
-    assert "one" in str(told.value)
+    assert "one" in str(event.value)
 
 
 def test_a_stable_leadership_without_a_change_ends_normally(one: lessor.Client, other: lessor.Client) -> None:
@@ -299,7 +299,7 @@ def test_two_parties_giving_up_at_a_barrier_both_time_out(
     monkeypatch.setattr(barrier, "LEAVE_TIMEOUT_S", leave_s)
     acquire, try_acquire, acquire_of_other = one.acquire, one.try_acquire, other.acquire
 
-    def unanswered(*arguments: Any, **options: Any) -> lessor.Lease:
+    def time_out(*arguments: Any, **options: Any) -> lessor.Lease:
         if options.get("timeout") == leave_s:
             raise Unavailable("no answer", indefinite=True)
         return acquire(*arguments, **options)
@@ -313,7 +313,7 @@ def test_two_parties_giving_up_at_a_barrier_both_time_out(
         assert options.get("timeout") != leave_s or given_up.wait(SOON_S)
         return acquire_of_other(*arguments, **options)
 
-    monkeypatch.setattr(one, "acquire", unanswered)
+    monkeypatch.setattr(one, "acquire", time_out)
     monkeypatch.setattr(one, "try_acquire", later)
     monkeypatch.setattr(other, "acquire", in_between)
     observer = make()
@@ -325,35 +325,35 @@ def test_two_parties_giving_up_at_a_barrier_both_time_out(
     assert isinstance(outcomes[0].exception(SOON_S), AcquireTimeout)
 
 
-def test_a_party_that_lost_its_place_is_not_let_through_when_the_round_is_erased(
+def test_a_party_that_lost_its_position_is_not_let_through_when_the_round_is_erased(
     one: lessor.Client, other: lessor.Client, background: Callable[..., "Future[Any]"], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P9: an erased round looks like an opened one."""
     monkeypatch.setattr(barrier, "LEASE_CHECK_INTERVAL_S", SOON_S)
-    acquire, places, seen, may_open = one.acquire, [], [], recipes.may_open_gate
+    acquire, entries, seen, may_open = one.acquire, [], [], recipes.may_open_gate
 
-    def looked(told: Any) -> bool:
-        seen.append(getattr(told, "token", 0))
-        return may_open(told)
+    def record_check(event: Any) -> bool:
+        seen.append(getattr(event, "token", 0))
+        return may_open(event)
 
-    monkeypatch.setattr(barrier, "may_open_gate", looked)
+    monkeypatch.setattr(barrier, "may_open_gate", record_check)
 
     def noted(*arguments: Any, **options: Any) -> lessor.Lease:
-        places.append(acquire(*arguments, **options))
-        return places[-1]
+        entries.append(acquire(*arguments, **options))
+        return entries[-1]
 
     monkeypatch.setattr(one, "acquire", noted)
     outcome = background(one.barrier("b", 2).wait)
     until(lambda: [bool(view.data) for view in other.describe(("b", "here"))] == [True], "it is here")
     with other.lock(("b", "gate"), timeout=SOON_S) as gate:
         until(lambda: gate.token in seen, "it has seen who has the gate")
-        other.break_lease(places[0].token, "it is not counted")
-        until(lambda: not places[0].held, "it is told")
+        other.break_lease(entries[0].token, "it is not counted")
+        until(lambda: not entries[0].held, "it is notified")
         gate.erase()
     assert isinstance(outcome.exception(2 * SOON_S), LeaseLost)
 
 
-def test_giving_up_at_a_barrier_leaves_nothing_behind_when_its_gate_does_not_answer(
+def test_giving_up_at_a_barrier_leaves_nothing_behind_when_its_gate_does_not_respond(
     one: lessor.Client, other: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """P10: the register that says which round it is stayed until the next round."""
@@ -486,23 +486,23 @@ def test_closing_a_worker_during_take_releases_its_late_grants(
     one: lessor.Client, other: lessor.Client, monkeypatch: pytest.MonkeyPatch, background: Callable[..., "Future[Any]"]
 ) -> None:
     """Grants that arrive after `close` belong to nobody."""
-    granted, answer = threading.Event(), threading.Event()
-    really = task_batch._try_each
+    granted, may_respond = threading.Event(), threading.Event()
+    original = task_batch._try_each
 
     def slow(client: Any, names: Any, ttl: Any, *, on_results: Callable[[Any], object]) -> Any:
         def delayed(found: Any) -> None:
             granted.set()
-            answer.wait(SOON_S)
+            may_respond.wait(SOON_S)
             on_results(found)
 
-        return really(client, names, ttl, on_results=delayed)
+        return original(client, names, ttl, on_results=delayed)
 
     monkeypatch.setattr(task_batch, "_try_each", slow)
     worker = one.workers(["a", "b"], 2, ttl=600)
     taken = background(worker.take)
     assert granted.wait(SOON_S)
     worker.close()
-    answer.set()
+    may_respond.set()
     assert taken.result(SOON_S) is None
     assert worker.held == []
     until(lambda: other.leases() == [], "all are given back")
@@ -511,12 +511,12 @@ def test_closing_a_worker_during_take_releases_its_late_grants(
 def test_an_interrupted_worker_releases_grants_beyond_its_capacity(
     one: lessor.Client, other: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    really, answers = one._connection._result_or_error, itertools.count(1)
+    original, response_count = one._connection._result_or_error, itertools.count(1)
 
     def interrupted(job: Any) -> Any:
-        if next(answers) == 3:
+        if next(response_count) == 3:
             raise KeyboardInterrupt
-        return really(job)
+        return original(job)
 
     worker = one.workers(["a", "b", "c", "d"], 1, ttl=600)
     with monkeypatch.context() as during:

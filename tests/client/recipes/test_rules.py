@@ -65,13 +65,13 @@ def test_a_worker_tries_tasks_only_if_it_has_room_and_they_may_be_free() -> None
     assert mine.pop_candidates() == [], "each is tried once for each hint"
 
 
-@pytest.mark.parametrize("told", [None, Missed(1, 2)])
-def test_after_a_gap_or_a_long_silence_all_other_tasks_are_tried(told: Any) -> None:
+@pytest.mark.parametrize("event", [None, Missed(1, 2)])
+def test_after_a_gap_or_a_long_idle_period_all_other_tasks_are_tried(event: Any) -> None:
     a = Task("a")
     mine = share("a", "b", "c")
     mine.pop_candidates()
     mine.accept([a])
-    mine.handle_event(told)
+    mine.handle_event(event)
     assert sorted(map(str, mine.pop_candidates())) == ["b", "c"]
 
 

@@ -113,7 +113,7 @@ def test_an_asyncio_client_collected_in_a_running_loop_releases_its_leases(
         del lease
         gc.collect()
         async with asyncio.timeout(60):
-            while observer.describe("x"):  # noqa: ASYNC110 - it asks another thread
+            while observer.describe("x"):  # noqa: ASYNC110 - it polls another thread
                 await asyncio.sleep(0)
 
     asyncio.run(main())
@@ -279,17 +279,17 @@ def test_a_program_that_exits_without_closing_releases_its_leases(
     assert observer.leases() == []
 
 
-ASKED_AT_EXIT = """
+REQUEST_AT_EXIT = """
 import atexit
 def bye():
     try:
         client.describe("x")
     except lessor.ClientClosed:
-        print("told")
+        print("seen")
 atexit.register(bye)  # before lessor is there, so that it runs after the end of the client
 """
 
-ASKED_BEFORE = """
+REQUEST_BEFORE_EXIT = """
 import sys, lessor
 client = lessor.connect(sys.argv[1], sys.argv[2])
 lease = client.acquire("x", ttl=60)
@@ -297,8 +297,8 @@ lease = client.acquire("x", ttl=60)
 
 
 def test_a_call_after_interpreter_exit_is_refused_without_hanging(node: Embedded, observer: lessor.Client) -> None:
-    program = ASKED_AT_EXIT + EXTEND_CLOSE_TIMEOUTS + ASKED_BEFORE
-    assert run_with_normal_exit(program, node.endpoints, observer.namespace) == "told"
+    program = REQUEST_AT_EXIT + EXTEND_CLOSE_TIMEOUTS + REQUEST_BEFORE_EXIT
+    assert run_with_normal_exit(program, node.endpoints, observer.namespace) == "seen"
     assert observer.leases() == []
 
 
@@ -353,8 +353,8 @@ print(time.monotonic() - began)
 @pytest.mark.parametrize("program", [LEFT_OPEN, LEFT_OPEN_IN_A_LOOP], ids=["blocking", "asyncio"])
 def test_a_program_whose_service_is_gone_exits_within_seconds(program: str) -> None:
     with lessor.embedded() as node:
-        told = run_with_normal_exit(program + GONE, node.endpoints, "gone", f"tcp://127.0.0.1:{free_port()}")
-    assert 0.9 < float(told) < 9, "and not as long as a request"
+        output = run_with_normal_exit(program + GONE, node.endpoints, "gone", f"tcp://127.0.0.1:{free_port()}")
+    assert 0.9 < float(output) < 9, "and not as long as a request"
 
 
 MANY_LEFT_OPEN = """
@@ -374,8 +374,8 @@ for client in clients:
 @pytest.mark.deep
 def test_many_asyncio_clients_whose_service_is_gone_end_in_parallel() -> None:
     with lessor.embedded() as node:
-        told = run_with_normal_exit(MANY_LEFT_OPEN + GONE, node.endpoints, "gone", f"tcp://127.0.0.1:{free_port()}")
-    assert 0.9 < float(told) < 15, "and not a second for each"
+        output = run_with_normal_exit(MANY_LEFT_OPEN + GONE, node.endpoints, "gone", f"tcp://127.0.0.1:{free_port()}")
+    assert 0.9 < float(output) < 15, "and not a second for each"
 
 
 # --- forks -----------------------------------------------------------------------------------------------------------
@@ -384,8 +384,8 @@ FORKED = """
 import os, sys, lessor
 client = lessor.connect(sys.argv[1], sys.argv[2])
 lease = client.acquire("x", ttl=60)
-told = []
-lease.on_change(lambda lease, state: told.append(state))
+seen = []
+lease.on_change(lambda lease, state: seen.append(state))
 lost = lease.lost
 units = client.acquire(lessor.units("seats", 2, limit=2), ttl=60)
 over = client.acquire("over", ttl=60)
@@ -394,7 +394,7 @@ child = os.fork()
 if not child:
     assert not lease.held
     assert (lease.state, lease.loss, lease.lost.is_set()) == (lessor.LeaseState.LOST, lessor.Loss.FORK, True)
-    assert told == [], "what was asked for in the parent is not done in the child"
+    assert seen == [], "the parent's callbacks do not run in the child"
     try:
         lease.check()
     except lessor.LeaseLost as error:
@@ -409,7 +409,7 @@ if not child:
     lease.progress()
     lease._keeper = None
     for of_the_parent in (lease, units, over):
-        for ask in (
+        for call in (
             of_the_parent.renew,
             of_the_parent.share,
             of_the_parent.erase,
@@ -418,11 +418,11 @@ if not child:
             lambda: of_the_parent.write(b""),
         ):
             try:
-                ask()
+                call()
             except lessor.LeaseLost as error:
                 assert error.loss is of_the_parent.loss
             else:
-                raise AssertionError(ask)
+                raise AssertionError(call)
         assert of_the_parent.release() is False
     assert client.holder.endswith(f":{os.getpid()}")
     assert client.try_acquire("x") is None, "the parent holds it on"
@@ -452,9 +452,9 @@ async def main():
         child = os.fork()
         if not child:
             ok = lease.loss is lessor.Loss.FORK and not lease.held and lease.lost.is_set()
-            for ask in (lease.renew, lease.share, lease.erase, lambda: lease.update(b""), lambda: lease.write(b"")):
+            for call in (lease.renew, lease.share, lease.erase, lambda: lease.update(b""), lambda: lease.write(b"")):
                 try:
-                    await ask()
+                    await call()
                 except lessor.LeaseLost as error:
                     ok = ok and error.loss is lessor.Loss.FORK
                 else:
@@ -479,8 +479,8 @@ import os, select, sys, threading, lessor
 client = lessor.connect(sys.argv[1], sys.argv[2])
 watch, gone = client.watch("x"), client.watch("x")
 watch.__enter__(), gone.__enter__()
-told = []
-reads = threading.Thread(target=lambda: told.extend(event.kind for event in watch))
+seen = []
+reads = threading.Thread(target=lambda: seen.extend(event.kind for event in watch))
 reads.start()
 ready, go = os.pipe(), os.pipe()
 child = os.fork()
@@ -498,12 +498,12 @@ assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
 assert not select.select([line.waker.fileno()], [], [], 0)[0], "the child has not rung in the parent"
 assert gone.next(timeout=20).kind == "granted"
 lease.release()
-while "released" not in told:
+while "released" not in seen:
     pass
 watch.close()
 gone.close()
 reads.join()
-assert told == ["granted", "released"]
+assert seen == ["granted", "released"]
 """
 
 

@@ -124,5 +124,5 @@ def test_a_keeper_works_without_pidfd_and_memfd(service: str) -> None:
 def test_a_client_and_its_keeper_work_on_a_read_only_file_system(service: str) -> None:
     read_only = 'mount --make-rprivate / && for at in / /tmp /var/tmp /dev/shm; do mount --bind $at $at 2>/dev/null; \
         mount -o remount,bind,ro $at 2>/dev/null; done; ! touch /tmp/x 2>/dev/null && exec "$@"'
-    words = ("unshare", "--mount", "sh", "-c", read_only, "sh", sys.executable, "-c", KEEP, service)
-    assert result(*words, cwd="/") == "kept\n"
+    argv = ("unshare", "--mount", "sh", "-c", read_only, "sh", sys.executable, "-c", KEEP, service)
+    assert result(*argv, cwd="/") == "kept\n"

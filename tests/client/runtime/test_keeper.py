@@ -65,11 +65,11 @@ def test_a_keeper_renews_while_the_parent_holds_the_gil(node: Embedded, observer
 
     def is_kept(ttl: float) -> bool:
         process, pid = start(node, "hold_the_gil({ttl} + 3); " + work, shortest=ttl)
-        told, _ = process.communicate(timeout=100)
+        output, _ = process.communicate(timeout=100)
         assert process.returncode == 0
         until(lambda: has_process_exited(pid), "the keeper has ended")
         until(lambda: observer.describe("x") == [], "it is released, or has run out")
-        return told.split() == ["True", "held", "True"]
+        return output.split() == ["True", "held", "True"]
 
     assert any(is_kept(ttl) for ttl in escalating_timeouts(1.0))
 
@@ -78,8 +78,8 @@ def test_a_keeper_renews_while_the_parent_holds_the_gil(node: Embedded, observer
 def test_a_lease_without_a_keeper_expires_while_the_parent_holds_the_gil(node: Embedded) -> None:
     plain = HOLD.replace(', keeper="process", {more}', "").replace("{ttl}", "1.0").split("print(")[0]
     program = plain + "hold_the_gil(4)\nprint(lease.held)"
-    told = subprocess.run([sys.executable, "-c", program, node.endpoints], capture_output=True, text=True, check=True)
-    assert told.stdout.strip() == "False"
+    output = subprocess.run([sys.executable, "-c", program, node.endpoints], capture_output=True, text=True, check=True)
+    assert output.stdout.strip() == "False"
 
 
 @pytest.mark.deep
@@ -104,8 +104,8 @@ def test_a_keeper_kills_its_parent_at_the_deadline_with_on_lost_kill(node: Embed
 def test_a_keeper_stops_renewing_without_progress(node: Embedded, observer: lessor.Client) -> None:
     process, _ = start(node, "hold_the_gil({ttl} + 4); print(lease.held, lease.loss.value)", "progress_timeout=1")
     until(lambda: observer.describe("x") == [], "the lease runs out")
-    told, _ = process.communicate(timeout=60)
-    assert told in ("False expired\n", "False no progress\n"), "the latter if it was lost before it could begin"
+    output, _ = process.communicate(timeout=60)
+    assert output in ("False expired\n", "False no progress\n"), "the latter if it was lost before it could begin"
 
 
 @pytest.mark.parametrize(
@@ -122,18 +122,18 @@ def test_a_dead_keeper_is_reaped_and_logged_and_the_parent_renews(
 ) -> None:
     """P8: a user who relies on the keeper for work that holds the GIL must learn that it is gone."""
 
-    def is_told_and_lives_on(ttl: float) -> bool:
+    def is_notified_and_survives(ttl: float) -> bool:
         caplog.clear()
         lease = observer.acquire("x", ttl=ttl, keeper="process")
         os.kill(lease._keeper.pid, signal.SIGKILL)
-        until(lambda: not lease.held or "the keeper of 'x' has exited (status -9)" in caplog.text, "it is told")
+        until(lambda: not lease.held or "the keeper of 'x' has exited (status -9)" in caplog.text, "it is notified")
         if lease.lost.wait(2 * ttl):  # this process stalled
             return False
         with pytest.raises(ProcessLookupError):
             os.kill(lease._keeper.pid, 0)
         return lease.release() and caplog.text.count("has exited") == 1
 
-    assert any(is_told_and_lives_on(ttl) for ttl in escalating_timeouts(1.0))
+    assert any(is_notified_and_survives(ttl) for ttl in escalating_timeouts(1.0))
 
 
 @pytest.mark.parametrize("where", ["subprocess.Popen", "lessor.client.runtime.keeper._shared_file"])

@@ -113,13 +113,13 @@ def test_threads_that_outlive_the_childs_function_keep_their_leases(observer: le
 
 def test_pickling_a_client_or_lease_is_refused_with_a_remedy(observer: lessor.Client) -> None:
     lease = observer.acquire("x")
-    told: list[tuple[Any, str]] = [
+    cases: list[tuple[Any, str]] = [
         (observer, "a client belongs to its process and cannot be pickled; call lessor.connect"),
         (lease, "a lease belongs .* pass lease.ticket"),
         (observer.semaphore("x", 1), "a client belongs"),
         (lessor.aio.connect(observer._config.endpoints), "a client belongs"),
     ]
-    for found, match in told:
+    for found, match in cases:
         with pytest.raises(TypeError, match=match):
             pickle.dumps(found)
         with pytest.raises(TypeError, match="belongs to its process"):

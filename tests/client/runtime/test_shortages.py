@@ -79,13 +79,13 @@ def test_a_client_whose_thread_cannot_start_works_later_and_closes_quietly(
 
 
 def let_fail(monkeypatch: pytest.MonkeyPatch, protocol: Protocol, error: type[BaseException]) -> None:
-    """Let the client fail when it receives something, and lack memory twice when it tells everybody."""
+    """Let the client fail when it receives something, and lack memory twice when it notifies its callers."""
     fail_all, shortage = protocol.fail_all, iter([MemoryError, MemoryError])
 
-    def fail(told: lessor.LessorError) -> None:
+    def fail(cause: lessor.LessorError) -> None:
         for lack in shortage:
             raise lack
-        fail_all(told)
+        fail_all(cause)
 
     monkeypatch.setattr(protocol, "fail_all", fail)
     monkeypatch.setattr(protocol, "receive", mock.Mock(side_effect=error))

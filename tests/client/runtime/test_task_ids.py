@@ -33,11 +33,11 @@ def test_successive_processes_of_one_session_do_not_share_numbers() -> None:
 
 
 def test_task_numbers_are_stable_and_never_reused() -> None:
-    async def look() -> tuple[int, int]:
+    async def read_ids() -> tuple[int, int]:
         return task_number(), task_number()
 
     async def main() -> list[tuple[int, int]]:
-        return [await asyncio.create_task(look()) for _ in range(50)]
+        return [await asyncio.create_task(read_ids()) for _ in range(50)]
 
     found = asyncio.run(main())
     assert len({one for one, _ in found}) == 50

@@ -113,7 +113,7 @@ def test_the_end_of_a_body_whose_lease_was_lost_leaves_the_next_holder_alone(cli
     first, second = body(lock), body(lock)
     lost = next(first)
     client.break_lease(lost.token, "host h7 is gone")
-    until(lambda: not lost.held, "the loss is told")
+    until(lambda: not lost.held, "the loss is reported")
     lease = next(second)
     with pytest.raises(lessor.LeaseLost):
         next(first)
@@ -127,7 +127,7 @@ def test_the_end_of_a_reentrant_body_leaves_the_next_holder_alone(client: lessor
     first, second = body(lock), body(lock)
     lost, held = next(first), []
     client.break_lease(lost.token, "host h7 is gone")
-    until(lambda: not lost.held, "the loss is told")
+    until(lambda: not lost.held, "the loss is reported")
 
     def begin_one_and_end_the_other() -> None:
         lease = next(second)
@@ -203,7 +203,7 @@ def test_an_exit_that_was_kept_ends_one_entry_after_the_other(client: lessor.Cli
     for _ in range(2):
         lost = lock.__enter__()
         client.break_lease(lost.token, "host h7 is gone")
-        until(lambda lost=lost: not lost.held, "the loss is told")  # type: ignore[misc]
+        until(lambda lost=lost: not lost.held, "the loss is reported")  # type: ignore[misc]
         with pytest.raises(lessor.LeaseLost):
             leave(None, None, None)
     lease = lock.__enter__()

@@ -7,7 +7,7 @@ from lessor.transport.packets import encode_packet
 A, B, C, D = (f"tcp://{host}:1" for host in "abcd")
 
 
-def told(protocol: Protocol, epoch: int, *members: str) -> list[str]:
+def redirect_with(protocol: Protocol, epoch: int, *members: str) -> list[str]:
     redirect = Redirect(0, 0, "", indefinite=False, epoch=epoch, members=members)
     protocol.receive(A, encode_packet([redirect]), 0)
     return protocol.endpoints
@@ -17,7 +17,7 @@ def test_a_client_knows_the_latest_members_and_the_endpoints_that_it_was_given()
     protocol = Protocol(
         [A], generate_key=lambda: bytes(16), session_timeout_ms=1_000, description="c", random=lambda: 0.5
     )
-    assert told(protocol, 0) == [A]
-    assert told(protocol, 2, B, C) == [A, B, C]
-    assert told(protocol, 1, A, B) == [A, B, C], "from a node that missed the last change"
-    assert told(protocol, 3, A, D) == [A, D]
+    assert redirect_with(protocol, 0) == [A]
+    assert redirect_with(protocol, 2, B, C) == [A, B, C]
+    assert redirect_with(protocol, 1, A, B) == [A, B, C], "from a node that missed the last change"
+    assert redirect_with(protocol, 3, A, D) == [A, D]

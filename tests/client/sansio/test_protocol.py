@@ -68,10 +68,10 @@ def test_waiters_are_granted_in_fifo_order_by_push() -> None:  # P7
         waiting.append(world.client().acquire())
         world.run(20)
     world.clients[0].release(first.lease)
-    for place, outcome in enumerate(waiting, start=1):
+    for position, outcome in enumerate(waiting, start=1):
         world.finish(outcome, within_ms=10)
-        assert sum(other.done for other in waiting) == place
-        world.clients[place].release(outcome.lease)
+        assert sum(other.done for other in waiting) == position
+        world.clients[position].release(outcome.lease)
     world.run(10)
     assert not world.claims()
 
@@ -99,17 +99,17 @@ def test_a_lost_push_is_recovered_by_the_next_ping() -> None:
     assert second.holds(waiting.lease)
 
 
-def test_a_push_that_arrives_before_the_claims_answer_is_recovered_by_the_next_ping() -> None:
+def test_a_push_that_arrives_before_the_claims_response_is_recovered_by_the_next_ping() -> None:
     world = World()
     first, second = world.client(), world.client(session_timeout_ms=900)
     lease = held_by(first).lease
     held_by(second, "warm")
 
-    def slow_answer(hop: Hop) -> Sequence[float]:
-        answers = [message.result for message in hop.messages if isinstance(message, Response)]
-        return (40.0,) if any(isinstance(result, ClaimStatus) for result in answers) else (1.0,)
+    def slow_response(hop: Hop) -> Sequence[float]:
+        responses = [message.result for message in hop.messages if isinstance(message, Response)]
+        return (40.0,) if any(isinstance(result, ClaimStatus) for result in responses) else (1.0,)
 
-    world.fate = slow_answer
+    world.fate = slow_response
     waiting = second.acquire()
     world.run(5)
     first.release(lease)
@@ -122,10 +122,10 @@ def test_describe_needs_no_session() -> None:
     world = World()
     held_by(world.client())
     reader = world.client()
-    asked = reader.call(Describe("default", ("x",)))
-    world.finish(asked)
-    assert isinstance(asked.value, ClaimPage)
-    assert [claim.holder for claim in asked.value.claims] == ["client 1"]
+    request = reader.call(Describe("default", ("x",)))
+    world.finish(request)
+    assert isinstance(request.value, ClaimPage)
+    assert [claim.holder for claim in request.value.claims] == ["client 1"]
     assert reader.protocol.session is None
 
 
@@ -147,16 +147,16 @@ def test_a_removed_claim_queues_again_and_still_times_out_on_time() -> None:
     world = World()
     lease = held_by(world.client()).lease
     client = world.client(session_timeout_ms=900)
-    waiting, patient = client.acquire(timeout_ms=700), client.acquire()
+    waiting, without_timeout = client.acquire(timeout_ms=700), client.acquire()
     for _ in range(3):
         world.run(100)
-        for claim in [*world.claims(waiting.tag), *world.claims(patient.tag)]:
+        for claim in [*world.claims(waiting.tag), *world.claims(without_timeout.tag)]:
             world.service.state.claims.end(claim, "cancelled")
     world.finish(waiting)
     assert error_of(waiting) == (AcquireTimeout, False)
     assert waiting.at >= 700
     world.clients[0].release(lease)
-    world.finish(patient, within_ms=1_000)
+    world.finish(without_timeout, within_ms=1_000)
 
 
 # --- timing out (P9) -------------------------------------------------------------------------------------------------
@@ -232,7 +232,7 @@ def test_a_rejected_request_stays_indefinite_because_of_its_copies(reply: str) -
 
 
 @pytest.mark.parametrize("fate", [requests_lost, responses_lost])
-def test_a_request_without_an_answer_is_indefinite(fate: object) -> None:
+def test_a_request_without_a_response_is_indefinite(fate: object) -> None:
     world = World()
     client = world.client()
     held_by(client, "warm")
@@ -263,7 +263,7 @@ def test_a_forwarded_and_then_redirected_request_is_indefinite() -> None:
     assert not world.claims(waiting.tag)
 
 
-def test_a_grant_answered_after_the_timeout_is_released() -> None:
+def test_a_grant_that_arrives_after_the_timeout_is_released() -> None:
     world = World()
     client = world.client()
     held_by(client, "warm")
@@ -341,7 +341,7 @@ def test_a_dying_leaders_proposal_takes_effect_exactly_once(*, adopt: bool) -> N
     assert numbers == {3, 4}, "a retry keeps its number"
 
 
-def test_a_release_whose_answer_was_lost_gets_the_same_answer_again() -> None:
+def test_a_release_whose_response_was_lost_gets_the_same_response_again() -> None:
     world = World()
     client = world.client()
     lease = held_by(client).lease
@@ -368,7 +368,7 @@ def test_a_late_release_cannot_end_the_next_holders_lease() -> None:
     assert world.claims(taken.tag)
 
 
-def test_the_service_drops_an_answer_once_the_client_has_seen_it() -> None:  # P10
+def test_the_service_drops_a_response_once_the_client_has_seen_it() -> None:  # P10
     world = World()
     client = world.client(session_timeout_ms=1_000)
     for turn in range(30):
@@ -437,7 +437,7 @@ def test_a_renewal_never_shortens_a_lease() -> None:  # P4
     assert client.protocol.safe_until_ms(lease) >= before
 
 
-def test_reordered_renewal_answers_keep_the_later_deadline() -> None:  # P4
+def test_reordered_renewal_responses_keep_the_later_deadline() -> None:  # P4
     world = World()
     client = world.client()
     lease = held_by(client, ttl_ms=20_000).lease
@@ -448,7 +448,7 @@ def test_reordered_renewal_answers_keep_the_later_deadline() -> None:  # P4
     assert lease.expires_at_ms == world.claims()[0].ends_at_ms >= 60_000
 
 
-def test_a_client_wakes_for_a_deadline_that_an_answer_moved_forward() -> None:  # P8
+def test_a_client_wakes_for_a_deadline_that_a_response_moved_forward() -> None:  # P8
     world = World()
     client = world.client(session_timeout_ms=60_000, rate=0.9)  # slower than the assumed drift: deadlines move forward
     held = client.acquire("x", 3_500, auto_renew=False)
@@ -492,8 +492,8 @@ def test_a_lease_is_lost_no_later_than_its_deadline_on_any_network(seed: int) ->
         world.run(100)
         if outcome.lease.state is LeaseState.LOST:
             break
-    told = [at for at, lease in client.changes if lease is outcome.lease and lease.state is LeaseState.LOST]
-    assert told in ([], [client.protocol.safe_until_ms(outcome.lease)])
+    change_times = [at for at, lease in client.changes if lease is outcome.lease and lease.state is LeaseState.LOST]
+    assert change_times in ([], [client.protocol.safe_until_ms(outcome.lease)])
     assert deadlines == sorted(deadlines)
 
 

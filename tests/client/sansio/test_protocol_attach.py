@@ -31,10 +31,12 @@ def acquired(client: FakeClient, name: str = "x", ttl_ms: int = 30_000, **option
 
 
 def ticket_of(client: FakeClient) -> SessionTicket:
-    told = client.begin(lambda done: client.protocol.session_ticket(on_done=done, deadline_ms=client.now_ms + 10_000))
-    client.world.finish(told)
-    assert isinstance(told.value, SessionTicket)
-    return parse_session_ticket(str(told.value))
+    outcome = client.begin(
+        lambda done: client.protocol.session_ticket(on_done=done, deadline_ms=client.now_ms + 10_000)
+    )
+    client.world.finish(outcome)
+    assert isinstance(outcome.value, SessionTicket)
+    return parse_session_ticket(str(outcome.value))
 
 
 def successor(world: World, ticket: SessionTicket) -> FakeClient:
@@ -55,9 +57,9 @@ def successor(world: World, ticket: SessionTicket) -> FakeClient:
 
 
 def recover(client: FakeClient) -> Any:
-    told = client.begin(lambda done: client.protocol.recover(on_done=done, deadline_ms=client.now_ms + 10_000))
-    client.world.finish(told)
-    return told.value
+    outcome = client.begin(lambda done: client.protocol.recover(on_done=done, deadline_ms=client.now_ms + 10_000))
+    client.world.finish(outcome)
+    return outcome.value
 
 
 def test_the_new_owner_gets_the_leases_and_renews_them() -> None:
@@ -66,14 +68,14 @@ def test_the_new_owner_gets_the_leases_and_renews_them() -> None:
     session_bound, with_ttl = acquired(dead, "a", 0), acquired(dead, "b", 3_000)
     ticket = ticket_of(dead)
     dead.die()
-    heir = successor(world, ticket)
-    found = recover(heir)
+    new_owner = successor(world, ticket)
+    found = recover(new_owner)
     assert [(lease.path, lease.token) for lease in found] == [(("a",), session_bound.token), (("b",), with_ttl.token)]
     assert [lease.data for lease in found] == [session_bound.data, with_ttl.data]
-    assert recover(heir) == [], "each only once"
+    assert recover(new_owner) == [], "each only once"
     world.run(30_000)
-    assert heir.held_leases() == found
-    world.finish(heir.release(found[0]), heir.release(found[1]))
+    assert new_owner.held_leases() == found
+    world.finish(new_owner.release(found[0]), new_owner.release(found[1]))
     assert not world.claims()
 
 
@@ -93,35 +95,37 @@ def test_leases_not_returned_by_one_recover_are_returned_by_the_next(how: str) -
     acquired(dead)
     ticket = ticket_of(dead)
     dead.die()
-    heir = successor(world, ticket)
-    protocol = heir.protocol
-    told = heir.begin(lambda done: protocol.session_ticket(on_done=done, deadline_ms=heir.now_ms + 10_000))
-    world.finish(told)
+    new_owner = successor(world, ticket)
+    protocol = new_owner.protocol
+    outcome = new_owner.begin(lambda done: protocol.session_ticket(on_done=done, deadline_ms=new_owner.now_ms + 10_000))
+    world.finish(outcome)
     if how == "timed out":
         world.fate = lambda hop: ()
-        told = heir.begin(lambda done: protocol.recover(on_done=done, deadline_ms=heir.now_ms + 500))
-        world.finish(told)
-        assert isinstance(told.value, Unavailable)
+        outcome = new_owner.begin(lambda done: protocol.recover(on_done=done, deadline_ms=new_owner.now_ms + 500))
+        world.finish(outcome)
+        assert isinstance(outcome.value, Unavailable)
         world.heal()
     else:
-        begun = []
-        told = heir.begin(lambda done: begun.append(protocol.recover(on_done=done, deadline_ms=heir.now_ms + 10_000)))
+        started = []
+        outcome = new_owner.begin(
+            lambda done: started.append(protocol.recover(on_done=done, deadline_ms=new_owner.now_ms + 10_000))
+        )
         if how == "interrupted after it":
-            world.finish(told)
-        protocol.abandon_recovery(begun[0])
-        world.finish(told)
-    assert [lease.path for lease in recover(heir)] == [("x",)]
+            world.finish(outcome)
+        protocol.abandon_recovery(started[0])
+        world.finish(outcome)
+    assert [lease.path for lease in recover(new_owner)] == [("x",)]
 
 
-def test_the_answer_to_attach_session_contains_the_claims() -> None:
+def test_the_response_to_attach_session_contains_the_claims() -> None:
     world = World()
     dead = world.client()
     acquired(dead)
     ticket = ticket_of(dead)
     dead.die()
-    heir = successor(world, ticket)
-    assert len(recover(heir)) == 1
-    assert operations(world, heir)[:2] == ["AttachSession", "Ping"]
+    new_owner = successor(world, ticket)
+    assert len(recover(new_owner)) == 1
+    assert operations(world, new_owner)[:2] == ["AttachSession", "Ping"]
 
 
 @pytest.mark.parametrize("page", [1, 2, 3, 4])
@@ -134,9 +138,9 @@ def test_claims_beyond_the_first_page_are_fetched(page: int, monkeypatch: pytest
         acquired(other, f"of another {name}")
     ticket = ticket_of(dead)
     dead.die()
-    heir = successor(world, ticket)
-    assert [lease.path for lease in recover(heir)] == [("a",), ("b",), ("c",)]
-    assert ("ListClaims" in operations(world, heir)) == (page < 3)
+    new_owner = successor(world, ticket)
+    assert [lease.path for lease in recover(new_owner)] == [("a",), ("b",), ("c",)]
+    assert ("ListClaims" in operations(world, new_owner)) == (page < 3)
 
 
 def test_queued_claims_of_the_dead_client_are_withdrawn() -> None:
@@ -147,8 +151,8 @@ def test_queued_claims_of_the_dead_client_are_withdrawn() -> None:
     ticket = ticket_of(dead)
     dead.die()
     assert len(world.claims()) == 2
-    heir = successor(world, ticket)
-    assert recover(heir) == []
+    new_owner = successor(world, ticket)
+    assert recover(new_owner) == []
     world.run(100)
     assert len(world.claims()) == 1
 
@@ -158,10 +162,10 @@ def test_request_numbers_of_the_new_owner_do_not_repeat_the_old_ones() -> None: 
     dead = world.client()
     held = acquired(dead)
     ticket = ticket_of(dead)
-    heir = successor(world, ticket)
-    recover(heir)
-    new = acquired(heir, "new")
-    assert new.token > held.token, "no answer that was kept for the dead"
+    new_owner = successor(world, ticket)
+    recover(new_owner)
+    new = acquired(new_owner, "new")
+    assert new.token > held.token, "no response that was stored for the dead client"
     numbers = [message.number for hop in world.hops if hop.up and hop.client == 2 for message in hop.messages]
     assert numbers[-1] > REQUEST_NUMBERS_PER_ATTACH
 
@@ -170,27 +174,27 @@ def test_the_old_client_is_notified_of_the_takeover_and_loses_its_leases() -> No
     world = World()
     old = world.client()
     leases = [acquired(old, "a", 0), acquired(old, "b")]
-    heir = successor(world, ticket_of(old))
-    assert len(recover(heir)) == 2
+    new_owner = successor(world, ticket_of(old))
+    assert len(recover(new_owner)) == 2
     world.run(5)  # for the push
     assert [(lease.state, lease.loss) for lease in leases] == [(LeaseState.LOST, Loss.STOLEN)] * 2
     later = old.acquire("c")
     assert isinstance(later.value, ClientClosed)
     assert "taken over" in str(later.value)
-    assert len(heir.held_leases()) == 2
+    assert len(new_owner.held_leases()) == 2
 
 
 def test_without_the_push_the_old_client_learns_of_the_takeover_at_its_next_request() -> None:
     world = World()
     old = world.client()
     lease = acquired(old, "a", 0)
-    heir = successor(world, ticket_of(old))
+    new_owner = successor(world, ticket_of(old))
     world.fate = lambda hop: () if "SessionStolen" in str(hop) else (1.0,)
-    recover(heir)
-    asked = old.acquire("c")
-    world.finish(asked)
-    assert isinstance(asked.value, SessionStolen)
-    assert asked.value.indefinite
+    recover(new_owner)
+    request = old.acquire("c")
+    world.finish(request)
+    assert isinstance(request.value, SessionStolen)
+    assert request.value.indefinite
     assert lease.loss is Loss.STOLEN
 
 
@@ -201,14 +205,14 @@ def test_a_disconnected_old_client_stops_at_its_session_timeout() -> None:  # P3
     ticket = ticket_of(old)
     world.fate = lambda hop: () if hop.client == old.number else (1.0,)
     until = old.protocol.safe_until_ms(lease)
-    heir = successor(world, ticket)
-    (found,) = recover(heir)
+    new_owner = successor(world, ticket)
+    (found,) = recover(new_owner)
     world.run(4_000)
     assert lease.has_ended
     assert old.changes[0][0] <= until
     world.heal()
     world.run(4_000)
-    assert heir.held_leases() == [found], "the late words of the old one change nothing"
+    assert new_owner.held_leases() == [found], "late requests from the old one change nothing"
 
 
 def test_the_second_client_with_the_same_ticket_is_refused() -> None:  # P3, P6
@@ -270,37 +274,37 @@ def test_taking_over_an_ended_session_fails_and_opens_no_other() -> None:
     ticket = ticket_of(dead)
     dead.die()
     world.run(3_000)
-    heir = successor(world, ticket)
-    assert isinstance(recover(heir), SessionExpired)
-    assert not recover(heir).indefinite
-    asked = heir.acquire()
-    world.finish(asked)
-    assert isinstance(asked.value, SessionExpired)
+    new_owner = successor(world, ticket)
+    assert isinstance(recover(new_owner), SessionExpired)
+    assert not recover(new_owner).indefinite
+    request = new_owner.acquire()
+    world.finish(request)
+    assert isinstance(request.value, SessionExpired)
     assert not world.claims()
-    world.finish(heir.close())
+    world.finish(new_owner.close())
 
 
 @pytest.mark.parametrize("lost", range(8))
-def test_a_takeover_survives_the_loss_of_any_answer(lost: int) -> None:  # P6
+def test_a_takeover_survives_the_loss_of_any_response(lost: int) -> None:  # P6
     world = World()
     dead = world.client()
     lease = acquired(dead, ttl_ms=0)
     ticket = ticket_of(dead)
     dead.die()
-    heir = successor(world, ticket)
+    new_owner = successor(world, ticket)
     seen: list[int] = []
 
     def fate(hop: Any) -> tuple[float, ...]:
-        if hop.client != heir.number:
+        if hop.client != new_owner.number:
             return (1.0,)
         seen.append(hop.index)
         return () if len(seen) == lost + 1 else (1.0,)
 
     world.fate = fate
-    (found,) = recover(heir)
+    (found,) = recover(new_owner)
     assert found.token == lease.token
-    assert heir.held_leases() == [found]
-    assert ticket_of(heir).attach == 1
+    assert new_owner.held_leases() == [found]
+    assert ticket_of(new_owner).attach == 1
 
 
 def test_a_takeover_is_retried_while_the_service_is_busy() -> None:
@@ -310,12 +314,14 @@ def test_a_takeover_is_retried_while_the_service_is_busy() -> None:
     ticket = ticket_of(dead)
     dead.die()
     world.service.reply = lambda node, request: Busy(request.number)
-    heir = successor(world, ticket)
-    told = heir.begin(lambda done: heir.protocol.recover(on_done=done, deadline_ms=heir.now_ms + 10_000))
+    new_owner = successor(world, ticket)
+    outcome = new_owner.begin(
+        lambda done: new_owner.protocol.recover(on_done=done, deadline_ms=new_owner.now_ms + 10_000)
+    )
     world.run(500)
     world.heal()
-    world.finish(told)
-    assert len(told.value) == 1
+    world.finish(outcome)
+    assert len(outcome.value) == 1
 
 
 def test_after_the_session_has_ended_the_new_owner_opens_its_own() -> None:
@@ -324,14 +330,14 @@ def test_after_the_session_has_ended_the_new_owner_opens_its_own() -> None:
     acquired(dead)
     ticket = ticket_of(dead)
     dead.die()
-    heir = successor(world, ticket)
-    recover(heir)
+    new_owner = successor(world, ticket)
+    recover(new_owner)
     world.fate = lambda hop: ()
     world.run(3_000)
     world.heal()
-    acquired(heir, "new")
-    assert heir.protocol.session_number == ticket.session + 1
-    assert ticket_of(heir).attach == 0
+    acquired(new_owner, "new")
+    assert new_owner.protocol.session_number == ticket.session + 1
+    assert ticket_of(new_owner).attach == 0
 
 
 def successor_with_own_session(world: World) -> FakeClient:
@@ -340,55 +346,55 @@ def successor_with_own_session(world: World) -> FakeClient:
     acquired(dead)
     ticket = ticket_of(dead)
     dead.die()
-    heir = successor(world, ticket)
-    recover(heir)
+    new_owner = successor(world, ticket)
+    recover(new_owner)
     world.fate = lambda hop: ()
     world.run(3_000)
     world.heal()
-    acquired(heir, "new", 0)
-    return heir
+    acquired(new_owner, "new", 0)
+    return new_owner
 
 
 @pytest.mark.parametrize("lost", ["nothing", "SessionStolen"])
 def test_the_new_owners_own_session_can_be_taken_over_too(lost: str) -> None:  # P6, P8
     world = World()
-    heir = successor_with_own_session(world)
-    (held,) = [lease for lease in heir.held_leases() if lease.path == ("new",)]
-    thief = successor(world, ticket_of(heir))
+    new_owner = successor_with_own_session(world)
+    (held,) = [lease for lease in new_owner.held_leases() if lease.path == ("new",)]
+    thief = successor(world, ticket_of(new_owner))
     world.fate = lambda hop: () if lost in str(hop.messages) else (1.0,)
     assert ("new",) in [lease.path for lease in recover(thief)]
     world.run(5)
-    asked = heir.acquire("later")
-    world.finish(asked)
-    assert isinstance(asked.value, ClientClosed | SessionStolen)
-    assert "taken over" in str(asked.value)
+    request = new_owner.acquire("later")
+    world.finish(request)
+    assert isinstance(request.value, ClientClosed | SessionStolen)
+    assert "taken over" in str(request.value)
     assert held.loss is Loss.STOLEN
 
 
-def test_a_pending_request_from_the_old_session_does_not_acknowledge_new_answers() -> None:  # P6
+def test_a_pending_request_from_the_old_session_does_not_acknowledge_new_responses() -> None:  # P6
     world = World()
     dead = world.client(session_timeout_ms=1_000)
     acquired(dead)
     ticket = ticket_of(dead)
     dead.die()
-    heir = successor(world, ticket)
-    recover(heir)
+    new_owner = successor(world, ticket)
+    recover(new_owner)
     world.fate = lambda hop: ()
-    looked = heir.call(Describe("default", ("x",)), within_ms=60_000)
+    description = new_owner.call(Describe("default", ("x",)), within_ms=60_000)
     world.run(3_000)
     world.fate = lambda hop: () if hop.up and "Describe" in str(hop.messages) else (1.0,)
-    acquired(heir, "new")
-    acquired(heir, "newer")
-    asked = [
+    acquired(new_owner, "new")
+    acquired(new_owner, "newer")
+    request = [
         (message.number, message.acked_below)
         for hop in world.hops
-        if hop.up and hop.client == heir.number
+        if hop.up and hop.client == new_owner.number
         for message in hop.messages
         if isinstance(message.operation, Claim) and message.operation.resources[0].path == ("newer",)
     ]
-    assert all(0 < acked_below <= number < REQUEST_NUMBERS_PER_ATTACH for number, acked_below in asked)
+    assert all(0 < acked_below <= number < REQUEST_NUMBERS_PER_ATTACH for number, acked_below in request)
     world.heal()
-    world.finish(looked)
+    world.finish(description)
 
 
 @pytest.mark.parametrize("close_after_ms", [0, 1, 2, 3, 4, 6])
@@ -398,12 +404,14 @@ def test_closing_the_new_owner_during_a_takeover_ends_the_session(close_after_ms
     acquired(dead, ttl_ms=0)
     ticket = ticket_of(dead)
     dead.die()
-    heir = successor(world, ticket)
-    told = heir.begin(lambda done: heir.protocol.recover(on_done=done, deadline_ms=heir.now_ms + 10_000))
+    new_owner = successor(world, ticket)
+    outcome = new_owner.begin(
+        lambda done: new_owner.protocol.recover(on_done=done, deadline_ms=new_owner.now_ms + 10_000)
+    )
     world.run(close_after_ms)
-    closed = heir.close()
-    world.finish(closed, told)
-    assert not heir.held_leases()
+    closed = new_owner.close()
+    world.finish(closed, outcome)
+    assert not new_owner.held_leases()
     world.run(3_000)
     assert not world.claims()
 

@@ -26,7 +26,7 @@ from lessor.core.wire.results import Done, NotHeld, Released
 from ...support.fake_service import FakeClient, Outcome, World
 
 
-def ask(client: FakeClient, operation: Operation, within_ms: int = 10_000) -> Outcome:
+def execute(client: FakeClient, operation: Operation, within_ms: int = 10_000) -> Outcome:
     """Send an operation as the public clients do."""
     return client.begin(
         lambda done: client.protocol.dispatch(operation, on_done=done, deadline_ms=client.now_ms + within_ms)
@@ -39,14 +39,14 @@ def acquire_unit(client: FakeClient, namespace: str) -> LeaseRecord:
         CreateNamespace(namespace, NamespaceConfig()),
         CreateSemaphore(namespace, ("x",), 1, b""),
     ):
-        client.world.finish(ask(client, made))
+        client.world.finish(execute(client, made))
     claim = Claim(namespace, (Resource(("x",), Mode.COUNT, 1),), "me", b"", 30_000, FOREVER, detached=False)
     outcome = client.begin(lambda done: client.protocol.acquire(claim, on_done=done))
     client.world.finish(outcome)
     return outcome.lease
 
 
-WAYS_TO_END: dict[str, tuple[Callable[[int], Operation], LeaseState, Loss | None, str]] = {
+ENDINGS: dict[str, tuple[Callable[[int], Operation], LeaseState, Loss | None, str]] = {
     "release": (Release, LeaseState.RELEASED, None, "released"),
     "break": (lambda token: Break(token, "host h7 is gone"), LeaseState.LOST, Loss.BROKEN, "host h7 is gone"),
     "delete_semaphore": (
@@ -64,14 +64,14 @@ WAYS_TO_END: dict[str, tuple[Callable[[int], Operation], LeaseState, Loss | None
 }
 
 
-@pytest.mark.parametrize("how", WAYS_TO_END)
-def test_a_client_stops_holding_a_lease_as_soon_as_it_asks_to_end_it(how: str) -> None:  # P3
+@pytest.mark.parametrize("how", ENDINGS)
+def test_a_client_stops_holding_a_lease_as_soon_as_it_requests_its_end(how: str) -> None:  # P3
     world = World()
     client = world.client()
     client.lose_notices()
     lease = acquire_unit(client, "n")
-    operation, state, loss, reason = WAYS_TO_END[how]
-    done = ask(client, operation(lease.token))
+    operation, state, loss, reason = ENDINGS[how]
+    done = execute(client, operation(lease.token))
     assert not client.held_leases(), "before anybody else can be granted"
     world.finish(done)
     assert done.value in (Released(), Done(changed=True))
@@ -85,7 +85,7 @@ def test_a_lease_that_may_have_been_ended_is_released(how: str) -> None:  # P3, 
     client = world.client()
     lease = acquire_unit(client, "n")
     world.service.reply = lambda node, request: Busy(request.number)
-    done = ask(client, WAYS_TO_END[how][0](lease.token), within_ms=500)
+    done = execute(client, ENDINGS[how][0](lease.token), within_ms=500)
     world.finish(done)
     assert isinstance(done.value, Unavailable)
     assert done.value.indefinite
@@ -111,7 +111,7 @@ def test_a_lease_stays_held_when_ending_it_was_refused(operation: Operation) -> 
     outcome = client.acquire(ttl_ms=3_000)
     world.finish(outcome)
     lease = outcome.lease
-    done = ask(client, operation)
+    done = execute(client, operation)
     world.finish(done)
     assert isinstance(done.value, Refused | NotHeld)
     assert client.held_leases() == [lease]

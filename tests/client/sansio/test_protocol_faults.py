@@ -24,9 +24,9 @@ SETTLE_MS = 4_000
 
 def release_all(client: FakeClient, *outcomes: Outcome) -> None:
     """Release these leases; each release must find its lease still held (P6)."""
-    asked = [client.release(outcome.lease) for outcome in outcomes]
-    client.world.finish(*asked)
-    assert all(outcome.value == Released() for outcome in asked), client.world.format_trace()
+    releases = [client.release(outcome.lease) for outcome in outcomes]
+    client.world.finish(*releases)
+    assert all(outcome.value == Released() for outcome in releases), client.world.format_trace()
 
 
 def assert_executed_once(world: World, *outcomes: Outcome) -> None:
@@ -41,7 +41,7 @@ def assert_settled(world: World, claims: int = 0) -> None:
     assert not world.leftovers(), world.format_trace()
     assert len(world.claims()) == claims, world.format_trace()
     calls = [call.operation for client in world.clients for call in client.protocol._requests.list_pending()]
-    assert all(isinstance(operation, Ping) for operation in calls), "all is answered"
+    assert all(isinstance(operation, Ping) for operation in calls), "every call has completed"
 
 
 def try_acquire_granted_and_denied(world: World) -> None:

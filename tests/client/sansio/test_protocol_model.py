@@ -37,8 +37,8 @@ def observe(client: FakeClient, name: str = "x", timeout_ms: int = FOREVER) -> O
 
 
 def resume(client: FakeClient, lease: LeaseRecord) -> Outcome:
-    place = (lease.namespace, lease.path, lease.token, lease.claim)
-    ticket = Ticket(*place, lease.ttl_ms, lease.holder, lease.detached)
+    identity = (lease.namespace, lease.path, lease.token, lease.claim)
+    ticket = Ticket(*identity, lease.ttl_ms, lease.holder, lease.detached)
     return client.begin(
         lambda done: LeaseResumer(
             client.protocol, ticket, LeaseTerms(), on_done=done, deadline_ms=client.now_ms + 10_000
@@ -91,12 +91,12 @@ def test_a_transaction_that_was_never_sent_leaves_its_lease_held() -> None:
     assert client.held_leases() == [lease]
 
 
-@pytest.mark.parametrize("turned_away", [False, True])
-def test_a_lease_is_released_when_the_outcome_of_its_transaction_is_unknown(*, turned_away: bool) -> None:  # P3, P9
+@pytest.mark.parametrize("rejected", [False, True])
+def test_a_lease_is_released_when_the_outcome_of_its_transaction_is_unknown(*, rejected: bool) -> None:  # P3, P9
     world = World()
     client = world.client()
     lease = acquired(client)
-    if turned_away:
+    if rejected:
         world.service.reply = lambda node, request: Busy(request.number)
     else:
         cut(world, client, up=False)
@@ -232,7 +232,7 @@ def test_releasing_by_token_ends_the_lease_object() -> None:  # P3
     world = World()
     client = world.client()
     lease = acquired(client)
-    done = client.begin(lambda told: client.protocol.dispatch(Release(lease.token), on_done=told))
+    done = client.begin(lambda on_done: client.protocol.dispatch(Release(lease.token), on_done=on_done))
     assert not client.held_leases()
     world.finish(done)
     assert done.value == Released()
@@ -253,7 +253,7 @@ def outage(world: World, ms: float) -> None:
     world.elect(1)
 
 
-def test_the_first_waiter_keeps_its_place_during_an_outage_longer_than_the_ttl() -> None:  # P7
+def test_the_first_waiter_keeps_its_position_during_an_outage_longer_than_the_ttl() -> None:  # P7
     world = World()
     holder, first, second = world.client(), world.client(), world.client()
     lease = acquired(holder, ttl_ms=2_000, auto_renew=False)
@@ -275,18 +275,18 @@ def test_an_acquire_sent_during_an_outage_keeps_its_first_grant(ms: float) -> No
     acquired(client, "warm")
     world.run(100)
     world.depose()
-    asked = client.acquire(ttl_ms=2_000, auto_renew=False)
+    request = client.acquire(ttl_ms=2_000, auto_renew=False)
     world.run(ms)
     world.elect(2)
-    world.finish(asked)
+    world.finish(request)
     assert world.service.kinds.count("granted") == 2, "the first grant was of use"
 
 
 def late_push(world: World, ttl_ms: int = 2_000, **options: Any) -> tuple[FakeClient, Outcome]:
-    """Deliver a grant by a push that looks expired to the client, and lose all answers after it."""
+    """Deliver a grant by a push that looks expired to the client, and lose all responses after it."""
     holder, client = world.client(), world.client()
     lease = acquired(holder, ttl_ms=60_000)
-    asked = client.acquire(ttl_ms=ttl_ms, auto_renew=False, **options)
+    request = client.acquire(ttl_ms=ttl_ms, auto_renew=False, **options)
     world.run(100)
     world.pause_clock(4_000)
     cut(world, client, up=True, down=False)  # pushes arrive, requests do not
@@ -294,24 +294,24 @@ def late_push(world: World, ttl_ms: int = 2_000, **options: Any) -> tuple[FakeCl
     assert client.protocol.session is not None
     holder.release(lease)
     world.run(50)
-    return client, asked
+    return client, request
 
 
 def test_an_acquire_that_times_out_while_checking_a_late_grant_leaves_nothing_behind() -> None:  # P9
     world = World()
-    _, asked = late_push(world, timeout_ms=5_000)
-    assert not asked.done
-    world.finish(asked)
+    _, request = late_push(world, timeout_ms=5_000)
+    assert not request.done
+    world.finish(request)
     world.heal()
     world.run(5_000)
-    assert not world.claims(asked.tag)
+    assert not world.claims(request.tag)
     assert not world.leftovers()
 
 
 def test_an_acquire_abandoned_while_checking_a_late_grant_leaves_nothing_behind() -> None:
     world = World()
-    client, asked = late_push(world)
-    client.abandon(asked)
+    client, request = late_push(world)
+    client.abandon(request)
     world.heal()
     world.run(5_000)
     assert not world.leftovers()
@@ -325,19 +325,19 @@ def test_a_late_grant_found_by_a_timed_out_acquire_is_released(timeout_ms: int) 
     acquired(client, "warm")
     world.run(100)
     world.depose()
-    asked = client.acquire(ttl_ms=2_000, auto_renew=False, timeout_ms=timeout_ms)
+    request = client.acquire(ttl_ms=2_000, auto_renew=False, timeout_ms=timeout_ms)
     world.run(3_000)
     world.elect(2)
-    world.until(lambda: world.claims(asked.tag))
+    world.until(lambda: world.claims(request.tag))
     world.pause_clock(60_000)  # so that the lease does not expire by itself
-    world.until(lambda: asked.acquire is not None and (asked.acquire.token or asked.done))
-    assert not asked.done
+    world.until(lambda: request.acquire is not None and (request.acquire.token or request.done))
+    assert not request.done
     cut(world, client)
-    world.finish(asked)
-    assert asked.value.indefinite
+    world.finish(request)
+    assert request.value.indefinite
     world.heal()
     world.run(1_000)
-    assert not world.claims(asked.tag)
+    assert not world.claims(request.tag)
 
 
 def test_an_expired_grant_is_released_and_requested_again_without_a_busy_loop() -> None:
@@ -345,13 +345,13 @@ def test_an_expired_grant_is_released_and_requested_again_without_a_busy_loop() 
     client = world.client()
     acquired(client, "warm")
     world.fate = lambda hop: (1.0,) if hop.up else (400.0,)
-    asked = client.acquire(ttl_ms=100, auto_renew=False)
+    request = client.acquire(ttl_ms=100, auto_renew=False)
     world.run(3_000)
-    assert not asked.done
-    assert client.packets < 60, "it does not ask in a tight circle"
+    assert not request.done
+    assert client.packets < 60, "it does not poll in a tight loop"
     world.heal()
-    world.finish(asked)
-    assert asked.lease in client.held_leases()
+    world.finish(request)
+    assert request.lease in client.held_leases()
 
 
 # --- observers -------------------------------------------------------------------------------------------------------
@@ -361,11 +361,11 @@ def test_an_observer_is_notified_when_the_name_is_free() -> None:
     world = World()
     holder, client = world.client(), world.client()
     lease = acquired(holder)
-    asked = observe(client)
+    request = observe(client)
     world.run(1_000)
-    assert not asked.done
-    world.finish(holder.release(lease), asked)
-    assert asked.value.reason == FREE_REASON
+    assert not request.done
+    world.finish(holder.release(lease), request)
+    assert request.value.reason == FREE_REASON
 
 
 def test_an_observer_learns_of_a_free_moment_despite_a_lost_push() -> None:  # no lost wake-up
@@ -373,14 +373,14 @@ def test_an_observer_learns_of_a_free_moment_despite_a_lost_push() -> None:  # n
     holder, next_one, client = world.client(), world.client(), world.client()
     lease = acquired(holder)
     next_one.acquire()
-    asked = observe(client)
+    request = observe(client)
     world.run(100)
     world.fate = lambda hop: () if hop.client == client.number and not hop.up else (1.0,)
     holder.release(lease)
     world.run(200)
     world.heal()
-    world.finish(asked, within_ms=5_000)
-    assert asked.value.reason == FREE_REASON
+    world.finish(request, within_ms=5_000)
+    assert request.value.reason == FREE_REASON
     assert next_one.held_leases()
 
 
@@ -388,7 +388,7 @@ def test_an_observer_survives_a_new_leader_and_the_end_of_its_session() -> None:
     world = World()
     holder, client = world.client(), world.client(session_timeout_ms=1_000)
     lease = acquired(holder)
-    asked = observe(client)
+    request = observe(client)
     world.run(100)
     world.elect(2)
     world.run(500)
@@ -396,9 +396,9 @@ def test_an_observer_survives_a_new_leader_and_the_end_of_its_session() -> None:
     world.run(3_000)
     world.heal()
     world.run(1_000)
-    assert not asked.done
-    world.finish(holder.release(lease), asked)
-    assert asked.value.reason == FREE_REASON
+    assert not request.done
+    world.finish(holder.release(lease), request)
+    assert request.value.reason == FREE_REASON
 
 
 @pytest.mark.parametrize("abandon", [True, False])
@@ -406,14 +406,14 @@ def test_a_finished_observer_leaves_nothing_behind(*, abandon: bool) -> None:
     world = World()
     holder, client = world.client(), world.client()
     acquired(holder)
-    asked = observe(client, timeout_ms=FOREVER if abandon else 500)
+    request = observe(client, timeout_ms=FOREVER if abandon else 500)
     if abandon:
         world.run(0.5)  # before its claim number is known
         client.protocol.abandon(client.protocol._acquires.list_pending()[0])
     world.run(2_000)
     assert len(world.claims()) == 1
     assert not client.protocol._acquires.list_pending()
-    assert asked.done != abandon
+    assert request.done != abandon
 
 
 # --- resuming with a ticket ------------------------------------------------------------------------------------------
@@ -421,96 +421,96 @@ def test_a_finished_observer_leaves_nothing_behind(*, abandon: bool) -> None:
 
 def test_resuming_a_lease_moves_it_and_notifies_the_former_owner() -> None:
     world = World()
-    owner, heir = world.client(), world.client()
+    owner, successor = world.client(), world.client()
     lease = acquired(owner, ttl_ms=3_000)
-    taken = resume(heir, lease)
+    taken = resume(successor, lease)
     world.finish(taken)
     world.run(5)
     assert (lease.state, lease.loss) == (LeaseState.LOST, Loss.TAKEN_OVER)
-    assert heir.held_leases() == [taken.lease]
-    assert taken.lease.session == heir.protocol.session_number
+    assert successor.held_leases() == [taken.lease]
+    assert taken.lease.session == successor.protocol.session_number
     world.run(20_000)
-    assert heir.held_leases() == [taken.lease], "its renewals keep it"
-    world.finish(heir.release(taken.lease))
+    assert successor.held_leases() == [taken.lease], "its renewals keep it"
+    world.finish(successor.release(taken.lease))
     assert not world.claims()
 
 
 def test_a_disconnected_former_owner_cannot_end_the_resumed_lease() -> None:  # P6
     world = World()
-    owner, heir = world.client(), world.client()
+    owner, successor = world.client(), world.client()
     lease = acquired(owner, ttl_ms=3_000)
     cut(world, owner)
-    taken = resume(heir, lease)
+    taken = resume(successor, lease)
     world.finish(taken)
     world.run(8_000)
     assert lease.state is LeaseState.LOST, "no later than its deadline"
     owner.release(lease)
     world.heal()
     world.run(20_000)
-    assert heir.held_leases() == [taken.lease]
+    assert successor.held_leases() == [taken.lease]
 
 
 def test_a_former_owner_that_missed_the_push_learns_of_the_move_after_reconnecting() -> None:
     world = World()
-    owner, heir = world.client(), world.client()
+    owner, successor = world.client(), world.client()
     lease = acquired(owner, ttl_ms=0)
     cut(world, owner, up=False)
-    taken = resume(heir, lease)
+    taken = resume(successor, lease)
     world.finish(taken)
     world.heal()
     owner.lose_connection(1)
     world.run(1_000)
     assert lease.state is LeaseState.LOST
-    assert heir.held_leases() == [taken.lease]
+    assert successor.held_leases() == [taken.lease]
 
 
 def test_a_former_owner_learns_of_the_move_by_its_pings_at_the_latest() -> None:  # P8
     world = World()
-    owner, heir = world.client(), world.client()
+    owner, successor = world.client(), world.client()
     lease = acquired(owner, ttl_ms=0)
     world.run(5_000)  # after the connection's first ping, which checks everything
     world.fate = lambda hop: () if hop.client == owner.number and "'taken_over'" in str(hop) else (1.0,)
-    world.finish(resume(heir, lease))
+    world.finish(resume(successor, lease))
     world.run(40_000)
-    assert lease.loss is Loss.ENDED, "by the word of the service"
+    assert lease.loss is Loss.ENDED, "according to the service"
 
 
 def test_a_former_owner_whose_session_ended_also_learns_of_the_move() -> None:  # P8: there is no session to push to
     world = World()
-    owner, heir = world.client(session_timeout_ms=1_000), world.client()
+    owner, successor = world.client(session_timeout_ms=1_000), world.client()
     lease = acquired(owner, ttl_ms=60_000)
     cut(world, owner)
     world.run(3_000)
     world.heal()
     world.run(2_000)
     assert lease.state is LeaseState.HELD
-    taken = resume(heir, lease)
+    taken = resume(successor, lease)
     world.finish(taken)
     world.run(20_000)
     assert lease.loss is Loss.TAKEN_OVER, "by its next renewal"
-    assert heir.held_leases() == [taken.lease]
+    assert successor.held_leases() == [taken.lease]
 
 
-def test_a_resumed_lease_without_a_ttl_lives_with_the_new_owners_session() -> None:
+def test_a_resumed_lease_without_a_ttl_lasts_with_the_new_owners_session() -> None:
     world = World()
-    owner, heir = world.client(), world.client(session_timeout_ms=1_000)
+    owner, successor = world.client(), world.client(session_timeout_ms=1_000)
     lease = acquired(owner, ttl_ms=0)
-    taken = resume(heir, lease)
+    taken = resume(successor, lease)
     world.finish(taken)
     world.finish(owner.close())
     world.run(5_000)
-    assert heir.held_leases() == [taken.lease]
-    heir.die()
+    assert successor.held_leases() == [taken.lease]
+    successor.die()
     world.run(2_000)
     assert not world.claims()
 
 
 def test_a_released_lease_cannot_be_resumed() -> None:
     world = World()
-    owner, heir = world.client(), world.client()
+    owner, successor = world.client(), world.client()
     lease = acquired(owner)
     world.finish(owner.release(lease))
-    taken = resume(heir, lease)
+    taken = resume(successor, lease)
     world.finish(taken)
     assert isinstance(taken.value, LeaseLost)
 
@@ -530,21 +530,23 @@ def test_a_client_that_resumes_its_own_lease_holds_it_once() -> None:  # P3
 @pytest.mark.parametrize("ms", [0.5, 1.5, 2.5, 3.5, 4.5])
 def test_an_interrupted_resume_releases_the_lease_or_never_takes_it(ms: float) -> None:
     world = World()
-    owner, heir = world.client(), world.client()
-    acquired(heir, "warm")
+    owner, successor = world.client(), world.client()
+    acquired(successor, "warm")
     lease = acquired(owner)
-    begun: list[LeaseResumer] = []
+    started: list[LeaseResumer] = []
     ticket = Ticket("default", ("x",), lease.token, lease.claim, 30_000, "", detached=False)
-    told: list[Any] = []
-    heir.protocol.now_ms = heir.now_ms
-    begun.append(
-        LeaseResumer(heir.protocol, ticket, LeaseTerms(), on_done=told.append, deadline_ms=heir.now_ms + 10_000)
+    on_done: list[Any] = []
+    successor.protocol.now_ms = successor.now_ms
+    started.append(
+        LeaseResumer(
+            successor.protocol, ticket, LeaseTerms(), on_done=on_done.append, deadline_ms=successor.now_ms + 10_000
+        )
     )
-    heir.turn()
+    successor.turn()
     world.run(ms)
-    heir.protocol.now_ms = heir.now_ms
-    begun[0].abandon()
-    heir.turn()
+    successor.protocol.now_ms = successor.now_ms
+    started[0].abandon()
+    successor.turn()
     world.run(1_000)
-    assert len(heir.held_leases()) == 1
+    assert len(successor.held_leases()) == 1
     assert bool(owner.held_leases()) == (len(world.claims()) == 2)

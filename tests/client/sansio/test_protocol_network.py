@@ -37,8 +37,8 @@ def warm(world: World, **options: Any) -> FakeClient:
     return client
 
 
-def asked(world: World, since: float = 0.0) -> list[int]:
-    """Return the numbers of the nodes that were asked, in order."""
+def contacted(world: World, since: float = 0.0) -> list[int]:
+    """Return the numbers of the nodes that were contacted, in order."""
     return [hop.node for hop in world.hops if hop.up and hop.at >= since]
 
 
@@ -51,7 +51,7 @@ def test_a_redirect_is_followed_at_once_and_the_leader_is_remembered() -> None:
     taken = client.acquire()
     world.finish(taken, within_ms=12)
     world.finish(client.release(taken.lease))
-    assert asked(world) == [1, 3, 3, 3]
+    assert contacted(world) == [1, 3, 3, 3]
 
 
 def test_requests_to_a_dead_leader_are_soon_retried_elsewhere() -> None:
@@ -95,14 +95,14 @@ def test_after_the_death_of_the_leader_addresses_that_only_the_nodes_name_come_l
     calls.handle_disconnect(endpoints[2])
     calls.now_ms += RETRY_MS_MAX
     calls.retry_due()
-    asked = [packet.endpoint for packet in calls.take_output()]
-    assert asked == [endpoints[0]]
+    contacted = [packet.endpoint for packet in calls.take_output()]
+    assert contacted == [endpoints[0]]
     while calls.now_ms < 10_000:  # the client's own nodes know no leader any more, as after they were removed
-        calls.receive(asked[-1], encode_packet([Redirect(1, 0, "", indefinite=False)]))
+        calls.receive(contacted[-1], encode_packet([Redirect(1, 0, "", indefinite=False)]))
         calls.now_ms += RETRY_MS_MAX
         calls.retry_due()
-        asked += [packet.endpoint for packet in calls.take_output()]
-    assert set(asked) >= set(members)
+        contacted += [packet.endpoint for packet in calls.take_output()]
+    assert set(contacted) >= set(members)
 
 
 def test_a_redirect_leads_to_a_leader_outside_the_configured_endpoints() -> None:
@@ -117,7 +117,7 @@ def test_without_a_leader_the_client_tries_all_nodes_at_a_moderate_rate() -> Non
     world = World(leader=0)
     taken = world.client().acquire()
     world.run(1_000)
-    nodes = asked(world)
+    nodes = contacted(world)
     assert {1, 2, 3} == set(nodes)
     assert 1_000 / RETRY_MS_MAX / 1.3 <= len(nodes) <= 40
     world.elect(2)
@@ -141,7 +141,7 @@ def test_two_nodes_redirecting_to_each_other_cause_no_busy_loop() -> None:
     world.set_known_leader(2, 1)
     taken = world.client().acquire(timeout_ms=3_000)
     world.run(2_000)
-    assert len(asked(world)) < 2_000 / RETRY_MS_MAX * 2
+    assert len(contacted(world)) < 2_000 / RETRY_MS_MAX * 2
     world.elect(1)
     world.finish(taken, within_ms=200)
     assert isinstance(taken.value, LeaseRecord)
@@ -155,19 +155,19 @@ def test_a_redirect_to_a_dead_leader_is_not_followed_in_a_loop() -> None:
     world.run(400)
     since = world.now
     assert not taken.done
-    assert len(asked(world)) < 30
+    assert len(contacted(world)) < 30
     world.elect(3, notify=False)  # node 2 has still not noticed
     world.finish(taken, within_ms=3 * RETRY_MS_MAX)
-    assert set(asked(world, since)) <= {2, 3}
+    assert set(contacted(world, since)) <= {2, 3}
 
 
-def test_a_redirect_to_a_silent_leader_costs_little_time() -> None:
+def test_a_redirect_to_an_unresponsive_leader_costs_little_time() -> None:
     world = World()
     client = warm(world)
     world.fate = lambda hop: () if hop.node == 1 else (LATENCY_MS,)  # node 1 hangs, unnoticed by the others
     taken = client.acquire()
     world.run(RESPONSE_TIMEOUT_MS + 20)
-    assert set(asked(world)) == {1, 2}
+    assert set(contacted(world)) == {1, 2}
     world.elect(2, notify=True)
     world.finish(taken, within_ms=SUSPECT_TIMEOUT_MS + RETRY_MS_MAX)
 
@@ -185,28 +185,28 @@ def test_a_late_redirect_from_a_former_node_is_ignored() -> None:
 
 
 @pytest.mark.parametrize("lost", [1, 2], ids=["one", "two"])
-def test_an_unreachable_silent_node_is_soon_skipped(lost: int) -> None:
-    """No error arrives: the connection attempt or the DNS lookup gets no answer."""
+def test_an_unreachable_node_is_soon_skipped(lost: int) -> None:
+    """No error arrives: the connection attempt or the DNS lookup gets no response."""
     world = World(leader=3)
     world.silent.update(range(1, lost + 1))
     taken = world.client().acquire()
     world.finish(taken, within_ms=lost * (CONNECT_TIMEOUT_MS + 2 * RETRY_MS_MAX))
 
 
-def test_a_deposed_leader_that_does_not_know_it_is_left_after_a_silence() -> None:
+def test_a_deposed_leader_that_does_not_know_it_is_left_after_a_timeout() -> None:
     world = World()
     client = warm(world)
     world.elect(2, notify=False)
     taken = client.acquire()
     world.finish(taken, within_ms=2 * RESPONSE_TIMEOUT_MS + 50)
-    assert asked(world)[-1] == 2
+    assert contacted(world)[-1] == 2
     assert len(world.service.executed[taken.tag]) == 1
 
 
-# --- silence and broken connections ----------------------------------------------------------------------------------
+# --- timeouts and broken connections ---------------------------------------------------------------------------------
 
 
-def test_silence_makes_the_client_try_one_node_after_the_other() -> None:
+def test_a_timeout_makes_the_client_try_one_node_after_the_other() -> None:
     world = World()
     client = warm(world)
     since = world.now
@@ -214,7 +214,9 @@ def test_silence_makes_the_client_try_one_node_after_the_other() -> None:
     client.call(READ)
     world.run(5 * RESPONSE_TIMEOUT_MS)
     changes = [
-        node for node, before in zip(asked(world, since), [0, *asked(world, since)], strict=False) if node != before
+        node
+        for node, before in zip(contacted(world, since), [0, *contacted(world, since)], strict=False)
+        if node != before
     ]
     assert changes[:5] == [1, 2, 3, 1, 2]
 
@@ -226,7 +228,7 @@ def test_an_idle_client_stays_with_its_node() -> None:
     assert client.protocol.target == world.service.endpoints[1]
 
 
-def test_a_single_lost_answer_is_requested_again_from_the_same_node() -> None:
+def test_a_single_lost_response_is_requested_again_from_the_same_node() -> None:
     world = World()
     client = warm(world)
     lost: list[Hop] = []
@@ -243,7 +245,7 @@ def test_a_single_lost_answer_is_requested_again_from_the_same_node() -> None:
         world.run(50)
         client.call(READ)
     assert taken.done
-    assert set(asked(world)) == {1}
+    assert set(contacted(world)) == {1}
 
 
 def test_a_broken_connection_is_noticed_at_once() -> None:
@@ -285,7 +287,7 @@ def test_a_busy_service_is_retried_with_backoff_and_the_same_request_number() ->
     assert gaps[0] <= 20
     assert min(gaps[4:]) >= RETRY_MS_MAX * 0.75
     assert len({message.number for hop in world.hops if hop.up and hop.at >= since for message in hop.messages}) == 1
-    assert set(asked(world)) == {1}, "busy is no reason to ask another"
+    assert set(contacted(world)) == {1}, "busy is no reason to try another"
     world.heal()
     world.finish(taken, within_ms=2 * RETRY_MS_MAX)
     assert len(world.service.executed[taken.tag]) == 1
@@ -333,7 +335,7 @@ def test_a_service_of_an_unknown_version_ends_the_client(*, sent_before: bool) -
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_invalid_packets_and_unexpected_answers_are_ignored(seed: int) -> None:  # P11
+def test_invalid_packets_and_unexpected_responses_are_ignored(seed: int) -> None:  # P11
     rng = random.Random(seed)
     world = World()
     client = warm(world)
@@ -369,10 +371,10 @@ def _released() -> Any:
 # --- packets ---------------------------------------------------------------------------------------------------------
 
 
-def ask_together(client: FakeClient, ask: Callable[[], Sequence[Outcome]]) -> Sequence[Outcome]:
-    """Let several callers ask before the client's next turn."""
+def call_together(client: FakeClient, start_calls: Callable[[], Sequence[Outcome]]) -> Sequence[Outcome]:
+    """Let several callers send requests before the client's next turn."""
     client.turn, turn = lambda *, force=False: None, client.turn  # type: ignore[method-assign]
-    outcomes = ask()
+    outcomes = start_calls()
     client.turn = turn  # type: ignore[method-assign]
     client.turn()
     return outcomes
@@ -382,7 +384,7 @@ def test_requests_of_many_callers_travel_in_one_packet() -> None:
     world = World()
     client = warm(world)
     before = client.packets
-    taken = ask_together(client, lambda: [client.acquire(f"name {number}") for number in range(200)])
+    taken = call_together(client, lambda: [client.acquire(f"name {number}") for number in range(200)])
     world.finish(*taken)
     assert client.packets - before == 1
     assert sorted(outcome.lease.token for outcome in taken) == list(range(2, 202))
@@ -391,7 +393,7 @@ def test_requests_of_many_callers_travel_in_one_packet() -> None:
 def test_no_packet_exceeds_the_services_size_limit() -> None:
     world = World()
     client = warm(world)
-    taken = ask_together(
+    taken = call_together(
         client, lambda: [client.acquire(f"{number:01024}", size=limits.DATA_BYTES_MAX) for number in range(100)]
     )
     world.finish(*taken, within_ms=100)
@@ -403,7 +405,7 @@ def test_no_packet_exceeds_the_services_size_limit() -> None:
 def test_pings_rotate_through_more_claims_than_one_ping_holds() -> None:
     world = World()
     holder, client = warm(world), world.client(session_timeout_ms=3_000)
-    waiting = ask_together(client, lambda: [client.acquire("warm") for _ in range(2 * limits.CLAIMS_PER_PING_MAX + 7)])
+    waiting = call_together(client, lambda: [client.acquire("warm") for _ in range(2 * limits.CLAIMS_PER_PING_MAX + 7)])
     world.run(100)
     world.fate = lambda hop: (1.0,) if hop.up or hop.client == 1 else ()
     holder.release(holder.held_leases()[0])
@@ -461,10 +463,10 @@ def random_run(seed: int, every_ms: float) -> tuple[list[Any], list[Any]]:
                 client.lose_connection(rng.randrange(1, 4))
     world.heal()
     world.run(5_000)
-    told = [(outcome.tag, outcome.at, str(outcome.value)) for outcome in outcomes if not _is_lease(outcome)]
+    failures = [(outcome.tag, outcome.at, str(outcome.value)) for outcome in outcomes if not _is_lease(outcome)]
     leases = [(outcome.at, outcome.lease.token, outcome.lease.state) for outcome in outcomes if _is_lease(outcome)]
     lost = [(at, lease.token, lease.reason) for client in clients for at, lease in client.changes]
-    return [told, leases, lost], [(hop.at, hop.client, hop.node, hop.frame) for hop in world.hops]
+    return [failures, leases, lost], [(hop.at, hop.client, hop.node, hop.frame) for hop in world.hops]
 
 
 def _is_lease(outcome: Outcome) -> bool:
@@ -480,7 +482,7 @@ def test_waking_on_request_gives_the_same_run_as_waking_every_millisecond(seed: 
 
 
 @pytest.mark.parametrize("after_ms", range(RESPONSE_TIMEOUT_MS - 60, RESPONSE_TIMEOUT_MS + 20, 10))
-def test_a_client_does_not_spin_when_a_connection_breaks_around_the_silence_timeout(after_ms: int) -> None:
+def test_a_client_does_not_spin_when_a_connection_breaks_around_the_response_timeout(after_ms: int) -> None:
     world = World()  # it fails when a client takes turn after turn in one moment
     client = warm(world)
     client.call(READ)
@@ -506,7 +508,7 @@ def test_an_idle_client_is_not_woken() -> None:
     while world.now < 60_000:
         world.run(1)
         turns += client._turns[0] == world.now
-    assert turns <= 60, "pings and their answers"
+    assert turns <= 60, "pings and their responses"
 
 
 def test_a_claim_is_sent_with_the_callers_values() -> None:

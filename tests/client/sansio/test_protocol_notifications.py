@@ -16,8 +16,8 @@ from lessor.core.wire.results import NAMESPACE_EXISTS, ClaimPhase, ClaimStatus, 
 from ...support.fake_service import FakeClient, Outcome, World
 
 
-def ask(client: FakeClient, operation: Operation) -> Outcome:
-    """Send an operation as the public clients do, and wait for the answer."""
+def execute(client: FakeClient, operation: Operation) -> Outcome:
+    """Send an operation as the public clients do, and wait for the response."""
     outcome = client.begin(
         lambda done: client.protocol.dispatch(operation, on_done=done, deadline_ms=client.now_ms + 10_000)
     )
@@ -33,7 +33,7 @@ def gone(cause: str = "", why: str = "", by: int = 0) -> ClaimStatus:
 
 
 @pytest.mark.parametrize(
-    ("told", "loss", "reason"),
+    ("result", "loss", "reason"),
     [
         (gone(causes.EXPIRED), Loss.EXPIRED, "it expired"),
         (gone(why="expired"), Loss.EXPIRED, "it expired"),
@@ -55,9 +55,9 @@ def gone(cause: str = "", why: str = "", by: int = 0) -> ClaimStatus:
     ],
 )
 def test_the_loss_is_read_from_the_cause_or_from_an_older_nodes_text(
-    told: ClaimStatus | NotHeld, loss: Loss, reason: str
+    result: ClaimStatus | NotHeld, loss: Loss, reason: str
 ) -> None:
-    assert classify_loss(told) == (loss, reason)
+    assert classify_loss(result) == (loss, reason)
 
 
 def test_a_lease_broken_with_the_reason_expired_counts_as_broken() -> None:
@@ -66,14 +66,14 @@ def test_a_lease_broken_with_the_reason_expired_counts_as_broken() -> None:
     lease = client.acquire("x")
     world.finish(lease)
     world.broken.add(lease.lease.token)
-    ask(operator, Break(lease.lease.token, "expired"))
+    execute(operator, Break(lease.lease.token, "expired"))
     world.run(100)
     assert (lease.lease.loss, lease.lease.reason) == (Loss.BROKEN, "expired")
 
 
 def test_codes_from_the_service_become_readable_messages() -> None:
-    facts = (Details("namespace_exists", ("jobs",)),)
-    assert str(failure_to_error(Failed(NAMESPACE_EXISTS, "", facts))) == "namespace 'jobs' exists"
+    details = (Details("namespace_exists", ("jobs",)),)
+    assert str(failure_to_error(Failed(NAMESPACE_EXISTS, "", details))) == "namespace 'jobs' exists"
     assert str(failure_to_error(Failed(NAMESPACE_EXISTS, "as an older node says"))) == "as an older node says"
     denied = expand_reasons(Denied("", 0, 0, "", "default", (("a", "b"),)))
     assert denied.reason == "something below 'a/b' in namespace 'default' is held or waited for"
@@ -83,15 +83,15 @@ def test_codes_from_the_service_become_readable_messages() -> None:
 
 
 def by_token(client: FakeClient, _: FakeClient, token: int) -> None:
-    ask(client, Renew(token, 60_000))
+    execute(client, Renew(token, 60_000))
 
 
 def in_a_transaction(client: FakeClient, _: FakeClient, token: int) -> None:
-    ask(client, Transact((), (Renew(token, 60_000),)))
+    execute(client, Transact((), (Renew(token, 60_000),)))
 
 
 def by_another_client(_: FakeClient, other: FakeClient, token: int) -> None:
-    ask(other, Renew(token, 60_000))
+    execute(other, Renew(token, 60_000))
     other.world.run(100)
 
 
@@ -104,7 +104,7 @@ def test_a_renewal_by_any_route_extends_the_lease_for_its_holder(
     lease = client.acquire("x", 3_000, auto_renew=False)
     world.finish(lease)
     if extend is not by_another_client:
-        client.lose_notices()  # the answer alone must be enough
+        client.lose_notices()  # the response alone must be enough
     extend(client, other, lease.lease.token)
     assert client.protocol.safe_until_ms(lease.lease) > client.now_ms + 50_000
     world.run(50_000)
@@ -139,11 +139,11 @@ def test_a_pinned_lease_is_renewed_until_it_is_unpinned() -> None:
     client, operator = world.client(), world.client()
     lease = client.acquire("x", 3_000, auto_renew=False)
     world.finish(lease)
-    ask(operator, Pin("default", ("x",), "maintenance"))
+    execute(operator, Pin("default", ("x",), "maintenance"))
     world.run(20_000)
     assert client.held_leases() == [lease.lease]
     assert lease.lease.state is LeaseState.HELD
-    ask(operator, Unpin("default", ("x",), "maintenance"))
+    execute(operator, Unpin("default", ("x",), "maintenance"))
     world.run(4_000)
     assert (lease.lease.state, lease.lease.loss) == (LeaseState.LOST, Loss.EXPIRED)
     taken = operator.acquire("x")
@@ -155,7 +155,7 @@ def test_a_disconnected_holder_loses_a_pinned_lease_but_the_name_stays_held() ->
     client, operator = world.client(session_timeout_ms=60_000), world.client()
     lease = client.acquire("x", 3_000)
     world.finish(lease)
-    ask(operator, Pin("default", ("x",), "maintenance"))
+    execute(operator, Pin("default", ("x",), "maintenance"))
     world.run(1_000)
     world.fate = lambda hop: () if hop.client == client.number else (1.0,)
     world.run(10_000)
@@ -164,5 +164,5 @@ def test_a_disconnected_holder_loses_a_pinned_lease_but_the_name_stays_held() ->
     world.run(10_000)
     assert not client.held_leases()
     assert world.service.state.claims.find_grant(lease.lease.token) is not None, "its pin keeps the name"
-    ask(operator, Unpin("default", ("x",), "maintenance"))
+    execute(operator, Unpin("default", ("x",), "maintenance"))
     assert world.service.state.claims.find_grant(lease.lease.token) is None

@@ -146,7 +146,7 @@ def test_a_node_that_forgets_the_announcement_is_not_taken_for_another_cluster()
     assert [classify(tracker, 0, 400 + 2 * turn) for turn in range(UNIDENTIFIED_MAX)][-1] is ResponseOrigin.REPLACED
 
 
-def test_many_answers_to_one_burst_do_not_show_another_cluster() -> None:
+def test_many_responses_to_one_burst_do_not_show_another_cluster() -> None:
     tracker = ClusterTracker()
     assert classify(tracker, IDENTITY, 0) is ResponseOrigin.OURS
     assert {classify(tracker, 0, 100) for _ in range(10 * UNIDENTIFIED_MAX)} == {ResponseOrigin.UNIDENTIFIED}
@@ -160,10 +160,10 @@ def test_a_node_that_forgot_the_announcement_gets_it_again_and_no_lease_is_lost(
     world.finish(lease)
     sent = len(announcements(world))
     world.service.gateways[1]._announced.clear()
-    begun = [client.call(Describe("default", ("x",))), client.call(CreateSemaphore("default", ("s",), 2, b""))]
-    world.finish(*begun)
-    assert isinstance(begun[0].value, ClaimPage)
-    assert isinstance(begun[1].value, Done)
+    started = [client.call(Describe("default", ("x",))), client.call(CreateSemaphore("default", ("s",), 2, b""))]
+    world.finish(*started)
+    assert isinstance(started[0].value, ClaimPage)
+    assert isinstance(started[1].value, Done)
     assert len(announcements(world)) > sent
     world.run(10_000)
     assert client.held_leases() == [lease.lease]
@@ -245,7 +245,7 @@ def test_requests_by_token_are_not_repeated_to_a_new_cluster() -> None:
 
 
 def test_a_token_from_elsewhere_may_be_of_the_new_cluster() -> None:
-    """Seed 7000011808: a release by such a ticket was told that nothing is held, and the lease stayed held."""
+    """Seed 7000011808: a release by such a ticket reported that nothing is held, and the lease stayed held."""
     world = World()
     client, other = world.client(), world.client()
     world.finish(client.acquire("x", 30_000))
@@ -255,14 +255,14 @@ def test_a_token_from_elsewhere_may_be_of_the_new_cluster() -> None:
     theirs = other.acquire("y", 60_000)
     world.finish(theirs)
     token = theirs.lease.token
-    asked = [
+    requests = [
         client.begin(
             lambda done, one=one: client.protocol.dispatch(one, on_done=done, deadline_ms=client.now_ms + 10_000)
         )
         for one in (Release(token), Renew(token, 0), Validate(token))
     ]
-    world.finish(*asked)
-    for outcome in asked:
+    world.finish(*requests)
+    for outcome in requests:
         assert isinstance(outcome.value, Unavailable), outcome
     assert other.held_leases() == [theirs.lease]
     world.broken.add(token)
@@ -273,7 +273,7 @@ def test_a_token_from_elsewhere_may_be_of_the_new_cluster() -> None:
     assert isinstance(again.value, Released)
 
 
-def test_one_answer_shows_that_all_of_a_packet_are_from_an_earlier_state() -> None:
+def test_one_response_shows_that_all_of_a_packet_are_from_an_earlier_state() -> None:
     """Seed 8200000014: an acquire was called refused, and granted by what the earlier state still had of it."""
     world = World()
     client = world.client()
@@ -282,17 +282,17 @@ def test_one_answer_shows_that_all_of_a_packet_are_from_an_earlier_state() -> No
     first = client.call(CreateSemaphore("default", ("s",), 2, b""))
     world.run(10)
     calls = client.protocol._requests
-    (asked,) = calls.list_pending()
+    (requests,) = calls.list_pending()
     second = client.call(CreateSemaphore("default", ("t",), 2, b""))
     world.run(10)
     later = next(
-        call for call in calls.list_pending() if call is not asked and isinstance(call.operation, CreateSemaphore)
+        call for call in calls.list_pending() if call is not requests and isinstance(call.operation, CreateSemaphore)
     )
-    later.clock_ms += 5_000  # other answers had come before it was sent
+    later.clock_ms += 5_000  # other responses had come before it was sent
     calls._max_call_clock_ms = later.clock_ms
     between = later.clock_ms - 1_000
-    answers = [Response(call.number, between, Done(changed=True), IDENTITY) for call in (asked, later)]
-    client.protocol.receive(client.protocol.target, encode_packet(answers), client.now_ms)
+    responses = [Response(call.number, between, Done(changed=True), IDENTITY) for call in (requests, later)]
+    client.protocol.receive(client.protocol.target, encode_packet(responses), client.now_ms)
     for outcome in (first, second):
         assert isinstance(outcome.value, Unavailable), outcome
 

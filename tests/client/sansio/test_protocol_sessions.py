@@ -56,10 +56,10 @@ def test_a_release_refused_as_busy_is_retried_in_the_background(refused: pytest.
     client = world.client()
     taken = acquired(client, ttl_ms=0)
     refused.setattr(limits, "REPLIES_PER_SESSION_MAX", 0)
-    asked = client.release(taken.lease)
-    world.finish(asked)
-    assert isinstance(asked.value, ServiceBusy)
-    assert asked.value.indefinite, "it is not given up"
+    request = client.release(taken.lease)
+    world.finish(request)
+    assert isinstance(request.value, ServiceBusy)
+    assert request.value.indefinite, "it is not given up"
     world.run(500)
     assert world.claims()
     refused.undo()
@@ -199,19 +199,19 @@ def test_a_late_grant_of_an_expired_session_is_not_held(ttl_ms: int) -> None:  #
         assert not outcome.done, "another holds it"
 
 
-def test_a_late_expiry_answer_for_the_old_session_does_not_end_the_new_one() -> None:
+def test_a_late_expiry_response_for_the_old_session_does_not_end_the_new_one() -> None:
     world = World()
     client = world.client(session_timeout_ms=SESSION_MS)
     acquired(client, ttl_ms=0)
     world.fate = cut_off(world, client)
     calls = [client.call(Release(90 + number), within_ms=30_000) for number in range(3)]
     world.run(2 * SESSION_MS)
-    words: list[Hop] = []
+    packets: list[Hop] = []
 
     def fate(hop: Hop) -> Sequence[float]:
         results = [message.result for message in hop.messages if isinstance(message, Response)]
         if any(isinstance(result, Failed) for result in results):
-            words.append(hop)
+            packets.append(hop)
             return (1.0, 30.0, 200.0, 500.0)
         return (1.0,)
 
@@ -219,12 +219,12 @@ def test_a_late_expiry_answer_for_the_old_session_does_not_end_the_new_one() -> 
     world.finish(*calls)
     lease = acquired(client, "y", ttl_ms=0).lease
     world.run(5_000)
-    assert words
+    assert packets
     assert client.holds(lease)
     assert world.service.kinds.count("session_opened") == 2
 
 
-def test_the_second_expiry_answer_for_a_dead_session_does_not_end_the_new_one() -> None:
+def test_the_second_expiry_response_for_a_dead_session_does_not_end_the_new_one() -> None:
     world = World()
     client = world.client(session_timeout_ms=60_000)
     acquired(client, "warm")
@@ -266,7 +266,7 @@ def test_a_lease_without_a_ttl_lost_while_leaderless_is_released() -> None:
     assert not world.claims()
 
 
-def test_a_release_without_an_answer_is_retried_in_the_background() -> None:
+def test_a_release_without_a_response_is_retried_in_the_background() -> None:
     world = World()
     client = world.client()
     lease = acquired(client, ttl_ms=0).lease
@@ -313,7 +313,7 @@ def test_a_timeout_is_indefinite_when_its_grant_was_lost_with_the_session() -> N
     world.heal()
     world.finish(outcome)
     assert isinstance(outcome.value, AcquireTimeout | Unavailable)
-    assert outcome.value.indefinite, "the grant lives until its ttl runs out"
+    assert outcome.value.indefinite, "the grant lasts until its ttl runs out"
     world.run(60_000)
     assert not world.claims(outcome.tag)
 
@@ -407,7 +407,7 @@ def test_close_releases_all_leases_and_withdraws_all_waits() -> None:
     assert isinstance(waiting.value, ClientClosed)
 
 
-def test_close_without_an_answer_ends_at_its_deadline() -> None:
+def test_close_without_a_response_ends_at_its_deadline() -> None:
     """As docs/leases.md promises: two seconds for `close`, one at interpreter exit."""
     assert (CLOSE_TIMEOUT_MS, SHUTDOWN_TIMEOUT_MS) == (2_000, 1_000)
     world = World()
@@ -553,11 +553,11 @@ def test_a_failing_client_fails_all_calls_and_loses_all_leases() -> None:
     client, other = world.client(), world.client()
     held = [acquired(client, "a"), acquired(client, "b", ttl_ms=0), acquired(client, "c", detached=True)]
     acquired(other, "d")
-    asked = [client.acquire("d"), client.acquire("e", timeout_ms=0), client.call(Release(9))]
+    request = [client.acquire("d"), client.acquire("e", timeout_ms=0), client.call(Release(9))]
     world.run(0.5)
     error = Unavailable("the thread failed", indefinite=True)
     client.protocol.fail_all(error)
-    assert [outcome.value for outcome in asked] == [error] * 3
+    assert [outcome.value for outcome in request] == [error] * 3
     assert [(outcome.lease.state, outcome.lease.reason) for outcome in held] == [
         (LeaseState.LOST, "the thread failed")
     ] * 3
@@ -571,10 +571,10 @@ def test_a_request_of_an_expired_session_is_indefinite_because_of_its_copies() -
     client = world.client(session_timeout_ms=500)
     acquired(client)
     world.fate = lambda hop: (1.0, 600.0) if hop.up else ()
-    asked = client.call(CreateSemaphore("default", ("s",), 3, b""))
+    request = client.call(CreateSemaphore("default", ("s",), 3, b""))
     world.run(2)
     world.fate = lambda hop: () if hop.up and world.now < 598 else (1.0,)
-    world.finish(asked)
-    assert isinstance(asked.value, Unavailable)
-    assert asked.value.indefinite
+    world.finish(request)
+    assert isinstance(request.value, Unavailable)
+    assert request.value.indefinite
     assert world.service.kinds.count("semaphore_created") == 1

@@ -81,13 +81,13 @@ class RandomRun:
 
 def run_random(seed: int) -> World:
     """Run one seed, then heal the network and release everything; nothing may be left."""
-    life = RandomRun(seed)
-    world = life.world
+    run = RandomRun(seed)
+    world = run.world
     for _ in range(60):
-        life.step()
+        run.step()
     world.heal()
     world.run(8_000)
-    for client, outcome in life.waiting:
+    for client, outcome in run.waiting:
         client.abandon(outcome)
     for client in world.clients:
         for lease in client.held_leases():

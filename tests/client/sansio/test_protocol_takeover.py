@@ -50,32 +50,32 @@ def disconnect(world: World, *clients: FakeClient) -> None:
 def superseded(**terms: Any) -> tuple[World, FakeClient, LeaseRecord, LeaseRecord]:
     """Return an owner that missed the notice of a takeover, its lease, and the successor's lease."""
     world = World()
-    owner, heir = world.client(auto_ping=False, session_timeout_ms=60_000), world.client()
+    owner, successor = world.client(auto_ping=False, session_timeout_ms=60_000), world.client()
     lease = finished(world, owner.acquire("x", TTL_MS, **terms)).lease
     owner.lose_notices()
-    return world, owner, lease, resume(heir, lease)
+    return world, owner, lease, resume(successor, lease)
 
 
 @pytest.mark.parametrize("version", [VERSION_4, versions.LATEST])
 def test_every_lease_that_outlived_its_session_is_lost_after_a_takeover(version: int) -> None:
     world = World(version=version)
-    owner, heir = world.client(session_timeout_ms=1_000), world.client()
+    owner, successor = world.client(session_timeout_ms=1_000), world.client()
     leases = [finished(world, owner.acquire(f"shard-{index}", TTL_MS)).lease for index in range(60)]
     disconnect(world, owner)
     world.run(2_000)
-    taken = [resume(heir, leases[0]), resume(heir, leases[-1])]
+    taken = [resume(successor, leases[0]), resume(successor, leases[-1])]
     world.run(TTL_MS // 2)
     assert [leases[0].loss, leases[-1].loss] == [Loss.TAKEN_OVER] * 2
-    assert (owner.held_leases(), heir.held_leases()) == (leases[1:-1], taken)
+    assert (owner.held_leases(), successor.held_leases()) == (leases[1:-1], taken)
 
 
 def test_a_takeover_during_a_disconnection_is_noticed_on_reconnecting() -> None:
     world = World()
-    owner, heir = world.client(session_timeout_ms=1_000), world.client()
+    owner, successor = world.client(session_timeout_ms=1_000), world.client()
     lease = finished(world, owner.acquire("x", 600_000)).lease
     world.fate = lambda hop: () if hop.client == owner.number else delivered(hop)
     world.run(2_000)
-    resume(heir, lease)
+    resume(successor, lease)
     world.heal()
     world.run(2_000)
     assert lease.loss is Loss.TAKEN_OVER
@@ -84,19 +84,19 @@ def test_a_takeover_during_a_disconnection_is_noticed_on_reconnecting() -> None:
 @pytest.mark.parametrize("with_session", [False, True])
 def test_the_successor_remains_the_holder_after_its_own_session_ends(*, with_session: bool) -> None:
     world = World()
-    owner, heir = world.client(session_timeout_ms=1_000), world.client(session_timeout_ms=1_000)
+    owner, successor = world.client(session_timeout_ms=1_000), world.client(session_timeout_ms=1_000)
     lease = finished(world, owner.acquire("x", TTL_MS)).lease
     world.fate = lambda hop: () if hop.client == owner.number else delivered(hop)
     if with_session:
         assert owner.protocol.session is not None
-        heir.protocol._session._ticket = owner.protocol.session.ticket
-        (taken,) = finished(world, heir.begin(lambda done: heir.protocol.recover(on_done=done))).value
+        successor.protocol._session._ticket = owner.protocol.session.ticket
+        (taken,) = finished(world, successor.begin(lambda done: successor.protocol.recover(on_done=done))).value
     else:
-        taken = resume(heir, lease)
-    disconnect(world, owner, heir)
+        taken = resume(successor, lease)
+    disconnect(world, owner, successor)
     assert not world.service.state.sessions
     world.run(3 * TTL_MS)
-    assert (lease.loss, heir.held_leases()) == (Loss.TAKEN_OVER, [taken])
+    assert (lease.loss, successor.held_leases()) == (Loss.TAKEN_OVER, [taken])
 
 
 def test_a_superseded_holder_cannot_renew() -> None:

@@ -10,7 +10,7 @@ from lessor.client.sansio.requests import CONNECT_TIMEOUT_MS, FAILURE_COOLDOWN_M
 from lessor.core.gateway import Gateway, NodeSettings
 
 from ...support.fake_service import LATENCY_MS, FakeClient, World
-from .test_protocol_network import asked
+from .test_protocol_network import contacted
 
 INSIDE = {node: f"tcp://inside{node}:7411" for node in (1, 2, 3)}
 A, B, C = "tcp://a:1", "tcp://b:1", "tcp://c:1"
@@ -25,19 +25,19 @@ def world_behind_ports(leader: int) -> World:
     return world
 
 
-def nodes_asked(world: World, client: FakeClient) -> list[int]:
-    """Acquire something and return the nodes that were asked."""
+def nodes_contacted(world: World, client: FakeClient) -> list[int]:
+    """Acquire something and return the nodes that were contacted."""
     since = world.now
     world.finish(client.acquire(f"at {since}"), within_ms=20)
-    return asked(world, since)
+    return contacted(world, since)
 
 
 @pytest.mark.parametrize("leader", [1, 2, 3])
 def test_a_leader_with_an_unreachable_address_is_found_among_the_clients_endpoints(leader: int) -> None:
     world = world_behind_ports(leader)
     client = world.client()
-    assert nodes_asked(world, client)[:leader] == list(range(1, leader + 1))
-    assert nodes_asked(world, client) == [leader]
+    assert nodes_contacted(world, client)[:leader] == list(range(1, leader + 1))
+    assert nodes_contacted(world, client) == [leader]
 
 
 def test_the_endpoint_of_each_node_is_remembered_across_leader_changes() -> None:
@@ -45,12 +45,12 @@ def test_the_endpoint_of_each_node_is_remembered_across_leader_changes() -> None
     client = world.client()
     for leader in (1, 2, 3):  # a client with a session finds the new leader by itself
         world.elect(leader)
-        nodes_asked(world, client)
+        nodes_contacted(world, client)
     for before, leader in ((3, 1), (1, 3), (3, 2)):
         since = world.now
         world.elect(leader)
         world.finish(client.acquire(f"at {since}"), within_ms=20)
-        assert list(dict.fromkeys(asked(world, since))) == [before, leader]
+        assert list(dict.fromkeys(contacted(world, since))) == [before, leader]
 
 
 def test_an_error_names_a_leader_that_is_at_none_of_the_endpoints() -> None:
@@ -65,8 +65,8 @@ def test_an_error_names_a_leader_that_is_at_none_of_the_endpoints() -> None:
 
 
 @pytest.mark.parametrize("connects", [True, False], ids=["accepts connections", "accepts nothing"])
-def test_a_silent_endpoint_does_not_hide_a_reachable_leader(connects: bool) -> None:  # noqa: FBT001
-    """The client might take the silent node for the leader and return to it again and again."""
+def test_an_unresponsive_endpoint_does_not_hide_a_reachable_leader(connects: bool) -> None:  # noqa: FBT001
+    """The client might take the unresponsive node for the leader and return to it again and again."""
     world = World(leader=3)
     client = world.client()
     del client.protocol.endpoints[2:]
@@ -88,7 +88,7 @@ def test_an_endpoint_that_died_does_not_hide_a_leader_that_only_the_nodes_name(d
     client = world.client()
     del client.protocol.endpoints[2:]
     client.protocol._requests._locator = LeaderLocator(client.protocol.endpoints)
-    nodes_asked(world, client)
+    nodes_contacted(world, client)
     world.kill(1)
     world.run(dead_for_ms)
     world.elect(3)
@@ -112,11 +112,11 @@ def test_the_client_does_not_wait_for_a_killed_leader_at_its_unreachable_address
     """The other nodes have not noticed yet and still name its address."""
     world = world_behind_ports(1)
     client = world.client()
-    nodes_asked(world, client)
+    nodes_contacted(world, client)
     world.kill(1)
     taken = client.acquire()
     world.run(CONNECT_TIMEOUT_MS - 2 * RETRY_MS_MAX)
-    assert {2, 3} <= set(asked(world, world.now - RETRY_MS_MAX * 1.25))
+    assert {2, 3} <= set(contacted(world, world.now - RETRY_MS_MAX * 1.25))
     world.elect(3)
     world.finish(taken, within_ms=2 * RETRY_MS_MAX)
 
@@ -138,12 +138,12 @@ def test_a_leader_whose_connection_keeps_failing_is_still_tried() -> None:
 
 @pytest.mark.parametrize("seed", range(40))
 def test_the_successor_of_a_leader_that_stands_still_is_found_soon(seed: int) -> None:
-    """The other nodes name the old leader until the election. Then no guess may lead back to a silent node."""
+    """The other nodes name the old leader until the election. Then no guess may lead back to an unresponsive node."""
     random = Random(seed)
     leader = random.choice((1, 2, 3))
     world = world_behind_ports(leader)
     client = world.client()
-    nodes_asked(world, client)
+    nodes_contacted(world, client)
     for _ in range(4):
         hung, leader = leader, random.choice([node for node in (1, 2, 3) if node != leader])
         world.fate = lambda hop, hung=hung: () if hop.node == hung else (LATENCY_MS,)
@@ -197,11 +197,11 @@ def test_a_leader_outside_the_endpoints_is_remembered() -> None:
 
 def test_the_search_for_a_missing_leader_starts_over() -> None:
     targets = LeaderLocator([A, B])
-    told = [targets.locate(3, INSIDE[3], each, is_broken=none_broken) for each in (A, B, A, B)]
-    assert told == [B, INSIDE[3], B, INSIDE[3]]
+    located = [targets.locate(3, INSIDE[3], each, is_broken=none_broken) for each in (A, B, A, B)]
+    assert located == [B, INSIDE[3], B, INSIDE[3]]
 
 
-def test_a_silent_endpoint_is_skipped_for_one_round() -> None:
+def test_an_unresponsive_endpoint_is_skipped_for_one_round() -> None:
     targets = LeaderLocator([A, B, C])
     targets.exclude(B)  # no leader is being searched for
     assert targets.locate(3, INSIDE[3], A, is_broken=none_broken) == B
@@ -219,15 +219,15 @@ def test_a_newly_elected_node_is_not_mistaken_for_the_leader_being_located() -> 
     assert targets.locate(3, INSIDE[3], A, is_broken=none_broken) == B
 
 
-def test_silent_endpoints_come_last() -> None:
-    def silent(endpoint: str) -> bool:
+def test_unresponsive_endpoints_come_last() -> None:
+    def unresponsive(endpoint: str) -> bool:
         return endpoint == B
 
     targets = LeaderLocator([A, B, C])
-    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken, is_unresponsive=silent) == C
-    assert targets.locate(3, INSIDE[3], C, is_broken=none_broken, is_unresponsive=silent) == B
+    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken, is_unresponsive=unresponsive) == C
+    assert targets.locate(3, INSIDE[3], C, is_broken=none_broken, is_unresponsive=unresponsive) == B
     targets.confirm(B)
-    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken, is_unresponsive=silent) == C
+    assert targets.locate(3, INSIDE[3], A, is_broken=none_broken, is_unresponsive=unresponsive) == C
 
 
 def test_the_node_that_has_moved_to_the_address_of_the_leader_is_followed() -> None:

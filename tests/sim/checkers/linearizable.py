@@ -87,7 +87,7 @@ class _Lock:
             if isinstance(op.result, Renewed | Released):
                 earliest_us = max(earliest_us, op.start_us)
             if isinstance(op.result, NotHeld) and op.end_us < taken_us:
-                raise self.checker.fail(f"{self.name!r}: {op} was told that it is not held, before it was")
+                raise self.checker.fail(f"{self.name!r}: {op} was notified that it is not held, before it was")
         return max(earliest_us, taken_us)
 
 

@@ -32,12 +32,12 @@ class OperatorSafety(Checker):
         epoch = node.admission.membership.epoch
         members = self.world.member_changes.epochs[epoch]
         if sender not in members and node in self.world.nodes.values():
-            raise self.fail(f"node {node.number} takes a stranger for node {sender.number} in epoch {epoch}")
+            raise self.fail(f"node {node.number} mistakes an unknown node for node {sender.number} in epoch {epoch}")
 
     def yielded(self, node: "Node") -> None:
         """Only a node that was replaced or removed, or has founded a second cluster, may stop."""
         if node in self.world.nodes.values():
-            raise self.fail(f"a stranger has stopped node {node.number}")
+            raise self.fail(f"an unknown node has stopped node {node.number}")
 
     def second_cluster_survived(self, node: "Node") -> None:
         """It should have stopped at the first contact."""

@@ -46,7 +46,7 @@ class ResourceBounds(Checker):
         self._retaining: dict[int, None] = {}  # nodes that retain extra slots for a peer's catch-up
 
     def call_ended(self, op: "Op") -> None:
-        """Track each client's last response and its abandoned calls, which stay in flight until they are answered."""
+        """Track each client's last response and its abandoned calls, which stay in flight until they get a response."""
         in_doubt = self._in_doubt_us.setdefault(op.client, [])
         if op.verdict is Verdict.UNKNOWN:
             in_doubt.append(op.end_us)

@@ -32,14 +32,14 @@ class DefiniteOutcomes(Checker):
             self.denied[op.holder] = op
             for claim in ledger.by_holder.get(op.holder, ()):
                 if claim.token and claim.ended_us is None:
-                    raise self.fail(f"{op} was told that it is definitely not held, but holds token {claim.token}")
+                    raise self.fail(f"{op} was notified that it is definitely not held, but holds token {claim.token}")
         elif op.verdict is Verdict.NOT_DONE and op.kind == "release" and not isinstance(op.result, NotHeld):
             self.world.mark("a release that certainly did not happen")
             self.refused[op.token] = op
         if isinstance(op.result, NotHeld):
             held = ledger.grants.get(op.token)
             if held is not None and held.ended_us is None and not (op.kind == "release" and held.taken_over):
-                raise self.fail(f"{op} was told that token {op.token} is not held, but it is")
+                raise self.fail(f"{op} was notified that token {op.token} is not held, but it is")
         elif op.verdict is Verdict.UNKNOWN:
             self.world.mark("an outcome not known")
 
@@ -62,4 +62,4 @@ class DefiniteOutcomes(Checker):
             lost = op.kind == "acquire" and op.token == token and op.lost_us
             if retried or closed or lost:
                 return
-        raise self.fail(f"token {token} is released although {refused} was told that it definitely would not be")
+        raise self.fail(f"token {token} is released although {refused} was notified that it definitely would not be")

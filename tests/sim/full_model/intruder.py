@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 def intrude(client: "SimClient", session: int) -> None:
-    """Send a request in this session, as a stranger or as a previous owner that guesses the new numbers."""
+    """Send a request in this session, as an intruder or as a previous owner that guesses the new numbers."""
     world = client.world
     current, previous = world.shared.session_files[session], world.shared.superseded.get(session)
     attach = current.attach + world.rng.choice((0, 0, 0, 0, 1))
@@ -34,12 +34,12 @@ def intrude(client: "SimClient", session: int) -> None:
     acked_below = world.rng.choice((0, (attach + 1) * REQUEST_NUMBERS_PER_ATTACH))
     proof = derive_proof(previous.key) if previous is not None else 0
     request = Request(session, number, acked_below, _draw_operation(client), proof)
-    # over a separate connection without a reader, so that the answer does not reach the client
+    # over a separate connection without a reader, so that the response does not reach the client
     world.last_connection += 1
-    node, stranger = world.hosts.get(client.protocol.target), ClientConnection(b"%d" % world.last_connection)
+    node, intruder = world.hosts.get(client.protocol.target), ClientConnection(b"%d" % world.last_connection)
     if node is not None and not node.stray:
         frame = encode_packet([request])
-        world.network.send(client.number, node.number, node.arrive_from_client, node.boot, stranger, frame)
+        world.network.send(client.number, node.number, node.arrive_from_client, node.boot, intruder, frame)
 
 
 def draw_stale_attach(world: "World", previous: SessionTicket) -> AttachSession | None:

@@ -288,7 +288,7 @@ def _old_owner_served() -> Iterator[None]:
 
 
 @_mutant("a session's number is enough to be served in it", SessionTakeover, 150)
-def _stranger_served() -> Iterator[None]:
+def _intruder_served() -> Iterator[None]:
     def refuses(self: Session, number: int, proof: int) -> str:
         return SESSION_STOLEN if number < self.record.attach * REQUEST_NUMBERS_PER_ATTACH else ""
 
@@ -297,7 +297,7 @@ def _stranger_served() -> Iterator[None]:
 
 
 @_mutant("a folded ping keeps another client's session alive", SessionTakeover, 300)
-def _stranger_keeps_alive() -> Iterator[None]:
+def _intruder_keeps_alive() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def keep_alive(self: Sessions, session: int, number: int, acked_below: int, proof: int) -> int:
             existing = self.get(session)
@@ -454,7 +454,7 @@ def _break_by_name() -> Iterator[None]:
 
 
 @_mutant("a transaction is executed although its checks fail", AtomicTransactions, 100)
-def _checks_not_looked_at() -> Iterator[None]:
+def _checks_ignored() -> Iterator[None]:
     with mock.patch.object(Transactions, "_check_condition", return_value=None):
         yield
 

@@ -48,6 +48,6 @@ def _ended_session_skips_the_delay() -> Iterator[None]:
 
 
 @_mutant("a holder is not told when others extend its lease", HolderNotified, 100)
-def _holder_not_told() -> Iterator[None]:
+def _holder_not_notified() -> Iterator[None]:
     with mock.patch.object(Claims, "notify_holder", return_value=None):
         yield

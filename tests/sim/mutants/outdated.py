@@ -39,7 +39,7 @@ def _outrun_leader_leads_on() -> Iterator[None]:
 
 
 @_mutant("a node answers commands that it proposed before it was restarted", ExactlyOnce, 100)
-def _answered_for_an_earlier_life() -> Iterator[None]:
+def _responds_for_an_earlier_boot() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def apply(self: Learner, vote: Vote, effects: Effects) -> None:
             entry, leading = decode(vote.entry), self.leading

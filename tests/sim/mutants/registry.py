@@ -369,7 +369,7 @@ def _anchor_at_the_retry() -> Iterator[None]:
             first, call.first_sent_ms = call.first_sent_ms, None
             clock_ms = call.clock_ms
             result = original(self, call)
-            call.clock_ms = call.clock_ms if first is None else clock_ms  # else the client ignores the answer
+            call.clock_ms = call.clock_ms if first is None else clock_ms  # else the client ignores the response
             return result
 
         return request
@@ -523,7 +523,7 @@ def _two_holders() -> Iterator[None]:
 
 
 @_mutant("acknowledged answers are never deleted", ResourceBounds, 100)
-def _answers_never_forgotten() -> Iterator[None]:
+def _responses_never_deleted() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def touch(self: Sessions, session: Any, acked_below: int) -> None:
             kept = dict(session.replies)
@@ -543,7 +543,7 @@ def _answers_never_forgotten() -> Iterator[None]:
 
 
 @_mutant("a client does not report a lost lease", LossReported, 60)
-def _loss_not_told() -> Iterator[None]:
+def _loss_not_reported() -> Iterator[None]:
     def lose(self: HeldLeases, lease: Any) -> None:
         """Keep considering the lease held."""
 

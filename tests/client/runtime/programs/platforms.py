@@ -35,8 +35,8 @@ POSIX_ONLY = {
 
 
 def remove(names: dict[Any, str]) -> None:
-    for module, words in names.items():
-        for name in words.split():
+    for module, attributes in names.items():
+        for name in attributes.split():
             vars(module).pop(name, None)
 
 

@@ -93,7 +93,7 @@ class AtomicTransactions(Checker):
             raise self.fail(f"in slot {slot} {purged} registers were reported as purged, but {len(by_purge)} were")
         actual = Counter((event.kind, event.namespace, event.path) for event in events if event not in by_purge)
         if expected != actual:
-            raise self.fail(f"in slot {slot} the answers say {dict(expected)}, but the events are {dict(actual)}")
+            raise self.fail(f"in slot {slot} the responses say {dict(expected)}, but the events are {dict(actual)}")
         ended = [event.token for event in outcome.events if event.kind == "released"]
         if any(token not in ended for token in released):
             raise self.fail(f"in slot {slot} tokens {released} were reported as released, but {ended} were released")
@@ -256,4 +256,4 @@ class SessionTakeover(Checker):
         elif number >= (attach + 1) * REQUEST_NUMBERS_PER_ATTACH or proof != derive_proof(self.keys.get(session, b"")):
             self.world.mark("a request of a stranger")
             if served:
-                raise self.fail(f"request {number} of a stranger was executed in session {session}: {request}")
+                raise self.fail(f"request {number} of an intruder was executed in session {session}: {request}")

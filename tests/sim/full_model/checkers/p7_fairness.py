@@ -54,7 +54,7 @@ class FullModelFairness(Checker):
                 for resource in grant.resources
             )
             if not below and not find_blockers(view, observer):
-                raise self.fail(f"observer {observer.claim} of {path} was not told that it is free")
+                raise self.fail(f"observer {observer.claim} of {path} was not notified that it is free")
 
     def _check_first(self, view: View, claim: ClaimRecord) -> None:
         for other in view.waiting:
@@ -64,7 +64,7 @@ class FullModelFairness(Checker):
     def _check_free(self, view: View, observer: ClaimRecord | None, event: "Event") -> None:
         for grant in view.held:
             if observer is not None and grant.token <= observer.watermark and claims_overlap(grant, observer):
-                raise self.fail(f"observer {event.claim} was told that it is free, but {grant.description} has it")
+                raise self.fail(f"observer {event.claim} was notified that it is free, but {grant.description} has it")
 
 
 class DeadlockDetection(Checker):
