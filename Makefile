@@ -17,7 +17,7 @@ export PYTHONDONTWRITEBYTECODE :=
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help run test deep mutants model lowest client docs check format bench up down chaos chaos-smoke clean python links client-environment
+.PHONY: help run test deep mutants model lowest client docs check format bench dist up down chaos chaos-smoke clean python links client-environment
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 13
@@ -77,6 +77,14 @@ format: $(VENV)/.dev ## format the sources and regenerate the blocking client
 
 bench: $(VENV)/.bench ## benchmark against etcd, Redis and PostgreSQL; see ARGS=--help
 	@$(BIN)/python -m bench.compare $(ARGS)
+
+dist: $(VENV)/pyvenv.cfg ## build the wheel, the source archive and their checksums into dist/
+	@$(say) 'building the release into dist/'
+	@$(BIN)/python -m pip install -qq 'build>=1.3,<2'
+	@rm -rf dist
+	@$(BIN)/python -m build --quiet --outdir dist
+	@$(BIN)/python tools/checksums.py dist
+	@cat dist/SHA256SUMS
 
 # `up` waits for a leader, because no requests are served until there is one.
 NODES   ?= 3

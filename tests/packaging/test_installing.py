@@ -1,5 +1,6 @@
 """Installs lessor from a wheel, an sdist, a zip archive, a git URL and in editable mode."""
 
+import hashlib
 import os
 import shutil
 import stat
@@ -16,7 +17,12 @@ from .test_packages import PYPROJECT
 
 pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.timeout(900)]
 
-NEEDED = (*PYPROJECT["project"]["dependencies"], *PYPROJECT["project"]["optional-dependencies"]["server"])
+PROJECT = PYPROJECT["project"]
+NEEDED = (
+    *PROJECT["dependencies"],
+    *PROJECT["optional-dependencies"]["server"],
+    *PROJECT["optional-dependencies"]["web"],
+)
 ONE_LEASE = """
 import lessor.testing
 with lessor.testing.Cluster(1, processes=True) as cluster, lessor.connect(cluster.endpoints) as client:
@@ -52,6 +58,14 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return Path(shutil.copytree(ROOT, tmp_path_factory.mktemp("clone") / "lessor", symlinks=True, ignore=excluded))
 
 
+@pytest.fixture(scope="module")
+def dist(checkout: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The directory that `make dist` fills."""
+    copy = Path(shutil.copytree(checkout, tmp_path_factory.mktemp("release") / "lessor", symlinks=True))
+    run("make", "dist", f"PYTHON={sys.executable}", cwd=copy)
+    return copy / "dist"
+
+
 def zipped(checkout: Path, place: Path) -> Path:
     """Zip a checkout as `git archive` and GitHub do, storing each symlink as a special entry holding its target."""
     place /= "lessor-main.zip"
@@ -75,42 +89,32 @@ def without_links(checkout: Path, place: Path) -> Path:
     return place / "lessor-main"
 
 
-def from_wheel(python: Path, checkout: Path, place: Path) -> tuple[str | Path, ...]:
-    run(python, "-m", "pip", "wheel", "-q", "--no-deps", "--no-build-isolation", "-w", place, checkout)
-    return tuple(place.glob("*.whl"))
-
-
-def from_sdist(python: Path, checkout: Path, place: Path) -> tuple[str | Path, ...]:
-    build = "import sys; from setuptools.build_meta import build_sdist; build_sdist(sys.argv[1])"
-    run(python, "-c", build, place, cwd=checkout)
-    return tuple(place.glob("*.tar.gz"))
-
-
-def from_zip(_: Path, checkout: Path, place: Path) -> tuple[str | Path, ...]:
+def from_zip(checkout: Path, place: Path) -> tuple[str | Path, ...]:
     return (zipped(checkout, place),)
 
 
-def from_folder_without_links(_: Path, checkout: Path, place: Path) -> tuple[str | Path, ...]:
+def from_folder_without_links(checkout: Path, place: Path) -> tuple[str | Path, ...]:
     return (without_links(checkout, place),)
 
 
-def from_git(_: Path, checkout: Path, place: Path) -> tuple[str | Path, ...]:
+def commit_all(checkout: Path, place: Path) -> str:
+    """Return the URL of a new git repository that holds the checkout."""
     shutil.copytree(checkout, place / "repository", symlinks=True)
     who = ("-c", "user.name=tester", "-c", "user.email=tester@localhost")
     for words in (("init", "-q"), ("add", "-A"), (*who, "commit", "-q", "-m", "All of it")):
         run("git", *words, cwd=place / "repository")
-    return (f"git+file://{place}/repository",)
+    return f"git+file://{place}/repository"
 
 
-def in_place(_: Path, checkout: Path, place: Path) -> tuple[str | Path, ...]:
+def in_place(checkout: Path, place: Path) -> tuple[str | Path, ...]:
     return "-e", Path(shutil.copytree(checkout, place / "lessor", symlinks=True))
 
 
-def in_place_without_links(_: Path, checkout: Path, place: Path) -> tuple[str | Path, ...]:
+def in_place_without_links(checkout: Path, place: Path) -> tuple[str | Path, ...]:
     return "-e", without_links(checkout, place)
 
 
-INSTALLERS = (from_wheel, from_sdist, from_zip, from_folder_without_links, from_git, in_place, in_place_without_links)
+INSTALLERS = (from_zip, from_folder_without_links, in_place, in_place_without_links)
 
 
 @pytest.fixture
@@ -119,20 +123,42 @@ def uninstalled(python: Path) -> Iterator[None]:
     run(python, "-m", "pip", "uninstall", "-q", "-y", "lessor")
 
 
+def check_files(python: Path, checkout: Path) -> None:
+    (site,) = python.parents[1].glob("lib/python*/site-packages")
+    installed = {str(path.relative_to(site / "lessor")) for path in (site / "lessor").rglob("*.py")}
+    files = [path for package in PACKAGES for path in (checkout / package).rglob("*.py")]
+    sources = {str(path.relative_to(checkout)) for path in files}
+    assert installed - {"__init__.py", "__main__.py", "aio.py", "recipes.py", "store.py"} == sources
+    assert (site / "lessor" / "py.typed").exists()
+
+
+def test_a_release_has_a_wheel_a_source_archive_and_their_checksums(dist: Path) -> None:
+    files = [f"lessor-{PROJECT['version']}{suffix}" for suffix in ("-py3-none-any.whl", ".tar.gz")]
+    assert sorted(path.name for path in dist.iterdir()) == ["SHA256SUMS", *files]
+    expected = [f"{hashlib.sha256((dist / file).read_bytes()).hexdigest()}  {file}" for file in files]
+    assert (dist / "SHA256SUMS").read_text().splitlines() == expected
+
+
+@pytest.mark.usefixtures("uninstalled")
+@pytest.mark.parametrize("source", ["whl", "tar.gz", "git"])
+def test_a_release_runs_a_lock_a_cluster_and_the_dashboard(
+    source: str, python: Path, checkout: Path, dist: Path, tmp_path: Path
+) -> None:
+    what = commit_all(checkout, tmp_path) if source == "git" else next(dist.glob(f"*.{source}"))
+    run(python, "-m", "pip", "install", "-q", "--no-deps", "--no-build-isolation", what)
+    check_files(python, checkout)
+    assert run(python, "-I", Path(__file__).with_name("use_installation.py")) == f"{PROJECT['version']}\n"
+
+
 @pytest.mark.usefixtures("uninstalled")
 @pytest.mark.parametrize("way", INSTALLERS)
-def test_a_node_serves_after_every_kind_of_installation(
-    way: Callable[[Path, Path, Path], tuple[str | Path, ...]], python: Path, checkout: Path, tmp_path: Path
+def test_a_node_serves_after_every_other_kind_of_installation(
+    way: Callable[[Path, Path], tuple[str | Path, ...]], python: Path, checkout: Path, tmp_path: Path
 ) -> None:
-    what = way(python, checkout, tmp_path)
+    what = way(checkout, tmp_path)
     run(python, "-m", "pip", "install", "-q", "--no-deps", "--no-build-isolation", *what)
     if "-e" not in what:
-        (site,) = python.parents[1].glob("lib/python*/site-packages")
-        installed = {str(path.relative_to(site / "lessor")) for path in (site / "lessor").rglob("*.py")}
-        files = [path for package in PACKAGES for path in (checkout / package).rglob("*.py")]
-        sources = {str(path.relative_to(checkout)) for path in files}
-        assert installed - {"__init__.py", "__main__.py", "aio.py", "recipes.py", "store.py"} == sources
-        assert (site / "lessor" / "py.typed").exists()
+        check_files(python, checkout)
     assert "lessor" in run(python.with_name("lessor"), "--version")
     assert run(python, "-c", ONE_LEASE) == "1\n"
 
@@ -154,11 +180,11 @@ def as_bytecode(wheel: Path, place: Path) -> Path:
 
 @pytest.mark.parametrize("kept", [as_zip, as_bytecode])
 def test_a_node_serves_from_a_zip_file_or_bytecode_on_the_path(
-    kept: Callable[[Path, Path], Path], python: Path, checkout: Path, tmp_path: Path
+    kept: Callable[[Path, Path], Path], python: Path, dist: Path, tmp_path: Path
 ) -> None:
-    (wheel,) = from_wheel(python, checkout, tmp_path)
+    (wheel,) = dist.glob("*.whl")
     program = f"import sys; sys.path.insert(0, sys.argv[1]){ONE_LEASE}"
-    place = kept(Path(wheel), tmp_path / "kept")
+    place = kept(wheel, tmp_path / "kept")
     assert run(python, "-c", program, place) == "1\n"
 
 
