@@ -39,9 +39,9 @@ from ..storage.stores import MemoryStore
 from ..support import postgres
 from ..support.elections import leading_ballot
 from ..support.http_client import get
+from ..support.nodes import break_commits, lock_once, wait_ports_released
 from ..support.sockets import HOST, fetch_status, free_endpoints, is_free
 from ..support.waiting import until
-from .test_node import break_commits, lock_once, wait_ports_released
 
 ONE = "1=tcp://127.0.0.1:7411"
 THREE = f"{ONE},2=tcp://127.0.0.1:7421,3=tcp://127.0.0.1:7431"

@@ -14,13 +14,12 @@ from typing import Any
 import pytest
 
 import lessor
-from lessor.actors.acceptor import AcceptorShell
 from lessor.actors.embedded import Embedded
 from lessor.actors.expiry_timer import ExpiryTimerShell
 from lessor.actors.node import Node, NodeConfig
 from lessor.core import limits
 from lessor.core.effects import Role
-from lessor.core.endpoints import for_role, parse
+from lessor.core.endpoints import for_role
 from lessor.core.errors import BadRequest, Corrupt, ForeignDatabase
 from lessor.core.paxos.proposer import Stage
 from lessor.core.wire.commands import Describe
@@ -29,6 +28,7 @@ from lessor.storage.failures import StorageFailed
 from lessor.transport.feed import FeedSubscriber
 from lessor.transport.ports import AddressInUse
 
+from ..support.nodes import break_commits, lock_once, node_ports, wait_ports_released
 from ..support.shortages import refuse_thread
 from ..support.sockets import HOST, RawClient, fetch_status, free_endpoints, free_port, is_free, make_context
 from ..support.waiting import until
@@ -37,25 +37,8 @@ from .conftest import Nodes
 ClusterFactory = Callable[[int], Nodes]
 
 
-def node_ports(endpoint: str) -> list[int]:
-    _, base = parse(endpoint)
-    return list(range(base, base + limits.PORTS_PER_NODE))
-
-
-def wait_ports_released(*endpoints: str) -> None:
-    """Wait until all ports of stopped nodes are free: ZeroMQ may close them a little later."""
-    until(lambda: all(is_free(port) for endpoint in endpoints for port in node_ports(endpoint)), "the ports to be free")
-
-
 def open_files() -> int:
     return len(list(Path("/proc/self/fd").iterdir()))
-
-
-def lock_once(endpoints: str, name: str = "job") -> int:
-    """Acquire and release a lease; return its token."""
-    with lessor.connect(endpoints, request_timeout=20) as client, client.lock(name, ttl=30) as lease:
-        assert lease.held
-        return lease.token
 
 
 def settled_slot(cluster: Nodes) -> int:
@@ -234,13 +217,6 @@ def test_node_refuses_to_run_with_assertions_disabled(tmp_path: Path) -> None:
 
 
 # --- failures --------------------------------------------------------------------------------------------------------
-
-
-def break_commits(monkeypatch: pytest.MonkeyPatch) -> None:
-    def broken(_shell: AcceptorShell, _writes: Any) -> None:
-        raise StorageFailed("the disk is gone")
-
-    monkeypatch.setattr(AcceptorShell, "commit", broken)
 
 
 def test_failing_role_stops_the_node_and_releases_its_directory(

@@ -7,10 +7,10 @@ import pytest
 
 from lessor.core.errors import ForeignDatabase
 
+from ..support.nodes import lock_once, wait_ports_released
 from ..support.sockets import fetch_status
 from ..support.waiting import until
 from .conftest import Nodes
-from .test_node import lock_once, wait_ports_released
 
 ClusterFactory = Callable[[int], Nodes]
 

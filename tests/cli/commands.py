@@ -5,7 +5,8 @@ import os
 import socket
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -110,3 +111,15 @@ def find_processes(pattern: str) -> list[int]:
         if pattern.encode() in cmdline and pid != os.getpid() and not has_process_exited(pid):
             pids.append(pid)
     return pids
+
+
+@contextmanager
+def serving(*arguments: str, **settings: Any) -> "Iterator[subprocess.Popen[str]]":
+    """Run a node during the block, and kill it at the end if it still runs."""
+    process = lessor_process(*arguments, **settings)
+    try:
+        read_until(process, " listens at ")
+        yield process
+    finally:
+        process.kill()
+        finish(process)

@@ -27,6 +27,7 @@ from lessor.storage.stopped_node import read_stopped_node
 
 from ..storage.stores import MemoryStore, postgres_url
 from ..support import postgres
+from ..support.directories import snapshot_directory
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, CliResult, Run
@@ -36,15 +37,6 @@ pytestmark = pytest.mark.system
 OLD, NEW = Ballot(1, 2), Ballot(2, 3)
 
 Save = Callable[..., CliResult]
-
-
-def snapshot_directory(directory: Path) -> dict[Path, tuple[int, int, bytes]]:
-    """Return the mtime, mode and contents of everything in a directory."""
-    return {
-        path: (path.stat().st_mtime_ns, path.stat().st_mode, path.read_bytes() if path.is_file() else b"")
-        for path in (directory, *directory.rglob("*"))
-        if path.exists()
-    }
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from lessor.cli.app import build_parser
 from lessor.cli.parser import split_command
 
 from ..docs.manual import example, examples
+from ..support.parsers import commands
 from .commands import Run
-from .test_options import commands
 
 CLUSTER = "1=tcp://127.0.0.1:7411,2=tcp://127.0.0.1:7421,3=tcp://127.0.0.1:7431"
 

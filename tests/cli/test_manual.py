@@ -12,8 +12,8 @@ from lessor.cli import exit_codes
 from lessor.cli.app import main
 from lessor.cli.commands import manual
 
+from ..support.parsers import commands
 from .commands import Run
-from .test_options import commands
 
 MACROS = set("TH SH PP TP RS RE".split())
 ESCAPES = re.compile(r"\\(?:e|-|&|f[BIR]|\((?:aq|ga|ha|ti)|\[u[0-9A-F]{4,5}\])")

@@ -13,9 +13,9 @@ from lessor.core.endpoints import DEFAULT_ENDPOINTS
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.fd_limits import NoDescriptors
 
+from ..support.parsers import COMMANDS
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, Run
-from .test_options import COMMANDS
 
 SHORT = ("--request-timeout", "200ms")
 

@@ -4,7 +4,6 @@ import argparse
 import doctest
 import re
 import types
-from typing import cast
 
 import pytest
 
@@ -12,26 +11,11 @@ import lessor
 from lessor.cli import exit_codes, names, options, output, parser, tables
 from lessor.cli.app import build_parser
 from lessor.cli.options import duration, positive_int
-from lessor.cli.parser import Parser, boolean, env_var_for, split_command
+from lessor.cli.parser import boolean, env_var_for, split_command
 from lessor.client import durations
 
+from ..support.parsers import COMMANDS, PARSERS, commands
 from .commands import Run
-
-
-def commands(top: Parser | None = None) -> dict[str, Parser]:
-    """Return the parser of every command and subcommand, keyed by its full name, such as `namespace create`."""
-    parsers: dict[str, Parser] = {}
-    for action in (top or build_parser())._actions:
-        if isinstance(action, argparse._SubParsersAction):
-            for name, subparser in cast("dict[str, Parser]", action.choices).items():
-                parsers |= {name: subparser} | {
-                    f"{name} {subcommand}": command_parser for subcommand, command_parser in commands(subparser).items()
-                }
-    return parsers
-
-
-PARSERS = commands()
-COMMANDS = sorted(PARSERS)
 
 
 def test_the_main_commands_exist() -> None:

@@ -24,12 +24,12 @@ from lessor.storage.sqlite import SqliteDatabase
 
 from ..support.children import default_signal_handling
 from ..support.processes import has_process_exited
+from ..support.project import MACOS
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until, run_process, wait_for_file
 
 pytestmark = pytest.mark.system
 
-MACOS = Path(__file__).with_name("macos")
 
 Start = Callable[..., "subprocess.Popen[str]"]
 

@@ -12,7 +12,7 @@ import lessor
 
 from ..docs.manual import example
 from ..support.waiting import until
-from .test_serve import serving
+from .commands import serving
 
 
 @pytest.mark.deep

@@ -9,8 +9,6 @@ import signal
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -27,21 +25,9 @@ from ..support.http_client import get
 from ..support.processes import has_process_exited
 from ..support.sockets import free_port
 from ..support.waiting import until
-from .commands import CliResult, finish, lessor_process, read_until, run_process
+from .commands import CliResult, finish, lessor_process, read_until, run_process, serving
 
 pytestmark = pytest.mark.system
-
-
-@contextmanager
-def serving(*arguments: str, **settings: Any) -> "Iterator[subprocess.Popen[str]]":
-    """Run a node during the block, and kill it at the end if it still runs."""
-    process = lessor_process(*arguments, **settings)
-    try:
-        read_until(process, " listens at ")
-        yield process
-    finally:
-        process.kill()
-        finish(process)
 
 
 @pytest.mark.deep

@@ -13,8 +13,7 @@ from lessor.cli import exit_codes
 
 from ..support import postgres
 from ..support.waiting import until
-from .commands import Run, finish, run_process
-from .test_serve import serving
+from .commands import Run, finish, run_process, serving
 
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 

@@ -18,7 +18,6 @@ from lessor.core.wire.commands import (
     AUDITED_OPERATIONS,
     FOREVER,
     Break,
-    Claim,
     Command,
     Describe,
     EndSession,
@@ -39,11 +38,10 @@ from lessor.core.wire.commands import (
     Validate,
 )
 from lessor.core.wire.events import AUDITED
-from lessor.core.wire.messages import Leadership, Summary
+from lessor.core.wire.messages import Leadership
 from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import (
-    NOT_ALLOWED,
     ClaimStatus,
     Done,
     Failed,
@@ -54,11 +52,11 @@ from lessor.core.wire.results import (
     SessionOpened,
 )
 
-from ..support.gateways import OWN_BALLOT, GatewayHarness, request
+from ..support.access import KEY, OTHER_KEY, Service, claim, is_refused, make_gateway
+from ..support.gateways import OWN_BALLOT, request
 from ..support.leases import StateDriver, replay_log, sample_history
-from .test_commands import ALL_OPERATIONS
+from ..support.operations import ALL_OPERATIONS
 
-KEY, OTHER_KEY = b"k" * 32, b"l" * 32
 OWN_SESSION = {"CloseSession", "Ping", "Cancel", "KeepAlive", "RenewMany"}
 LISTINGS = {
     "ListClaims",
@@ -71,32 +69,6 @@ LISTINGS = {
     "ReadTimeline",
     "ReadActivity",
 }
-
-
-class Service(StateDriver):
-    """A state in which `ann` may hold paths under (a, b) in namespace n, and `eve` has no rights."""
-
-    def __init__(self, state: StateMachine | None = None) -> None:
-        super().__init__(state, version=versions.LATEST)
-        self.admin = self.session(timeout_ms=600_000)
-        self.allow("ann", Right.HOLD, "n", "a", "b")
-        self.execute(self.admin, Allow("eve", OTHER_KEY, ()))
-
-    def allow(self, name: str, right: Right, namespace: str, *path: str) -> Any:
-        return self.execute(self.admin, Allow(name, KEY, (Grant(right, namespace, path),)))
-
-    def execute_as(self, key_name: str, operation: Operation, session: int = 0, number: int = 0) -> Any:
-        """Execute an operation with the key of a client that is subject to a rule."""
-        command = self.command(session or self.admin, operation, number)
-        return self.batch(replace(command, key_name=key_name, restricted=True))[0]
-
-
-def claim(*path: str, namespace: str = "n", mode: Mode = Mode.WRITE) -> Claim:
-    return Claim(namespace, (Resource(path, mode),), "h", b"", 30_000, 0, detached=False)
-
-
-def is_refused(result: Any) -> bool:
-    return isinstance(result, Failed) and result.code == NOT_ALLOWED
 
 
 # --- matching grants -------------------------------------------------------------------------------------------------
@@ -318,12 +290,6 @@ def test_a_command_without_a_key_encodes_to_the_same_size_as_before() -> None:
 
 
 # --- from the connection to the log ----------------------------------------------------------------------------------
-
-
-def make_gateway(version: int) -> GatewayHarness:
-    harness = GatewayHarness()
-    harness.step(Summary(0, 0, 0, 0, 0, 0, 0, version=version))
-    return harness
 
 
 def test_a_request_enters_the_log_with_the_rule_of_its_key() -> None:

@@ -29,18 +29,11 @@ from lessor.core.wire.messages import (
 )
 
 from ..support.learners import ME, MEMBERS, TERM, CheckedLearner, run_until_quiet, snapshot_after, state_after, vote
+from ..support.snapshots import PEER, make_chunk
 
 RETRY = limits.FETCH_RETRY_MS
 OF_ME = Ballot(5, ME)
 OF_THREE = Ballot(5, 3)
-PEER = 1
-"""The node that serves the snapshots in these tests."""
-
-
-def make_chunk(slot: int, offset: int, size: int, sender: int = PEER) -> SnapshotChunk:
-    """Return a chunk of the snapshot at a slot."""
-    data = snapshot_after(slot)
-    return SnapshotChunk(sender, slot, offset, len(data), data[offset : offset + size])
 
 
 def chunk_request(slot: int, offset: int, sender: int = PEER) -> list[Send]:

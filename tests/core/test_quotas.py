@@ -18,11 +18,10 @@ from lessor.core.state import claims, sessions
 from lessor.core.state.context import Context, failed
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
-from lessor.core.wire.access import UNCHANGED, Allow, Grant, Quota, Revoke, Right
+from lessor.core.wire.access import UNCHANGED, Allow, Quota, Revoke
 from lessor.core.wire.commands import (
     FOREVER,
     Adopt,
-    Claim,
     CloseSession,
     OpenSession,
     Operation,
@@ -35,46 +34,11 @@ from lessor.core.wire.commands import (
 from lessor.core.wire.messages import Leadership
 from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.requests import Busy
-from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import TOO_MANY, ClaimStatus, Done, Failed, SessionOpened
 
 from ..support.gateways import OWN_BALLOT, GatewayHarness, request
-from ..support.leases import StateDriver, check_consistent, replay_log
-
-EVERYWHERE = (Grant(Right.MANAGE, "", ()),)
-NAMES = ("ann", "bob", "free")
-
-
-class Service(StateDriver):
-    """A state in which `ann` and `bob` have quotas, and `free` has a rule without one."""
-
-    def __init__(self, state: StateMachine | None = None) -> None:
-        super().__init__(state, version=versions.LATEST)
-        if state is None:
-            self.admin = self.session(timeout_ms=10**9)
-            for name in NAMES:
-                self.execute(self.admin, Allow(name, name[:1].encode() * 32, EVERYWHERE))
-
-    def set_quota(self, name: str, *quota: int) -> Any:
-        return self.execute(self.admin, Allow(name, b"", (), Quota(*quota)), acked_below=self.last_number)
-
-    def execute_as(self, key_name: str, operation: Operation, session: int = 0) -> Any:
-        command = self.command(session, operation, acked_below=self.last_number)
-        return self.batch(replace(command, key_name=key_name, restricted=True))[0]
-
-    def open(self, key_name: str, timeout_ms: int = 10**9) -> Any:
-        return self.execute_as(key_name, OpenSession((self.last_number + 1).to_bytes(16, "big"), timeout_ms, ""))
-
-
-def claim(name: str, ttl_ms: int = 0, wait_ms: int = 0, *, detached: bool = False) -> Claim:
-    return Claim("default", (Resource((name,)),), "h", b"", ttl_ms, wait_ms, detached)
-
-
-def exceeded_quota(result: Any) -> str:
-    """Return the name of the quota that the request exceeded, or "" if it exceeded none."""
-    is_over = isinstance(result, Failed) and result.code == TOO_MANY
-    return result.details[0].kind if is_over else ""
-
+from ..support.leases import check_consistent, replay_log
+from ..support.quotas import EVERYWHERE, NAMES, Service, claim, exceeded_quota
 
 # --- sessions and claims ---------------------------------------------------------------------------------------------
 

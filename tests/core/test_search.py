@@ -29,7 +29,7 @@ from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import NotHeld
 
 from ..support.history_generator import HistoryGenerator
-from .test_timeline import Service
+from ..support.timelines import Service
 
 
 def search(service: Service, query: Search, key_name: str = "") -> Matches:

@@ -9,7 +9,7 @@ from lessor.core import limits
 from lessor.core.effects import Address, ClientConnection, Effects, Role, Send
 from lessor.core.state import snapshots
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.snapshots import READER_IDLE_MS, Snapshot, SnapshotSender, make_snapshot
+from lessor.core.state.snapshots import READER_IDLE_MS, SnapshotSender, make_snapshot
 from lessor.core.wire import versions
 from lessor.core.wire.codec import dumps, to_list
 from lessor.core.wire.commands import Ping
@@ -19,14 +19,9 @@ from lessor.core.wire.requests import FetchBackup
 from ..support.history_generator import HistoryGenerator
 from ..support.leases import StateDriver
 from ..support.seeds import quick_and_deep_seeds
+from ..support.snapshots import build_snapshot, to_bytes
 
 ME = 1
-
-
-def to_bytes(snapshot: Snapshot) -> bytes:
-    data = b"".join(snapshot.chunks)
-    assert len(data) == snapshot.total
-    return data
 
 
 @pytest.fixture
@@ -130,12 +125,6 @@ def with_events() -> StateMachine:
     assert len(state.history) == state.revision > 20
     state.intervals.samples.clear()  # leaves out the intervals, so that the snapshot ends with the events
     return state
-
-
-def build_snapshot(state: StateMachine) -> bytes:
-    *_, snapshot = make_snapshot(state)
-    assert snapshot is not None
-    return to_bytes(snapshot)
 
 
 @pytest.mark.usefixtures("small_slices")

@@ -27,7 +27,7 @@ from lessor.core.wire.resources import Mode, Resource
 
 from ..support.learners import CheckedLearner, vote
 from ..support.leases import NAMESPACE, StateDriver, sample_history
-from .test_learner_catch_up import PEER, make_chunk
+from ..support.snapshots import PEER, make_chunk
 
 
 def bucket_counts(histogram: Histogram) -> dict[float, int]:

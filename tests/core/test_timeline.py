@@ -1,6 +1,5 @@
 """Timelines and activity, checked against known histories."""
 
-from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -10,43 +9,13 @@ from lessor.core.state import snapshots
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.access import Right
-from lessor.core.wire.codec import decode, encode
-from lessor.core.wire.commands import FOREVER, Break, Claim, ReadEvents
-from lessor.core.wire.entries import Batch, Entry
+from lessor.core.wire.codec import encode
+from lessor.core.wire.commands import Break, ReadEvents
 from lessor.core.wire.inspection import Bucket, LeaderChange, ReadActivity, ReadTimeline, Scope
 from lessor.core.wire.resources import Mode, Resource
 
-from . import test_access
-from .test_snapshots import build_snapshot
-
-EPOCH_MS = 1_800_000_000_000
-HOUR_MS = 3_600_000
-
-
-class Service(test_access.Service):
-    """A state whose batches carry a wall-clock time. `ann` may see the paths under (a, b) in namespace n."""
-
-    wall_ms = EPOCH_MS
-
-    def apply(self, entry: Entry) -> Any:
-        return super().apply(replace(entry, wall_ms=self.wall_ms) if isinstance(entry, Batch) else entry)
-
-    def advance(self, ms: int) -> None:
-        self.wall_ms += ms
-        super().advance(ms)
-
-    def acquire(self, holder: str, *resources: Resource | str, ttl_ms: int = 0, wait_ms: int = FOREVER) -> Any:
-        wanted = tuple(Resource(tuple(item.split("/"))) if isinstance(item, str) else item for item in resources)
-        return self.execute(self.admin, Claim("n", wanted, holder, b"", ttl_ms, wait_ms, detached=False))
-
-    def query(self, operation: Any, key_name: str = "") -> Any:
-        """Run a query, and check that a client can decode the result."""
-        result = self.execute_as(key_name, operation) if key_name else self.execute(0, operation)
-        assert decode(encode(result)) == result
-        return result
-
-    def timeline(self, *path: str, lanes: int = 20, key_name: str = "") -> Any:
-        return self.query(ReadTimeline(Scope("n" if path else "", path, 24 * HOUR_MS), lanes), key_name)
+from ..support.snapshots import build_snapshot
+from ..support.timelines import EPOCH_MS, HOUR_MS, Service
 
 
 def bars(timeline: Any) -> list[tuple[str, str, int, int, str]]:

@@ -19,8 +19,8 @@ from lessor.testing import StoreContract
 from lessor.testing.local_cluster import LocalCluster
 
 from ..cli.commands import Run, run_main, run_process
-from ..cli.test_backup_from_data import snapshot_directory
 from ..storage.stores import LMDB_EXAMPLE, lmdb_store
+from ..support.directories import snapshot_directory
 from ..support.sockets import free_endpoints
 
 SPEC = "lmdb_store:LmdbStore?size_gib=1"

@@ -5,7 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from ..cli.test_platforms import MACOS
+from ..support.project import MACOS
 
 SIMULATE_WINDOWS = """
 import asyncio, os, signal, sqlite3, sys, zmq  # they pick native code by the real platform

@@ -12,8 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from ..support.project import PACKAGES, ROOT, is_generated
-from .test_packages import PYPROJECT
+from ..support.project import PACKAGES, PYPROJECT, ROOT, is_generated
 
 pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.timeout(900)]
 

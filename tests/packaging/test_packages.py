@@ -1,13 +1,7 @@
 """Checks that pyproject.toml lists every package, since a missing one would silently not be installed."""
 
-import tomllib
-from typing import Any
-
-from ..support.project import PACKAGES, ROOT
+from ..support.project import PACKAGES, PYPROJECT, ROOT, SETUPTOOLS
 from .lowest import lowest
-
-PYPROJECT: dict[str, Any] = tomllib.loads((ROOT / "pyproject.toml").read_text())
-SETUPTOOLS = PYPROJECT["tool"]["setuptools"]
 
 
 def test_every_package_is_listed_with_its_folder() -> None:

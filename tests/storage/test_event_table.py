@@ -19,10 +19,10 @@ from lessor.storage import event_table
 from lessor.storage.directory import DataDirectory
 
 from ..support.history_generator import HistoryGenerator
+from ..support.lease_tables import load, migrations, replay
 from .histories import ALICE
 from .processes import crash_copy
 from .stores import on_each_store
-from .test_lease_tables import load, migrations, replay
 
 LATEST = versions.LATEST
 

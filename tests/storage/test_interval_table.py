@@ -12,7 +12,8 @@ from lessor.storage import interval_table
 from lessor.storage.directory import DataDirectory
 
 from ..support.history_generator import HistoryGenerator
-from .test_event_table import load, on_each_store
+from ..support.lease_tables import load
+from .stores import on_each_store
 
 
 def contents(state: StateMachine) -> tuple[object, ...]:

@@ -31,9 +31,9 @@ from lessor.storage.store_spec import CustomStore
 from lessor.store import VALUE_BYTES_MAX
 
 from ..support.history_generator import HistoryGenerator
+from ..support.lease_tables import replay
 from .histories import ALICE, vote
 from .stores import MemoryStore
-from .test_lease_tables import replay
 
 BOB = Identity("lessor", 2, (1, 2, 3))
 HISTORY = tuple(

@@ -5,7 +5,6 @@ import json
 import random
 import sqlite3
 from collections import Counter
-from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -16,35 +15,19 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import RECORD_KINDS, ClaimRecord, SessionRecord, StateHeader
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Claim, Command, OpenSession, Release
-from lessor.core.wire.entries import Batch, Entry, Lead, Members, Voter
+from lessor.core.wire.entries import Batch, Lead, Members, Voter
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus
 from lessor.storage import lease_tables
 from lessor.storage.directory import DataDirectory
 
 from ..support.history_generator import HistoryGenerator
+from ..support.lease_tables import load, migrations, replay
 from .histories import ALICE, LeaseHistory
 from .processes import crash_copy
 from .stores import on_each_store
 
-
-def load(directory: DataDirectory) -> StateMachine:
-    with directory.open_lease_tables() as tables:
-        return tables.load()
-
-
-def replay(state: StateMachine, entries: list[Entry]) -> bytes:
-    for entry in entries:
-        state.apply(state.applied_upto + 1, entry)
-    return state.snapshot()
-
-
 # --- formats ---------------------------------------------------------------------------------------------------------
-
-
-def migrations(directory: DataDirectory) -> list[str]:
-    with closing(sqlite3.connect(directory.path / "leases.db")) as connection:
-        return [row[0] for row in connection.execute("SELECT name FROM _sqlite_migrations ORDER BY id")]
 
 
 def test_an_older_release_can_open_the_tables_until_the_state_is_upgraded(directory: DataDirectory) -> None:

@@ -8,9 +8,9 @@ from lessor.core.wire.commands import Pin, RenewMany, Unpin
 from lessor.core.wire.events import expand_runs
 from lessor.storage.directory import DataDirectory
 
+from ..support.lease_tables import load
 from ..support.leases import StateDriver
 from .stores import on_each_store
-from .test_lease_tables import load
 
 
 def test_renewal_of_the_same_leases_changes_one_row() -> None:

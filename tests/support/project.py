@@ -1,11 +1,15 @@
 """The files of this checkout."""
 
 import os
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
 PACKAGES = ("core", "actors", "transport", "storage", "client", "cli", "fencing", "testing", "web", "adapters")
+MACOS = ROOT / "tests" / "cli" / "macos"
+"""On PYTHONPATH, this makes a Python process on Linux behave as it does on macOS."""
 BUILD_OUTPUT = frozenset({"build", "dist", "htmlcov", "__pycache__"})
 
 
@@ -27,3 +31,7 @@ def python_files(*folders: str) -> list[Path]:
 
 def name_of(path: Path) -> str:
     return path.relative_to(ROOT).as_posix()
+
+
+PYPROJECT: dict[str, Any] = tomllib.loads((ROOT / "pyproject.toml").read_text())
+SETUPTOOLS = PYPROJECT["tool"]["setuptools"]

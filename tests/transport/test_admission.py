@@ -23,9 +23,9 @@ from lessor.transport.ingress import admission
 from lessor.transport.ingress.admission import AdmissionControl
 from lessor.transport.sockets import Context
 
+from ..support.guards import GuardedPort
 from ..support.sockets import HOST, zmtp_frame
 from ..support.waiting import until
-from .test_guard import GuardedPort
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket introspection")
 

@@ -9,8 +9,8 @@ from lessor.transport.ingress.feed_guard import FeedGuard
 from lessor.transport.ingress.guard import Guard
 from lessor.transport.sockets import Context, bind_publisher
 
+from ..support.guards import FakeCounters
 from ..support.sockets import RawPeer, zmtp_frame
-from .test_guard import FakeCounters
 
 
 def test_flooding_subscriber_is_disconnected_while_the_socket_is_not_read(

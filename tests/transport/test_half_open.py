@@ -22,9 +22,9 @@ from lessor.transport.sockets import (
     send,
 )
 
+from ..support.monitors import wait_for
 from ..support.sockets import RawPeer
 from ..support.waiting import until
-from .test_sockets import wait_for
 
 pytestmark = [
     pytest.mark.deep,

@@ -11,9 +11,9 @@ from lessor.transport import sockets
 from lessor.transport.ingress.inspection import iter_connections
 from lessor.transport.sockets import Context, connect_dealer, connect_monitored_dealer
 
+from ..support.monitors import wait_for
 from ..support.sockets import HOST
 from ..support.waiting import until
-from .test_sockets import wait_for
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="uses Linux socket options")
 

@@ -27,6 +27,7 @@ from lessor.transport.sockets import (
     send,
 )
 
+from ..support.monitors import wait_for
 from ..support.shortages import refuse_thread
 from ..support.sockets import GREETING, HOST, RawPeer, free_port, make_context, zmtp_frame
 from ..support.waiting import until
@@ -45,19 +46,6 @@ def connected_dealer(context: Context, endpoint: str) -> Socket:
     socket = connect_dealer(context, endpoint)
     until(lambda: socket.poll(0, zmq.POLLOUT), "the connection", interval=0.005)
     return socket
-
-
-def wait_for(monitor: Socket, *events: int) -> list[int]:
-    """Wait until a monitor has reported these events in this order; return all events up to then."""
-    seen: list[int] = []
-
-    def poll() -> bool:
-        seen.extend(event for event, _ in read_events(monitor))
-        remaining = iter(seen)
-        return all(event in remaining for event in events)
-
-    until(poll, f"the events {[zmq.Event(event) for event in events]!r}", interval=0.005)
-    return seen
 
 
 # --- queues exist only for connected peers ---------------------------------------------------------------------------

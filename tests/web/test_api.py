@@ -17,19 +17,13 @@ from lessor.web import make_app
 from ..support.sockets import HOST
 from ..support.waiting import until
 from .conftest import WebClient
+from .helpers import call_api
 
 
 @pytest.fixture
 def client(service: str) -> Iterator[lessor.Client]:
     with lessor.connect(service, holder="tester") as connected:
         yield connected
-
-
-def call_api(web: WebClient, method: str, path: str, body: Any = None, expected_status: int = 200) -> dict[str, Any]:
-    status, _, content = web.request(method, path, body)
-    assert status == expected_status, content
-    result: dict[str, Any] = json.loads(content)
-    return result
 
 
 def test_a_lease_is_acquired_renewed_and_released_by_its_token(web: WebClient, client: lessor.Client) -> None:

@@ -1,16 +1,14 @@
 """The `lessor web` process: settings, shutdown and error messages."""
 
 import http.client
-import json
 import signal
 import subprocess
 import sys
-from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-from websockets.sync.client import ClientConnection, connect
+from websockets.sync.client import connect
 
 import lessor
 from lessor.cli import exit_codes
@@ -19,30 +17,9 @@ from lessor.cli.commands.web import check_exposure
 from ..cli.commands import CliResult, finish, lessor_process, read_until, run_main
 from ..support.progress import without_progress
 from ..support.sockets import HOST, free_port
+from .helpers import acquire_lock, run_web_process
 
 pytestmark = pytest.mark.system
-
-LOCK_REQUEST = '{"action": "lock", "resources": [{"type": "write", "path": ["x"]}]}'
-
-
-@contextmanager
-def run_web_process(service: str, *arguments: str) -> "Iterator[tuple[subprocess.Popen[str], str]]":
-    process = lessor_process("web", "--endpoints", service, *arguments)
-    try:
-        address = read_until(process, "listening at").rpartition("http://")[2].strip()
-        yield process, address
-    finally:
-        process.kill()
-        finish(process)
-
-
-def acquire_lock(client: ClientConnection) -> int:
-    """Acquire the lock and return its token. A slow grant is preceded by an "enqueued" response."""
-    client.send(LOCK_REQUEST)
-    response = json.loads(client.recv(timeout=60))
-    if response["state"] == "enqueued":
-        response = json.loads(client.recv(timeout=60))
-    return int(response["token"])
 
 
 @pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM])

@@ -14,8 +14,7 @@ import lessor
 from lessor.web.api.cache import TtlCache
 from lessor.web.dashboard.pages import PAGES
 
-from ..packaging.test_packages import SETUPTOOLS
-from ..support.project import ROOT
+from ..support.project import ROOT, SETUPTOOLS
 from ..support.waiting import until
 from .browser import CHROMIUM, CONTROL, SHIFT, Page, launch_browser
 from .conftest import WebClient, run_app

@@ -19,7 +19,7 @@ from lessor.web.clients import ClientPool
 from ..support.sockets import HOST
 from ..support.waiting import until
 from .conftest import WebClient, run_app
-from .test_command import run_web_process
+from .helpers import run_web_process
 
 BODY = {"name": "x", "ttl": 600, "holder": "cron", "data": "päge"}
 

@@ -16,7 +16,7 @@ from lessor.web.api import inspection
 
 from ..support.waiting import until
 from .conftest import WebClient, run_app
-from .test_api import call_api
+from .helpers import call_api
 
 
 @pytest.fixture(scope="module")

@@ -23,7 +23,7 @@ from ..docs.manual import example
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
 from .conftest import WebClient, run_app
-from .test_command import acquire_lock, run_web_process
+from .helpers import acquire_lock, run_web_process
 
 NGINX = shutil.which("nginx", path=f"{os.environ['PATH']}:/usr/sbin")
 TOKEN = "t0ken-of-the-tests"

@@ -23,6 +23,7 @@ from lessor.core.wire.commands import Claim, Describe
 from lessor.core.wire.requests import Busy, Redirect, Rejected, Request, Response
 from lessor.transport.packets import encode_packet
 
+from ...support.fake_clients import contacted
 from ...support.fake_service import LATENCY_MS, FakeClient, Hop, Outcome, World
 
 pytestmark = pytest.mark.deep
@@ -35,11 +36,6 @@ def warm(world: World, **options: Any) -> FakeClient:
     client = world.client(**options)
     world.finish(client.acquire("warm"))
     return client
-
-
-def contacted(world: World, since: float = 0.0) -> list[int]:
-    """Return the numbers of the nodes that were contacted, in order."""
-    return [hop.node for hop in world.hops if hop.up and hop.at >= since]
 
 
 # --- redirects -------------------------------------------------------------------------------------------------------

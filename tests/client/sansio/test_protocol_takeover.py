@@ -5,46 +5,23 @@ from typing import Any
 
 import pytest
 
-from lessor.client.sansio.records import LeaseRecord, LeaseTerms
-from lessor.client.sansio.resume import LeaseResumer
+from lessor.client.sansio.records import LeaseRecord
 from lessor.client.states import Loss
-from lessor.client.ticket import Ticket
 from lessor.core.wire import versions
 from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import Release, Renew, Transact
 from lessor.core.wire.requests import Rejected, Request
 from lessor.core.wire.results import NotHeld, Released, Renewed, Transacted
 
+from ...support.fake_clients import disconnect, finished, resume
 from ...support.fake_service import FakeClient, Outcome, World, delivered
 
 TTL_MS = 15_000
 VERSION_4 = versions.HOLDER_IDENTITY - 1
 
 
-def finished(world: World, outcome: Outcome) -> Outcome:
-    world.finish(outcome)
-    return outcome
-
-
-def resume(client: FakeClient, lease: LeaseRecord) -> LeaseRecord:
-    ticket = Ticket(lease.namespace, lease.path, lease.token, lease.claim, lease.ttl_ms, lease.holder, lease.detached)
-
-    def start(done: Any) -> None:
-        LeaseResumer(client.protocol, ticket, LeaseTerms(), on_done=done, deadline_ms=client.now_ms + 10_000)
-
-    return finished(client.world, client.begin(start)).lease
-
-
 def dispatch(client: FakeClient, operation: Any) -> Any:
     return finished(client.world, client.begin(lambda done: client.protocol.dispatch(operation, on_done=done))).value
-
-
-def disconnect(world: World, *clients: FakeClient) -> None:
-    """Cut the clients off for long enough to end a session with a timeout of one second."""
-    numbers = [client.number for client in clients]
-    world.fate = lambda hop: () if hop.client in numbers else delivered(hop)
-    world.run(2_000)
-    world.heal()
 
 
 def superseded(**terms: Any) -> tuple[World, FakeClient, LeaseRecord, LeaseRecord]:

@@ -9,8 +9,8 @@ from lessor.client.sansio.cluster import LeaderLocator
 from lessor.client.sansio.requests import CONNECT_TIMEOUT_MS, FAILURE_COOLDOWN_MS, RESPONSE_TIMEOUT_MS, RETRY_MS_MAX
 from lessor.core.gateway import Gateway, NodeSettings
 
+from ...support.fake_clients import contacted
 from ...support.fake_service import LATENCY_MS, FakeClient, World
-from .test_protocol_network import contacted
 
 INSIDE = {node: f"tcp://inside{node}:7411" for node in (1, 2, 3)}
 A, B, C = "tcp://a:1", "tcp://b:1", "tcp://c:1"

@@ -1,0 +1,90 @@
+"""One valid example of each operation."""
+
+from dataclasses import replace
+
+from lessor.core import limits
+from lessor.core.wire.access import Allow, Grant, ListKeys, Revoke, Right
+from lessor.core.wire.commands import (
+    ANY_VERSION,
+    KEEP,
+    Adopt,
+    AlterNamespace,
+    Amend,
+    AttachSession,
+    Break,
+    Cancel,
+    Claim,
+    CloseSession,
+    CreateNamespace,
+    CreateSemaphore,
+    DeleteSemaphore,
+    Describe,
+    DescribeNamespace,
+    DropNamespace,
+    EndSession,
+    EraseRegister,
+    GetRegister,
+    HeldBy,
+    ListClaims,
+    ListRecords,
+    NamespaceConfig,
+    OpenSession,
+    PathIsFree,
+    Pin,
+    Ping,
+    PurgeRegisters,
+    PutRegister,
+    ReadEvents,
+    ReadRegisters,
+    RegisterHasVersion,
+    Release,
+    Renew,
+    RenewMany,
+    ResizeSemaphore,
+    TokenHeld,
+    Transact,
+    Unpin,
+    UpdateSemaphore,
+    Validate,
+)
+from lessor.core.wire.inspection import ListBlockers, ReadActivity, ReadTimeline, Scope, Search
+from lessor.core.wire.resources import Mode, Resource
+
+KEY = b"k" * limits.SESSION_KEY_BYTES
+OPEN = OpenSession(KEY, 10_000, "a client")
+CLAIM = Claim("default", (Resource(("nightly",)),), "host", b"", ttl_ms=30_000, wait_ms=0, detached=False)
+DETACHED = replace(CLAIM, detached=True)
+RENEW = Renew(1, 30_000)
+DESCRIBE = Describe("default", ("nightly",))
+LISTING = ListClaims("default", 0, 100)
+LOCATION = ("default", ("nightly", "report"))
+CONFIG = NamespaceConfig(default_ttl_ms=1000, lock_delay_ms=KEEP)
+ALL_OPERATIONS = [
+    *(OPEN, CloseSession(), EndSession(1), Ping((1,)), CLAIM, DETACHED, Cancel(1), RENEW, Release(1)),
+    *(DESCRIBE, LISTING, RenewMany((1, 2), 30_000, 1, 0)),
+    *(AttachSession(1, KEY, 1, 10_000, "again"), Amend(1, 2), Break(1, "it hangs"), Adopt(1), Validate(1)),
+    *(CreateSemaphore(*LOCATION, 3, b""), UpdateSemaphore(*LOCATION, b"x"), DeleteSemaphore(*LOCATION, force=True)),
+    *(ResizeSemaphore(*LOCATION, 5), PurgeRegisters(*LOCATION, below=True)),
+    *(
+        Pin(*LOCATION, "machine-1"),
+        Unpin(*LOCATION, "machine-1"),
+        PutRegister(*LOCATION, 1, 0, b"x"),
+        GetRegister(*LOCATION),
+    ),
+    *(EraseRegister(*LOCATION, 1, ANY_VERSION), CreateNamespace("n", CONFIG), AlterNamespace("n", CONFIG)),
+    *(DropNamespace("n", force=False), DescribeNamespace("n"), ListRecords("sessions", "", 0, 10)),
+    ReadEvents(*LOCATION, below=True, after=7, limit=100),
+    ReadRegisters(*LOCATION, with_data=True, after=7, numbers=(3,)),
+    *(
+        Search("claims", "name"),
+        ListBlockers(1),
+        ReadTimeline(Scope(*LOCATION, 9), 5),
+        ReadActivity(Scope(*LOCATION, 9), 5),
+    ),
+    *(Allow("ann", b"k" * 32, (Grant(Right.HOLD, *LOCATION),)), Revoke("ann", b"", ()), ListKeys(0, 10)),
+    Transact(
+        (HeldBy(*LOCATION, "host"), TokenHeld(1), PathIsFree(*LOCATION), RegisterHasVersion(*LOCATION, 0)),
+        (Release(1),),
+    ),
+    Claim("default", (Resource(("a",), Mode.READ), Resource(("b",), Mode.COUNT, 2, 5)), "h", b"", 0, 0, False, 500, 1),
+]
