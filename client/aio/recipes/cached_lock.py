@@ -1,6 +1,7 @@
 """A lock that keeps one lease across many blocks."""
 
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from dataclasses import replace
 from types import TracebackType
 from typing import Any, Final, ParamSpec, TypeVar
@@ -8,9 +9,10 @@ from typing import Any, Final, ParamSpec, TypeVar
 from ....core.wire.commands import FOREVER
 from ...clock import now_ms
 from ...durations import Duration, to_milliseconds
-from ...errors import AcquireTimeout, LockMisused, Unavailable
+from ...errors import AcquireTimeout, LeaseLost, LockMisused, ServiceBusy, Unavailable
 from ...resources import Name, format_resources
 from ...runtime.with_statement import CallSite, WithStatement
+from ...sansio.acquire import WITHDRAW_GRACE_MS
 from ...sansio.lease_cache import LeaseCache, Turn
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
 from ...shared.lease import was_released
@@ -211,7 +213,18 @@ class CachedLock(BaseLock):
                     raise
                 # Local blocks may have used up nearly all of the time, so do not blame the service.
                 raise AcquireTimeout(f"{self._name} was not granted in time", indefinite=error.indefinite) from error
+            if not cache.is_safe(now_ms()):
+                await self._extend(client, lease, deadline_ms)
             if cache.is_safe(now_ms()):
                 return lease
             if now_ms() >= deadline_ms:
                 raise AcquireTimeout(f"{self._name} was granted with too little of its TTL left; use a longer ttl")
+
+    async def _extend(self, client: LeaseClient, lease: Lease, deadline_ms: int) -> None:
+        """Try to save a grant that arrived late, or only looks old after a failover. A new claim would queue last."""
+        timeout = max(0.001, min(lease.remaining(), (deadline_ms + WITHDRAW_GRACE_MS - now_ms()) / 1000))
+        with suppress(LeaseLost, Unavailable, ServiceBusy):
+            if lease._record.ttl_ms:  # noqa: SLF001 - package-private
+                await lease.renew(timeout=timeout)
+            else:
+                await client.ping(timeout)

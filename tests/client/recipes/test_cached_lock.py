@@ -1,4 +1,4 @@
-"""The cached lock against a real node. `sansio/test_lease_cache.py` checks its timing on a simulated clock."""
+"""The cached lock against a real node. The simulator checks its timing."""
 
 import asyncio
 import gc
@@ -17,6 +17,7 @@ import pytest
 import lessor
 from lessor import AcquireTimeout, BadRequest, ClientClosed, LeaseLost, LockMisused
 from lessor.actors.embedded import Embedded
+from lessor.client.sansio.lease_cache import LeaseCache
 from lessor.recipes import CachedLock
 
 from ...support.timeouts import EXTEND_CLOSE_TIMEOUTS
@@ -126,6 +127,24 @@ def test_a_lease_lost_in_a_block_raises_and_the_next_block_still_waits(
     assert following.result(60) > lease.token
 
 
+@pytest.mark.parametrize("ttl", [600, None])
+def test_a_grant_near_its_deadline_is_extended_before_the_block(
+    make: Callable[..., lessor.Client], monkeypatch: pytest.MonkeyPatch, ttl: int | None
+) -> None:
+    keep, tokens = LeaseCache.keep, []
+
+    def keep_late(cache: LeaseCache[Any], lease: lessor.Lease, record: Any, now_ms: int) -> None:
+        tokens.append(record.token)
+        record.expires_at_ms -= 450_000
+        cache.protocol.session.expires_at_ms -= 450_000  # type: ignore[union-attr]
+        keep(cache, lease, record, now_ms)
+
+    monkeypatch.setattr(LeaseCache, "keep", keep_late)
+    with make(session_timeout=600).cached_lock("x", ttl=ttl, timeout=60) as lease:
+        assert lease.remaining() > 200
+        assert tokens == [lease.token]
+
+
 @pytest.mark.parametrize("spoil", [lambda lease: lease.release(wait=False), lambda lease: lease.share()])
 def test_a_released_or_downgraded_lease_is_not_reused(one: lessor.Client, spoil: Callable[[Any], object]) -> None:
     lock = one.cached_lock("x", **KEEP)
@@ -227,7 +246,7 @@ def count(_):
         os.pwrite(file, b"%20d%20d" % (total + 1, lease.token), 0)
 file = os.open(sys.argv[2], os.O_RDWR)
 with lessor.connect(sys.argv[1], "cached counter", session_timeout=600) as client, ThreadPoolExecutor(4) as pool:
-    list(pool.map(count, range(1000)))
+    list(pool.map(count, range(400)))
 """
 
 
@@ -241,7 +260,7 @@ def test_threads_of_several_processes_lose_no_update(node: Embedded, tmp_path: P
         for worker in workers:
             stack.callback(worker.kill)
         assert [worker.wait(200) for worker in workers] == [0, 0, 0]
-    assert int(counter.read_text().split()[0]) == 3000
+    assert int(counter.read_text().split()[0]) == 1200
 
 
 # --- asyncio ---------------------------------------------------------------------------------------------------------

@@ -58,6 +58,7 @@ JOBS: dict[str, Job] = {
     "lease": in_with(lambda client: client.acquire("x", ttl=600, timeout=60)),
     "semaphore": in_with(lambda client: client.semaphore("x", 1)),
     "reentrant lock": in_with(lambda client: client.reentrant_lock("x")),
+    "cached lock": in_with(lambda client: client.cached_lock("x", ttl=600, idle=0)),
     "leadership": in_with(lambda client: client.election("x").campaign()),
     "released by hand": released_manually,
     "lock released by hand": lock_released_manually,

@@ -19,6 +19,7 @@ PROGRAM = Path(__file__).parent / "programs" / "greenlets.py"
 
 SCENARIOS = [
     "reentrant_lock_excludes_other_greenlets",
+    "cached_lock_excludes_other_greenlets",
     "waiting_for_a_lock_yields",
     "killed_greenlet_leaves_the_queue",
     "waiting_for_a_loss_yields",

@@ -115,7 +115,20 @@ def reentrant_lock_twice(client: lessor.Client) -> Callable[[], object]:
     return use
 
 
-@pytest.mark.parametrize("use_of", [lock_in_with, lease_in_with, semaphore_in_with, reentrant_lock_twice])
+def cached_lock_twice(client: lessor.Client) -> Callable[[], object]:
+    lock = client.cached_lock("x", ttl=600, timeout=60, tenure=0)
+
+    def use() -> None:
+        for _ in range(2):
+            with lock:
+                pass
+
+    return use
+
+
+@pytest.mark.parametrize(
+    "use_of", [lock_in_with, lease_in_with, semaphore_in_with, reentrant_lock_twice, cached_lock_twice]
+)
 def test_an_exception_at_any_place_leaves_nothing_held(
     client: lessor.Client, use_of: Callable[[lessor.Client], Callable[[], object]]
 ) -> None:
@@ -132,6 +145,27 @@ def test_an_exception_at_any_place_leaves_nothing_held(
             break  # the call ended before this place
         until(lambda: client.describe("x") == [], f"it is free after an exception in {interruption.where}")
     assert at > 50, "it was interrupted at many places"
+
+
+@pytest.mark.parametrize("cached", [False, True])
+def test_an_exception_at_any_place_leaves_a_cached_lock_usable(client: lessor.Client, *, cached: bool) -> None:
+    """The next block must neither wait for the interrupted one, nor run on a lease that is being released."""
+    lock = client.cached_lock("x", ttl=600, timeout=60, idle=600, tenure=600)
+
+    def use(interruption: Interruption) -> None:
+        with suppress(TimeLimit), interruption, lock:
+            pass
+
+    for at in itertools.count(1):
+        with lock as lease:
+            assert client.validate(lease.token), f"after an exception at place {at - 1}"
+            if not cached:
+                lease.release()
+        interruption = Interruption(at)
+        use(interruption)
+        if not interruption.where:
+            break
+    assert at > 30, "it was interrupted at many places"
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # sockets that the collector closes

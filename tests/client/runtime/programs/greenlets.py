@@ -70,6 +70,16 @@ def reentrant_lock_excludes_other_greenlets() -> None:
         assert inner is outer
 
 
+def cached_lock_excludes_other_greenlets() -> None:
+    lock, order = client.cached_lock("cached"), []
+    with lock:
+        other = green.spawn(lock(order.append), "second")
+        green.sleep(0)
+        order.append("first")
+    result(other)
+    assert order == ["first", "second"]
+
+
 def waiting_for_a_lock_yields() -> None:
     take_turns(lambda: client.lock("plain"))
     shared = client.lock("shared")
