@@ -61,10 +61,14 @@ class RecordedLease:
             outcome = classify_error(error)
         self._recorder.add(Renew(self._client, self.lease.token, ttl, called, now(), outcome))
 
+    def end_block(self) -> None:
+        """Record the end of a cached lock's block, after which the client may release the lease at any time."""
+        self._record_interval()
+        called = now()
+        self._recorder.add(Release(self._client, self.lease.token, called, called, UNKNOWN))
+
     def release(self) -> None:
-        self.check_held()
-        if self._held_until > self._held_since:
-            self._recorder.add(HeldInterval(self._client, self.lease.token, self._held_since, self._held_until))
+        self._record_interval()
         called, held, outcome = now(), False, OK
         try:
             held = self.lease.release()
@@ -72,11 +76,22 @@ class RecordedLease:
             outcome = classify_error(error)
         self._recorder.add(Release(self._client, self.lease.token, called, now(), outcome, held))
 
+    def _record_interval(self) -> None:
+        self.check_held()
+        if self._held_until > self._held_since:
+            self._recorder.add(HeldInterval(self._client, self.lease.token, self._held_since, self._held_until))
+
 
 def record_acquire(
-    recorder: Recorder, client: str, resources: tuple[ClaimedResource, ...], ttl: float, acquire: Callable[[], Lease]
+    recorder: Recorder,
+    client: str,
+    resources: tuple[ClaimedResource, ...],
+    ttl: float,
+    acquire: Callable[[], Lease],
+    *,
+    is_new: Callable[[Lease], bool] = lambda _: True,
 ) -> RecordedLease | None:
-    """Call `acquire` and record the outcome. Return None if the lease was not granted."""
+    """Call `acquire` and record the outcome, unless it reused a lease. Return None if the lease was not granted."""
     called = now()
     try:
         lease = acquire()
@@ -86,5 +101,6 @@ def record_acquire(
         return None
     returned = now()
     recorded = RecordedLease(recorder, client, lease)
-    recorder.add(Acquire(client, resources, ttl, called, returned, OK, lease.token))
+    if is_new(lease):
+        recorder.add(Acquire(client, resources, ttl, called, returned, OK, lease.token))
     return recorded

@@ -2,11 +2,13 @@
 
 import threading
 from collections.abc import Callable
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from random import Random
 from typing import Final
 
+from ...client.errors import LeaseLost
 from ...client.resources import read, write
 from ...client.sync.client import Client, Lease
 from ...core.errors import LessorError
@@ -32,6 +34,8 @@ LONG_HOLD_PROBABILITY: Final = 0.05
 """The probability that a lock is held for longer than its TTL, which forces a renewal."""
 STALE_WRITE_PROBABILITY: Final = 0.5
 """The probability that a holder writes again after releasing its lock, as a process might after a long pause."""
+BURST_END_PROBABILITY: Final = 0.2
+"""The probability that a thread pauses after a block of the cached lock."""
 
 TREE: Final = (("users",), ("users", "1"), ("users", "1", "photo"), ("users", "2"), ("ledger",))
 
@@ -42,6 +46,13 @@ class Worker:
     def __init__(self, config: ProcessConfig, client: Client, recorder: Recorder) -> None:
         self.config, self.client, self.recorder = config, client, recorder
         self.stopping = threading.Event()
+        self.in_cached_block = threading.Lock()
+        self._cached_token = 0
+
+    def is_new_cached_lease(self, lease: Lease) -> bool:
+        """Return whether no earlier block of the cached lock ran under this lease. Call it only inside a block."""
+        previous, self._cached_token = self._cached_token, lease.token
+        return lease.token != previous
 
     def make_rng(self, task: str) -> Random:
         return Random(f"{self.config.seed}/{self.config.name}/{task}")  # noqa: S311 - must be reproducible
@@ -77,14 +88,48 @@ def use_locks(worker: Worker) -> None:
                 if is_stale and rng.random() > STALE_WRITE_PROBABILITY:
                     break
                 write_count += 1
-                token, value, called = grant.lease.token, f"{config.name}-{write_count}", now()
-                outcome = OK if store.write(name, token, value) else REFUSED
-                worker.recorder.add(StoreWrite(config.name, name, token, value, called, now(), outcome))
+                _write_store(worker, store, name, grant.lease.token, f"{config.name}-{write_count}")
                 if not is_stale:
                     grant.release()
                     worker.sleep(rng, 0.0, 0.3)
         worker.sleep(rng, 0.05, 0.2)
     store.close()
+
+
+def use_cached_lock(worker: Worker, task: str = "cached lock") -> None:
+    """Run bursts of short blocks under a cached lock, in competition with the plain locks on the same name."""
+    rng, config, name = worker.make_rng(task), worker.config, "0"
+    resources = (ClaimedResource(config.path("lock", name)),)
+    lock = worker.client.cached_lock(resources[0].path, ttl=TTL_S, timeout=TIMEOUT_S)
+    store = FencedStore(Path(config.directory))
+    write_count = 0
+    while not worker.stopping.is_set():
+        with suppress(LeaseLost), ExitStack() as block:
+            enter = partial(block.enter_context, lock)
+            if grant := record_acquire(
+                worker.recorder, config.name, resources, TTL_S, enter, is_new=worker.is_new_cached_lease
+            ):
+                if not worker.in_cached_block.acquire(blocking=False):
+                    raise AssertionError("two threads were inside a cached lock at once")
+                block.callback(worker.in_cached_block.release)
+                worker.hold(grant, rng.uniform(0.001, 0.005))
+                write_count += 1
+                _write_store(worker, store, name, grant.lease.token, f"{config.name}-{task}-{write_count}")
+                grant.end_block()
+        if grant is None or rng.random() < BURST_END_PROBABILITY:
+            worker.sleep(rng, 0.1, 1.5)
+    store.close()
+
+
+def share_cached_lock(worker: Worker) -> None:
+    """Use the cached lock from a second thread."""
+    use_cached_lock(worker, "shared cached lock")
+
+
+def _write_store(worker: Worker, store: FencedStore, name: str, token: int, value: str) -> None:
+    called = now()
+    outcome = OK if store.write(name, token, value) else REFUSED
+    worker.recorder.add(StoreWrite(worker.config.name, name, token, value, called, now(), outcome))
 
 
 def use_semaphore(worker: Worker) -> None:
@@ -177,4 +222,13 @@ def probe_availability(worker: Worker) -> None:
         worker.sleep(rng, 0.02, 0.06)
 
 
-TASKS: Final = (use_locks, use_semaphore, use_path_sets, use_election, use_registers, probe_availability)
+TASKS: Final = (
+    use_locks,
+    use_cached_lock,
+    share_cached_lock,
+    use_semaphore,
+    use_path_sets,
+    use_election,
+    use_registers,
+    probe_availability,
+)

@@ -177,6 +177,7 @@ class Options:
     transfer: int = 0  # not 0: at the end, bulk data crosses a slow link; see transfer.py for the kinds
     flood: int = 0  # 1: at the end, clients flood the leader with queries
     siblings: int = 0  # leases on a client's own names that accompany each acquire, so that renewals are shared
+    cached: int = 0  # 1: applications mostly use a cached lock
     work_us: int = 0  # duration of one unit of a query's work
     bandwidth_kbit: int = 0  # of each machine's uplink and downlink; 0: unlimited
     members: int = 0  # not 0: members change, about every so many milliseconds
@@ -304,6 +305,7 @@ class Options:
             later |= {"siblings": rng.choice((2, 4)), "renew_share": rng.choice((0.7, 1))}
             later |= {"hold_ms": max(self.hold_ms, 800), "ttls_ms": (rng.choice((300, 800)),)}
             later["limits"] = tuple(sorted((*later["limits"], ("LEASES_PER_RENEWAL_MAX", rng.choice((2, 3, 500))))))
+        later["cached"] = int("siblings" not in later and rng.random() < 0.3)
         return self.replace(**later).consistent()
 
     def _draw_later_limits(self, rng: random.Random, small: dict[str, int]) -> tuple[tuple[str, int], ...]:
@@ -341,6 +343,7 @@ class Options:
         calm: dict[str, Any] = {"held_up": 0, "hurried": 0} if self.one_faulty else {}
         if transfer or flood:  # the real limits and timeouts apply, and at most one link is slow
             calm = {"limits": (), "hurried": 0, "uneven": 0, "bandwidth_kbit": 0, "snapshot_every": 32}
+        phases["cached"] = self.cached * (not (self.wide or self.one_faulty or replaced or transfer or flood))
         return self.replace(
             **(phases | calm), transfer=transfer, flood=flood, members=members, damage=damage, founding=0
         )

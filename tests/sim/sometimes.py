@@ -50,6 +50,7 @@ SOMETIMES: Final = (
     "an acquire given up",
     "an old token used",
     "a ticket handed over",
+    "a cached lease reused",
     "a client closed",
     "a retry that found its answer",
     "a definite no",

@@ -50,7 +50,7 @@ def test_a_swarm_keeps_every_guarantee(part: int) -> None:
 @pytest.mark.deep
 @pytest.mark.parametrize("seed", failed_seeds())
 def test_a_world_that_failed_before_keeps_every_guarantee(seed: int) -> None:
-    # some failed before nodes could have different limits and messages could arrive in any order
-    for changes in ({}, {"uneven": 0, "any_order": 0}):
+    # some failed before nodes could have different limits, messages could arrive in any order, or locks were cached
+    for changes in ({}, {"uneven": 0, "any_order": 0, "cached": 0}):
         verdict = run_seed(seed, changes=changes)
         assert not verdict.failure, failure_message(verdict)

@@ -22,6 +22,7 @@ from lessor.core.wire.messages import Accept, Vote, WriteVote
 
 from .any_order import AnyOrder
 from .application import Application
+from .cached_lock import CachedApplication
 from .careless import CarelessOperator
 from .checkers.base import Checker, Hooks, Violation
 from .client import SimClient
@@ -131,7 +132,9 @@ class World:
         self.fuzzer = PacketFuzzer(self)
         self.replacement = Replacement(self)
         self.shared = SharedState(Workload.draw(random.Random(self.options.wide)))
-        self.program: type[Application] = FullModelApplication if self.options.wide else Application
+        self.program: type[Application] = (
+            FullModelApplication if self.options.wide else CachedApplication if self.options.cached else Application
+        )
         observers = (Coverage, FullModelCoverage) if self.options.wide else (Coverage,)
         applicable = [kind for kind in checkers if kind.full_model in (None, bool(self.options.wide))]
         self.set_checkers([kind(self) for kind in (Referee, Ledger, *observers, *applicable)])

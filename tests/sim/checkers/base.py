@@ -4,6 +4,7 @@ import json
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, ClassVar
 
+from lessor.client.sansio.records import LeaseRecord
 from lessor.core.effects import Role, Send
 from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.wire.entries import Entry
@@ -82,6 +83,9 @@ class Checker:
     def call_ended(self, op: "Op") -> None:
         """An application's call has ended."""
 
+    def block_started(self, client: "SimClient", record: LeaseRecord, *, reused: bool) -> None:
+        """An application has entered a cached lock, on a lease that an earlier block may have used."""
+
     def hostile(self, node: "Node", kind: str, reached: Sequence[Any], counted: int, error: Exception | None) -> None:
         """A node has read a hostile packet. `reached` got through to a role; `counted` errors were recorded."""
 
@@ -133,6 +137,7 @@ class Hooks:
     client_turn: list[Checker]
     call_started: list[Checker]
     call_ended: list[Checker]
+    block_started: list[Checker]
     hostile: list[Checker]
     role_failed: list[Checker]
     accepted_as_member: list[Checker]

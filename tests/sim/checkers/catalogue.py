@@ -13,6 +13,7 @@ from ..full_model.checkers.p7_fairness import DeadlockDetection, FullModelFairne
 from ..full_model.checkers.p10_bounds import FullModelBounds
 from .availability import Availability
 from .base import Checker
+from .cached_locks import CachedBlocks, CachedTenure
 from .floods import FloodIsolation
 from .internal_errors import NoInternalErrors
 from .linearizable import Linearizable
@@ -59,12 +60,14 @@ ALL: tuple[type[Checker], ...] = (
     RollbackSafety,
     Durability,
     Exclusion,
+    CachedBlocks,
     MinimumDuration,
     MonotonicTokens,
     Fencing,
     ExactlyOnce,
     Fairness,
     DepartedWaiters,
+    CachedTenure,
     LossReported,
     SharedRenewals,
     DefiniteOutcomes,
