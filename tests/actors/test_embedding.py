@@ -17,6 +17,7 @@ from lessor.actors.monitoring.watchdog import Watchdog
 from lessor.core.effects import Role
 from lessor.transport.ingress.inspection import close_ports, iter_connections
 
+from ..support.children import read_program
 from ..support.project import ROOT
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
@@ -35,28 +36,7 @@ def run(program: str, *arguments: str) -> str:
 
 
 def test_a_forked_child_keeps_neither_the_ports_nor_the_directory_of_its_parents_node(tmp_path: Path) -> None:
-    program = """
-        import os, sys, lessor
-        node = lessor.embedded(sys.argv[1])
-        port = int(node.endpoints.rpartition(":")[2])
-        client = lessor.connect(node.endpoints)
-        token = client.acquire("x").token
-        end, ready = os.pipe(), os.pipe()
-        child = os.fork()
-        if not child:
-            os.close(end[1])
-            os.write(ready[1], b"!")
-            os.read(end[0], 1)
-            os._exit(0)
-        os.read(ready[0], 1)
-        client.close()
-        node.stop()
-        with lessor.embedded(sys.argv[1], port) as again, lessor.connect(again.endpoints) as client:
-            assert os.waitpid(child, os.WNOHANG) == (0, 0), "it is still running"
-            print(client.acquire("x").token > token)
-        os.close(end[1])
-        assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-        """
+    program = read_program(__file__, "fork_frees_ports.py")
     assert run(program, str(tmp_path)) == "True"
 
 
@@ -103,28 +83,7 @@ def test_a_forked_child_may_start_its_own_node() -> None:
 
 @pytest.mark.deep
 def test_a_forked_child_does_not_wait_for_its_parents_node_or_keep_its_http_port() -> None:
-    program = """
-        import asyncio, os, socket, urllib.parse, uvloop, lessor
-        asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
-        node = lessor.embedded(http_port=0)
-        node.wait_ready(60)
-        end, ready = os.pipe(), os.pipe()
-        child = os.fork()
-        if not child:
-            os.close(end[1])
-            try:
-                node.wait_ready()
-            except lessor.NodeNotReady as error:
-                print(node.running, node.ready, str(error).partition("; ")[2], flush=True)
-            os.write(ready[1], b"!")
-            os.read(end[0], 1)
-            os._exit(0)
-        os.read(ready[0], 1)
-        node.stop()
-        socket.create_server(("127.0.0.1", urllib.parse.urlsplit(node.http_url).port)).close()
-        os.close(end[1])
-        os.waitpid(child, 0)
-        """
+    program = read_program(__file__, "fork_with_http_port.py")
     assert run(program) == "False False a forked child can only connect to it"
 
 
@@ -278,31 +237,5 @@ def test_node_leaves_the_programs_sockets_alone(platform: str, monkeypatch: pyte
     """After `setdefaulttimeout`, merely wrapping a descriptor in a socket object makes it non-blocking."""
     if platform == "macos":
         monkeypatch.setenv("PYTHONPATH", str(ROOT / "tests/cli/macos"), prepend=os.pathsep)
-    program = """
-        import os, socket, warnings
-        import lessor
-        from lessor.transport.ingress import inspection
-        inspection.FD_DIRECTORIES = inspection.FD_DIRECTORIES[1:]  # the simulated macOS cannot list /proc
-        warnings.simplefilter("ignore", DeprecationWarning)  # a fork with threads
-        pair = socket.socketpair()
-        socket.setdefaulttimeout(30)
-        with lessor.embedded() as node:
-            port = int(node.endpoints.rpartition(":")[2])
-            listener = socket.create_server(("127.0.0.2", port))  # the node's port, at another address
-            outgoing = socket.create_connection(("127.0.0.2", port))
-            own = [*pair, listener, outgoing, listener.accept()[0]]
-            for each in own[:-1]:
-                each.setblocking(True)
-            assert list(inspection.iter_connections([("127.0.0.1", port)])) == []
-            if (child := os.fork()) == 0:
-                try:
-                    for each in own:
-                        each.getsockname()
-                    os._exit(0)
-                finally:
-                    os._exit(1)
-            print(os.waitpid(child, 0)[1], *[os.get_blocking(each.fileno()) for each in own])
-        for each in own:
-            each.close()
-        """
+    program = read_program(__file__, "host_sockets.py")
     assert run(program) == "0 True True True True False"

@@ -21,6 +21,7 @@ from lessor.testing import Cluster
 from lessor.transport.packets import decode_packet
 
 from ..docs.manual import example
+from ..support.children import read_program
 from ..support.project import ROOT
 from ..support.timeouts import escalating_timeouts, extended_close_timeouts
 from ..support.waiting import until
@@ -295,27 +296,7 @@ def test_stop_releases_every_lock_and_locks_work_after_a_restart(node: Embedded)
 @pytest.mark.deep
 @pytest.mark.system
 def test_a_forked_child_uses_groups_and_leaves_those_of_its_parent_alone(node: Embedded) -> None:
-    program = """
-import os, signal, sys
-from tooz import coordination
-one = coordination.get_coordinator(sys.argv[1], b"one", timeout=600)
-one.start(start_heart=True)
-one.join_group_create(b"parents")
-if not os.fork():  # a child whose only call is stop() must not wait for the heartbeat thread of its parent
-    signal.alarm(60)
-    one.stop()
-    os._exit(0)
-assert os.wait()[1] == 0
-if not os.fork():
-    signal.alarm(60)
-    one.join_group_create(b"children")
-    one.heartbeat()
-    print(one.get_members(b"parents").get(), one.get_members(b"children").get(), one.heart.is_alive(), flush=True)
-    one.stop()
-    os._exit(0)
-print(os.wait()[1], one.get_members(b"parents").get())
-one.stop()
-"""
+    program = read_program(__file__, "tooz_fork.py")
     command = [sys.executable, "-c", program, f"{tooz_url(node.endpoints)}/forked"]
     result = subprocess.run(command, capture_output=True, text=True, check=False)
     assert result.stdout.splitlines() == ["{b'one'} {b'one'} True", "0 {b'one'}"], result.stderr

@@ -13,6 +13,7 @@ from lessor.client.sync.client import Lease
 from lessor.core.errors import BadRequest, Corrupt
 from lessor.fencing import FileGate, FileGuard, GuardBusy, StaleToken, guarded_write
 
+from ..support.children import read_program
 from .conftest import Overtake
 
 WRITE = """
@@ -215,32 +216,7 @@ def test_many_threads_end_with_the_highest_token(path: Path, rng: random.Random)
     assert path.read_bytes() == b"%d" % max(tokens)
 
 
-FORKED = """
-import os, sys
-from lessor.fencing import FileGuard
-guard, end = FileGuard(sys.argv[1], timeout=60), os.pipe()
-with guard.open(2) as file:
-    file.write(b"begun by the parent")
-    children = [os.fork()]
-    if not children[0]:
-        sys.exit(3)  # it leaves the block, but must not remove the draft or write to it
-    assert os.waitstatus_to_exitcode(os.waitpid(children[0], 0)[1]) == 3
-    child = os.fork()
-    if not child:
-        try:
-            with guard._gate.locked():
-                grandchild = os.fork()
-                if not grandchild:
-                    os.close(end[1])
-                    os.read(end[0], 1)  # it outlives the process that had the lock
-                    os._exit(0)
-                os._exit(0)
-        finally:
-            os._exit(1)
-    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-guard.write(b"and then replaced", 3)
-os.close(end[1])
-"""
+FORKED = read_program(__file__, "fork.py")
 
 
 def test_forked_children_keep_no_lock_and_write_nothing(tmp_path: Path) -> None:

@@ -18,57 +18,15 @@ import pytest
 
 import lessor
 
+from ..support.children import read_program
 from ..support.waiting import until
 from .recipe import SOON_S
 
 pytestmark = pytest.mark.deep
 
-APPLICATION = """
-import json, os, lessor
+APPLICATION = read_program(__file__, "application.py")
 
-client = lessor.connect(request_timeout=60)
-masters = client.acquire("master", ttl=600)
-async_client = lessor.aio.connect(request_timeout=60)
-
-def report(lease):
-    return json.dumps({"token": lease.token, "holder": lease.holder, "pid": os.getpid(), "masters": masters.held})
-
-@client.lock("outer")
-def work():
-    with client.lock("inner") as lease:
-        return report(lease)
-
-def wsgi(environ, start_response):
-    start_response("200 OK", [])
-    return [work().encode()]
-
-async def asgi(scope, receive, send):
-    if scope["type"] == "http":
-        async with async_client.lock("outer") as lease:
-            body = report(lease).encode()
-        await send({"type": "http.response.start", "status": 200})
-        await send({"type": "http.response.body", "body": body})
-"""
-
-TASKS = """
-from pathlib import Path
-from celery import Celery
-import application
-
-folder = str(Path("broker").absolute())
-options = {"data_folder_in": folder, "data_folder_out": folder, "control_folder": folder}
-app = Celery(broker="filesystem://", broker_transport_options=options)
-app.conf.worker_prefetch_multiplier = 1
-
-@app.task
-def work():
-    result = application.work()
-    with open("results", "a") as results:
-        results.write(result + "\\n")
-
-for _ in range(2):
-    work.delay()
-"""
+TASKS = read_program(__file__, "tasks.py")
 
 
 class Site:

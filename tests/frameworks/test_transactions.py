@@ -2,6 +2,7 @@
 
 from django.core.management import call_command
 
+from ..support.children import read_program
 from .recipe import SOON_S
 
 DJANGO_MODELS = """
@@ -20,25 +21,7 @@ Account.objects.create(pk=1)
 list(ThreadPoolExecutor(4).map(deposit, [1] * 20, [5] * 20))
 print("balance", Account.objects.get().balance)
 """
-SQLALCHEMY_RUN = """
-import asyncio
-from sqlalchemy import NullPool, create_engine
-from sqlalchemy.ext.asyncio import create_async_engine
-from bank import Account, Base, Session, credit, credit_async
-
-engine = create_engine("sqlite:///bank.sqlite3")
-Base.metadata.create_all(engine)
-with Session(engine) as session, session.begin():
-    session.add(Account(id=1, balance=0))
-credit(engine, 1, 50)
-
-async def main():
-    engine = create_async_engine("sqlite+aiosqlite:///bank.sqlite3", poolclass=NullPool)
-    await asyncio.gather(*[credit_async(engine, 1, 5) for _ in range(10)])
-
-asyncio.run(main())
-print("balance", Session(engine).get_one(Account, 1).balance)
-"""
+SQLALCHEMY_RUN = read_program(__file__, "run_sqlalchemy.py")
 SQLALCHEMY_MODELS = """
 from sqlalchemy import orm
 

@@ -4,6 +4,7 @@ import signal
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 WARNINGS_AS_ERRORS = ("-W", "error", "-W", "ignore:This process (pid=:DeprecationWarning")
 """Interpreter options. Python 3.12 and later warn about any fork in a process with threads, so that is exempt."""
@@ -29,3 +30,8 @@ def default_signal_handling() -> Iterator[None]:
     finally:
         for signum in ignored:
             signal.signal(signum, signal.SIG_IGN)
+
+
+def read_program(test_file: str, name: str) -> str:
+    """Return the source of a program in the `programs` folder beside a test module."""
+    return (Path(test_file).with_name("programs") / name).read_text(encoding="utf-8")

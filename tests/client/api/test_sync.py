@@ -21,7 +21,7 @@ from lessor.client.states import LeaseState
 from lessor.client.sync.connection import PendingResult
 from lessor.core.wire.commands import Release
 
-from ...support.children import default_signal_handling
+from ...support.children import default_signal_handling, read_program
 from ...support.clients import clients
 from ...support.progress import without_progress
 from ...support.sockets import free_port
@@ -431,33 +431,7 @@ def unused_endpoint() -> str:
 
 # --- Ctrl-C and programs that end without closing --------------------------------------------------------------------
 
-INTERRUPTED = """
-import signal, sys, threading
-import lessor
-
-client, holder = lessor.connect(sys.argv[1], "ctrl-c", holder="waiter"), lessor.connect(sys.argv[1], "ctrl-c")
-main = threading.main_thread().ident
-
-def interrupt(name):
-    while not any(lease.waiting for lease in holder.describe(name)):
-        pass
-    signal.pthread_kill(main, signal.SIGINT)
-
-for turn in range(10):
-    with holder.lock("x"):
-        threading.Thread(target=interrupt, args=("x",)).start()
-        entered = False
-        try:
-            with client.lock("x", timeout=None if turn % 2 else 60):
-                entered = True
-        except KeyboardInterrupt:
-            pass
-        assert not entered
-        client.describe("x")  # earlier requests have been answered
-        assert [lease.holder for lease in holder.describe("x")] == [holder.holder], holder.describe("x")
-        assert not client._connection.protocol.leases
-print("left nothing behind", flush=True)
-"""
+INTERRUPTED = read_program(__file__, "interrupted_acquire.py")
 
 LEFT_OPEN = """
 import sys, threading

@@ -14,7 +14,7 @@ import lessor
 from lessor.actors.embedded import Embedded
 from lessor.client.sansio.records import Acquire
 
-from ...support.children import WARNINGS_AS_ERRORS
+from ...support.children import WARNINGS_AS_ERRORS, read_program
 from ...support.progress import without_progress
 from ...support.sockets import free_port
 from ...support.timeouts import EXTEND_CLOSE_TIMEOUTS
@@ -302,35 +302,7 @@ def test_a_call_after_interpreter_exit_is_refused_without_hanging(node: Embedded
     assert observer.leases() == []
 
 
-INTERRUPTED = """
-import faulthandler, signal, sys, lessor
-faulthandler.dump_traceback_later(80, exit=True)
-client = lessor.connect(sys.argv[1], sys.argv[2])
-lease = client.acquire("x", ttl=60)
-seen = []
-def handler(*_):
-    signal.signal(signal.SIGTERM, signal.SIG_IGN)
-    if sys.argv[3] == "close":
-        client.close()
-    else:
-        assert lease.release()
-        assert client.acquire("y", timeout=60).release()
-    seen.append("handled")
-signal.signal(signal.SIGTERM, handler)
-protocol = client._connection.protocol
-dispatch = protocol.dispatch
-def interrupted(*arguments, **options):
-    signal.raise_signal(signal.SIGTERM)
-    return dispatch(*arguments, **options)
-protocol.dispatch = interrupted
-try:
-    client.describe("x")
-except lessor.ClientClosed:
-    assert sys.argv[3] == "close"
-assert seen == ["handled"]
-with lessor.connect(sys.argv[1], sys.argv[2]) as observer:
-    assert observer.wait_free("x", timeout=20)
-"""
+INTERRUPTED = read_program(__file__, "call_in_signal_handler.py")
 
 
 @pytest.mark.parametrize("what", ["close", "release"])
@@ -380,63 +352,7 @@ def test_many_asyncio_clients_whose_service_is_gone_end_in_parallel() -> None:
 
 # --- forks -----------------------------------------------------------------------------------------------------------
 
-FORKED = """
-import os, sys, lessor
-client = lessor.connect(sys.argv[1], sys.argv[2])
-lease = client.acquire("x", ttl=60)
-seen = []
-lease.on_change(lambda lease, state: seen.append(state))
-lost = lease.lost
-units = client.acquire(lessor.units("seats", 2, limit=2), ttl=60)
-over = client.acquire("over", ttl=60)
-client.break_lease(over.token, "in the way")
-child = os.fork()
-if not child:
-    assert not lease.held
-    assert (lease.state, lease.loss, lease.lost.is_set()) == (lessor.LeaseState.LOST, lessor.Loss.FORK, True)
-    assert seen == [], "the parent's callbacks do not run in the child"
-    try:
-        lease.check()
-    except lessor.LeaseLost as error:
-        assert "forked" in str(error)
-    else:
-        raise AssertionError
-    assert lease.release() is False
-    class Keeper:
-        def share_progress(self):
-            raise AssertionError("the keeper is the parent's")
-    lease._keeper = Keeper()
-    lease.progress()
-    lease._keeper = None
-    for of_the_parent in (lease, units, over):
-        for call in (
-            of_the_parent.renew,
-            of_the_parent.share,
-            of_the_parent.erase,
-            lambda: of_the_parent.update(b""),
-            lambda: of_the_parent.shrink(1),
-            lambda: of_the_parent.write(b""),
-        ):
-            try:
-                call()
-            except lessor.LeaseLost as error:
-                assert error.loss is of_the_parent.loss
-            else:
-                raise AssertionError(call)
-        assert of_the_parent.release() is False
-    assert client.holder.endswith(f":{os.getpid()}")
-    assert client.try_acquire("x") is None, "the parent holds it on"
-    with client.lock("y", ttl=60) as other:
-        assert other.held
-        assert [view.holder for view in client.describe("y")] == [client.holder]
-    kept = client.acquire("z", ttl=60)
-    sys.exit(0)  # its end releases what the child holds, and only that
-assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-assert lease.held and lease.loss is None
-lease.renew()
-assert [view.name for view in client.leases()] == ["x", "seats"]
-assert lease.release() is units.release() is True
-"""
+FORKED = read_program(__file__, "fork.py")
 
 
 def test_a_forked_child_loses_the_leases_and_gets_a_fresh_session(node: Embedded, observer: lessor.Client) -> None:
@@ -444,27 +360,7 @@ def test_a_forked_child_loses_the_leases_and_gets_a_fresh_session(node: Embedded
     assert observer.leases() == []
 
 
-FORKED_IN_A_LOOP = """
-import asyncio, os, sys, lessor
-async def main():
-    async with lessor.aio.connect(sys.argv[1], sys.argv[2]) as client:
-        lease = await client.acquire("x", ttl=60)
-        child = os.fork()
-        if not child:
-            ok = lease.loss is lessor.Loss.FORK and not lease.held and lease.lost.is_set()
-            for call in (lease.renew, lease.share, lease.erase, lambda: lease.update(b""), lambda: lease.write(b"")):
-                try:
-                    await call()
-                except lessor.LeaseLost as error:
-                    ok = ok and error.loss is lessor.Loss.FORK
-                else:
-                    ok = False
-            os._exit(0 if ok else 1)
-        assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-        await lease.renew()
-        assert await lease.release()
-asyncio.run(main())
-"""
+FORKED_IN_A_LOOP = read_program(__file__, "fork_in_a_loop.py")
 
 
 def test_a_child_forked_in_a_loop_loses_the_leases_and_the_parent_keeps_them(
@@ -474,37 +370,7 @@ def test_a_child_forked_in_a_loop_loses_the_leases_and_the_parent_keeps_them(
     assert observer.leases() == []
 
 
-WATCHED = """
-import os, select, sys, threading, lessor
-client = lessor.connect(sys.argv[1], sys.argv[2])
-watch, gone = client.watch("x"), client.watch("x")
-watch.__enter__(), gone.__enter__()
-seen = []
-reads = threading.Thread(target=lambda: seen.extend(event.kind for event in watch))
-reads.start()
-ready, go = os.pipe(), os.pipe()
-child = os.fork()
-if not child:
-    del gone
-    os.write(ready[1], b"!")
-    assert watch.next(timeout=20).kind == "granted", "it goes on here by itself"
-    client.close()
-    assert watch.closed
-    os._exit(0)
-os.read(ready[0], 1)
-line = watch._source
-lease = client.acquire("x", ttl=60)
-assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-assert not select.select([line.waker.fileno()], [], [], 0)[0], "the child has not rung in the parent"
-assert gone.next(timeout=20).kind == "granted"
-lease.release()
-while "released" not in seen:
-    pass
-watch.close()
-gone.close()
-reads.join()
-assert seen == ["granted", "released"]
-"""
+WATCHED = read_program(__file__, "fork_with_watch.py")
 
 
 def test_a_forked_child_reads_its_own_watch_and_leaves_the_parents_alone(
@@ -513,34 +379,7 @@ def test_a_forked_child_reads_its_own_watch_and_leaves_the_parents_alone(
     run(WATCHED, node.endpoints, observer.namespace)
 
 
-WATCHED_IN_A_LOOP = """
-import asyncio, os, sys, lessor
-client = lessor.aio.connect(sys.argv[1], sys.argv[2])
-watch = client.watch("x")
-async def read():
-    assert (await watch.next(timeout=20)).kind == "granted"
-async def in_the_child():
-    await read()
-    await client.close()
-async def in_the_parent():
-    await client.acquire("x", ttl=60)
-    await read()
-    await client.close()
-loop = asyncio.new_event_loop()
-loop.run_until_complete(watch.__aenter__())
-ready, go = os.pipe()
-child = os.fork()
-if not child:
-    async def begun():
-        os.write(go, b"!")
-        await in_the_child()
-    asyncio.run(begun())
-    os._exit(0)
-os.read(ready, 1)
-loop.run_until_complete(in_the_parent())
-assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-loop.close()
-"""
+WATCHED_IN_A_LOOP = read_program(__file__, "fork_with_async_watch.py")
 
 
 def test_a_forked_child_reads_an_asyncio_watch_in_a_new_loop(node: Embedded, observer: lessor.Client) -> None:
@@ -570,30 +409,7 @@ def test_collecting_a_client_in_a_forked_child_does_not_release_the_parents_leas
     assert observer.leases() == []
 
 
-BUSY_FORK = """
-import os, sys, threading, lessor
-client = lessor.connect(sys.argv[1], sys.argv[2])
-stop = threading.Event()
-def work(number):
-    while not stop.is_set():
-        with client.lock(f"name {number}"):
-            pass
-threads = [threading.Thread(target=work, args=(number,)) for number in range(4)]
-for thread in threads:
-    thread.start()
-for _ in range(20):
-    child = os.fork()
-    if not child:
-        with client.lock("of a child", ttl=60):
-            os._exit(0)
-    assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-    [view] = client.describe("of a child")
-    assert client.release(view.token)
-stop.set()
-for thread in threads:
-    thread.join()
-client.close()
-"""
+BUSY_FORK = read_program(__file__, "fork_during_requests.py")
 
 
 @pytest.mark.deep

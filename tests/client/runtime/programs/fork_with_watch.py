@@ -1,0 +1,37 @@
+"""Reads an inherited watch in a forked child."""
+
+import os
+import select
+import sys
+import threading
+
+import lessor
+
+client = lessor.connect(sys.argv[1], sys.argv[2])
+watch, gone = client.watch("x"), client.watch("x")
+watch.__enter__(), gone.__enter__()
+seen = []
+reads = threading.Thread(target=lambda: seen.extend(event.kind for event in watch))
+reads.start()
+ready, go = os.pipe(), os.pipe()
+child = os.fork()
+if not child:
+    del gone
+    os.write(ready[1], b"!")
+    assert watch.next(timeout=20).kind == "granted", "it goes on here by itself"
+    client.close()
+    assert watch.closed
+    os._exit(0)
+os.read(ready[0], 1)
+line = watch._source
+lease = client.acquire("x", ttl=60)
+assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
+assert not select.select([line.waker.fileno()], [], [], 0)[0], "the child has not rung in the parent"
+assert gone.next(timeout=20).kind == "granted"
+lease.release()
+while "released" not in seen:
+    pass
+watch.close()
+gone.close()
+reads.join()
+assert seen == ["granted", "released"]
