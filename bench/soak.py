@@ -1,13 +1,14 @@
 """Checks that each node's memory, file descriptors and disk use level off under steady load with one member away.
 
-    python bench/soak.py [--minutes 30] [--rate 40]
+    python bench/soak.py [--minutes 60] [--rate 40]
 
 A follower of a three-node cluster is killed at the start, so the others must not keep anything for it indefinitely. The
 load acquires and releases --rate new names per second. Once a second, a new client also connects, watches a name,
-writes a register, abandons a lease and disconnects. At the end the member returns and must catch up.
+writes a register, abandons ten leases and disconnects. At the end the member returns and must catch up.
 
-A node keeps a bounded history, most of which the default rate fills in ten minutes. The program therefore compares the
-peaks of the last two quarters of the run, and fails if one has grown by more than its tolerance.
+A node keeps bounded histories, which the default load fills in 17 minutes, and remembers a departed client for 33. The
+program therefore compares the peaks of the last two quarters of the run, and fails if one has grown by more than its
+tolerance.
 """
 
 import argparse
@@ -23,6 +24,7 @@ from lessor.testing.local_cluster import LocalCluster
 MB = 1_000_000
 QUARTERS = 4
 REQUEST_TIMEOUT_S = 60
+ABANDONED_PER_VISIT = 10
 
 
 class Usage(NamedTuple):
@@ -32,7 +34,7 @@ class Usage(NamedTuple):
 
 
 TOLERANCE = Usage(memory_mb=1.0, descriptors=4, disk_mb=1.0)
-"""Growth between two quarters that counts as level. At the default rate, 1 MB is 56 bytes per lease."""
+"""Growth between two quarters that counts as level. At the default rate, 1 MB is 22 bytes per lease."""
 
 
 def measure(pid: int, directory: Path) -> Usage:
@@ -45,7 +47,8 @@ def visit(endpoints: str, number: int) -> None:
     with lessor.connect(endpoints, request_timeout=REQUEST_TIMEOUT_S) as client, client.watch(f"visit {number}"):
         with client.lock("setting") as lease:
             client.write_register("setting", str(number).encode(), lease.token)
-        client.acquire(f"visit {number}", ttl=1, detached=True, auto_renew=False)
+        for index in range(ABANDONED_PER_VISIT):
+            client.acquire((f"visit {number}", index), ttl=1, detached=True, auto_renew=False)
 
 
 def run_load(cluster: LocalCluster, client: lessor.Client, seconds: range, rate: int) -> dict[int, Usage]:
@@ -101,7 +104,7 @@ def soak(quarter_s: int, rate: int) -> list[dict[int, Usage]]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--minutes", type=float, default=30)
+    parser.add_argument("--minutes", type=float, default=60)
     parser.add_argument("--rate", type=int, default=40, help="leases per second")
     options = parser.parse_args()
     *_, before, after = soak(max(1, round(options.minutes * 60 / QUARTERS)), options.rate)
