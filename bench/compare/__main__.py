@@ -1,11 +1,15 @@
 """Compares lessor with etcd, Redis and PostgreSQL on this machine, and prints a table.
 
 All services run at the same time. Each workload is measured on each service in turn, over several rounds, and the
-table shows medians, so that noise affects all of them alike. The clients are threads of one Python process.
+table shows medians, so that noise affects all of them alike. Workers are threads of Python client processes.
 
   own locks     each worker acquires and releases its own lock, as fast as it can
+  new names     the same, with a new name for each pair
   one lock      all workers compete for one lock
-  leases kept   how much of a core the service needs to keep many leases alive
+  cached lock   lessor's `cached_lock`, which keeps one lease across many pairs
+  CPU µs/pair   the CPU time of all of the service's processes, without the clients
+  idle          how much of a core the service needs without clients
+  leases kept   the same while it keeps leases alive, over whole renewal periods; ten times as many on lessor alone
   failover      the longest time without a lock when the leader is killed: for one worker, and with waiters in queues
 
 lessor and etcd write each change to the disks of a majority before they respond. Redis and PostgreSQL are not
@@ -15,36 +19,28 @@ locks in memory, and loses them on restart.
 
 import argparse
 import json
-import os
 import statistics
-import subprocess
 import sys
 import tempfile
-import threading
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 
 from lessor.cli.tables import format_table
 
-from ..processes import cpu_s
 from .chart import draw_chart
-from .lockers import WITHOUT_WAITING
+from .lockers import CACHED, WITHOUT_WAITING
+from .measure import Load, measure_failover, measure_idle, measure_kept, measure_pairs
 from .servers import PACKAGES, PROGRAMS, Server, find_missing_programs, run_server
 
 CONTENDERS = 16
 """How many workers compete for one lock."""
 
-KEPT_TTL_S = 30
-KEPT_SECONDS = 12
-"""Longer than a third of the ttl, so every lease is renewed during the measurement."""
+PROCESSES = 4
+SESSIONS = 100
+"""For the larger number of kept leases."""
 
-REPLICATED = ("lessor", "etcd")
-FAILOVERS = (("failover, ms", "failover", 1), ("failover with waiters, ms", "queued", 4))
-FAILOVER_SECONDS = 6.0
-KILL_AFTER_S = 1.0
-CLIENT_TIMEOUT_S = 120
+FAILOVERS = {"failover, ms": Load("failover", 1), "failover with waiters, ms": Load("queued", 4)}
 
 Results = dict[str, dict[str, list[float]]]
 """Samples by workload and service."""
@@ -61,6 +57,7 @@ def parse_arguments(arguments: list[str]) -> argparse.Namespace:
     )
     parser.add_argument("--kept", type=int, default=10_000, metavar="N", help="leases to keep alive (default 10000)")
     parser.add_argument("--failovers", type=int, default=3, metavar="N", help="leaders to kill (default 3)")
+    parser.add_argument("--baseline", metavar="COMMIT", help="also measure lessor as it was at this commit")
     parser.add_argument("--directory", type=Path, help="data directory, on a real disk (default: temporary)")
     parser.add_argument("--json", action="store_true", help="print every measured value as JSON")
     parser.add_argument("--picture", type=Path, metavar="FILE", help="draw the table as an SVG or PNG file")
@@ -72,50 +69,20 @@ def parse_arguments(arguments: list[str]) -> argparse.Namespace:
     return options
 
 
-@contextmanager
-def run_client(
-    server: Server, workload: str, count: int, seconds: float, kind: str = ""
-) -> Iterator["subprocess.Popen[str]"]:
-    """Yield a connected client process that awaits its start signal. `kind` overrides the default client."""
-    arguments = [",".join(server.endpoints), workload, str(count), str(seconds)]
-    command = [sys.executable, "-m", f"{__package__}.load", str(os.getpid()), kind or server.name, *arguments]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            assert process.stdout is not None
-            if process.stdout.readline() != "ready\n":
-                raise SystemExit(f"the {server.name} client failed; see its output above")
-            yield process
-        finally:
-            process.kill()
-
-
-def collect_result(process: "subprocess.Popen[str]") -> dict[str, float]:
-    """Start a client's workload and return its result."""
-    return json.loads(process.communicate("\n", timeout=CLIENT_TIMEOUT_S)[0])
-
-
-def measure(server: Server, workload: str, count: int, seconds: float, kind: str = "") -> float:
-    """Return the throughput in acquire/release pairs per second."""
-    with run_client(server, workload, count, seconds, kind) as process:
-        result = collect_result(process)
-    if result["failed"]:
-        print(f"{server.name}, {workload}, {count} workers: {result['failed']:g} requests failed", file=sys.stderr)
-    return result["pairs"] / seconds
-
-
-def cores_for_kept(server: Server, count: int) -> float:
-    """Return the CPU cores that the service uses while a client keeps `count` leases alive."""
-    with run_client(server, "kept", count, KEPT_TTL_S):
-        before = sum(map(cpu_s, server.pids))
-        time.sleep(KEPT_SECONDS)
-        return (sum(map(cpu_s, server.pids)) - before) / KEPT_SECONDS
-
-
-def failover_ms(name: str, directory: Path, workload: str, workers: int) -> float:
-    """Kill the leader of a new cluster, and return the longest gap between grants of any lock."""
-    with run_server(name, directory) as server, run_client(server, workload, workers, FAILOVER_SECONDS) as process:
-        threading.Timer(KILL_AFTER_S, server.kill_leader).start()
-        return collect_result(process)["gap_s"] * 1000
+def list_loads(workers: list[int]) -> dict[str, Load]:
+    """Return the workloads whose throughput is measured, by title."""
+    some = min(CONTENDERS, max(workers))
+    few = max(1, some // PROCESSES)
+    return {
+        **{f"own locks, {count} workers": Load("own", count) for count in workers},
+        f"new names, {some} workers": Load("new", some),
+        f"own locks, {PROCESSES} processes of {some} workers": Load("own", some, PROCESSES),
+        f"one lock, {some} workers": Load("contended", some),
+        f"one lock, {PROCESSES} processes of {few} workers": Load("contended", few, PROCESSES),
+        "own lock, 1 worker, release(wait=False)": Load("own", 1, client=WITHOUT_WAITING),
+        "cached lock, 1 worker": Load("own", 1, client=CACHED),
+        f"cached lock, {PROCESSES} processes of {few} workers": Load("contended", few, PROCESSES, client=CACHED),
+    }
 
 
 def compare(options: argparse.Namespace, names: list[str], directory: Path) -> Results:
@@ -126,33 +93,41 @@ def compare(options: argparse.Namespace, names: list[str], directory: Path) -> R
         results.setdefault(workload, {}).setdefault(name, []).append(value)
         print(f"{workload}: {name} {value:.4g}", file=sys.stderr, flush=True)
 
+    def record_kept(title: str, servers: list[Server], load: Load) -> None:
+        for name, cores, client_cores in measure_kept(servers, load, options.rounds):
+            record(f"{title}, cores", name, cores)
+            record(f"{title}, client's cores", name, client_cores)
+
     with ExitStack() as stack:
         servers = [stack.enter_context(run_server(name, directory / name)) for name in names]
+        time.sleep(options.seconds)  # the work of starting does not count
+        for _ in range(options.rounds):
+            for name, cores in measure_idle(servers, options.seconds).items():
+                record("idle, cores", name, cores)
         for number in range(options.rounds):
             order = servers[number % len(servers) :] + servers[: number % len(servers)]
-            for workers in options.workers:
-                for server in order:
-                    rate = measure(server, "own", workers, options.seconds)
-                    record(f"own locks, {workers} workers, pairs/s", server.name, rate)
-            rate = measure(servers[0], "own", 1, options.seconds, WITHOUT_WAITING)
-            record("own lock, 1 worker, release(wait=False), pairs/s", "lessor", rate)
-            contenders = min(CONTENDERS, max(options.workers))
-            for server in order:
-                rate = measure(server, "contended", contenders, options.seconds)
-                record(f"one lock, {contenders} workers, pairs/s", server.name, rate)
-        for server in servers if options.kept else []:
-            record(f"{options.kept} leases kept, cores", server.name, cores_for_kept(server, options.kept))
+            for title, load in list_loads(options.workers).items():
+                for server in servers[:1] if load.client else order:
+                    rate, cpu_us = measure_pairs(server, load, options.seconds)
+                    record(f"{title}, pairs/s", server.name, rate)
+                    record(f"{title}, CPU µs/pair", server.name, cpu_us)
+        if options.kept:
+            record_kept(f"{options.kept} leases kept", servers, Load("kept", options.kept))
+    if options.kept:
+        with run_server("lessor", directory / "sessions") as server:
+            load = Load("kept", 10 * options.kept, sessions=SESSIONS)
+            record_kept(f"{load.size} leases kept in {SESSIONS} sessions", [server], load)
     for number in range(options.failovers):
         for name in names:
-            for title, workload, workers in FAILOVERS if name in REPLICATED else ():
-                record(title, name, failover_ms(name, directory / f"{name}-{workload}-{number}", workload, workers))
+            for title, load in FAILOVERS.items() if name == "etcd" or name not in PROGRAMS else ():
+                record(title, name, measure_failover(name, directory / f"{name}-{load.workload}-{number}", load))
     return results
 
 
 def summarize(results: Results, names: list[str]) -> list[tuple[str, list[float | None], float | None]]:
     """Return each workload's medians, and the factor by which lessor outperforms etcd."""
     rows = []
-    for workload, samples in results.items():
+    for workload, samples in sorted(results.items(), key=lambda item: not item[0].endswith("pairs/s")):
         medians = [statistics.median(samples[name]) if name in samples else None for name in names]
         ratio = None
         if "etcd" in samples:
@@ -162,13 +137,22 @@ def summarize(results: Results, names: list[str]) -> list[tuple[str, list[float 
     return rows
 
 
+def format_median(value: float | None) -> str:
+    return "-" if value is None else f"{value:,.0f}" if value >= 10 else f"{value:.3f}"
+
+
+def is_charted(title: str) -> bool:
+    """Return whether a row compares like with like. The cached lock and `release(wait=False)` do less work."""
+    return not any(words in title for words in ("cached", "wait=False", "CPU", "client", "sessions"))
+
+
 def main(arguments: list[str]) -> int:
     """Compare the services that are installed."""
     options = parse_arguments(arguments)
     missing = find_missing_programs()
     for name, program in missing.items():
         print(f"{name} is left out: there is no program {program!r} on PATH ({PACKAGES})", file=sys.stderr)
-    names = ["lessor", *(name for name in PROGRAMS if name not in missing)]
+    names = ["lessor", *filter(None, [options.baseline]), *(name for name in PROGRAMS if name not in missing)]
     with tempfile.TemporaryDirectory(prefix="lessor-compare-", dir=options.directory) as directory:
         results = compare(options, names, Path(directory))
     rows = summarize(results, names)
@@ -177,13 +161,13 @@ def main(arguments: list[str]) -> int:
     else:
         header = ["MEDIANS", *names, *(["lessor : etcd"] if "etcd" in names else [])]
         cells = [
-            [workload, *("-" if value is None else f"{value:,.4g}" for value in medians)]
+            [workload, *(format_median(value) for value in medians)]
             + ["-" if ratio is None else f"{ratio:.2f}"] * ("etcd" in names)
             for workload, medians, ratio in rows
         ]
         print(format_table(header, cells, header))
     if options.picture:
-        draw_chart(options.picture, names, [(workload, medians) for workload, medians, _ in rows])
+        draw_chart(options.picture, names, [(title, medians) for title, medians, _ in rows if is_charted(title)])
         print(f"wrote {options.picture}", file=sys.stderr)
     return 0
 

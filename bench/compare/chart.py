@@ -21,7 +21,7 @@ def draw_chart(path: Path, names: list[str], rows: list[tuple[str, list[float | 
         measured = [(name, value) for name, value in zip(names, medians, strict=True) if value is not None]
         bars = axes.bar([name for name, _ in measured], [value for _, value in measured])
         for bar, (name, _) in zip(bars, measured, strict=True):
-            bar.set_color(COLOURS[name])
+            bar.set_color(COLOURS.get(name, "#90cdf4"))
         axes.bar_label(bars, fmt="{:,.4g}")
         axes.set_title("\n".join(workload.rsplit(", ", 1)), fontsize=9)
         axes.set_yticks([])

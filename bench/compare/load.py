@@ -1,17 +1,19 @@
 """A client process of the comparison: threads that acquire and release locks, or many leases that are kept alive.
 
-It prints `ready`, waits for a line on stdin, works, and prints its result as JSON.
+It prints `ready`, waits for a line on stdin, works, prints its result as JSON, and disconnects when stdin is closed.
 """
 
 import json
+import os
 import sys
 import threading
 import time
-from itertools import pairwise
+from collections.abc import Iterator
+from itertools import count, pairwise, repeat
 
 from lessor.transport.prctl import exit_with_parent
 
-from .lockers import SERVICES, Locker, Service
+from .lockers import SERVICES, Service
 
 QUEUED_LOCKS = 2
 """The number of contended locks in the failover workload."""
@@ -21,11 +23,11 @@ RETRY_DELAY_S = 0.002
 
 
 class Worker(threading.Thread):
-    """Acquires and releases one lock, as fast as it can."""
+    """Acquires and releases one lock after another, as fast as it can."""
 
-    def __init__(self, locker: Locker, errors: tuple[type[Exception], ...], start: threading.Event) -> None:
+    def __init__(self, service: Service, names: Iterator[str], start: threading.Event) -> None:
         super().__init__(daemon=True)
-        self._locker, self._errors, self._start_signal = locker, errors, start
+        self._run_pair, self._errors, self._names, self._start_signal = service.locker(), service.errors, names, start
         self.deadline = 0.0
         self.warmed_up = threading.Event()
         self.failed = 0
@@ -33,25 +35,25 @@ class Worker(threading.Thread):
 
     def run(self) -> None:
         """Loop until `deadline`. The first pair opens connections and is not counted."""
-        locker, clock = self._locker, time.perf_counter
-        locker.acquire()
-        locker.release()
+        run_pair, names, clock = self._run_pair, self._names, time.perf_counter
+        run_pair(next(names))
         self.warmed_up.set()
         self._start_signal.wait()
         while clock() < self.deadline:
             try:
-                locker.acquire()
+                run_pair(next(names))
                 self.granted_at.append(clock())
-                locker.release()
             except self._errors:
                 self.failed += 1
                 time.sleep(RETRY_DELAY_S)
 
 
-def run_workers(service: Service, names: list[str], seconds: float) -> dict[str, float]:
-    """Run one worker per name concurrently, and return their combined results."""
+def run_workers(service: Service, names: list[str], seconds: float, *, numbered: bool) -> dict[str, float]:
+    """Run one worker per name, and return their combined results. With `numbered`, each pair has a name of its own."""
     start = threading.Event()
-    workers = [Worker(service.locker(name), service.errors, start) for name in names]
+    workers = [
+        Worker(service, map(f"{name}-{{}}".format, count()) if numbered else repeat(name), start) for name in names
+    ]
     for worker in workers:
         worker.start()
     for worker in workers:
@@ -76,20 +78,22 @@ def run_workers(service: Service, names: list[str], seconds: float) -> dict[str,
 
 
 def main(arguments: list[str]) -> None:
-    parent_pid, name, endpoints, workload, count, seconds = arguments
+    parent_pid, kind, endpoints, workload = arguments[:4]
+    size, sessions, seconds = int(arguments[4]), int(arguments[5]), float(arguments[6])
     exit_with_parent(int(parent_pid))
-    service = SERVICES[name](endpoints.split(","))
-    result: dict[str, float] = {}
+    services = [SERVICES[kind](endpoints.split(",")) for _ in range(sessions)]
     if workload == "kept":
-        service.keep_alive(int(count), int(seconds))
+        for session, service in enumerate(services):
+            service.keep_alive([f"kept-{number}" for number in range(session, size, sessions)])
         print("ready", flush=True)
-        sys.stdin.readline()
     else:
-        locks = {"contended": 1, "queued": QUEUED_LOCKS}.get(workload, int(count))
-        names = [f"{workload}-{number % locks}" for number in range(int(count))]
-        result = run_workers(service, names, float(seconds))
-    print(json.dumps(result), flush=True)
-    service.close()
+        locks = {"contended": 1, "queued": QUEUED_LOCKS}.get(workload, size)
+        prefix = workload if workload in ("contended", "queued") else f"{workload}-{os.getpid()}"
+        names = [f"{prefix}-{number % locks}" for number in range(size)]
+        print(json.dumps(run_workers(services[0], names, seconds, numbered=workload == "new")), flush=True)
+    sys.stdin.read()
+    for service in services:
+        service.close()
 
 
 if __name__ == "__main__":

@@ -6,12 +6,14 @@ import time
 import zlib
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
+from functools import cache, partial
+from itertools import count
 from typing import Any, Protocol
 
 import lessor
 
 TTL_S = 30
+RENEWAL_PERIOD_S = TTL_S / 3
 TIMEOUT_S = 60.0
 REDIS_POLL_INTERVAL_S = 0.01
 """How often a Redis client retries a held lock, since Redis has no wait queue."""
@@ -23,14 +25,8 @@ CONNECTIONS_MAX = 1_024
 """A Redis client needs one connection per worker."""
 
 
-class Locker(Protocol):
-    """One worker's handle on a lock."""
-
-    def acquire(self) -> None:
-        """Wait until the lock is held."""
-
-    def release(self) -> None:
-        """Release the lock."""
+Locker = Callable[[str], None]
+"""One worker's handle on the service. It waits until it holds the named lock, and then releases it."""
 
 
 class Service(Protocol):
@@ -40,26 +36,26 @@ class Service(Protocol):
     def errors(self) -> tuple[type[Exception], ...]:
         """The exceptions that a request may raise."""
 
-    def locker(self, name: str) -> Locker:
-        """Return a handle on the named lock, for use by one worker."""
+    def locker(self) -> Locker:
+        """Return a handle for use by one worker."""
 
-    def keep_alive(self, count: int, ttl_s: int) -> None:
-        """Acquire `count` leases and keep renewing them."""
+    def keep_alive(self, names: list[str]) -> None:
+        """Acquire a lease for each name, and keep renewing them."""
 
     def close(self) -> None:
         """Disconnect."""
 
 
-class _LessorLocker:
-    def __init__(self, client: lessor.Client, name: str, *, wait: bool = True) -> None:
-        self._client, self._name, self._wait = client, name, wait
-        self._lease: Any = None
+def _renew_in_background(renew: Callable[[], None]) -> None:
+    """Call `renew` at once and then every `RENEWAL_PERIOD_S`, however long it takes."""
 
-    def acquire(self) -> None:
-        self._lease = self._client.acquire(self._name, TTL_S, timeout=TIMEOUT_S)
+    def run() -> None:
+        started = time.monotonic()
+        for rounds in count(1):
+            renew()
+            time.sleep(max(0.0, started + rounds * RENEWAL_PERIOD_S - time.monotonic()))
 
-    def release(self) -> None:
-        self._lease.release(wait=self._wait)
+    threading.Thread(target=run, daemon=True).start()
 
 
 class Lessor:
@@ -70,13 +66,13 @@ class Lessor:
     def __init__(self, endpoints: list[str]) -> None:
         self._client = lessor.connect(endpoints, "bench")
 
-    def locker(self, name: str) -> Locker:
-        return _LessorLocker(self._client, name)
+    def locker(self) -> Locker:
+        return lambda name: self._client.acquire(name, TTL_S, timeout=TIMEOUT_S).release()
 
-    def keep_alive(self, count: int, ttl_s: int) -> None:
+    def keep_alive(self, names: list[str]) -> None:
         """Acquire leases, which the client renews automatically."""
         with ThreadPoolExecutor(ACQUIRE_THREADS) as pool:
-            self._leases = list(pool.map(lambda number: self._client.acquire(f"kept-{number}", ttl_s), range(count)))
+            self._leases = list(pool.map(lambda name: self._client.acquire(name, TTL_S), names))
 
     def close(self) -> None:
         self._client.close()
@@ -85,21 +81,21 @@ class Lessor:
 class LessorWithoutWaiting(Lessor):
     """Releases without waiting for the response, unlike all the other clients."""
 
-    def locker(self, name: str) -> Locker:
-        return _LessorLocker(self._client, name, wait=False)
+    def locker(self) -> Locker:
+        return lambda name: self._client.acquire(name, TTL_S, timeout=TIMEOUT_S).release(wait=False)
 
 
-class _EtcdLocker:
-    def __init__(self, service: "Etcd", name: str) -> None:
-        self._service, self._name = service, name
-        self._lease = service.member.grant(TTL_S * 10)
-        self._key = b""
+class LessorCached(Lessor):
+    """Keeps one lease across many pairs."""
 
-    def acquire(self) -> None:
-        self._key = self._service.call(lambda member: member.lock(self._name, self._lease))
+    def locker(self) -> Locker:
+        locks = cache(partial(self._client.cached_lock, ttl=TTL_S, timeout=TIMEOUT_S))
 
-    def release(self) -> None:
-        self._service.call(lambda member: member.unlock(self._key))
+        def run_pair(name: str) -> None:
+            with locks(name):
+                pass
+
+        return run_pair
 
 
 class Etcd:
@@ -133,43 +129,35 @@ class Etcd:
             self.member = self._find_leader()
             raise
 
-    def locker(self, name: str) -> Locker:
+    def locker(self) -> Locker:
         """Return a handle with its own lease."""
-        return _EtcdLocker(self, name)
+        lease = self.member.grant(TTL_S * 10)
 
-    def keep_alive(self, count: int, ttl_s: int) -> None:
+        def run_pair(name: str) -> None:
+            key = self.call(lambda member: member.lock(name, lease))
+            self.call(lambda member: member.unlock(key))
+
+        return run_pair
+
+    def keep_alive(self, names: list[str]) -> None:
         """Grant leases and renew each three times per ttl, as etcd's own clients do."""
         from .etcd_client import encode_message
 
         with ThreadPoolExecutor(ACQUIRE_THREADS) as pool:
-            leases = list(pool.map(lambda _: self.member.grant(ttl_s), range(count)))
+            leases = list(pool.map(lambda _: self.member.grant(TTL_S), names))
         requests: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
         responses = self.member.keep_alive(requests)
         threading.Thread(target=lambda: [None for _ in responses], daemon=True).start()
 
         def renew() -> None:
-            while True:
-                for lease in leases:
-                    requests.put(encode_message((1, lease)))
-                time.sleep(ttl_s / 3)
+            for lease in leases:
+                requests.put(encode_message((1, lease)))
 
-        threading.Thread(target=renew, daemon=True).start()
+        _renew_in_background(renew)
 
     def close(self) -> None:
         for member in self._members:
             member.close()
-
-
-class _RedisLocker:
-    def __init__(self, lock: Any) -> None:
-        self._lock = lock
-
-    def acquire(self) -> None:
-        if not self._lock.acquire(blocking_timeout=TIMEOUT_S):
-            raise TimeoutError(f"not acquired within {TIMEOUT_S:g} s")
-
-    def release(self) -> None:
-        self._lock.release()
 
 
 class Redis:
@@ -178,44 +166,34 @@ class Redis:
     def __init__(self, endpoints: list[str]) -> None:
         import redis
 
-        self.errors = (redis.RedisError, TimeoutError)
+        self.errors = (redis.RedisError,)
         host, port = endpoints[0].split(":")
         self._client = redis.Redis(host, int(port), max_connections=CONNECTIONS_MAX)
 
-    def locker(self, name: str) -> Locker:
-        return _RedisLocker(self._client.lock(name, timeout=TTL_S, sleep=REDIS_POLL_INTERVAL_S, thread_local=False))
+    def locker(self) -> Locker:
+        def run_pair(name: str) -> None:
+            with self._client.lock(name, TTL_S, REDIS_POLL_INTERVAL_S, blocking_timeout=TIMEOUT_S):
+                pass
 
-    def keep_alive(self, count: int, ttl_s: int) -> None:
+        return run_pair
+
+    def keep_alive(self, names: list[str]) -> None:
         """Set keys that expire, and extend them three times per ttl."""
-        names = [f"kept-{number}" for number in range(count)]
         with self._client.pipeline(transaction=False) as pipeline:
             for name in names:
-                pipeline.set(name, "holder", ex=ttl_s)
+                pipeline.set(name, "holder", ex=TTL_S)
             pipeline.execute()
 
         def renew() -> None:
-            while True:
-                time.sleep(ttl_s / 3)
-                with self._client.pipeline(transaction=False) as pipeline:
-                    for name in names:
-                        pipeline.expire(name, ttl_s)
-                    pipeline.execute()
+            with self._client.pipeline(transaction=False) as pipeline:
+                for name in names:
+                    pipeline.expire(name, TTL_S)
+                pipeline.execute()
 
-        threading.Thread(target=renew, daemon=True).start()
+        _renew_in_background(renew)
 
     def close(self) -> None:
         self._client.close()
-
-
-class _PostgresqlLocker:
-    def __init__(self, connection: Any, name: str) -> None:
-        self._connection, self._key = connection, (zlib.crc32(name.encode()),)
-
-    def acquire(self) -> None:
-        self._connection.execute("SELECT pg_advisory_lock(%s)", self._key, prepare=True)
-
-    def release(self) -> None:
-        self._connection.execute("SELECT pg_advisory_unlock(%s)", self._key, prepare=True)
 
 
 class Postgresql:
@@ -228,26 +206,33 @@ class Postgresql:
         self._connect = partial(psycopg.connect, f"postgresql://bench@{endpoints[0]}/postgres", autocommit=True)
         self._connections: list[Any] = []
 
-    def locker(self, name: str) -> Locker:
+    def locker(self) -> Locker:
         """Return a handle with its own connection."""
-        self._connections.append(self._connect())
-        return _PostgresqlLocker(self._connections[-1], name)
+        self._connections.append(connection := self._connect())
 
-    def keep_alive(self, count: int, ttl_s: int) -> None:
+        def run_pair(name: str) -> None:
+            key = (zlib.crc32(name.encode()),)
+            connection.execute("SELECT pg_advisory_lock(%s)", key, prepare=True)
+            connection.execute("SELECT pg_advisory_unlock(%s)", key, prepare=True)
+
+        return run_pair
+
+    def keep_alive(self, names: list[str]) -> None:
         """Acquire locks, which need no renewal."""
         self._connections.append(self._connect())
-        self._connections[-1].execute("SELECT pg_advisory_lock(key) FROM generate_series(1, %s) AS key", (count,))
+        self._connections[-1].execute("SELECT pg_advisory_lock(key) FROM generate_series(1, %s) AS key", (len(names),))
 
     def close(self) -> None:
         for connection in self._connections:
             connection.close()
 
 
-WITHOUT_WAITING = "lessor, release(wait=False)"
+WITHOUT_WAITING, CACHED = "lessor, release(wait=False)", "lessor, cached lock"
 
 SERVICES: dict[str, Callable[[list[str]], Service]] = {
     "lessor": Lessor,
     WITHOUT_WAITING: LessorWithoutWaiting,
+    CACHED: LessorCached,
     "etcd": Etcd,
     "Redis": Redis,
     "PostgreSQL": Postgresql,

@@ -14,6 +14,9 @@ from pathlib import Path
 from lessor.testing.launcher import HOST
 from lessor.testing.local_cluster import LocalCluster
 
+from ..processes import cpu_s
+from ..upgrade import unpack
+
 NODES = 3
 PROGRAMS = {"etcd": "etcd", "Redis": "redis-server", "PostgreSQL": "postgres"}
 PACKAGES = "install Debian's etcd-server, redis-server and postgresql, or get them from conda-forge"
@@ -27,11 +30,27 @@ class Server:
     def __init__(self, name: str, endpoints: list[str]) -> None:
         self.name = name
         self.endpoints = endpoints
+        self.client = name
+        self.client_environment: dict[str, str] = {}
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
 
     @property
     def pids(self) -> list[int]:
-        return [process.pid for process in self.processes.values() if process.poll() is None]
+        """The running processes and their children, since PostgreSQL has one for each connection."""
+        parents = [process.pid for process in self.processes.values() if process.poll() is None]
+        children = [Path(f"/proc/{pid}/task/{pid}/children").read_text().split() for pid in parents]
+        return [*parents, *(int(pid) for pids in children for pid in pids)]
+
+    def read_cpu_s(self) -> dict[int, float]:
+        """Return the CPU time that each of the processes has used."""
+        times = {}
+        for pid in self.pids:
+            with suppress(OSError):  # it has just exited
+                times[pid] = cpu_s(pid)
+        return times
+
+    def cpu_s_since(self, before: dict[int, float]) -> float:
+        return sum(used - before.get(pid, 0) for pid, used in self.read_cpu_s().items())
 
     def kill_leader(self) -> str:
         """Kill the leader and return its endpoint."""
@@ -51,8 +70,9 @@ class Server:
 class LessorServer(Server):
     """A running lessor cluster."""
 
-    def __init__(self, cluster: LocalCluster) -> None:
-        super().__init__("lessor", list(cluster.endpoint_of.values()))
+    def __init__(self, name: str, cluster: LocalCluster, environment: dict[str, str]) -> None:
+        super().__init__(name, list(cluster.endpoint_of.values()))
+        self.client, self.client_environment = "lessor", environment
         self._cluster = cluster
 
     @property
@@ -78,13 +98,14 @@ def _find_program(program: str) -> str | None:
 
 @contextmanager
 def run_server(name: str, directory: Path) -> Iterator[Server]:
-    """Run a service in a new directory for the duration of the block."""
+    """Run a service in a new directory for the duration of the block. Any other name is a commit of lessor."""
     directory.mkdir()
-    if name == "lessor":
+    if name not in PROGRAMS:
+        environment = {} if name == "lessor" else unpack(name, directory / "source")
         with LocalCluster(NODES, directory) as cluster:
-            cluster.start()
+            cluster.start(env=environment)
             cluster.wait_for_leader()
-            yield LessorServer(cluster)
+            yield LessorServer(name, cluster, environment)
         return
     if name == "PostgreSQL":
         with _run_postgresql(directory) as server:

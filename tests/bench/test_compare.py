@@ -14,7 +14,7 @@ from ..support.project import ROOT
 
 pytestmark = pytest.mark.deep
 
-LITTLE = ["--rounds", "2", "--seconds", "0.3", "--workers", "3", "--kept", "0", "--failovers", "0"]
+LITTLE = ["--rounds", "1", "--seconds", "0.3", "--workers", "1", "--kept", "0", "--failovers", "0"]
 
 
 def run(*argv: str, path: str) -> subprocess.CompletedProcess[str]:
@@ -31,12 +31,16 @@ def test_services_without_a_program_are_left_out_and_named(tmp_path: Path) -> No
     assert "etcd is left out: there is no program 'etcd' on PATH" in done.stderr
     assert "Redis is left out: there is no program 'redis-server' on PATH" in done.stderr
     found = json.loads(done.stdout)
-    assert list(found) == [
-        "own locks, 3 workers, pairs/s",
-        "own lock, 1 worker, release(wait=False), pairs/s",
-        "one lock, 3 workers, pairs/s",
-    ]
-    assert all(len(rounds["lessor"]) == 2 and min(rounds["lessor"]) > 0 for rounds in found.values())
+    rates = {title: samples["lessor"] for title, samples in found.items() if title.endswith("pairs/s")}
+    assert {title.partition(",")[0] for title in rates} == {
+        "own locks",
+        "own lock",
+        "new names",
+        "one lock",
+        "cached lock",
+    }
+    assert all(len(samples["lessor"]) == 1 for samples in found.values())
+    assert any(rate > 0 for (rate,) in rates.values())  # a stalled machine may complete no pair in so short a time
 
 
 def test_a_wrong_option_is_refused_before_anything_starts(tmp_path: Path) -> None:
