@@ -29,7 +29,10 @@ _TABLE_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]
 
 
 class SqlGuard:
-    """Rejects stale tokens inside the caller's transaction. It holds no connection, so threads can share it."""
+    """Rejects stale tokens inside the caller's transaction. It holds no connection, so threads can share it.
+
+    With Django or SQLAlchemy, prefer `lessor.adapters.django` or `lessor.adapters.sqlalchemy`, which also lock.
+    """
 
     def __init__(
         self,

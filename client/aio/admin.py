@@ -127,7 +127,8 @@ class AdminClient:
         """Acquire or extend a lease on behalf of `holder` so that it lasts for `duration`, and return its token.
 
         As in Juju, the lease is not tied to a session. Any client that knows the holder's name can extend it, and it
-        expires if none does. Unless `data` is empty, it replaces the data of an existing lease.
+        expires if none does. Unless `data` is empty, it replaces the data of an existing lease. For a lease that is
+        renewed automatically, use lessor's `lock` function.
 
         Raises:
             ClaimDenied: the name is held by someone else, or `holder` has a lease from `acquire` that could end sooner,

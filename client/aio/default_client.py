@@ -102,13 +102,24 @@ def lock(
 ) -> Lock | Callable[[Callable[P, Awaitable[R]]], Callable[P, Awaitable[R]]]:
     """Return a lock for use in `async with` or as a decorator. It connects when it is first acquired.
 
-    The lock uses the default client, which `lessor.configure` or the environment configures. In a decorator, `name` may
-    be a function that takes some or all of the decorated function's arguments. See `Client.lock` for the others.
+    The lock uses the default client, which `lessor.configure` or the environment configures.
 
     The lock is released when the block ends, even if a database transaction around it has not been committed yet. To
     protect a transaction, use `lessor.adapters.django` or `lessor.adapters.sqlalchemy`.
 
+    Args:
+        name: a name, a path such as `("users", 42)`, or `lessor.units(...)` to limit concurrency. `"users/42"` is a
+            name, not that path. In a decorator, it may be a function of some or all of the decorated one's arguments.
+        ttl: how long the lock outlives a holder that has died. redis-py calls this `timeout`.
+        timeout: how long to wait for the lock. None waits forever, and 0 does not wait.
+        data: stored with the lease and visible to other clients.
+        max_hold: the maximum total time to hold the lock.
+        on_lost: a function to call with the lease if it is lost, or "terminate" or "kill" to signal this process.
+        keeper: see `Client.acquire`.
+
     Raises:
+        AcquireTimeout: on entry, if the lock was not granted in time.
+        LeaseLost: on exit, if the lock was lost during the block.
         BadRequest: an argument is invalid.
     """
     check_flag("cancel_on_loss", cancel_on_loss)  # asyncio only

@@ -127,6 +127,8 @@ class LeaseClient(AdminClient):
     ) -> Lock:
         """Return a lock for use in `async with`, which waits for the lease and returns it.
 
+        Prefer `lessor.aio.lock`, which needs no client, unless you use several namespaces or the extra arguments.
+
         The lock also has `acquire` and `release` methods in the style of `threading.Lock`, and can be used as a
         decorator. See `Client.acquire` for the arguments. If `wait_for_release` is False, the lock is released as with
         `Lease.release(wait=False)`.
@@ -176,6 +178,8 @@ class LeaseClient(AdminClient):
     ) -> Lock:
         """Return a shared lock on a name or path and everything below it.
 
+        Prefer `lessor.aio.lock(lessor.read(...))`, which needs no client.
+
         >>> async def example(client):
         ...     async with client.read_lock("users") as first, client.read_lock("users", "42") as second:
         ...         print(first.held, second.held, await client.try_acquire("users"))
@@ -203,6 +207,8 @@ class LeaseClient(AdminClient):
         cancel_on_loss: bool = False,  # asyncio only
     ) -> Lock:
         """Return an exclusive lock on a name or path and everything below it.
+
+        Prefer `lessor.aio.lock`, which needs no client.
 
         >>> async def example(client):
         ...     async with client.write_lock("users", "42"):
@@ -234,6 +240,9 @@ class LeaseClient(AdminClient):
         cancel_on_loss: bool = False,  # asyncio only
     ) -> Lock:
         """Return a lock that atomically acquires several names, paths, `read(...)`, `write(...)` or `units(...)`.
+
+        Here `("a", "b")` is two names, whereas for `lock` it is one path. Without a client, use
+        `lessor.aio.lock([lessor.write("a"), lessor.write("b")])`.
 
         >>> async def example(client):
         ...     async with client.lock_all(["ledger", read("catalog")]) as lease:
@@ -267,6 +276,8 @@ class LeaseClient(AdminClient):
         keeper: Literal["process"] | None = None,
     ) -> Lease:
         """Acquire a lease, waiting in the queue if necessary.
+
+        Prefer `lessor.aio.lock`, which also releases it, unless the lease must outlive a block.
 
         Args:
             name: what to acquire: a name, a path, or the result of `lessor.read`, `write` or `units`. A list of such
@@ -331,7 +342,8 @@ class LeaseClient(AdminClient):
     ) -> Lease | None:
         """Acquire a lease if it is available immediately. Otherwise acquire nothing and return None.
 
-        It never waits for a holder. `timeout` limits only the wait for the service to respond.
+        It never waits for a holder. `timeout` limits only the wait for the service to respond. To guard a block,
+        prefer `lessor.aio.lock(name, timeout=0)`.
 
         Raises:
             Unavailable, ServiceBusy, BadRequest: see `acquire`.

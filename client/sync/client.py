@@ -33,11 +33,17 @@ class Client(LeaseClient):
     """A client of the lock service. A single instance can be shared by all threads of a process."""
 
     def semaphore(self, name: Name, limit: int | None = None, *, ttl: Duration | None = 30.0) -> Semaphore:
-        """Return a counting semaphore. See `lessor.recipes.Semaphore`."""
+        """Return a counting semaphore. See `lessor.recipes.Semaphore`.
+
+        To limit the concurrency of a block, prefer `lessor.lock(lessor.units(name, 1, limit))`.
+        """
         return Semaphore(self, name, limit, ttl=ttl)
 
     def reentrant_lock(self, name: Name, *, ttl: Duration | None = 30.0) -> ReentrantLock:
-        """Return a lock that its holder can acquire repeatedly. See `lessor.recipes.ReentrantLock`."""
+        """Return a lock that its holder can acquire repeatedly. See `lessor.recipes.ReentrantLock`.
+
+        Prefer `lessor.lock` unless the blocks are nested.
+        """
         return ReentrantLock(self, name, ttl=ttl)
 
     def cached_lock(
@@ -49,11 +55,17 @@ class Client(LeaseClient):
         idle: Duration = 0.25,
         tenure: Duration = 1.0,
     ) -> CachedLock:
-        """Return a lock that keeps one lease across many blocks. See `lessor.recipes.CachedLock`."""
+        """Return a lock that keeps one lease across many blocks. See `lessor.recipes.CachedLock`.
+
+        Prefer `lessor.lock` unless one process takes the same lock many times a second.
+        """
         return CachedLock(self, name, ttl=ttl, timeout=timeout, idle=idle, tenure=tenure)
 
     def election(self, name: Name, *, ttl: Duration | None = 30.0) -> Election:
-        """Return a leader election, which clients can join or observe. See `lessor.recipes.Election`."""
+        """Return a leader election, which clients can join or observe. See `lessor.recipes.Election`.
+
+        Prefer `lessor.lock(name, on_lost="terminate")` unless others need to find the leader.
+        """
         return Election(self, name, ttl=ttl)
 
     def stable_leadership(self, name: Name) -> StableLeadership:
@@ -93,7 +105,10 @@ class Client(LeaseClient):
         ttl: Duration = 30.0,
         on_lost: OnLost | None = None,
     ) -> Callable[[Callable[P, R]], Callable[P, R | Skipped]]:
-        """Decorate a function so that it runs on only one host at a time. See `lessor.recipes.singleton`."""
+        """Decorate a function so that it runs on only one host at a time.
+
+        Prefer `lessor.recipes.singleton`, which needs no client and describes the arguments.
+        """
         return singleton(name, client=self, timeout=timeout, min_hold=min_hold, ttl=ttl, on_lost=on_lost)
 
 
@@ -101,6 +116,8 @@ def connect(
     endpoints: str | Sequence[str] | None = None, namespace: str = IMPLICIT_NAMESPACE, **options: Unpack[Options]
 ) -> Client:
     """Return a client for the service at `endpoints`, which defaults to LESSOR_ENDPOINTS. See `Client` for options.
+
+    To take a lock, prefer `lessor.lock`, which needs no client.
 
     >>> with connect(node.endpoints, namespace="reports") as client:
     ...     print(client.leases())

@@ -104,11 +104,6 @@ def page_with(snippet: str) -> Page:
     raise LookupError(f"no page contains {snippet!r}; if it was rewritten, update the test that looks for it")
 
 
-def inline_command(prefix: str) -> str:
-    """Return the first command in backticks that starts with `prefix`."""
-    return prefix + page_with(f"`{prefix}").text.partition(f"`{prefix}")[2].partition("`")[0]
-
-
 def run(blocks: Iterable[Example], names: dict[str, Any], endpoints: str) -> dict[Example, str]:
     """Run Python examples in order with the globals `names`, and return what each one printed.
 
