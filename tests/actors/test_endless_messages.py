@@ -35,7 +35,7 @@ def send_endless_message(target: Target, role: Role, part: bytes) -> None:
         for _ in range(4_000):
             if not peer.send(parts):
                 break
-        assert peer.is_closed(), "it has taken in some gigabytes of one message"
+        assert peer.is_closed(), "it has buffered some gigabytes of one message"
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket introspection")

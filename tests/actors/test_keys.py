@@ -42,7 +42,7 @@ def key_file(cluster: Keyed, owner: str) -> Path | None:
 
 @pytest.fixture(scope="module", autouse=True)
 def eve(single: Keyed) -> Path:
-    return single.stranger("eve")
+    return single.make_unknown_key("eve")
 
 
 @pytest.mark.parametrize(
@@ -262,7 +262,7 @@ def test_no_key_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> N
     with caplog.at_level(logging.DEBUG), keyed(tmp_path, 1) as cluster:
         cluster.take()
         with (
-            lessor.connect(cluster.connect_to, key=cluster.stranger("eve"), request_timeout=300) as client,
+            lessor.connect(cluster.connect_to, key=cluster.make_unknown_key("eve"), request_timeout=300) as client,
             pytest.raises(lessor.KeyRefused) as caught,
         ):
             client.leases()

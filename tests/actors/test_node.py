@@ -128,7 +128,7 @@ def test_a_node_publishes_its_events_at_its_fifth_port(nodes: ClusterFactory) ->
         feed.close()
 
 
-# --- startup errors ---------------------------------------------------------------------------------------------------
+# --- startup errors --------------------------------------------------------------------------------------------------
 
 
 def test_a_second_node_on_the_same_directory_is_refused_and_the_first_continues(nodes: ClusterFactory) -> None:
@@ -180,7 +180,7 @@ def test_a_node_that_is_not_a_member_of_its_cluster_is_refused(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("name", ["", "x" * 65, "é" * 33])
-def test_a_cluster_name_too_long_for_a_status_answer_is_refused(tmp_path: Path, name: str) -> None:
+def test_a_cluster_name_too_long_for_a_status_response_is_refused(tmp_path: Path, name: str) -> None:
     with pytest.raises(BadRequest, match=f"1 to 64 bytes in UTF-8, got {len(name.encode())}"):
         Node(NodeConfig(1, free_endpoints(1), tmp_path / "data", name))
     assert not (tmp_path / "data").exists()
@@ -311,10 +311,10 @@ def test_a_leader_that_is_stopped_hands_over_first(nodes: ClusterFactory) -> Non
         leader = cluster.leader()
         proposers: list[Any] = []
         cluster.running[leader].request_report(Role.PROPOSER, proposers.append)
-        until(lambda: proposers, "the proposer to answer")
+        until(lambda: proposers, "the proposer to respond")
         return (leader, proposers[0]) if proposers[0].core.stage is Stage.LEADER else None
 
-    leader, proposer = until(current_leader, "a leader that still leads when its proposer answers")
+    leader, proposer = until(current_leader, "a leader that still leads when its proposer responds")
     cluster.stop(leader)
     assert proposer.core.stage is Stage.FOLLOWER
 
@@ -411,10 +411,10 @@ def test_secure_embedded_service_accepts_only_its_key_across_restarts(tmp_path: 
             with lessor.connect(node.endpoints, key=node.key, request_timeout=60) as client, client.lock("x"):
                 pass
             with (
-                lessor.connect(node.endpoints, key="", request_timeout=60) as stranger,
+                lessor.connect(node.endpoints, key="", request_timeout=60) as unauthorized,
                 pytest.raises(lessor.KeyRefused, match="accepts only clients with a key"),
             ):
-                stranger.try_acquire("x")
+                unauthorized.try_acquire("x")
     assert keys[0] == keys[1]
     with lessor.embedded() as node:
         assert node.key == ""

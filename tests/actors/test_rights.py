@@ -39,7 +39,7 @@ def register_key(single: Keyed, operator: lessor.Client, name: str, right: str |
     """Create a key that is known only to the replicated state, and grant it a right."""
     private = single.root / f"strangers/{name}.key"
     if not private.exists():
-        single.stranger(name)
+        single.make_unknown_key(name)
     public = private.with_suffix(".pub").read_text().split()[0]
     assert operator.allow_key(
         name, public, right=right, namespace=scope.get("namespace", "default"), under=scope.get("under")

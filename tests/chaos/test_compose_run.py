@@ -24,7 +24,7 @@ def test_the_next_leader_responds_with_the_grant_that_the_dead_one_made(
         directory = tmp_path_factory.mktemp("chaos")
         result = chaos(seconds=10, seed=1, size=3, clients=2, directory=directory, faults="during a grant")
         assert result.passed, format_result(result)
-        unreported = re.findall(r"killed before answering with token (\d+)", (directory / "nodes.log").read_text())
+        unreported = re.findall(r"killed before responding with token (\d+)", (directory / "nodes.log").read_text())
         return set(map(int, unreported)) & {each.token for each in select(result.history, Acquire)}
 
     until(granted_later, "a client gets a token that a dead leader has granted")

@@ -218,7 +218,7 @@ def test_a_cluster_with_keys_is_backed_up_by_a_client_with_a_key(
     with keyed(tmp_path, 1) as cluster:
         cluster.take()
         arguments = ("backup", str(tmp_path / "x"), "--endpoints", cluster.connect_to, "--key")
-        assert run(*arguments, str(cluster.stranger("eve"))).code == exit_codes.UNAVAILABLE
+        assert run(*arguments, str(cluster.make_unknown_key("eve"))).code == exit_codes.UNAVAILABLE
         assert run(*arguments, str(cluster.key("alice"))).code == exit_codes.OK
 
 

@@ -167,13 +167,13 @@ def test_a_health_check_loads_no_other_command(service: str) -> None:
 
 
 def test_each_command_is_the_same_when_it_is_loaded_alone() -> None:
-    def helps(only: str = "") -> dict[str, str]:
+    def help_texts(only: str = "") -> dict[str, str]:
         return {
             command.full_name: command.parser.format_help()
             for command in build_command_tree(build_parser(only)).subcommands
         }
 
-    assert {name: helps(name)[name] for name in COMMAND_MODULES} == helps()
+    assert {name: help_texts(name)[name] for name in COMMAND_MODULES} == help_texts()
 
 
 @pytest.mark.system

@@ -77,11 +77,11 @@ class Deployment:
                 self.nodes[node].terminate()
                 finish(self.nodes[node])
             self.start(node, serve)
-        until(lambda: self.count_accepting("alice") == 3, "all nodes answer")
+        until(lambda: self.count_accepting("alice") == 3, "all nodes respond")
 
     def start(self, node: int, serve: str) -> None:
         line = self.localize(serve).replace("--node-id 1", f"--node-id {node}")
-        args = [f"{self.root}/h{node}{word}" if word.startswith("/") else word for word in shlex.split(line)]
+        args = [f"{self.root}/h{node}{arg}" if arg.startswith("/") else arg for arg in shlex.split(line)]
         self.nodes[node] = lessor_process(*args[1:])
         assert str(self.root) not in read_until(self.nodes[node], "listens at"), "it warns of a file"
 

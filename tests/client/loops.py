@@ -35,7 +35,7 @@ async def until(condition: Callable[[], Awaitable[Any]], description: str) -> No
     assert description
 
 
-def play(node: Embedded, namespace: str, body: Body) -> None:
+def run_with_client(node: Embedded, namespace: str, body: Body) -> None:
     """Run a body with a client; afterwards nothing may be held or waiting in its namespace."""
 
     async def main() -> None:

@@ -150,7 +150,7 @@ def test_a_late_response_to_the_first_attempt_counts_from_the_first_attempt() ->
     client = world.client()
     world.finish(client.acquire("warm"))
     sent_ms = client.now_ms
-    world.fate = lambda hop: (900.0,) if not hop.up and hop.node == 1 else (1.0,) if hop.node == 1 else ()
+    world.delivery = lambda hop: (900.0,) if not hop.up and hop.node == 1 else (1.0,) if hop.node == 1 else ()
     outcome = client.acquire(ttl_ms=3_000, auto_renew=False)
     world.finish(outcome)
     assert outcome.at == sent_ms - client.offset_ms + 901
@@ -169,13 +169,13 @@ def test_no_client_holds_longer_than_the_service_under_random_clocks_and_delays(
     world.now = rng.random() * 1_000
     world.elect(1)
 
-    def fate(hop: Hop) -> Sequence[float]:
+    def delivery(hop: Hop) -> Sequence[float]:
         draw = rng.random()
         if draw < 0.1:
             return ()
         return (0.0,) if draw < 0.5 else (rng.random(),) if draw < 0.8 else (rng.random() * 1_500,)
 
-    world.fate = fate
+    world.delivery = delivery
     for _ in range(3):
         world.client(
             session_timeout_ms=rng.choice([500, 4_000]),

@@ -1,4 +1,4 @@
-"""Access control, checked against a naive implementation and for every operation."""
+"""Access control, checked against a naive implementation and forevery operation."""
 
 import typing
 from dataclasses import replace
@@ -228,7 +228,7 @@ def test_rules_are_replicated_snapshotted_and_counted_in_the_state_size() -> Non
     assert twin.access.rules == service.state.access.rules
     assert twin.snapshot() == service.state.snapshot()
     assert twin.context.size.total_bytes == service.state.context.size.total_bytes
-    assert replay_log(service.log, answering=False).snapshot() == service.state.snapshot()
+    assert replay_log(service.log, responding=False).snapshot() == service.state.snapshot()
 
 
 def test_keys_and_rights_are_added_and_removed_one_by_one() -> None:

@@ -106,4 +106,4 @@ def test_lease_time_stands_still_while_nothing_is_chosen() -> None:
     proposer.step(Progress(2, 0, ballot))
     proposer.step(Tick(6_100))
     proposer.step(Tick(6_200))
-    assert proposer.term.elapsed_ms - stalled_at >= 100, "it goes on when something is chosen"
+    assert proposer.term.elapsed_ms - stalled_at >= 100, "it continues when something is chosen"

@@ -120,7 +120,7 @@ def test_neither_a_queue_nor_an_attempt_without_waiting_is_a_deadlock() -> None:
     tasks.acquire(1, "b")
     for index in (1, 2):
         assert phase(tasks.acquire(index, "a")) == ClaimPhase.WAITING
-    assert not isinstance(tasks.acquire(0, "b", wait_ms=0), DeadlockDetected), "a try causes no deadlock"
+    assert not isinstance(tasks.acquire(0, "b", wait_ms=0), DeadlockDetected), "a non-blocking claim causes no deadlock"
 
 
 def test_after_a_deadlock_is_resolved_the_same_claim_may_wait() -> None:
@@ -141,7 +141,9 @@ def test_an_observer_waits_for_grants_and_not_for_waiting_claims() -> None:
     tasks.acquire(2, "x", chain=0)
     tasks.acquire(1, "x", "y")  # waits for both
     assert phase(tasks.acquire(0, Resource(("x",), Mode.OBSERVE))) == ClaimPhase.WAITING
-    assert isinstance(tasks.acquire(0, Resource(("y",), Mode.OBSERVE)), DeadlockDetected), "its own grant never ends so"
+    assert isinstance(tasks.acquire(0, Resource(("y",), Mode.OBSERVE)), DeadlockDetected), (
+        "its own grant never ends this way"
+    )
 
 
 def test_an_adopted_lease_belongs_to_no_task() -> None:

@@ -72,7 +72,7 @@ class Cluster:
     def start(self, number: int) -> None:
         node, members, disk = self.nodes[number], tuple(self.nodes), self.nodes[number].disk
         state = disk.lease_state()
-        disk.life = 0
+        disk.boot = 0
         node.peer_journals = PeerJournals()
         for peer, journal_position in disk.heard:
             node.peer_journals.observe(peer, journal_position)
@@ -84,8 +84,8 @@ class Cluster:
             disk.truncated_upto,
             disk.watermark,
             state.applied_upto,
-            boot_id=next_boot_id(disk.lives, self.rng.random()),
-            boot_history=disk.lives,
+            boot_id=next_boot_id(disk.boots, self.rng.random()),
+            boot_history=disk.boots,
             position=disk.position,
             peers=node.peer_journals,
             version=state.header.version,
@@ -120,8 +120,8 @@ class Cluster:
         for send in sends:
             to = send.to
             if isinstance(to, Address) and to.role in self.nodes[number].cores:
-                votes = disk.life and not self.core(number, Role.ACCEPTOR).is_checking
-                journal_position = JournalPosition(disk.life, disk.position) if votes else UNKNOWN_POSITION
+                votes = disk.boot and not self.core(number, Role.ACCEPTOR).is_checking
+                journal_position = JournalPosition(disk.boot, disk.position) if votes else UNKNOWN_POSITION
                 self.in_flight.append((number, journal_position, to, send.message))
 
     def run(self, for_ms: int, until: Callable[[], bool] = lambda: False) -> int:
@@ -307,7 +307,7 @@ def test_a_copy_from_before_the_upgrade_is_also_detected() -> None:
     cluster.run(4_000)
     other = cluster.leaders()[0] % 3 + 1
     cluster.kill(other)
-    assert not copies[other].lives
+    assert not copies[other].boots
     cluster.nodes[other].disk = copies[other]
     cluster.start(other)
     cluster.run(3_000)
@@ -335,7 +335,7 @@ def test_a_peer_that_responds_late_still_stops_the_node(cluster: Cluster) -> Non
     cluster.partitioned = set()
     cluster.start(other)
     cluster.run(3_000, cluster.is_serving)
-    assert cluster.nodes[other].up, "nobody who was there could know"
+    assert cluster.nodes[other].up, "no running node could know"
     cluster.kill(other)
     cluster.start(other)
     cluster.run(300)

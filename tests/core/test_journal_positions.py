@@ -48,7 +48,7 @@ def test_a_boot_older_than_all_recorded_ones_does_not_prove_a_rollback() -> None
 class Journal:
     """The history of one disk: a list of unique commit numbers."""
 
-    lives: tuple[JournalPosition, ...] = ()
+    boots: tuple[JournalPosition, ...] = ()
     commits: tuple[int, ...] = ()
 
 
@@ -64,17 +64,17 @@ def test_exactly_the_commits_missing_from_a_copy_are_detected(seed: int) -> None
                 copies.append(disk)
             case "start" | "put back" as kwargs:
                 disk = disk if kwargs == "start" else rng.choice(copies)
-                boot = next_boot_id(disk.lives, rng.random())
+                boot = next_boot_id(disk.boots, rng.random())
                 number += 1  # a boot is itself a commit
-                boots = (*disk.lives, JournalPosition(boot, len(disk.commits)))
+                boots = (*disk.boots, JournalPosition(boot, len(disk.commits)))
                 disk = Journal(boots, (*disk.commits, number))
                 for position, commit in received:
-                    assert was_rolled_back(disk.lives, [position]) is (commit not in disk.commits), position
-            case "commit" if disk.lives:
+                    assert was_rolled_back(disk.boots, [position]) is (commit not in disk.commits), position
+            case "commit" if disk.boots:
                 number += 1
-                disk = Journal(disk.lives, (*disk.commits, number))
-            case "hear" if disk.lives:
-                received.append((JournalPosition(disk.lives[-1].boot, len(disk.commits)), disk.commits[-1]))
+                disk = Journal(disk.boots, (*disk.commits, number))
+            case "hear" if disk.boots:
+                received.append((JournalPosition(disk.boots[-1].boot, len(disk.commits)), disk.commits[-1]))
 
 
 PEER = (2, 22)

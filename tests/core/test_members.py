@@ -61,7 +61,7 @@ def test_every_ballot_of_a_new_epoch_is_higher_than_those_of_the_old_one() -> No
     assert highest < first_ballot(1) < next_ballot(highest, 1, 1)
     assert (next_ballot(highest, 1, 1).epoch, str(next_ballot(highest, 1, 1))) == (1, "1:1.1")
     assert next_ballot(Ballot(7, 2), 0, 1) == Ballot(8, 1)
-    assert next_ballot(NEW, 0, 3).epoch == 0, "a node stands only in the epoch that it knows"
+    assert next_ballot(NEW, 0, 3).epoch == 0, "a node campaigns only in the epoch that it knows"
 
 
 def test_a_change_is_recognized_without_decoding_it() -> None:

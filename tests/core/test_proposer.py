@@ -455,8 +455,10 @@ def test_after_a_failed_election_the_random_wait_counts_from_the_next_tick(
         rival = Ballot(proposer.core.ballot.counter, 3)
         proposer.run(Nack(proposer.core.ballot, 1, rival))  # came `gap_ms` after the last tick
         proposer.tick(gap_ms, random)
-        assert proposer.core.stage is Stage.FOLLOWER, f"luck {random}: competes at once with the node that deposed it"
-        assert proposer.core.wake_at_ms == proposer.now_ms + int((0.5 + random) * 150), f"luck {random}"
+        assert proposer.core.stage is Stage.FOLLOWER, (
+            f"random value {random}: competes at once with the node that deposed it"
+        )
+        assert proposer.core.wake_at_ms == proposer.now_ms + int((0.5 + random) * 150), f"random value {random}"
 
 
 # --- phase 1 ---------------------------------------------------------------------------------------------------------

@@ -330,10 +330,10 @@ def test_a_leader_sends_a_heartbeat_at_once_and_then_every_hundred_milliseconds(
     ballot = proposer.core.ballot
     since_ms = proposer.now_ms
     for _ in range(301):
-        beats = [send for send in proposer.tick() if isinstance(send.message, Heartbeat)]
+        heartbeats = [send for send in proposer.tick() if isinstance(send.message, Heartbeat)]
         due = (proposer.now_ms - since_ms) % 100 == 0
         sent = Heartbeat(ballot, proposer.applied)
-        assert beats == [to_proposer(peer, sent) for peer in members[1:] if due], (
+        assert heartbeats == [to_proposer(peer, sent) for peer in members[1:] if due], (
             f"after {proposer.now_ms - since_ms} ms"
         )
         apply(proposer, FIRST)

@@ -86,7 +86,7 @@ def test_the_named_successor_campaigns_first(successor: int, stage: Stage) -> No
     proposer.tick(limits.ELECTION_LEADER_LOST_JITTER_MS)
     assert proposer.core.stage is stage
     proposer.tick(2 * limits.ELECTION_RETRY_JITTER_MS)
-    assert proposer.core.stage is Stage.PRE_CANDIDATE, "it does not wait for ever"
+    assert proposer.core.stage is Stage.PRE_CANDIDATE, "it does not wait forever"
 
 
 def propose(proposer: CheckedProposer) -> None:
@@ -142,7 +142,7 @@ def test_after_stepping_down_without_progress_a_node_starts_no_election_until_sl
             apply(proposer, proposer.applied + 1)
         start_pre_vote(proposer)
         after_ms = proposer.now_ms - stepped_down_ms
-        assert (after_ms >= limits.LEADER_COOLDOWN_MS) != learns, f"it stood after {after_ms} ms"
+        assert (after_ms >= limits.LEADER_COOLDOWN_MS) != learns, f"it campaigned after {after_ms} ms"
 
 
 def test_a_leader_that_stepped_down_within_the_last_minute_waits_twice_as_long() -> None:

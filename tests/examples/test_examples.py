@@ -183,7 +183,7 @@ def test_no_task_has_two_workers_after_an_outage(node: Embedded, monkeypatch: py
             first = "job-2" in names and not outage.is_set()
             found = original(client, ["job-1"], *args, **kwargs) if "job-1" in names else []
             outage.set()
-            return [*found, lessor.Unavailable("no node answers", indefinite=False)] if first else found
+            return [*found, lessor.Unavailable("no node responds", indefinite=False)] if first else found
 
         monkeypatch.setattr(task_batch, "_try_each", flaky)
 

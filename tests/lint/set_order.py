@@ -11,7 +11,7 @@ SET_METHODS = frozenset({"union", "intersection", "difference", "symmetric_diffe
 SET_OPERATORS = (ast.BitOr, ast.BitAnd, ast.Sub, ast.BitXor)
 
 # Consumers whose result does not depend on the order of the elements ...
-ORDERLESS = frozenset({"sorted", "min", "max", "any", "all", "sum", "len", "set", "frozenset", "bool"})
+ORDER_INSENSITIVE = frozenset({"sorted", "min", "max", "any", "all", "sum", "len", "set", "frozenset", "bool"})
 # ... except for these when a key allows ties: then the set's order decides.
 TIES_BY_KEY = frozenset({"sorted", "min", "max"})
 ORDERED = frozenset(
@@ -77,7 +77,7 @@ class SetOrder(ast.NodeVisitor):
         self.fields = fields
         self.scopes: list[Scope] = [{}]
         self.problems: list[Problem] = []
-        self.forgiven: set[ast.expr] = set()  # generators whose consumer ignores the order
+        self.exempt: set[ast.expr] = set()  # generators whose consumer ignores the order
 
     def kind(self, node: ast.expr | None) -> str | None:
         if node is not None and is_obviously_a_set(node):
@@ -167,27 +167,27 @@ class SetOrder(ast.NodeVisitor):
         self.learn_loop(node.target, node.iter)
         self.generic_visit(node)
 
-    def comprehend(self, node: ast.ListComp | ast.SetComp | ast.GeneratorExp | ast.DictComp) -> None:
+    def check_comprehension(self, node: ast.ListComp | ast.SetComp | ast.GeneratorExp | ast.DictComp) -> None:
         self.scopes.append({})
         for part in node.generators:
             # The result of a set comprehension or an orderless consumer has no order either.
-            if self.kind(part.iter) == "set" and not isinstance(node, ast.SetComp) and node not in self.forgiven:
+            if self.kind(part.iter) == "set" and not isinstance(node, ast.SetComp) and node not in self.exempt:
                 self.report(part.iter, "iterates over a set")
             self.learn_loop(part.target, part.iter)
         self.generic_visit(node)
         self.scopes.pop()
 
     def visit_ListComp(self, node: ast.ListComp) -> None:
-        self.comprehend(node)
+        self.check_comprehension(node)
 
     def visit_SetComp(self, node: ast.SetComp) -> None:
-        self.comprehend(node)
+        self.check_comprehension(node)
 
     def visit_GeneratorExp(self, node: ast.GeneratorExp) -> None:
-        self.comprehend(node)
+        self.check_comprehension(node)
 
     def visit_DictComp(self, node: ast.DictComp) -> None:
-        self.comprehend(node)
+        self.check_comprehension(node)
 
     def visit_Call(self, node: ast.Call) -> None:
         name = (
@@ -198,8 +198,8 @@ class SetOrder(ast.NodeVisitor):
             else ""
         )
         ties = name in TIES_BY_KEY and any(keyword.arg == "key" for keyword in node.keywords)
-        if name in ORDERLESS and not ties:
-            self.forgiven.update(item for item in node.args if isinstance(item, ast.GeneratorExp | ast.ListComp))
+        if name in ORDER_INSENSITIVE and not ties:
+            self.exempt.update(item for item in node.args if isinstance(item, ast.GeneratorExp | ast.ListComp))
         for item in node.args:
             if self.kind(item) == "set" and (name in ORDERED or ties):
                 self.report(item, f"{name}() over a set" + (", whose ties a key leaves in its order" if ties else ""))
@@ -213,12 +213,12 @@ class SetOrder(ast.NodeVisitor):
         self.generic_visit(node)
 
     def visit_Starred(self, node: ast.Starred) -> None:
-        if isinstance(node.ctx, ast.Load) and self.kind(node.value) == "set" and node not in self.forgiven:
+        if isinstance(node.ctx, ast.Load) and self.kind(node.value) == "set" and node not in self.exempt:
             self.report(node.value, "spreads a set")
         self.generic_visit(node)
 
     def visit_Set(self, node: ast.Set) -> None:
-        self.forgiven.update(item for item in node.elts if isinstance(item, ast.Starred))
+        self.exempt.update(item for item in node.elts if isinstance(item, ast.Starred))
         self.generic_visit(node)
 
     def visit_YieldFrom(self, node: ast.YieldFrom) -> None:

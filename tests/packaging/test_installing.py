@@ -29,20 +29,20 @@ with lessor.testing.Cluster(1, processes=True) as cluster, lessor.connect(cluste
 """
 
 
-def run(*words: str | Path, **settings: str | Path) -> str:
+def run(*argv: str | Path, **settings: str | Path) -> str:
     """Run a command outside the checkout, without variables that could help it to find lessor."""
     plain = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "LESSOR_", "GIT_"))}
-    result = subprocess.run(words, capture_output=True, text=True, check=False, env=plain, **({"cwd": "/"} | settings))  # type: ignore[call-overload]
-    assert result.returncode == 0, f"{words}\n{result.stdout}\n{result.stderr}"
+    result = subprocess.run(argv, capture_output=True, text=True, check=False, env=plain, **({"cwd": "/"} | settings))  # type: ignore[call-overload]
+    assert result.returncode == 0, f"{argv}\n{result.stdout}\n{result.stderr}"
     return str(result.stdout)
 
 
 @pytest.fixture(scope="module")
 def python(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The interpreter of an environment with the dependencies and build tools of lessor."""
-    home = tmp_path_factory.mktemp("environment")
-    run(sys.executable, "-m", "venv", home)
-    python = home / "bin" / "python"
+    directory = tmp_path_factory.mktemp("environment")
+    run(sys.executable, "-m", "venv", directory)
+    python = directory / "bin" / "python"
     run(python, "-m", "pip", "install", "-q", "setuptools>=77", "wheel", *NEEDED)
     return python
 
@@ -65,10 +65,10 @@ def dist(checkout: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
     return copy / "dist"
 
 
-def zipped(checkout: Path, place: Path) -> Path:
+def zipped(checkout: Path, destination: Path) -> Path:
     """Zip a checkout as `git archive` and GitHub do, storing each symlink as a special entry holding its target."""
-    place /= "lessor-main.zip"
-    with zipfile.ZipFile(place, "w") as file:
+    destination /= "lessor-main.zip"
+    with zipfile.ZipFile(destination, "w") as file:
         for path in sorted(checkout.rglob("*")):
             entry = zipfile.ZipInfo(f"lessor-main/{path.relative_to(checkout)}")
             if path.is_symlink():
@@ -77,40 +77,40 @@ def zipped(checkout: Path, place: Path) -> Path:
             elif path.is_file():
                 entry.external_attr = (stat.S_IFREG | 0o644) << 16
                 file.writestr(entry, path.read_bytes())
-    return place
+    return destination
 
 
-def without_links(checkout: Path, place: Path) -> Path:
+def without_links(checkout: Path, destination: Path) -> Path:
     """Unpack the archive like a tool without symlink support, which writes small text files instead."""
-    with zipfile.ZipFile(zipped(checkout, place)) as file:
-        file.extractall(place)
-    assert not (place / "lessor-main" / "src" / "lessor" / "core").is_symlink()
-    return place / "lessor-main"
+    with zipfile.ZipFile(zipped(checkout, destination)) as file:
+        file.extractall(destination)
+    assert not (destination / "lessor-main" / "src" / "lessor" / "core").is_symlink()
+    return destination / "lessor-main"
 
 
-def from_zip(checkout: Path, place: Path) -> tuple[str | Path, ...]:
-    return (zipped(checkout, place),)
+def from_zip(checkout: Path, destination: Path) -> tuple[str | Path, ...]:
+    return (zipped(checkout, destination),)
 
 
-def from_folder_without_links(checkout: Path, place: Path) -> tuple[str | Path, ...]:
-    return (without_links(checkout, place),)
+def from_folder_without_links(checkout: Path, destination: Path) -> tuple[str | Path, ...]:
+    return (without_links(checkout, destination),)
 
 
-def commit_all(checkout: Path, place: Path) -> str:
+def commit_all(checkout: Path, destination: Path) -> str:
     """Return the URL of a new git repository that holds the checkout."""
-    shutil.copytree(checkout, place / "repository", symlinks=True)
+    shutil.copytree(checkout, destination / "repository", symlinks=True)
     who = ("-c", "user.name=tester", "-c", "user.email=tester@localhost")
-    for words in (("init", "-q"), ("add", "-A"), (*who, "commit", "-q", "-m", "All of it")):
-        run("git", *words, cwd=place / "repository")
-    return f"git+file://{place}/repository"
+    for argv in (("init", "-q"), ("add", "-A"), (*who, "commit", "-q", "-m", "All of it")):
+        run("git", *argv, cwd=destination / "repository")
+    return f"git+file://{destination}/repository"
 
 
-def in_place(checkout: Path, place: Path) -> tuple[str | Path, ...]:
-    return "-e", Path(shutil.copytree(checkout, place / "lessor", symlinks=True))
+def in_place(checkout: Path, destination: Path) -> tuple[str | Path, ...]:
+    return "-e", Path(shutil.copytree(checkout, destination / "lessor", symlinks=True))
 
 
-def in_place_without_links(checkout: Path, place: Path) -> tuple[str | Path, ...]:
-    return "-e", without_links(checkout, place)
+def in_place_without_links(checkout: Path, destination: Path) -> tuple[str | Path, ...]:
+    return "-e", without_links(checkout, destination)
 
 
 INSTALLERS = (from_zip, from_folder_without_links, in_place, in_place_without_links)
@@ -167,14 +167,14 @@ def as_zip(wheel: Path, _: Path) -> Path:
     return wheel
 
 
-def as_bytecode(wheel: Path, place: Path) -> Path:
+def as_bytecode(wheel: Path, destination: Path) -> Path:
     """Keep only bytecode, as slim container images do."""
     with zipfile.ZipFile(wheel) as file:
-        file.extractall(place)
-    run(sys.executable, "-m", "compileall", "-q", "-b", place)
-    for source in place.rglob("*.py"):
+        file.extractall(destination)
+    run(sys.executable, "-m", "compileall", "-q", "-b", destination)
+    for source in destination.rglob("*.py"):
         source.unlink()
-    return place
+    return destination
 
 
 @pytest.mark.parametrize("kept", [as_zip, as_bytecode])
@@ -183,12 +183,12 @@ def test_a_node_serves_from_a_zip_file_or_bytecode_on_the_path(
 ) -> None:
     (wheel,) = dist.glob("*.whl")
     program = f"import sys; sys.path.insert(0, sys.argv[1]){ONE_LEASE}"
-    place = kept(wheel, tmp_path / "kept")
-    assert run(python, "-c", program, place) == "1\n"
+    destination = kept(wheel, tmp_path / "kept")
+    assert run(python, "-c", program, destination) == "1\n"
 
 
 def test_make_run_works_in_an_unpacked_zip_file_without_links(checkout: Path, tmp_path: Path) -> None:
-    place = without_links(checkout, tmp_path)
-    output = run("make", "run", f"PYTHON={sys.executable}", "ARGS=--json", cwd=place)
+    destination = without_links(checkout, tmp_path)
+    output = run("make", "run", f"PYTHON={sys.executable}", "ARGS=--json", cwd=destination)
     assert '"overlaps": 0' in output
-    assert (place / "src" / "lessor" / "core").is_symlink()
+    assert (destination / "src" / "lessor" / "core").is_symlink()

@@ -77,9 +77,9 @@ class Host:
         self.data.mkdir(int(UNIT["StateDirectoryMode"], 8), parents=True, exist_ok=True)
         drop_ins = [read_settings(file.read_text()) for file in self.root.glob("etc/systemd/system/lessor.service.d/*")]
         variables = dict(self._local(item["Environment"]).split("=") for item in (UNIT, *drop_ins))
-        program, *words = self._local(UNIT["ExecStart"]).split()
+        program, *argv = self._local(UNIT["ExecStart"]).split()
         assert program == "/opt/lessor/bin/lessor"
-        command = [sys.executable, "-m", "lessor", *words, "--parent", str(os.getpid())]
+        command = [sys.executable, "-m", "lessor", *argv, "--parent", str(os.getpid())]
         self._process = subprocess.Popen(command, env=os.environ | variables)
         until(lambda: self.probe("livez"), "the node is alive")
 
@@ -125,8 +125,8 @@ def test_a_node_that_lost_its_disk_waits_to_be_replaced(
         for node, host in enumerate(hosts, start=1):
             host.install_keys([keys / "service.key", keys / f"node-{node}.key", *keys.glob("*.pub")])
 
-    def succeed(*words: str) -> str:
-        result = run_process(*words, "--config", str(hosts[0].config), *(["--key", str(key)] if key else []))
+    def succeed(*argv: str) -> str:
+        result = run_process(*argv, "--config", str(hosts[0].config), *(["--key", str(key)] if key else []))
         assert result.code == 0, result
         return result.out
 
@@ -204,8 +204,8 @@ print(psycopg.connect(sys.argv[1]).pgconn.ssl_in_use)
         with psycopg.connect(host=host, user=postgres.USER, dbname=postgres.DATABASE) as connection:
             connection.execute(f"ALTER USER {postgres.USER} PASSWORD 'secret'")
 
-        def control(*words: str) -> None:
-            command = [programs / "pg_ctl", "--pgdata", "data", "--log", "log", "--mode", "immediate", *words]
+        def control(*argv: str) -> None:
+            command = [programs / "pg_ctl", "--pgdata", "data", "--log", "log", "--mode", "immediate", *argv]
             subprocess.run(command, cwd=folder, check=True, stdout=subprocess.DEVNULL, **owner)
 
         def uses_tls(home: Path, password: str = "") -> str:

@@ -16,7 +16,7 @@ Run = Callable[[str], "subprocess.CompletedProcess[str]"]
 
 
 @pytest.fixture(autouse=True)
-def unhurried() -> Iterator[None]:
+def long_timeouts() -> Iterator[None]:
     """Give clients unlimited time to release their leases."""
     with extended_close_timeouts():
         yield

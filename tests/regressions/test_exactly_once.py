@@ -22,7 +22,7 @@ def test_etcd_repeated_unlock_deletes_a_newer_lock() -> None:
     world = World()
     client = world.client()
     lease = held(client)
-    world.fate = lambda hop: (1.0, 300.0, 2_000.0) if requests(hop, Release) else (1.0,)
+    world.delivery = lambda hop: (1.0, 300.0, 2_000.0) if requests(hop, Release) else (1.0,)
     world.finish(client.release(lease))
     again = held(client)
     world.run(5_000)
@@ -75,7 +75,7 @@ def test_kazoo_semaphore_deadlocks_after_a_failed_attempt(make: Make) -> None:
 
 
 def test_curator_forgets_a_lock_that_it_could_not_delete() -> None:
-    """CURATOR-678: the client deletes its local data, but the node stays, and each later acquire waits for ever."""
+    """CURATOR-678: the client deletes its local data, but the node stays, and each later acquire waits forever."""
     world = World()
     client = world.client()
     lease = held(client)
@@ -130,7 +130,7 @@ def test_dynamolock_heartbeat_fails_after_a_lost_response() -> None:
         renewals += requests(hop, Renew)
         return () if not hop.up and renewals == 1 else (1.0,)
 
-    world.fate = drop_responses
+    world.delivery = drop_responses
     world.run(5 * TTL_MS)
     assert renewals > 5
     assert (states(client), client.held_leases()) == ([], [lease])

@@ -81,7 +81,7 @@ def test_etcd_grants_a_lock_on_an_expired_lease() -> None:
     lease = held(first)
     waiting = second.acquire(ttl_ms=300)
     world.run(50)
-    world.fate = lambda hop: (500.0,) if hop.client == 2 and not hop.up and world.now < 400 else (1.0,)
+    world.delivery = lambda hop: (500.0,) if hop.client == 2 and not hop.up and world.now < 400 else (1.0,)
     first.release(lease)
     world.finish(waiting)
     assert second.holds(waiting.lease)
@@ -177,7 +177,7 @@ def test_etcd_counts_the_deadline_from_the_response() -> None:
     world = World()
     client = world.client()
     held(client, "warm")
-    world.fate = lambda hop: (1.0,) if hop.up else (2_000.0,)
+    world.delivery = lambda hop: (1.0,) if hop.up else (2_000.0,)
     sent_ms = client.now_ms
     taken = client.acquire("x", TTL_MS, auto_renew=False)
     world.finish(taken)

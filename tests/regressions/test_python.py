@@ -176,7 +176,7 @@ def test_sherlock_counts_retries_instead_of_time(latency_ms: float) -> None:
     world = World()
     one, other = world.client(), world.client()
     held(one)
-    world.fate = lambda hop: (latency_ms,)
+    world.delivery = lambda hop: (latency_ms,)
     held(other, "warm")
     began = world.now
     waiting = other.acquire(timeout_ms=5_000)

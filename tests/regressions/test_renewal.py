@@ -84,7 +84,7 @@ def test_prefect_run_is_killed_by_one_failed_renewal() -> None:
             return ()
         return (1.0,)
 
-    world.fate = drop_one
+    world.delivery = drop_one
     world.run(3 * TTL_MS)
     assert lost
     assert (states(client), client.held_leases()) == ([], [lease]), "the holder is not disturbed"
@@ -135,7 +135,7 @@ def test_python_redis_lock_stops_renewing_after_one_error() -> None:
 
 
 def test_kubernetes_renews_after_the_work_has_failed(client: lessor.Client) -> None:
-    """In the Python client the callback raises, its thread ends, and the renewal continues for ever."""
+    """In the Python client the callback raises, its thread ends, and the renewal continues forever."""
 
     def work() -> None:
         with client.lock("x", ttl=600):

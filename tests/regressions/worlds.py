@@ -30,7 +30,7 @@ def queued(client: FakeClient, **options: Any) -> Outcome:
 
 def disconnect(client: FakeClient, *, up: bool = True, down: bool = True) -> None:
     """Drop all packets from a client (`up`) or to it (`down`). Other clients are unaffected."""
-    client.world.fate = lambda hop: () if hop.client == client.number and (up if hop.up else down) else (1.0,)
+    client.world.delivery = lambda hop: () if hop.client == client.number and (up if hop.up else down) else (1.0,)
 
 
 def pause(client: FakeClient, ms: float) -> None:
@@ -41,7 +41,7 @@ def pause(client: FakeClient, ms: float) -> None:
     def later(hop: Hop) -> Sequence[float]:
         return (1.0,) if hop.client != client.number else (max(1.0, until - world.now),)
 
-    world.fate = later
+    world.delivery = later
     client.dead = True
     world.run(ms)
     client.dead = False

@@ -89,7 +89,7 @@ class AnyOrder:
         if len(world.members) != 5 or not (leaders := world.leaders()):
             return
         old = leaders[0]
-        loyal, *others = (number for number in world.members if number != old.number)
+        old_follower, *others = (number for number in world.members if number != old.number)
 
         def deliver_for(duration_ms: int) -> None:
             for _ in range(duration_ms):
@@ -98,7 +98,7 @@ class AnyOrder:
                 for message in messages:
                     sender, receiver = message[0]
                     to_old = receiver == old.number and isinstance(_first_message(message), Accept)
-                    if (sender, receiver) == (old.number, loyal) or (
+                    if (sender, receiver) == (old.number, old_follower) or (
                         sender in others and (receiver in others or to_old)
                     ):
                         world.network.arrive(*message)

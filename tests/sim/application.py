@@ -265,7 +265,7 @@ class Application:
         if op.verdict is not Verdict.PENDING:
             if op.abandoned:
                 return
-            raise self.world.violation_error("P6", f"a call was answered twice: {op}, then {outcome}")
+            raise self.world.violation_error("P6", f"a call completed twice: {op}, then {outcome}")
         if verdict is None:
             if isinstance(outcome, LessorError):
                 verdict = Verdict.UNKNOWN if outcome.indefinite else Verdict.NOT_DONE

@@ -41,9 +41,9 @@ class Disk:
     votes: dict[int, Vote] = field(default_factory=dict)
     truncated_upto: int = 0
     watermark: tuple[Ballot, int] = (NO_BALLOT, 0)
-    life: int = 0  # number of starts so far
+    boot: int = 0  # number of starts so far
     position: int = 0  # number of commits so far
-    lives: tuple[JournalPosition, ...] = ()
+    boots: tuple[JournalPosition, ...] = ()
     heard: PeerPositions = ()
     tables: list[Any] | None = None  # the last saved lease state; encoded when it is read
     events: list[Event] = field(default_factory=list)  # the latest ones, saved with the tables
@@ -64,13 +64,13 @@ class Disk:
                 case Truncate(upto):
                     self.votes = {slot: vote for slot, vote in self.votes.items() if slot > upto}
                     self.truncated_upto = max(self.truncated_upto, upto)
-                case WriteBoots(lives):
-                    self.lives, self.life = lives, lives[-1].boot
+                case WriteBoots(boots):
+                    self.boots, self.boot = boots, boots[-1].boot
                 case WritePeerPositions(heard):
                     self.heard = heard
                 case _:
                     raise AssertionError(f"the journal keeps no {type(write).__name__}")
-        self.position += bool(self.life)
+        self.position += bool(self.boot)
 
     def save(self, state: StateMachine, *, replaced: bool) -> None:
         """Execute one transaction of the lease tables."""
@@ -113,7 +113,7 @@ class Disk:
     ) -> RollbackCheckingAcceptor:
         """Return the acceptor that starts from this journal."""
         votes = [self.votes[slot] for slot in sorted(self.votes)]
-        self.life = 0
+        self.boot = 0
         return RollbackCheckingAcceptor(
             node,
             members,
@@ -122,8 +122,8 @@ class Disk:
             self.truncated_upto,
             self.watermark,
             state.applied_upto,
-            boot_id=next_boot_id(self.lives, random_value),
-            boot_history=self.lives,
+            boot_id=next_boot_id(self.boots, random_value),
+            boot_history=self.boots,
             position=self.position,
             peers=peers,
             version=state.header.version,

@@ -48,7 +48,7 @@ class DiskRollback:
 
     def _make_copy(self) -> None:
         node = self.world.nodes.get(self.number)
-        if node is not None and node.disk.lives:
+        if node is not None and node.disk.boots:
             self.node, self.copy = node, replace(node.disk, votes=dict(node.disk.votes), failing=False)
 
     def on_join(self, node: "Node") -> None:
@@ -68,7 +68,7 @@ class DiskRollback:
         if old_membership.nodes == (self.number,):
             return  # it would lead alone, and contact no peer
         world.run_until(world.now_us + SETTLE_MS * MS)
-        boots = (*copy.lives, JournalPosition(next_boot_id(copy.lives, 0.5), copy.position))
+        boots = (*copy.boots, JournalPosition(next_boot_id(copy.boots, 0.5), copy.position))
         awake = [other for other in world.nodes.values() if other.up and world.now_us >= other.paused_until_us]
         peer = (node.number, node.incarnation)
         others = [other for other in awake if other.admission.incarnation_of(node.number) == node.incarnation]

@@ -76,8 +76,8 @@ class SimLinks:
         same_members = node.endpoints.keys() == other.endpoints.keys()
         epoch, addresses = admission.membership.epoch, admission.addresses if greeting else ()
         origin = Origin(node.number, incarnation, admission.cluster, node.joined, same_members, epoch, addresses)
-        remembered = node.disk.life and node.acceptor.publishes_position
-        position = JournalPosition(node.disk.life, node.disk.position) if remembered else UNKNOWN_POSITION
+        remembered = node.disk.boot and node.acceptor.publishes_position
+        position = JournalPosition(node.disk.boot, node.disk.position) if remembered else UNKNOWN_POSITION
         header = Header(node, origin, position, greeting)
         world.network.send(node.number, other.number, other.arrive_from_peer, endpoint, header, role, messages)
         if messages and world.should_fuzz():

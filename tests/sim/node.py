@@ -171,8 +171,8 @@ class Node:
         members = tuple(self.endpoints)
         learner = WatchedLearner(self.number, members, state, self.incarnation, joined=self.joined)
         learner.watch = partial(world.applied, self)
-        facts = NodeSettings(self.number, CLUSTER_NAME, "0", self.endpoints, False, self.incarnation, self.joined)
-        self.links = links = SimLinks(self, Admission(facts, self.roster))
+        settings = NodeSettings(self.number, CLUSTER_NAME, "0", self.endpoints, False, self.incarnation, self.joined)
+        self.links = links = SimLinks(self, Admission(settings, self.roster))
         self._publish(learner)
         load_peer_positions(
             links.journals, self.disk.heard, learner.membership, self.disk.promised, links.admission.incarnation_of
@@ -180,7 +180,7 @@ class Node:
         acceptor = self.disk.acceptor(self.number, members, state, links.journals, world.random())
         version = state.header.version
         proposer = Proposer(self.number, members, acceptor.promised, state.applied_upto, version, self.incarnation)
-        gateway = Gateway(facts, links.admission, links.founding)
+        gateway = Gateway(settings, links.admission, links.founding)
         gateway.step(learner.membership)
         cores = (learner, gateway, ExpiryTimer(self.number), acceptor, proposer)
         self.running_roles = {role: RunningRole(role, core) for role, core in zip(ROLES, cores, strict=True)}
@@ -487,8 +487,8 @@ class Node:
         if running.liveness_requested:
             running.liveness_requested = False
             self._deliver_local(Role.PROPOSER, Alive(running.role))
-        greets = running.role is Role.PROPOSER
-        if greets and (now_ms := running.core.now_ms) >= self.links.greet_at_ms:
+        sends_greetings = running.role is Role.PROPOSER
+        if sends_greetings and (now_ms := running.core.now_ms) >= self.links.greet_at_ms:
             self.links.greet(now_ms)
         if running.inbox:
             self._schedule(running, max(world.now_us + world.options.hop_us, self.paused_until_us))
@@ -496,7 +496,7 @@ class Node:
         if running.can_defer:
             running.deferrable = running.core.deferrable
         if running.has_timer and (wake_at_ms := running.core.wake_at_ms) is not None:
-            if greets and self.links.founding.can_bootstrap:
+            if sends_greetings and self.links.founding.can_bootstrap:
                 wake_at_ms = min(wake_at_ms, self.links.greet_at_ms)
             self._schedule(running, max(self.clock.when_us(wake_at_ms), world.now_us + 100))
 
@@ -525,7 +525,7 @@ class Node:
             elif type(to) is ClientConnection:
                 responses.setdefault(to, []).append(send.message)
                 if type(send.message) is Redirect and not send.message.number:
-                    world.mark("a client told that its node leads no more")
+                    world.mark("a client notified that its node is no longer the leader")
         for (address, role), messages in packets.items():
             self.links.send(address, role, messages)
         for connection, messages in responses.items():

@@ -26,7 +26,7 @@ def resume(client: FakeClient, lease: LeaseRecord) -> LeaseRecord:
 def disconnect(world: World, *clients: FakeClient) -> None:
     """Cut the clients off for long enough to end a session with a timeout of one second."""
     numbers = [client.number for client in clients]
-    world.fate = lambda hop: () if hop.client in numbers else delivered(hop)
+    world.delivery = lambda hop: () if hop.client in numbers else delivered(hop)
     world.run(2_000)
     world.heal()
 

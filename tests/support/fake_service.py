@@ -67,7 +67,7 @@ class Hop:
         return f"#{self.index} {self.at:g} ms: client {self.client} {arrow} node {self.node}: {self.messages}"
 
 
-Fate = Callable[[Hop], Sequence[float]]
+DeliveryPolicy = Callable[[Hop], Sequence[float]]
 """Returns the delay of each copy of the packet; an empty sequence drops it."""
 
 
@@ -266,10 +266,10 @@ class FakeClient:
             self.turn(force=bool(self.tick_every_ms))
 
     def _connect(self, node: int, *, timed_out: bool = False) -> None:
-        if node in self.world.silent and not timed_out:
+        if node in self.world.unresponsive and not timed_out:
             self.world.at(self.world.now + CONNECT_TIMEOUT_MS, lambda: self._connect(node, timed_out=True))
             return
-        up = node in self.world.up and node not in self.world.silent
+        up = node in self.world.up and node not in self.world.unresponsive
         self.connected[node] = up
         endpoint = self.world.service.endpoints.get(node, "")
         if self.dead or not endpoint:
@@ -303,13 +303,19 @@ class World:
     """Runs all events in virtual milliseconds."""
 
     def __init__(
-        self, nodes: int = 3, fate: Fate = delivered, *, rate: float = 1.0, leader: int = 1, version: int = LATEST
+        self,
+        nodes: int = 3,
+        delivery: DeliveryPolicy = delivered,
+        *,
+        rate: float = 1.0,
+        leader: int = 1,
+        version: int = LATEST,
     ) -> None:
         self.now = 0.0
-        self.fate = fate
+        self.delivery = delivery
         self.service = Service(nodes, rate, version)
         self.up = set(self.service.endpoints)
-        self.silent: set[int] = set()  # connected nodes that receive and send nothing
+        self.unresponsive: set[int] = set()  # connected nodes that receive and send nothing
         self.clients: list[FakeClient] = []
         self.acquires: list[Outcome] = []
         self.gone: dict[bytes, str] = {}
@@ -442,8 +448,8 @@ class World:
 
     def heal(self) -> None:
         """Repair the network, start all nodes, and elect a leader if there is none."""
-        self.fate = delivered
-        self.silent.clear()
+        self.delivery = delivered
+        self.unresponsive.clear()
         for node in self.service.endpoints:
             if node not in self.up:
                 self.restart(node)
@@ -458,7 +464,7 @@ class World:
     def send(self, client: FakeClient, node: int, frame: bytes, *, up: bool) -> None:
         hop = Hop(len(self.hops), self.now, up, client.number, node, frame)
         self.hops.append(hop)
-        for delay in self.fate(hop):
+        for delay in self.delivery(hop):
             self.at(self.now + delay, partial(self._arrive, self._generation, client, node, frame, up=up))
 
     def _arrive(self, service: int, client: FakeClient, node: int, frame: bytes, *, up: bool) -> None:
@@ -466,7 +472,7 @@ class World:
             (self._at_node if up else self._at_client)(client, node, frame)
 
     def _at_node(self, client: FakeClient, node: int, frame: bytes) -> None:
-        if node in self.up and node not in self.silent:
+        if node in self.up and node not in self.unresponsive:
             connection = ClientConnection(str(client.number).encode())
             self.send_from_node(node, self.service.handle(node, connection, frame, self.now))
             self._schedule_tick(node)
@@ -483,7 +489,7 @@ class World:
             self._schedule_tick(node)
 
     def _at_client(self, client: FakeClient, node: int, frame: bytes) -> None:
-        if node not in self.silent:
+        if node not in self.unresponsive:
             client.receive(node, frame)
 
     def send_from_node(self, node: int, sends: list[Send]) -> None:

@@ -32,10 +32,10 @@ class Keyed:
     def key(self, name: str) -> Path:
         return self.keys / f"{name}.key"
 
-    def stranger(self, name: str) -> Path:
+    def make_unknown_key(self, name: str) -> Path:
         """Make a key that the nodes do not know; it names the right service."""
         service = (self.keys / "service.pub").read_text().split()
-        return make_key(self.root / "strangers", name, services=service)[0]
+        return make_key(self.root / "unknown-keys", name, services=service)[0]
 
     def start(self, *nodes: int) -> None:
         for node in nodes or self.endpoints:

@@ -99,7 +99,7 @@ class CheckedLearner:
         for send in effects.sends:
             match send.message:
                 case Applied(ballot):
-                    assert ballot == core.leading != NO_BALLOT, "answered for another node's ballot"
+                    assert ballot == core.leading != NO_BALLOT, "responded for another node's ballot"
                 case Progress(upto, durable, ballot):
                     assert (upto, ballot) == (core.applied_upto, core.highest_ballot)
                     held = send.to == Address(core.node, Role.ACCEPTOR) and core._log_retained_after

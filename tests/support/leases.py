@@ -275,11 +275,11 @@ def sample_listing() -> StateDriver:
     return leases
 
 
-def replay_log(log: Iterable[Entry], *, answering: bool = True) -> StateMachine:
+def replay_log(log: Iterable[Entry], *, responding: bool = True) -> StateMachine:
     """Return the state that another node reaches with the same log."""
     state = StateMachine()
     for slot, entry in enumerate(log, start=1):
-        state.apply(slot, entry, responding=answering)
+        state.apply(slot, entry, responding=responding)
     return state
 
 

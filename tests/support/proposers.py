@@ -80,14 +80,14 @@ class CheckedProposer:
 
     def step(self, message: Any) -> Effects:
         self._record(message)
-        highest, stage, led_under = self.core.highest_ballot, self.core.stage, self.core.ballot
+        highest, stage, previous_ballot = self.core.highest_ballot, self.core.stage, self.core.ballot
         effects = self.core.step(message)
         assert effects.writes == [], "a proposer has no disk: its own acceptor writes"
         assert self.core.highest_ballot >= highest, "the highest ballot decreased"
         resigns = self.core.stage is not Stage.LEADER and any(isinstance(s.message, Heartbeat) for s in effects.sends)
         for send in effects.sends:
             if resigns and isinstance(accept := send.message, Accept):  # flushed with its last heartbeat
-                assert (stage, accept.ballot) == (Stage.LEADER, led_under)
+                assert (stage, accept.ballot) == (Stage.LEADER, previous_ballot)
                 assert accept.chosen_upto <= self.applied
                 assert self.values[accept.ballot, accept.slot] == accept.entry
             else:

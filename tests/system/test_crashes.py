@@ -98,7 +98,7 @@ def test_two_of_three_nodes_are_enough(cluster: LocalCluster, client: lessor.Cli
 
 
 def test_one_of_three_nodes_grants_nothing_and_reports_it_in_time(cluster: LocalCluster, client: lessor.Client) -> None:
-    """P9: the client gets an error, and does not wait for ever."""
+    """P9: the client gets an error, and does not wait forever."""
     lease = client.acquire("x", ttl=60)
     survivor = cluster.nodes[0]
     for node in cluster.nodes[1:]:
@@ -108,7 +108,7 @@ def test_one_of_three_nodes_grants_nothing_and_reports_it_in_time(cluster: Local
         pytest.raises((lessor.Unavailable, lessor.AcquireTimeout)),
     ):
         other.acquire("y", ttl=30, timeout=2)
-    assert lease.held, "without a majority the lease clock stands still"
+    assert lease.held, "without a majority the lease clock is paused"
     cluster.start(cluster.nodes[1])
     cluster.wait_for_leader()
     assert client.describe("x")[0].token == lease.token
@@ -126,7 +126,7 @@ def test_a_follower_catches_up_after_the_journal_was_truncated(cluster: LocalClu
     cluster.wait_until_caught_up(follower)
     leader = cluster.wait_for_leader()
     third = next(node for node in cluster.nodes if node not in (leader, follower))
-    # Now this follower is needed for every majority, and may be elected.
+    # Now this follower is needed forevery majority, and may be elected.
     cluster.kill(third)
     assert client.acquire("x", ttl=30).token > kept.token
     assert client.describe("kept")[0].token == kept.token

@@ -62,8 +62,10 @@ def test_subscribers_of_two_nodes_get_the_same_events_despite_kills(tmp_path: Pa
     rng = random.Random(11)
     with Cluster(3) as cluster, cluster.client(request_timeout=60) as client:
         work(client, rng)
-        firsts = (0, client.revision() // 2)
-        both = [Subscriber(tmp_path / str(node), cluster.endpoint_of(node), firsts[node - 1]) for node in (1, 2)]
+        start_revisions = (0, client.revision() // 2)
+        both = [
+            Subscriber(tmp_path / str(node), cluster.endpoint_of(node), start_revisions[node - 1]) for node in (1, 2)
+        ]
         try:
             for _ in range(5):
                 killed = cluster.kill_leader()
@@ -89,4 +91,4 @@ def test_subscribers_of_two_nodes_get_the_same_events_despite_kills(tmp_path: Pa
         str(number) for number in range(1, len(whole) + 1)
     ]
     assert outputs[0][: len(whole)] == whole
-    assert outputs[1][: last - firsts[1]] == outputs[0][firsts[1] : last]
+    assert outputs[1][: last - start_revisions[1]] == outputs[0][start_revisions[1] : last]

@@ -23,14 +23,14 @@ def run(command: list[str]) -> "subprocess.CompletedProcess[str]":
 
 
 @pytest.fixture
-def seeing(tmp_path: Path) -> list[str]:
+def with_hosts_file(tmp_path: Path) -> list[str]:
     """The start of a command line that runs a command with the hosts file of the test."""
     hosts = tmp_path / "hosts"
     hosts.write_text("127.0.0.1 localhost\n" + "".join(f"::1 node{n}\n127.0.0.1{n} node{n}\n" for n in NODES))
-    seeing = [*OWN, "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', str(hosts)]
-    if not shutil.which("unshare") or run([*seeing, "true"]).returncode:
+    with_hosts_file = [*OWN, "sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', str(hosts)]
+    if not shutil.which("unshare") or run([*with_hosts_file, "true"]).returncode:
         pytest.skip("this machine does not allow a separate hosts file for a process")
-    return seeing
+    return with_hosts_file
 
 
 def is_watched(lessor: list[str], endpoints: list[str], output: Path) -> bool:
@@ -43,11 +43,11 @@ def is_watched(lessor: list[str], endpoints: list[str], output: Path) -> bool:
             watch.terminate()
 
 
-def test_nodes_work_at_the_second_address_of_their_host_names(seeing: list[str], tmp_path: Path) -> None:
+def test_nodes_work_at_the_second_address_of_their_host_names(with_hosts_file: list[str], tmp_path: Path) -> None:
     port = free_port()
     addresses = {node: f"tcp://node{node}:{port}" for node in NODES}
     cluster = ",".join(f"{node}={endpoint}" for node, endpoint in addresses.items())
-    serve = [*seeing, *LESSOR, "serve", "--cluster", cluster]
+    serve = [*with_hosts_file, *LESSOR, "serve", "--cluster", cluster]
     nodes = [
         subprocess.Popen(
             [*serve, "--node-id", str(node), "--bind", f"127.0.0.1{node}", "--data", str(tmp_path / str(node))]
@@ -56,10 +56,10 @@ def test_nodes_work_at_the_second_address_of_their_host_names(seeing: list[str],
     ]
     try:
         endpoints = ["--endpoints", ",".join(addresses.values())]
-        until(lambda: run([*seeing, *LESSOR, "status", *endpoints]).returncode == 0, "the service to be ready")
-        done = run([*seeing, *LESSOR, "lock", *endpoints, "job", "--", "echo", "held"])
+        until(lambda: run([*with_hosts_file, *LESSOR, "status", *endpoints]).returncode == 0, "the service to be ready")
+        done = run([*with_hosts_file, *LESSOR, "lock", *endpoints, "job", "--", "echo", "held"])
         assert done.stdout == "held\n", done.stderr
-        assert is_watched([*seeing, *LESSOR], endpoints, tmp_path / "output")
+        assert is_watched([*with_hosts_file, *LESSOR], endpoints, tmp_path / "output")
     finally:
         for node in nodes:
             node.terminate()

@@ -89,7 +89,7 @@ def test_a_leader_that_stalls_for_five_seconds_loses_no_lease(cluster: LocalClus
 
 
 def test_an_unrenewed_lease_ends_in_time_although_leaders_are_killed(cluster: LocalCluster) -> None:
-    """P3, P4: the lease clock stands still during each change of leader, and continues after it."""
+    """P3, P4: the lease clock is paused during each change of leader, and continues after it."""
     with lessor.connect(cluster.endpoints, request_timeout=60, session_timeout=60) as client:
         started = time.monotonic()
         lease = client.acquire("x", ttl=3, auto_renew=False)

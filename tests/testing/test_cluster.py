@@ -75,8 +75,8 @@ def test_nothing_is_granted_without_a_majority(three: Cluster) -> None:
     three.kill(1)
     three.kill(2)
     assert three.leader == 0
-    with three.client(request_timeout=0.3) as hasty, pytest.raises(lessor.Unavailable):
-        hasty.try_acquire("other")
+    with three.client(request_timeout=0.3) as short_timeout, pytest.raises(lessor.Unavailable):
+        short_timeout.try_acquire("other")
     three.restart(2)
     three.wait_for_leader()
     assert lease.held
@@ -121,12 +121,12 @@ def test_a_node_killed_during_a_step_writes_and_sends_nothing(alone: Cluster, mo
     monkeypatch.setattr(AcceptorShell, "commit", record_commit)
     client = alone.client(request_timeout=0.3)
 
-    def asked() -> bool:
+    def send_request() -> bool:
         with pytest.raises(lessor.Unavailable):
             client.try_acquire("job")
         return killed.is_set()
 
-    until(asked, "the node to be killed by a request")
+    until(send_request, "the node to be killed by a request")
     assert written == []
 
 
@@ -138,7 +138,7 @@ def cut_off_leader(cluster: Cluster) -> int:
     while True:
         leader = cluster.wait_for_leader()
         cluster.partition(leader, clients=False)
-        if any(answer.node == leader and answer.role == "leader" for answer in cluster.status().responses):
+        if any(response.node == leader and response.role == "leader" for response in cluster.status().responses):
             return leader
         cluster.heal()
 
@@ -234,19 +234,19 @@ def test_pausing_the_leader_loses_no_lease(three: Cluster) -> None:  # P4
 
 
 @pytest.mark.deep
-def test_pausing_the_whole_cluster_does_not_shorten_leases(alone: Cluster) -> None:  # P4: its clock stands still
-    client, hasty = alone.client(), alone.client(request_timeout=2)
+def test_pausing_the_whole_cluster_does_not_shorten_leases(alone: Cluster) -> None:  # P4: its clock is paused
+    client, short_timeout = alone.client(), alone.client(request_timeout=2)
     lease = client.acquire("job", ttl=60)
-    begun = time.monotonic()
+    started = time.monotonic()
     before = client.describe("job")[0].expires_in
     alone.pause(1)
     paused = time.monotonic()
     with pytest.raises(lessor.Unavailable):
-        hasty.describe("job")
+        short_timeout.describe("job")
     resumed = time.monotonic()
     alone.resume(1)
     after = client.describe("job")[0].expires_in
-    awake = time.monotonic() - resumed + paused - begun
+    awake = time.monotonic() - resumed + paused - started
     assert after > before - awake - 1.5, "the two seconds of the pause were counted"
     assert lease.held
 
@@ -345,13 +345,13 @@ def test_a_node_that_ends_by_itself_is_reported(monkeypatch: pytest.MonkeyPatch)
             client = cluster.client(request_timeout=0.2)
             monkeypatch.setattr(AcceptorShell, "commit", broken)
 
-            def ask() -> bool:
+            def query() -> bool:
                 with pytest.raises(lessor.Unavailable):
                     client.try_acquire("job")
                 return False
 
             with pytest.raises(ClusterFailed, match=f"{message}.* .while waiting for its end"):
-                cluster._launcher.wait_until(ask, "its end", 60)
+                cluster._launcher.wait_until(query, "its end", 60)
             client.close()
 
     message = "node 1 died: its acceptor failed: the disk is gone"
@@ -365,8 +365,8 @@ def test_a_secure_cluster_accepts_only_its_key_and_has_the_same_faults(*, proces
     with Cluster(3 if not processes else 1, processes=processes, secure=True) as cluster:
         client = cluster.client(request_timeout=60)
         lease = client.acquire("job", ttl=60)
-        (stranger,) = query_status([cluster.endpoint_of(1)], 60, key="").nodes
-        assert "accepts only clients with a key" in stranger.error
+        (keyless,) = query_status([cluster.endpoint_of(1)], 60, key="").nodes
+        assert "accepts only clients with a key" in keyless.error
         cluster.restart(cluster.kill_leader())
         cluster.wait_for_leader()
         lease.renew()
@@ -414,7 +414,7 @@ def process_of(cluster: Cluster, node: int) -> "subprocess.Popen[bytes]":
 
 def _follows(cluster: Cluster, node: int) -> bool:
     leader = cluster.leader
-    return any(answer.node == node and answer.leader == leader != node for answer in cluster.status().responses)
+    return any(response.node == node and response.leader == leader != node for response in cluster.status().responses)
 
 
 def _takes_part(cluster: Cluster, node: int) -> bool:

@@ -29,7 +29,7 @@ from ..support.waiting import until
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket introspection")
 
-PLENTY, SHORT, NOTHING = 1 << 20, 10_000, 5_000
+AMPLE, SHORT, NOTHING = 1 << 20, 10_000, 5_000
 """Descriptor limits, given a reserve of 10,000.
 
 With SHORT, every descriptor is within the reserve; with NOTHING, within its second half.
@@ -39,7 +39,7 @@ With SHORT, every descriptor is within the reserve; with NOTHING, within its sec
 @pytest.fixture
 def limits(monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """The process's descriptor limit. Tests change it by appending."""
-    limits = [PLENTY]
+    limits = [AMPLE]
     monkeypatch.setattr(admission, "get_fd_limit", lambda: limits[-1])
     monkeypatch.setattr(AdmissionControl, "reserve_size", 10_000)
     return limits
@@ -82,7 +82,7 @@ def test_the_end_of_the_descriptor_shortage_is_logged(
         )
     assert "file descriptors are running out" in caplog.text
     assert "enough" not in caplog.text
-    limits.append(PLENTY)
+    limits.append(AMPLE)
     until(lambda: port.turn() is not None and "descriptors are available" in caplog.text, "the recovery to be logged")
     assert port.counts["descriptors_short"] == 0
 
@@ -104,7 +104,7 @@ def test_without_free_descriptors_new_connections_are_dropped_until_some_are_fre
     with port.peer():
         until(lambda: port.turn() is not None and port.guard._admission.is_blocking, "admission to close")
         assert not can_connect(port)
-    limits.append(PLENTY)
+    limits.append(AMPLE)
     until(lambda: port.turn() is not None and not port.guard._admission.is_blocking, "admission to reopen")
     with port.peer() as peer:
         peer.send(zmtp_frame(b"at last"))

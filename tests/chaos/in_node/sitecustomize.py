@@ -31,7 +31,7 @@ if "serve" in sys.orig_argv:  # not a health check
     def respond_or_crash(gateway: Gateway, applied: Applied, effects: Effects) -> None:
         for _, result in applied.responses if requested_faults[1] and gateway.is_leader else ():
             if isinstance(result, ClaimStatus) and result.token:
-                os.write(2, f"killed before answering with token {result.token}\n".encode())
+                os.write(2, f"killed before responding with token {result.token}\n".encode())
                 os.kill(os.getpid(), signal.SIGKILL)
         handle_applied(gateway, applied, effects)
 

@@ -9,12 +9,12 @@ from lessor import NotCovered, NotHeldError, VersionConflict
 from lessor.actors.embedded import Embedded
 from lessor.client.resources import read, units
 
-from ..loops import Body, Client, play
+from ..loops import Body, Client, run_with_client
 
 
 @pytest.fixture
 def run(node: Embedded, request: pytest.FixtureRequest) -> Callable[[Body], None]:
-    return lambda body: play(node, request.node.name[:200], body)
+    return lambda body: run_with_client(node, request.node.name[:200], body)
 
 
 def test_about_shows_leases_semaphore_pins_and_register_version(node: Embedded) -> None:

@@ -21,12 +21,12 @@ from lessor.transport.packets import decode_packet
 
 from ...support.sockets import free_port
 from ...support.timeouts import Stopwatch, escalating_timeouts, timed_out_async
-from ..loops import Body, Client, play, until
+from ..loops import Body, Client, run_with_client, until
 
 
 @pytest.fixture
 def run(node: Embedded, request: pytest.FixtureRequest) -> Callable[[Body], None]:
-    return lambda body: play(node, request.node.name[:200], body)
+    return lambda body: run_with_client(node, request.node.name[:200], body)
 
 
 def twin(node: Embedded, client: Client) -> Client:
@@ -67,7 +67,7 @@ def test_try_acquire_returns_a_lease_or_none_and_acquire_waits_its_turn(run: Cal
         assert await client.try_acquire("x") is None
         await timed_out_async(lambda timeout: client.acquire("x", timeout=timeout))
         later = asyncio.ensure_future(client.acquire("x"))
-        await until(lambda: waiting(client, "x"), "it stands in line")
+        await until(lambda: waiting(client, "x"), "it is queued")
         assert await lease.release()
         assert (await later).token > lease.token
         assert await (await later).release()
@@ -129,7 +129,7 @@ def test_a_loss_sets_the_event_and_calls_the_callbacks(run: Callable[[Body], Non
         await asyncio.sleep(0)
         assert (lease.state, lease.loss, lease.held) == (LeaseState.LOST, Loss.EXPIRED, False)
         assert notifications == [(lease.token, LeaseState.LOST)]
-        assert [why.startswith("it expired") for why in lost] == [True], "while this process stood still, perhaps"
+        assert [why.startswith("it expired") for why in lost] == [True], "possibly while this process was stalled"
         with pytest.raises(LeaseLost) as caught:
             lease.check()
         assert caught.value.loss is Loss.EXPIRED
@@ -139,7 +139,7 @@ def test_a_loss_sets_the_event_and_calls_the_callbacks(run: Callable[[Body], Non
     run(body)
 
 
-def test_a_lock_lost_during_its_body_raises_lease_lost(run: Callable[[Body], None]) -> None:  # P8
+def test_a_lock_lost_during_its_block_raises_lease_lost(run: Callable[[Body], None]) -> None:  # P8
     async def body(client: Client) -> None:
         with pytest.raises(LeaseLost, match="before the `with`"):
             async with client.lock("x", ttl=0.2, auto_renew=False) as lease:
@@ -426,7 +426,7 @@ def test_a_failing_engine_fails_all_calls_and_loses_its_leases(
         async with twin(node, client) as other:
             assert await other.release(lease.token), "it is left to end by itself"
 
-    play(node, "engine failed", body)
+    run_with_client(node, "engine failed", body)
 
 
 async def free(client: Client, name: str) -> bool:
@@ -439,7 +439,7 @@ def test_close_releases_leases_and_fails_waiting_calls(node: Embedded, run: Call
         lease = await client.acquire("x")
         held = await other.acquire("y")
         later = asyncio.ensure_future(client.acquire("y"))
-        await until(lambda: waiting(other, "y"), "it stands in line")
+        await until(lambda: waiting(other, "y"), "it is queued")
         await asyncio.gather(client.close(), client.close())
         await client.close()
         with pytest.raises(ClientClosed):
@@ -463,7 +463,7 @@ def test_a_cancelled_close_still_finishes(node: Embedded, run: Callable[[Body], 
         with pytest.raises(asyncio.CancelledError):
             await closing
         await other_s
-        await until(lambda: free(other, "x"), "it is released all the same")
+        await until(lambda: free(other, "x"), "it is released anyway")
         await client.close()
 
     run(body)
@@ -509,5 +509,5 @@ def test_the_blocking_client_does_not_import_asyncio() -> None:
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert done.stdout.split()[1] == "False"
     bare = "import sys, zmq, logging, cbor2, socket, threading; print('asyncio' in sys.modules)"
-    paid = subprocess.run([sys.executable, "-c", bare], capture_output=True, text=True, check=True)
-    assert done.stdout.split()[0] == paid.stdout.strip(), "only if zmq itself loads it"
+    baseline_run = subprocess.run([sys.executable, "-c", bare], capture_output=True, text=True, check=True)
+    assert done.stdout.split()[0] == baseline_run.stdout.strip(), "only if zmq itself loads it"

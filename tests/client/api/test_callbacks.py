@@ -15,7 +15,7 @@ from lessor.client.sansio import held_leases
 from lessor.core.wire.commands import EndSession
 
 from ...support.waiting import until
-from ..loops import Client, play
+from ..loops import Client, run_with_client
 
 
 async def coroutine(*_: object) -> None:
@@ -102,7 +102,7 @@ def test_the_asyncio_client_runs_coroutine_callbacks(node: Embedded, client: les
         lease.on_change(functools.partial(record, "late"))
         assert await calls.get() == "late"
 
-    play(node, client.namespace, body)
+    run_with_client(node, client.namespace, body)
 
 
 def test_coroutine_callbacks_run_one_after_another_and_survive_errors(
@@ -125,7 +125,7 @@ def test_coroutine_callbacks_run_one_after_another_and_survive_errors(
         assert calls == []
         go_on.set()
 
-    play(node, "callbacks in order", body)
+    run_with_client(node, "callbacks in order", body)
     states = [LeaseState.JEOPARDY, LeaseState.RELEASED]
     assert [call for call in calls if call[1] in states] == [(name, s) for s in states for name in ("slow", "plain")]
     assert caplog.text.count("a callback failed") == len(calls) // 2

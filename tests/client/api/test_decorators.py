@@ -16,7 +16,7 @@ from lessor.actors.embedded import Embedded
 from lessor.recipes import SKIPPED
 
 from ...support.waiting import until
-from ..loops import Client, play
+from ..loops import Client, run_with_client
 
 
 def wrapped(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -67,7 +67,7 @@ def test_a_result_that_would_run_after_the_release_is_refused(
         with pytest.raises(lessor.BadRequest, match="would run after the lease is released"):
             await job()
 
-    play(node, client.namespace, body)
+    run_with_client(node, client.namespace, body)
 
 
 def test_a_lock_decorates_a_plain_function(client: lessor.Client) -> None:
@@ -100,7 +100,7 @@ def test_a_lock_decorates_a_coroutine_method(node: Embedded, client: lessor.Clie
         await asyncio.gather(*[counter.add(2) for _ in range(5)])
         assert counter.count == 10
 
-    play(node, client.namespace, body)
+    run_with_client(node, client.namespace, body)
 
 
 def test_a_decorated_function_that_calls_itself_is_refused_instead_of_waiting_forever(client: lessor.Client) -> None:
@@ -129,7 +129,7 @@ def test_a_coroutine_wrapper_of_a_plain_function_is_accepted(node: Embedded, cli
     async def body(client: Client) -> None:
         assert await client.singleton("job")(in_thread)(-1) == await client.lock("x")(in_thread)(-1) == 1
 
-    play(node, client.namespace, body)
+    run_with_client(node, client.namespace, body)
 
 
 def test_a_job_that_loses_the_cluster_while_it_waits_fails_instead_of_being_skipped() -> None:  # P9

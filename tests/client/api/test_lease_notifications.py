@@ -108,7 +108,7 @@ def test_an_error_in_a_callback_is_logged_and_the_others_still_run(
         lease.on_change(lambda *_: 1 / 0)
         lease.on_change(lambda _, state: notifications.append(state))
         client.break_lease(lease.token, "for a test")
-        until(lambda: notifications, "the second callback was called all the same")
+        until(lambda: notifications, "the second callback was called anyway")
         until(lambda: caplog.text.count("a callback failed") == 2, "both errors are in the log")
     assert notifications == [LeaseState.LOST]
 

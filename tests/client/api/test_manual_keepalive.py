@@ -49,7 +49,7 @@ def test_a_manually_pinged_session_lasts_as_long_as_its_pings() -> None:
     ended = ping(client)
     assert isinstance(ended, Unavailable)
     assert (str(ended), notifications) == ("the session ended", [notifications[0]])
-    assert not isinstance(ping(client), Unavailable), "it goes on with a new session"
+    assert not isinstance(ping(client), Unavailable), "it continues with a new session"
     assert len(notifications) == 1
     assert notifications[0].startswith("the service ended the session: it timed out")
 

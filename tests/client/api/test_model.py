@@ -80,7 +80,7 @@ Body = Callable[[Connect], Coroutine[Any, Any, None]]
 
 
 @pytest.fixture(params=["blocking", "awaited"])
-def play(request: pytest.FixtureRequest, node: Embedded) -> Callable[[Body], None]:
+def run_body(request: pytest.FixtureRequest, node: Embedded) -> Callable[[Body], None]:
     """Runs a body with a function that connects clients to the test's namespace, where nothing may stay held."""
     namespace = request.node.name[:100]
 
@@ -128,7 +128,7 @@ async def queued(call: Awaitable[Any], client: Any, waiting: int = 1) -> AsyncIt
 # --- several names, readers, units -----------------------------------------------------------------------------------
 
 
-def test_readers_share_and_a_writer_waits_for_them(play: Any) -> None:
+def test_readers_share_and_a_writer_waits_for_them(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         one, two = connect(), connect()
         async with one.read_lock("a", "b") as lease, two.read_lock("a"):
@@ -137,10 +137,10 @@ def test_readers_share_and_a_writer_waits_for_them(play: Any) -> None:
         async with two.write_lock("a"):
             assert await one.try_acquire(lessor.read("a", "b")) is None
 
-    play(body)
+    run_body(body)
 
 
-def test_several_names_are_acquired_together_or_not_at_all(play: Any) -> None:
+def test_several_names_are_acquired_together_or_not_at_all(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client, other = connect(), connect()
         async with client.lock_all(["x", ("y", "z"), lessor.read("r")]) as lease:
@@ -151,10 +151,10 @@ def test_several_names_are_acquired_together_or_not_at_all(play: Any) -> None:
             async with other.read_lock("r"):
                 pass
 
-    play(body)
+    run_body(body)
 
 
-def test_a_lease_can_give_back_units_but_not_take_more(play: Any) -> None:
+def test_a_lease_can_release_units_but_not_take_more(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client, other = connect(), connect()
         lease = await client.acquire(lessor.units("s", 3, limit=4))
@@ -172,10 +172,10 @@ def test_a_lease_can_give_back_units_but_not_take_more(play: Any) -> None:
             await lease.shrink(1)
         await second.release()
 
-    play(body)
+    run_body(body)
 
 
-def test_semaphores_are_created_updated_listed_and_deleted(play: Any) -> None:
+def test_semaphores_are_created_updated_listed_and_deleted(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client = connect()
         await client.create_semaphore("s", 2, b"one")
@@ -202,10 +202,10 @@ def test_semaphores_are_created_updated_listed_and_deleted(play: Any) -> None:
         with pytest.raises(lessor.BadRequest, match="whole number"):
             await client.create_semaphore("s", "2")
 
-    play(body)
+    run_body(body)
 
 
-def test_share_turns_a_writer_into_a_reader(play: Any) -> None:
+def test_share_turns_a_writer_into_a_reader(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client, other = connect(), connect()
         lease = await client.acquire("x")
@@ -215,10 +215,10 @@ def test_share_turns_a_writer_into_a_reader(play: Any) -> None:
             assert lease.held
         assert lease.resources == (lessor.read("x"),)
 
-    play(body)
+    run_body(body)
 
 
-def test_update_replaces_the_data_of_a_lease(play: Any) -> None:
+def test_update_replaces_the_data_of_a_lease(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client = connect()
         async with client.lock("x", data=b"old") as lease:
@@ -229,13 +229,13 @@ def test_update_replaces_the_data_of_a_lease(play: Any) -> None:
                 await lease.update("text")
             assert lease.data == b"new"
 
-    play(body)
+    run_body(body)
 
 
 # --- registers and transactions --------------------------------------------------------------------------------------
 
 
-def test_writing_a_register_needs_a_token_that_covers_it(play: Any) -> None:
+def test_writing_a_register_needs_a_token_that_covers_it(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client = connect()
         lease = await client.acquire(("x", "y"))
@@ -256,10 +256,10 @@ def test_writing_a_register_needs_a_token_that_covers_it(play: Any) -> None:
         with pytest.raises(lessor.NotHeldError):
             await lease.write(b"late")
 
-    play(body)
+    run_body(body)
 
 
-def test_a_transaction_applies_completely_or_not_at_all(play: Any) -> None:
+def test_a_transaction_applies_completely_or_not_at_all(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client = connect()
         lease = await client.acquire("x", holder="me")
@@ -280,13 +280,13 @@ def test_a_transaction_applies_completely_or_not_at_all(play: Any) -> None:
         with pytest.raises(lessor.BadRequest):
             await client.transact(client.transaction())
 
-    play(body)
+    run_body(body)
 
 
 # --- waiting, validating, breaking, resuming -------------------------------------------------------------------------
 
 
-def test_wait_free_returns_when_the_name_is_free(play: Any) -> None:
+def test_wait_free_returns_when_the_name_is_free(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client, other = connect(), connect()
         assert await client.wait_free("x", 0)
@@ -299,10 +299,10 @@ def test_wait_free_returns_when_the_name_is_free(play: Any) -> None:
         with pytest.raises(lessor.BadRequest):
             await client.wait_free("")
 
-    play(body)
+    run_body(body)
 
 
-def test_the_end_of_the_holders_session_frees_the_name(play: Any) -> None:
+def test_the_end_of_the_holders_session_frees_the_name(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client, other = connect(), connect()
         await other.acquire("x", ttl=None)
@@ -310,10 +310,10 @@ def test_the_end_of_the_holders_session_frees_the_name(play: Any) -> None:
             await other.close()
             assert await waiting
 
-    play(body)
+    run_body(body)
 
 
-def test_validate_finds_a_lease_by_its_token(play: Any) -> None:
+def test_validate_finds_a_lease_by_its_token(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client, other = connect(), connect()
         async with client.lock("x", holder="me") as lease:
@@ -323,10 +323,10 @@ def test_validate_finds_a_lease_by_its_token(play: Any) -> None:
         with pytest.raises(lessor.BadRequest):
             await other.validate(-1)
 
-    play(body)
+    run_body(body)
 
 
-def test_a_broken_lease_is_lost_with_the_operators_reason(play: Any) -> None:
+def test_a_broken_lease_is_lost_with_the_operators_reason(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client, operator = connect(), connect()
         lease = await client.acquire("x", ttl=None)
@@ -340,10 +340,10 @@ def test_a_broken_lease_is_lost_with_the_operators_reason(play: Any) -> None:
         with pytest.raises(lessor.BadRequest):
             await operator.break_lease(lease.token, 7)
 
-    play(body)
+    run_body(body)
 
 
-def test_resuming_with_a_ticket_moves_the_lease_with_its_details(play: Any) -> None:
+def test_resuming_with_a_ticket_moves_the_lease_with_its_details(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         owner, successor = connect(), connect()
         lease = await owner.acquire([lessor.write("a", "b"), lessor.units("s", 2, limit=3)], ttl=60, data=b"d")
@@ -360,10 +360,10 @@ def test_resuming_with_a_ticket_moves_the_lease_with_its_details(play: Any) -> N
         with pytest.raises(lessor.LeaseLost):
             await successor.resume(lease.ticket())
 
-    play(body)
+    run_body(body)
 
 
-def test_the_service_ends_a_lease_after_max_hold(play: Any) -> None:
+def test_the_service_ends_a_lease_after_max_hold(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client, other = connect(), connect()
         lease = await client.acquire("x", ttl=30, max_hold=0.3)
@@ -371,13 +371,13 @@ def test_the_service_ends_a_lease_after_max_hold(play: Any) -> None:
         await other.acquire("x", timeout=60)
         assert await lost(lease) is Loss.MAX_HOLD
 
-    play(body)
+    run_body(body)
 
 
 # --- namespaces and sessions -----------------------------------------------------------------------------------------
 
 
-def test_the_settings_of_a_namespace_are_enforced(play: Any) -> None:
+def test_the_settings_of_a_namespace_are_enforced(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         operator = connect()
         name = f"{operator.namespace[:80]} own"
@@ -409,10 +409,10 @@ def test_the_settings_of_a_namespace_are_enforced(play: Any) -> None:
             with pytest.raises(lessor.NoSuchNamespace):
                 await call
 
-    play(body)
+    run_body(body)
 
 
-def test_a_pin_keeps_a_lease_beyond_its_ttl(play: Any) -> None:
+def test_a_pin_keeps_a_lease_beyond_its_ttl(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client, other = connect(), connect()
         assert await client.pin("x", "e")
@@ -425,10 +425,10 @@ def test_a_pin_keeps_a_lease_beyond_its_ttl(play: Any) -> None:
         with pytest.raises(lessor.BadRequest):
             await client.pin("x", 7)
 
-    play(body)
+    run_body(body)
 
 
-def test_events_are_returned_from_a_revision_on(play: Any) -> None:
+def test_events_are_returned_from_a_revision_on(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client = connect(description="of this test")
         async with client.lock("x"):
@@ -438,15 +438,15 @@ def test_events_are_returned_from_a_revision_on(play: Any) -> None:
         assert (await client.events("x", since=found.revision)).events == ()
         assert [session.description for session in await client.sessions()] == ["of this test"]
 
-    play(body)
+    run_body(body)
 
 
 # --- deadlocks -------------------------------------------------------------------------------------------------------
 
 
-def test_a_deadlock_is_detected_when_enabled(play: Any) -> None:
+def test_a_deadlock_is_detected_when_enabled(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
-        client, looker = connect(detect_deadlocks=True), connect()
+        client, observer = connect(detect_deadlocks=True), connect()
         if not isinstance(client, Awaited):
             inner = asyncio.Event()
 
@@ -459,19 +459,19 @@ def test_a_deadlock_is_detected_when_enabled(play: Any) -> None:
             async with client.lock("a"):
                 task = asyncio.create_task(other())
                 await inner.wait()
-                while sum(lease.waiting for lease in await looker.leases()) < 1:
+                while sum(lease.waiting for lease in await observer.leases()) < 1:
                     pass
                 with pytest.raises(lessor.DeadlockDetected) as caught:
                     await client.acquire("b")
             await task
         else:
-            caught = await asyncio.to_thread(_deadlock_of_threads, client.found, looker.found)
+            caught = await asyncio.to_thread(_deadlock_of_threads, client.found, observer.found)
         assert {link.path for link in caught.value.circle} == {("a",), ("b",)}
 
-    play(body)
+    run_body(body)
 
 
-def _deadlock_of_threads(client: lessor.Client, looker: lessor.Client) -> Any:
+def _deadlock_of_threads(client: lessor.Client, observer: lessor.Client) -> Any:
     import threading
 
     inner = threading.Event()
@@ -486,7 +486,7 @@ def _deadlock_of_threads(client: lessor.Client, looker: lessor.Client) -> Any:
     with client.lock("a"):
         thread.start()
         inner.wait(60)
-        while sum(lease.waiting for lease in looker.leases()) < 1:
+        while sum(lease.waiting for lease in observer.leases()) < 1:
             pass
         with pytest.raises(lessor.DeadlockDetected) as caught:
             client.acquire("b")
@@ -501,7 +501,7 @@ def test_a_truncated_deadlock_report_states_how_much_is_omitted() -> None:
     assert (caught.value.circle, caught.value.left_out) == ((own,), 7)
 
 
-def test_deadlocks_are_not_detected_by_default(play: Any) -> None:
+def test_deadlocks_are_not_detected_by_default(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         one, two = connect(), connect()
         await one.acquire("a")
@@ -510,18 +510,18 @@ def test_deadlocks_are_not_detected_by_default(play: Any) -> None:
             await timed_out_async(lambda timeout: two.acquire("a", timeout=timeout))
             await lease.release()
 
-    play(body)
+    run_body(body)
 
 
 # --- taking over a session -------------------------------------------------------------------------------------------
 
 
-def test_a_new_client_takes_over_the_leases_of_a_killed_process(play: Any, node: Embedded) -> None:
+def test_a_new_client_takes_over_the_leases_of_a_killed_process(run_body: Any, node: Embedded) -> None:
     async def body(connect: Connect) -> None:
-        looker = connect()
+        observer = connect()
         ran = await asyncio.to_thread(
             subprocess.run,
-            [sys.executable, "-c", KILLED, node.endpoints, looker.namespace],
+            [sys.executable, "-c", KILLED, node.endpoints, observer.namespace],
             stdout=subprocess.PIPE,
             text=True,
             timeout=60,
@@ -543,10 +543,10 @@ def test_a_new_client_takes_over_the_leases_of_a_killed_process(play: Any, node:
         with pytest.raises(lessor.ClientClosed, match="taken over"):
             await successor.leases()
 
-    play(body)
+    run_body(body)
 
 
-def test_the_ticket_of_an_ended_session_is_refused(play: Any) -> None:
+def test_the_ticket_of_an_ended_session_is_refused(run_body: Any) -> None:
     async def body(connect: Connect) -> None:
         client = connect()
         ticket = await client.session_ticket()
@@ -561,7 +561,7 @@ def test_the_ticket_of_an_ended_session_is_refused(play: Any) -> None:
         with pytest.raises(lessor.BadRequest, match="namespace"):
             connect(session=ticket, namespace="elsewhere")
 
-    play(body)
+    run_body(body)
 
 
 def test_a_cancelled_wait_free_leaves_nothing_in_the_queue(node: Embedded) -> None:

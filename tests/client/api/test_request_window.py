@@ -32,7 +32,7 @@ def acquire_many(client: FakeClient, count: int) -> list[Outcome]:
 def test_five_thousand_requests_are_served_in_order_within_the_window() -> None:  # P7
     world = World()
     client = world.client()
-    world.fate = lambda hop: (50.0,)
+    world.delivery = lambda hop: (50.0,)
     outcomes = acquire_many(client, 5_000)
     most = 0
     while not all(outcome.done for outcome in outcomes):
@@ -48,7 +48,7 @@ def test_renewals_overtake_queued_requests() -> None:  # P4
     client = world.client()
     first = client.acquire("first", 3_000)
     world.finish(first)
-    world.fate = lambda hop: () if hop.client == 1 else (1.0,)
+    world.delivery = lambda hop: () if hop.client == 1 else (1.0,)
     acquire_many(client, 3 * WINDOW)
     world.run(1_100)
     sent = [message for hop in world.hops if hop.up for message in hop.messages if isinstance(message, Request)]
@@ -62,7 +62,7 @@ def test_queued_requests_can_time_out_or_be_abandoned_unsent() -> None:  # P9
     world = World()
     client = world.client()
     world.finish(client.acquire("first"))
-    world.fate = lambda hop: ()
+    world.delivery = lambda hop: ()
     outcomes = [client.acquire(f"name {number}", timeout_ms=400) for number in range(WINDOW + 2)]
     client.abandon(outcomes[-1])
     world.run(2_000)
@@ -98,7 +98,7 @@ def test_a_new_request_does_not_overtake_queued_ones() -> None:  # P7
     world = World()
     client = world.client()
     world.finish(client.acquire("first"))
-    world.fate = lambda hop: ()
+    world.delivery = lambda hop: ()
     waiting = acquire_many(client, WINDOW + 1)
     calls = client.protocol._requests
     assert calls.forget(calls.list_pending()[0])  # makes room for one
@@ -115,7 +115,7 @@ def test_queued_requests_survive_the_end_of_the_session() -> None:
     world = World()
     client = world.client(session_timeout_ms=900)
     world.finish(client.acquire("first"))
-    world.fate = lambda hop: ()
+    world.delivery = lambda hop: ()
     outcomes = [client.acquire(f"name {number}") for number in range(WINDOW + 50)]
     world.run(3_000)
     world.heal()

@@ -98,7 +98,7 @@ def test_acquire_waits_for_its_turn(make: Callable[..., Client]) -> None:
     first, second = make(), make()
     lease = first.acquire("x")
     later = in_thread(lambda: second.acquire("x", timeout=30))
-    until(lambda: waiting(first, "x"), "the second stands in line")
+    until(lambda: waiting(first, "x"), "the second is queued")
     assert not later.done()
     lease.release()
     assert later.result(timeout=60).token > lease.token
@@ -111,7 +111,7 @@ def test_a_timed_out_acquire_leaves_the_queue(make: Callable[..., Client]) -> No
     error = timed_out(lambda timeout: second.acquire("x", timeout=dt.timedelta(seconds=timeout)))
     assert now_ms() - before >= 200
     assert isinstance(error, TimeoutError)
-    until(lambda: len(first.describe("x")) == 1, "nobody stands in line")
+    until(lambda: len(first.describe("x")) == 1, "nobody is queued")
 
 
 @pytest.mark.parametrize("why", ["held by another", "closed", "unreachable"])
@@ -145,7 +145,7 @@ def test_a_lease_without_auto_renew_expires_at_its_deadline(make: Callable[..., 
     client = make()
     lease = client.acquire("x", ttl=0.2, auto_renew=False)
     until(lambda: not lease.held, "it expired", timeout=1)
-    assert lease.lost_reason.startswith("it expired"), "while this process stood still, as the case may be"
+    assert lease.lost_reason.startswith("it expired"), "possibly while this process was stalled"
     assert lease.release() is False
     with pytest.raises(LeaseLost, check=lambda error: error.loss is lessor.Loss.EXPIRED):
         lease.renew()
@@ -165,7 +165,7 @@ def test_a_lease_released_by_another_client_is_lost_at_once(make: Callable[..., 
     client, other = make(), make()
     lease = client.acquire("x")
     other._connection.request(partial(other._connection.protocol.call, Release(lease.token)))
-    until(lambda: not lease.held, "the push has come")
+    until(lambda: not lease.held, "the push has arrived")
     assert "no longer held" in lease.lost_reason
     with pytest.raises(LeaseLost):
         lease.renew()
@@ -220,7 +220,7 @@ def test_threads_sharing_a_lock_each_release_their_own_lease(make: Callable[...,
         future = in_thread(other)
         assert entered.wait(10)
     leave.set()
-    assert future.result(timeout=60), "the end of the first body has not released the other's lease"
+    assert future.result(timeout=60), "the end of the first block has not released the other's lease"
 
 
 # --- describing ------------------------------------------------------------------------------------------------------
@@ -230,7 +230,7 @@ def test_describe_lists_the_holder_first_and_then_the_queue(make: Callable[..., 
     first, second = make(holder="first"), make(holder="second")
     lease = first.acquire("x")
     later = in_thread(lambda: second.acquire("x", timeout=30))
-    until(lambda: waiting(first, "x"), "the second stands in line")
+    until(lambda: waiting(first, "x"), "the second is queued")
     assert [(seen.holder, seen.waiting) for seen in first.describe("x")] == [("first", False), ("second", True)]
     lease.release()
     later.result(timeout=60)
@@ -313,7 +313,7 @@ def test_close_releases_leases_and_fails_waiting_calls(make: Callable[..., Clien
     lease = client.acquire("x")
     held = other.acquire("y")
     later = in_thread(lambda: client.acquire("y"))
-    until(lambda: waiting(other, "y"), "it stands in line")
+    until(lambda: waiting(other, "y"), "it is queued")
     client.close()
     assert isinstance(later.exception(timeout=60), ClientClosed)
     assert other.describe("x") == []

@@ -199,7 +199,7 @@ MODULES = [
 EXAMPLES = ["lessor", "lessor.testing", *(f"lessor.client.{name}" for name in MODULES)]
 
 
-async def play(endpoints: str, example: Callable[[Any], Any]) -> None:
+async def scenario(endpoints: str, example: Callable[[Any], Any]) -> None:
     async with lessor.aio.connect(endpoints) as client:
         await example(client)
 
@@ -209,7 +209,7 @@ def test_the_docstring_examples_run(module: str) -> None:
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
 
         def run(example: Callable[[Any], Any]) -> None:
-            asyncio.run(play(node.endpoints, example))
+            asyncio.run(scenario(node.endpoints, example))
 
         found = {
             "node": node,
@@ -278,7 +278,7 @@ def work_until_lost(lease: Lease, error: type[Exception] | None) -> None:
 
 
 @pytest.mark.parametrize(("error", "expected"), [(None, lessor.LeaseLost), (ZeroDivisionError, ZeroDivisionError)])
-def test_a_lock_lost_during_its_body_raises_lease_lost(
+def test_a_lock_lost_during_its_block_raises_lease_lost(
     error: type[Exception] | None, expected: type[Exception]
 ) -> None:
     """P8: `with` raises LeaseLost when the lease was lost meanwhile, but keeps an error of the body."""
@@ -379,7 +379,7 @@ def test_with_on_a_closed_client_fails_at_once() -> None:
         with pytest.raises(lessor.ClientClosed):
             entered.__enter__()
 
-    async def play() -> None:
+    async def scenario() -> None:
         awaited = lessor.aio.connect(ENDPOINT)
         lock = awaited.lock("x")
         await awaited.close()
@@ -387,7 +387,7 @@ def test_with_on_a_closed_client_fails_at_once() -> None:
             with pytest.raises(lessor.ClientClosed):
                 await entered.__aenter__()
 
-    asyncio.run(play())
+    asyncio.run(scenario())
 
 
 def test_with_on_an_ended_lease_raises_lease_lost() -> None:
@@ -401,7 +401,7 @@ def test_with_on_an_ended_lease_raises_lease_lost() -> None:
             with pytest.raises(lessor.LeaseLost, match=why), lease:
                 raise AssertionError("this is entered")
 
-        async def play() -> None:
+        async def scenario() -> None:
             async with lessor.aio.connect(node.endpoints) as awaited:
                 lease = await awaited.acquire("z")
                 await lease.release()
@@ -409,7 +409,7 @@ def test_with_on_an_ended_lease_raises_lease_lost() -> None:
                     async with lease:
                         raise AssertionError("this is entered")
 
-        asyncio.run(play())
+        asyncio.run(scenario())
 
 
 def test_client_release_accepts_a_lease_or_a_token() -> None:
@@ -427,10 +427,10 @@ def test_client_release_accepts_a_lease_or_a_token() -> None:
             assert resumed.held
         assert taken.release()
 
-        async def play() -> None:
+        async def scenario() -> None:
             async with lessor.aio.connect(node.endpoints) as awaited:
                 lease = await awaited.acquire("x")
                 assert await awaited.release(lease)
                 assert not lease.held
 
-        asyncio.run(play())
+        asyncio.run(scenario())

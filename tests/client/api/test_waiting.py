@@ -42,7 +42,7 @@ def test_waiting_shows_how_many_waiters_are_ahead_and_updates() -> None:
 
 
 def test_waiting_works_in_the_asyncio_client() -> None:
-    async def play(endpoints: str) -> None:
+    async def scenario(endpoints: str) -> None:
         async with lessor.aio.connect(endpoints) as client:
             held = await client.acquire("x")
             waits = []
@@ -65,7 +65,7 @@ def test_waiting_works_in_the_asyncio_client() -> None:
             assert await client.waiting() == []
 
     with lessor.embedded() as node:
-        asyncio.run(play(node.endpoints))
+        asyncio.run(scenario(node.endpoints))
 
 
 def test_waiting_is_current_for_more_claims_than_one_ping_holds() -> None:

@@ -21,14 +21,14 @@ from lessor.testing import Cluster
 
 from ...support.sockets import free_port
 from ...support.waiting import until
-from ..loops import Body, play
+from ..loops import Body, run_with_client
 
 SOON_S = 60.0
 
 
 @pytest.fixture
 def run(node: Embedded, request: pytest.FixtureRequest) -> Callable[[Body], None]:
-    return lambda body: play(node, request.node.name[:200], body)
+    return lambda body: run_with_client(node, request.node.name[:200], body)
 
 
 def without_polling(watch: Any) -> Any:

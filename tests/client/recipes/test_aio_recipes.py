@@ -15,14 +15,14 @@ from lessor.client.shared.recipes import TaskAllocator
 from lessor.recipes import SKIPPED, LeadershipChanged, aio
 
 from ...support.timeouts import escalating_timeouts, timed_out_async
-from ..loops import Body, Client, play, until
+from ..loops import Body, Client, run_with_client, until
 
 SOON_S = 45.0
 
 
 @pytest.fixture
 def run(node: Embedded, request: pytest.FixtureRequest) -> Callable[[Body], None]:
-    return lambda body: play(node, request.node.name[:200], body)
+    return lambda body: run_with_client(node, request.node.name[:200], body)
 
 
 def twin(node: Embedded, client: Client) -> Client:
@@ -74,9 +74,9 @@ def test_a_task_can_release_only_its_own_acquisitions(run: Callable[[Body], None
         pool, lock = client.semaphore("s", 2), client.reentrant_lock("x")
 
         async def other() -> None:
-            for nobodys in (pool, lock):
+            for unheld in (pool, lock):
                 with pytest.raises(BadRequest):
-                    await nobodys.release()
+                    await unheld.release()
 
         async with pool as unit, await lock.acquire(timeout=SOON_S) as first:
             await soon(asyncio.create_task(other()))
@@ -96,7 +96,7 @@ def test_an_election_passes_from_one_leader_to_the_next(run: Callable[[Body], No
                 await leading.proclaim(b"2")
                 assert (await soon(anext(seen))).value == b"2"
                 campaign = asyncio.create_task(other.election("e").campaign(b"3"))
-                await until(lambda: waiting(client, "e"), "it stands in line")
+                await until(lambda: waiting(client, "e"), "it is queued")
             assert (await soon(anext(seen))).value == b"3"
             assert (await soon(campaign)).token > leading.token
 
@@ -111,14 +111,14 @@ def test_a_cancelled_candidate_leaves_the_queue(run: Callable[[Body], None], nod
     async def body(client: Client) -> None:
         async with twin(node, client) as other, await client.election("e").campaign():
             campaign = asyncio.create_task(other.election("e").campaign())
-            await until(lambda: waiting(client, "e"), "it stands in line")
+            await until(lambda: waiting(client, "e"), "it is queued")
             campaign.cancel()
             await asyncio.wait([campaign])
 
             async def gone() -> bool:
                 return not await waiting(client, "e")
 
-            await until(gone, "it has left the line")
+            await until(gone, "it has left the queue")
 
     run(body)
 
@@ -196,14 +196,14 @@ def test_a_cancellation_from_outside_passes_through_a_stable_leadership(run: Cal
 def test_barriers_open_for_all_parties_except_cancelled_ones(run: Callable[[Body], None]) -> None:
     async def body(client: Client) -> None:
         barrier = client.barrier("b", 3)
-        quitter = asyncio.create_task(barrier.wait())
+        cancelled_waiter = asyncio.create_task(barrier.wait())
 
         async def one_is_here() -> bool:
             return len([view for view in await client.describe(("b", "here")) if view.data]) == 1
 
         await until(one_is_here, "it is here")
-        quitter.cancel()
-        await asyncio.wait([quitter])
+        cancelled_waiter.cancel()
+        await asyncio.wait([cancelled_waiter])
         await timed_out_async(lambda timeout: barrier.wait(timeout=timeout))
         for _ in range(3):
             assert sorted(await soon(asyncio.gather(*[barrier.wait() for _ in range(3)]))) == [0, 1, 2]
@@ -234,7 +234,7 @@ def test_two_parties_giving_up_at_a_barrier_both_time_out(
 
         async def time_out(*arguments: Any, **options: Any) -> Any:
             if options.get("timeout") == leave_s:
-                raise Unavailable("no answer", indefinite=True)
+                raise Unavailable("no response", indefinite=True)
             return await acquire(*arguments, **options)
 
         async def later(*arguments: Any, **options: Any) -> Any:
@@ -279,7 +279,7 @@ def test_giving_up_at_a_barrier_leaves_nothing_behind_when_its_gate_does_not_res
 
         async def slow(*arguments: Any, **options: Any) -> Any:
             if options.get("timeout") == leave_s:
-                raise Unavailable("no answer", indefinite=True)
+                raise Unavailable("no response", indefinite=True)
             return await acquire(*arguments, **options)
 
         monkeypatch.setattr(client, "acquire", slow)
@@ -301,7 +301,7 @@ def test_a_barrier_times_out_while_its_name_or_gate_is_held(run: Callable[[Body]
             async def has_come() -> bool:
                 return waiting_there.done() or bool(await client.registers())
 
-            await until(has_come, "it has come")
+            await until(has_come, "it has arrived")
             if waiting_there.done():  # this process stalled
                 await asyncio.gather(waiting_there, return_exceptions=True)
                 return False
@@ -396,7 +396,7 @@ def test_closing_a_worker_during_take_releases_its_late_grants(
         may_respond.set()
         assert await soon(taken) is None
         assert worker.held == []
-        await until(lambda: no_leases(client), "all are given back")
+        await until(lambda: no_leases(client), "all are released")
 
     run(body)
 
@@ -416,7 +416,7 @@ def test_a_cancelled_worker_releases_grants_beyond_its_capacity(
             taken = asyncio.create_task(worker.take())
             with pytest.raises(asyncio.CancelledError):
                 await soon(taken)
-        await until(lambda: no_leases(client), "all are given back")
+        await until(lambda: no_leases(client), "all are released")
 
     run(body)
 
@@ -444,7 +444,7 @@ def test_a_cancelled_take_releases_its_first_grants(
         await soon(granted.wait())
         taking.cancel()
         await asyncio.wait([taking])
-        await until(lambda: no_leases(client), "all are given back")
+        await until(lambda: no_leases(client), "all are released")
         await worker.close()
 
     run(body)

@@ -22,7 +22,7 @@ from lessor.recipes import CachedLock
 
 from ...support.timeouts import EXTEND_CLOSE_TIMEOUTS
 from ...support.waiting import until
-from ..loops import Client, play
+from ..loops import Client, run_with_client
 
 Background = Callable[..., Future[Any]]
 
@@ -293,7 +293,7 @@ def test_a_task_cancelled_at_any_step_passes_its_turn_on(node: Embedded) -> None
                     assert count_turns(client) == 0
         await (await client.acquire("x", timeout=60)).release()
 
-    play(node, "cached cancellation", body)
+    run_with_client(node, "cached cancellation", body)
 
 
 def test_a_task_that_never_yields_still_lets_a_waiter_in(node: Embedded, background: Background) -> None:
@@ -309,7 +309,7 @@ def test_a_task_that_never_yields_still_lets_a_waiter_in(node: Embedded, backgro
                     assert lease.held
             assert waiter.result()
 
-    play(node, "cached busy loop", body)
+    run_with_client(node, "cached busy loop", body)
 
 
 def test_tasks_are_served_in_order_and_cannot_nest(node: Embedded) -> None:
@@ -327,4 +327,4 @@ def test_tasks_are_served_in_order_and_cannot_nest(node: Embedded) -> None:
         await asyncio.gather(*map(work, range(5)))
         assert order == [(index, order[0][1]) for index in range(5)]
 
-    play(node, "cached order", body)
+    run_with_client(node, "cached order", body)

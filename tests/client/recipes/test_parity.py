@@ -134,7 +134,7 @@ def test_every_recipe_has_an_example() -> None:
     assert {found.__name__ for found in recipes} - set(documented) == made_by_others
 
 
-async def play(endpoints: str, example: Callable[[Any], Any]) -> None:
+async def scenario(endpoints: str, example: Callable[[Any], Any]) -> None:
     async with lessor.aio.connect(endpoints) as client:
         await example(client)
 
@@ -144,7 +144,7 @@ def test_the_docstring_examples_run(module: str) -> None:
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
 
         def run(example: Callable[[Any], Any]) -> None:
-            asyncio.run(play(node.endpoints, example))
+            asyncio.run(scenario(node.endpoints, example))
 
         found = {"client": client, "run": run, "threading": threading, "asyncio": asyncio}
         result = doctest.testmod(importlib.import_module(module), extraglobs=found)

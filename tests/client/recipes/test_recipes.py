@@ -117,7 +117,7 @@ def test_release_by_another_thread_is_refused(one: lessor.Client, background: Ca
         for release in (lock.release, pool.release):
             background(refused, release).result(SOON_S)
         assert (entered.held, unit.held, acquired is entered) == (True, True, True)
-        assert not lock.release(), "the `with` has it still"
+        assert not lock.release(), "the `with` block still holds it"
 
 
 def test_a_lost_reentrant_lock_cannot_be_entered_again(one: lessor.Client, other: lessor.Client) -> None:
@@ -301,7 +301,7 @@ def test_two_parties_giving_up_at_a_barrier_both_time_out(
 
     def time_out(*arguments: Any, **options: Any) -> lessor.Lease:
         if options.get("timeout") == leave_s:
-            raise Unavailable("no answer", indefinite=True)
+            raise Unavailable("no response", indefinite=True)
         return acquire(*arguments, **options)
 
     def later(*arguments: Any, **options: Any) -> lessor.Lease | None:
@@ -346,7 +346,7 @@ def test_a_party_that_lost_its_position_is_not_let_through_when_the_round_is_era
     outcome = background(one.barrier("b", 2).wait)
     until(lambda: [bool(view.data) for view in other.describe(("b", "here"))] == [True], "it is here")
     with other.lock(("b", "gate"), timeout=SOON_S) as gate:
-        until(lambda: gate.token in seen, "it has seen who has the gate")
+        until(lambda: gate.token in seen, "it has seen the gate's holder")
         other.break_lease(entries[0].token, "it is not counted")
         until(lambda: not entries[0].held, "it is notified")
         gate.erase()
@@ -361,7 +361,7 @@ def test_giving_up_at_a_barrier_leaves_nothing_behind_when_its_gate_does_not_res
 
     def slow(*arguments: Any, **options: Any) -> lessor.Lease:
         if options.get("timeout") == leave_s:
-            raise Unavailable("no answer", indefinite=True)
+            raise Unavailable("no response", indefinite=True)
         return acquire(*arguments, **options)
 
     monkeypatch.setattr(barrier, "LEAVE_TIMEOUT_S", leave_s)
@@ -384,7 +384,7 @@ def test_a_barrier_times_out_when_its_gate_is_taken_during_the_wait(
 ) -> None:
     def gives_up(timeout: float) -> bool:
         outcome = background(one.barrier("b", 2).wait, timeout)
-        until(lambda: one.registers() or outcome.done(), "it has come")
+        until(lambda: one.registers() or outcome.done(), "it has arrived")
         if outcome.done():  # this thread stalled
             return False
         with other.lock(("b", "gate"), ttl=600) as gate:
@@ -505,7 +505,7 @@ def test_closing_a_worker_during_take_releases_its_late_grants(
     may_respond.set()
     assert taken.result(SOON_S) is None
     assert worker.held == []
-    until(lambda: other.leases() == [], "all are given back")
+    until(lambda: other.leases() == [], "all are released")
 
 
 def test_an_interrupted_worker_releases_grants_beyond_its_capacity(
@@ -524,7 +524,7 @@ def test_an_interrupted_worker_releases_grants_beyond_its_capacity(
         with pytest.raises(KeyboardInterrupt):
             worker.take()
     worker.close()
-    until(lambda: other.leases() == [], "all are given back")
+    until(lambda: other.leases() == [], "all are released")
 
 
 def test_two_workers_competing_for_the_same_tasks_get_all_of_them(

@@ -12,7 +12,7 @@ import lessor
 from lessor.actors.embedded import Embedded
 
 from ...support.waiting import until
-from ..loops import Client, play
+from ..loops import Client, run_with_client
 
 
 def test_the_limit_of_a_semaphore_can_change_while_it_is_in_use(
@@ -21,7 +21,7 @@ def test_the_limit_of_a_semaphore_can_change_while_it_is_in_use(
     one.create_semaphore("s", 2, b"data")
     held = [one.acquire(lessor.units("s")) for _ in range(2)]
     waiting = background(lambda: one.acquire(lessor.units("s", 2)))
-    until(one.waiting, "it stands in line")
+    until(one.waiting, "it is queued")
     with pytest.raises(lessor.SemaphoreInUse, match=r"2 units.*'s'"):
         one.resize_semaphore("s", 1)
     assert one.resize_semaphore("s", 4)
@@ -84,7 +84,7 @@ def test_a_task_releases_what_another_one_acquired_for_it(node: Embedded) -> Non
         assert await pool.release()
         assert await client.describe("s") == []
 
-    play(node, "released by another task", body)
+    run_with_client(node, "released by another task", body)
 
 
 def test_a_release_for_another_thread_never_frees_units_that_may_be_in_use(

@@ -12,7 +12,7 @@ import trio
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ..loops import LOOPS, Client, play, until
+from ..loops import LOOPS, Client, run_with_client, until
 
 
 def test_each_kind_of_loop_is_really_used(request: pytest.FixtureRequest) -> None:
@@ -34,7 +34,7 @@ def test_a_timer_that_is_already_due_can_be_replaced(node: Embedded) -> None:
             await lease.renew()
             assert lease.held
 
-    play(node, "due timer", body)
+    run_with_client(node, "due timer", body)
 
 
 async def hold_and_wait(client: Client, start: Callable[[Callable[[], Awaitable[None]]], object]) -> None:
@@ -78,7 +78,7 @@ def test_a_cancelled_task_group_of_anyio_leaves_nothing_behind(
             tasks.cancel_scope.cancel()
         await until(lambda: is_empty(client), "all is released")
 
-    play(node, "anyio group", body)
+    run_with_client(node, "anyio group", body)
     assert [record for record in caplog.records if record.levelname == "ERROR"] == []
 
 
@@ -93,7 +93,7 @@ def test_a_failing_task_group_of_asyncio_leaves_nothing_behind(node: Embedded) -
             await fail(client)
         await until(lambda: is_empty(client), "all is released")
 
-    play(node, "asyncio group", body)
+    run_with_client(node, "asyncio group", body)
 
 
 def test_a_program_that_anyio_cancels_as_a_whole_ends_its_session_before_its_loop(
@@ -128,7 +128,7 @@ def test_a_loss_passes_through_the_scopes_of_anyio(node: Embedded) -> None:
             await work(client)
         assert asyncio.current_task().cancelling() == 0
 
-    play(node, "anyio loss", body)
+    run_with_client(node, "anyio loss", body)
 
 
 USES: dict[str, Callable[[Client], Any]] = {

@@ -107,7 +107,7 @@ def test_two_clients_do_not_wait_for_each_other(node: Embedded, client: lessor.C
 
 
 def test_what_is_collected_in_a_thread_of_the_node_is_released(node: Embedded) -> None:
-    """The node could not answer while its own thread waits."""
+    """The node could not respond while its own thread waits."""
     with lessor.connect(node.endpoints, "collected", request_timeout=600) as client:
         job = JOBS["lock"](client)
         next(job)
@@ -122,19 +122,19 @@ def test_what_is_collected_in_a_thread_of_the_node_is_released(node: Embedded) -
         until(lambda: client.leases() == [], "it is released")
 
 
-def test_a_question_in_a_clients_own_thread_fails_instead_of_waiting(client: lessor.Client) -> None:
-    told: list[BaseException] = []
+def test_a_request_in_a_clients_own_thread_fails_instead_of_waiting(client: lessor.Client) -> None:
+    errors: list[BaseException] = []
 
-    def ask() -> None:
+    def query() -> None:
         try:
             client.acquire("x")
         except lessor.Unavailable as error:
-            told.append(error)
+            errors.append(error)
 
     with client.acquire("y"):
-        client._connection.run_soon(ask)
-        until(lambda: told, "the question has failed")
-    assert "garbage collector" in str(told[0])
+        client._connection.run_soon(query)
+        until(lambda: errors, "the request has failed")
+    assert "garbage collector" in str(errors[0])
     assert client.describe("x") == []
 
 

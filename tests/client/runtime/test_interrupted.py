@@ -33,13 +33,13 @@ def _instructions(code: CodeType) -> dict[int, str]:
 
 
 class Interruption:
-    """Raises TimeLimit at the nth place in client code where Python may run a signal handler.
+    """Raises TimeLimit at the nth point in client code where Python may run a signal handler.
 
-    These places are the start of a function, a backward jump, and the return from a call into C.
+    These points are the start of a function, a backward jump, and the return from a call into C.
     """
 
     def __init__(self, at: int) -> None:
-        self.places = 0
+        self.points = 0
         self.where = ""
         self._at = at
         self._called: dict[FrameType, bool] = {}
@@ -72,8 +72,8 @@ class Interruption:
         return self._step
 
     def _interruption_point(self, frame: FrameType) -> None:
-        self.places += 1
-        if self.places == self._at:
+        self.points += 1
+        if self.points == self._at:
             self.where = f"{frame.f_code.co_qualname}, line {frame.f_lineno}"
             raise TimeLimit(self.where)
 
@@ -129,7 +129,7 @@ def cached_lock_twice(client: lessor.Client) -> Callable[[], object]:
 @pytest.mark.parametrize(
     "use_of", [lock_in_with, lease_in_with, semaphore_in_with, reentrant_lock_twice, cached_lock_twice]
 )
-def test_an_exception_at_any_place_leaves_nothing_held(
+def test_an_exception_at_any_point_leaves_nothing_held(
     client: lessor.Client, use_of: Callable[[lessor.Client], Callable[[], object]]
 ) -> None:
     use = use_of(client)
@@ -142,13 +142,13 @@ def test_an_exception_at_any_place_leaves_nothing_held(
         except TimeLimit:
             pass
         if not interruption.where:
-            break  # the call ended before this place
+            break  # the call ended before this point
         until(lambda: client.describe("x") == [], f"it is free after an exception in {interruption.where}")
-    assert at > 50, "it was interrupted at many places"
+    assert at > 50, "it was interrupted at many points"
 
 
 @pytest.mark.parametrize("cached", [False, True])
-def test_an_exception_at_any_place_leaves_a_cached_lock_usable(client: lessor.Client, *, cached: bool) -> None:
+def test_an_exception_at_any_point_leaves_a_cached_lock_usable(client: lessor.Client, *, cached: bool) -> None:
     """The next block must neither wait for the interrupted one, nor run on a lease that is being released."""
     lock = client.cached_lock("x", ttl=600, timeout=60, idle=600, tenure=600)
 
@@ -158,18 +158,18 @@ def test_an_exception_at_any_place_leaves_a_cached_lock_usable(client: lessor.Cl
 
     for at in itertools.count(1):
         with lock as lease:
-            assert client.validate(lease.token), f"after an exception at place {at - 1}"
+            assert client.validate(lease.token), f"after an exception at point {at - 1}"
             if not cached:
                 lease.release()
         interruption = Interruption(at)
         use(interruption)
         if not interruption.where:
             break
-    assert at > 30, "it was interrupted at many places"
+    assert at > 30, "it was interrupted at many points"
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # sockets that the collector closes
-def test_an_exception_at_any_place_of_their_end_leaves_workers_no_task(client: lessor.Client) -> None:
+def test_an_exception_at_any_point_of_their_end_leaves_workers_no_task(client: lessor.Client) -> None:
     def take_and_end(interruption: Interruption) -> None:
         workers = client.workers(["x", "y"], 2, ttl=600).__enter__()
         assert workers.take(timeout=60)
@@ -182,7 +182,7 @@ def test_an_exception_at_any_place_of_their_end_leaves_workers_no_task(client: l
         if not interruption.where:
             break
         until(lambda: client.leases() == [], f"they are free after an exception in {interruption.where}")
-    assert at > 20, "it was interrupted at many places"
+    assert at > 20, "it was interrupted at many points"
 
 
 def test_an_exception_while_the_clients_thread_starts_is_raised_unchanged(

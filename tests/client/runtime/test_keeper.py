@@ -68,7 +68,7 @@ def test_a_keeper_renews_while_the_parent_holds_the_gil(node: Embedded, observer
         output, _ = process.communicate(timeout=100)
         assert process.returncode == 0
         until(lambda: has_process_exited(pid), "the keeper has ended")
-        until(lambda: observer.describe("x") == [], "it is released, or has run out")
+        until(lambda: observer.describe("x") == [], "it is released, or has expired")
         return output.split() == ["True", "held", "True"]
 
     assert any(is_kept(ttl) for ttl in escalating_timeouts(1.0))
@@ -88,7 +88,7 @@ def test_a_keeper_stops_renewing_when_its_parent_dies(node: Embedded, observer: 
     process.kill()
     process.communicate()
     until(lambda: has_process_exited(pid), "the keeper has ended")
-    until(lambda: observer.describe("x") == [], "the lease runs out")
+    until(lambda: observer.describe("x") == [], "the lease expires")
 
 
 @pytest.mark.deep
@@ -103,7 +103,7 @@ def test_a_keeper_kills_its_parent_at_the_deadline_with_on_lost_kill(node: Embed
 @pytest.mark.deep
 def test_a_keeper_stops_renewing_without_progress(node: Embedded, observer: lessor.Client) -> None:
     process, _ = start(node, "hold_the_gil({ttl} + 4); print(lease.held, lease.loss.value)", "progress_timeout=1")
-    until(lambda: observer.describe("x") == [], "the lease runs out")
+    until(lambda: observer.describe("x") == [], "the lease expires")
     output, _ = process.communicate(timeout=60)
     assert output in ("False expired\n", "False no progress\n"), "the latter if it was lost before it could begin"
 
@@ -148,7 +148,7 @@ def test_a_keeper_that_cannot_start_leaves_no_lease_behind(
     monkeypatch.setattr(where, fail)
     with pytest.raises(BlockingIOError):
         observer.acquire("x", ttl=600, keeper="process")
-    until(lambda: observer.describe("x") == [], "it is given back")
+    until(lambda: observer.describe("x") == [], "it is released")
 
     async def in_asyncio() -> None:
         async with lessor.aio.connect(node.endpoints, "kept") as client:

@@ -64,7 +64,7 @@ def test_a_finished_task_causes_no_false_deadlock(node: Embedded) -> None:
             pass
         wants_y = asyncio.create_task(one.acquire(y))
         while not any(view.waiting for view in await one.describe(y)):
-            assert not wants_y.done(), "it was refused although there is no circle"
+            assert not wants_y.done(), "it was refused although there is no cycle"
         await has_x.release()
         await waiting
         await (await wants_y).release()

@@ -67,7 +67,7 @@ def in_threads(*steps: Callable[[], object]) -> None:
 
 @pytest.mark.parametrize("kind", SHARED)
 @pytest.mark.parametrize("hold", [body, stacked])
-def test_a_thread_ends_only_the_body_that_it_leaves(
+def test_a_thread_releases_only_the_block_that_it_exits(
     client: lessor.Client, kind: str, hold: Callable[[Any], Iterator[lessor.Lease]]
 ) -> None:
     lock = SHARED[kind](client)
@@ -81,7 +81,7 @@ def test_a_thread_ends_only_the_body_that_it_leaves(
     assert client.leases() == []
 
 
-def test_bodies_that_end_at_the_same_time_release_one_lease_each(client: lessor.Client) -> None:
+def test_blocks_that_end_at_the_same_time_release_one_lease_each(client: lessor.Client) -> None:
     pool = client.semaphore("seats", 4)
     for _ in range(20):
         bodies = [body(pool) for _ in range(4)]
@@ -93,7 +93,7 @@ def test_bodies_that_end_at_the_same_time_release_one_lease_each(client: lessor.
 
 @pytest.mark.parametrize("kind", SHARED)
 @pytest.mark.parametrize("hold", [aio_body, aio_stacked])
-def test_a_task_ends_only_the_body_that_it_leaves(
+def test_a_task_releases_only_the_block_that_it_exits(
     node: Embedded, kind: str, hold: Callable[[Any], AsyncIterator[lessor.aio.Lease]]
 ) -> None:
     async def example(client: lessor.aio.Client) -> None:
@@ -105,10 +105,10 @@ def test_a_task_ends_only_the_body_that_it_leaves(
         await asyncio.gather(*[anext(each, None) for each in bodies[1:]])
         assert [lease.held for lease in leases] == [False, False, False]
 
-    loops.play(node, f"task {kind} {hold.__name__}", example)
+    loops.run_with_client(node, f"task {kind} {hold.__name__}", example)
 
 
-def test_the_end_of_a_body_whose_lease_was_lost_leaves_the_next_holder_alone(client: lessor.Client) -> None:
+def test_the_end_of_a_block_whose_lease_was_lost_leaves_the_next_holder_alone(client: lessor.Client) -> None:
     lock = client.lock("x")
     first, second = body(lock), body(lock)
     lost = next(first)
@@ -122,7 +122,7 @@ def test_the_end_of_a_body_whose_lease_was_lost_leaves_the_next_holder_alone(cli
     assert next(second, None) is None
 
 
-def test_the_end_of_a_reentrant_body_leaves_the_next_holder_alone(client: lessor.Client) -> None:
+def test_the_end_of_a_reentrant_block_leaves_the_next_holder_alone(client: lessor.Client) -> None:
     lock = client.reentrant_lock("x")
     first, second = body(lock), body(lock)
     lost, held = next(first), []
@@ -140,7 +140,7 @@ def test_the_end_of_a_reentrant_body_leaves_the_next_holder_alone(client: lessor
     assert next(second, None) is None
 
 
-def test_release_in_another_thread_prefers_what_was_acquired_without_a_body(client: lessor.Client) -> None:
+def test_release_in_another_thread_prefers_what_was_acquired_outside_a_block(client: lessor.Client) -> None:
     lock = client.read_lock("x")
     assert lock.acquire()
     with lock as lease:
@@ -197,7 +197,7 @@ def test_an_exit_that_another_function_has_loaded_does_not_belong_to_this_entry(
         loaded(None, None, None)
 
 
-def test_an_exit_that_was_kept_ends_one_entry_after_the_other(client: lessor.Client) -> None:
+def test_a_saved_exit_releases_entries_in_order(client: lessor.Client) -> None:
     lock = client.lock("x")
     leave = lock.__exit__
     for _ in range(2):
@@ -211,7 +211,7 @@ def test_an_exit_that_was_kept_ends_one_entry_after_the_other(client: lessor.Cli
     assert not lease.held
 
 
-def test_entering_a_lock_inside_its_own_body_is_refused_instead_of_hanging(client: lessor.Client) -> None:
+def test_entering_a_lock_inside_its_own_block_is_refused_instead_of_hanging(client: lessor.Client) -> None:
     lock = client.lock("x")
     with lock as lease:
         with pytest.raises(LockMisused, match="would wait forever; release it first"), lock:
@@ -225,7 +225,7 @@ def test_entering_a_lock_inside_its_own_body_is_refused_instead_of_hanging(clien
         assert lock.owned()
 
 
-def test_entering_an_asyncio_lock_inside_its_own_body_is_refused(node: Embedded) -> None:
+def test_entering_an_asyncio_lock_inside_its_own_block_is_refused(node: Embedded) -> None:
     async def example(client: lessor.aio.Client) -> None:
         lock = client.lock("x")
         async with lock as lease:
@@ -234,17 +234,17 @@ def test_entering_an_asyncio_lock_inside_its_own_body_is_refused(node: Embedded)
                     pass
             assert lease.held
 
-    loops.play(node, "nested", example)
+    loops.run_with_client(node, "nested", example)
 
 
-def test_a_thread_may_wait_for_a_body_that_it_began_and_another_thread_ends(client: lessor.Client) -> None:
+def test_a_thread_may_wait_for_a_block_that_it_entered_and_another_thread_ends(client: lessor.Client) -> None:
     """So do the threads of FastAPI, each of which begins and ends the bodies of many requests."""
     lock = client.lock("x")
     first, second = body(lock), body(lock)
     next(first)
 
     def end_the_first() -> None:
-        until(lambda: any(view.waiting for view in client.describe("x")), "the second body waits")
+        until(lambda: any(view.waiting for view in client.describe("x")), "the second block waits")
         next(first, None)
 
     other = threading.Thread(target=end_the_first)
@@ -265,4 +265,4 @@ def test_the_wrong_kind_of_with_names_the_right_call(node: Embedded, client: les
             with pytest.raises(TypeError, match=r"`with lessor\.lock"), lock:
                 pass
 
-    loops.play(node, f"wrong with {kind}", example)
+    loops.run_with_client(node, f"wrong with {kind}", example)

@@ -4,7 +4,7 @@ import itertools
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from ...support.fake_service import LATENCY_MS, Fate, Hop, World
+from ...support.fake_service import LATENCY_MS, DeliveryPolicy, Hop, World
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,10 +29,10 @@ FAULTS = (
 )
 
 
-def with_fault(world: World, index: int, fault: Fault) -> Fate:
-    """Return a fate that applies the fault to packet `index`."""
+def with_fault(world: World, index: int, fault: Fault) -> DeliveryPolicy:
+    """Return a delivery that applies the fault to packet `index`."""
 
-    def fate(hop: Hop) -> Sequence[float]:
+    def delivery(hop: Hop) -> Sequence[float]:
         if hop.index != index:
             return (LATENCY_MS,)
         if fault.breaks:
@@ -40,19 +40,19 @@ def with_fault(world: World, index: int, fault: Fault) -> Fate:
             world.at(world.now + LATENCY_MS, lambda: client.lose_connection(hop.node), after=1)
         return fault.delays
 
-    return fate
+    return delivery
 
 
-def each_fault(play: Callable[[World], None], nodes: int = 3) -> int:
+def each_fault(scenario: Callable[[World], None], nodes: int = 3) -> int:
     """Play a conversation without faults, then with each fault on each packet; return the number of runs."""
     world = World(nodes)
-    play(world)
+    scenario(world)
     count = len(world.hops)
     for index, fault in itertools.product(range(count), FAULTS):
         world = World(nodes)
-        world.fate = with_fault(world, index, fault)
+        world.delivery = with_fault(world, index, fault)
         try:
-            play(world)
+            scenario(world)
         except Exception as error:
             error.add_note(f"packet {index} of {count}: {fault}")
             raise

@@ -46,7 +46,7 @@ def test_an_unrenewed_lease_is_in_jeopardy_for_the_last_third_of_its_ttl() -> No
     client = world.client()
     lease = held(client)
     deadline = client.protocol.safe_until_ms(lease)
-    world.fate = drop_packets
+    world.delivery = drop_packets
     world.run(TTL_MS + 10)
     assert client.states == [
         (deadline - TTL_MS // 3, lease.token, LeaseState.JEOPARDY),
@@ -59,7 +59,7 @@ def test_a_successful_renewal_ends_the_jeopardy() -> None:
     world = World()
     client = world.client()
     lease = held(client)
-    world.fate = drop_packets
+    world.delivery = drop_packets
     world.run(TTL_MS * 2 // 3 + 100)
     assert lease.state is LeaseState.JEOPARDY
     assert client.holds(lease)
@@ -74,7 +74,7 @@ def test_a_lease_without_a_ttl_is_in_jeopardy_with_its_session() -> None:
     lease = held(client, 0)
     world.run(TTL_MS * 3)
     assert states(client) == []
-    world.fate = drop_packets
+    world.delivery = drop_packets
     world.run(TTL_MS + 10)
     assert states(client) == [LeaseState.JEOPARDY, LeaseState.LOST]
     assert lease.loss is Loss.UNREACHABLE
@@ -198,7 +198,7 @@ def stall(client: FakeClient, ms: float) -> None:
         return (1.0,) if hop.client != client.number else (max(1.0, until - world.now),)
 
     until = world.now + ms
-    world.fate = later
+    world.delivery = later
     client.dead = True
     world.run(ms)
     client.dead = False

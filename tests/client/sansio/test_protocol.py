@@ -90,7 +90,7 @@ def test_a_lost_push_is_recovered_by_the_next_ping() -> None:
     lease = held_by(first).lease
     waiting = second.acquire()
     world.run(50)
-    world.fate = lambda hop: (1.0,) if hop.up or hop.client == 1 else ()
+    world.delivery = lambda hop: (1.0,) if hop.up or hop.client == 1 else ()
     world.finish(first.release(lease))
     world.run(50)
     world.heal()
@@ -109,7 +109,7 @@ def test_a_push_that_arrives_before_the_claims_response_is_recovered_by_the_next
         responses = [message.result for message in hop.messages if isinstance(message, Response)]
         return (40.0,) if any(isinstance(result, ClaimStatus) for result in responses) else (1.0,)
 
-    world.fate = slow_response
+    world.delivery = slow_response
     waiting = second.acquire()
     world.run(5)
     first.release(lease)
@@ -135,7 +135,7 @@ def test_a_push_lost_with_its_connection_is_recovered_after_reconnecting() -> No
     lease = held_by(first).lease
     waiting = second.acquire()
     world.run(50)
-    world.fate = lambda hop: (1.0,) if hop.up or hop.client == 1 else ()
+    world.delivery = lambda hop: (1.0,) if hop.up or hop.client == 1 else ()
     first.release(lease)
     world.run(20)
     world.heal()
@@ -177,7 +177,7 @@ def test_a_timeout_is_indefinite_without_confirmation_of_the_withdrawal() -> Non
     lease = held_by(world.client()).lease
     waiting = world.client().acquire(timeout_ms=700)
     world.run(100)
-    world.fate = lambda hop: () if hop.client == 2 else (1.0,)
+    world.delivery = lambda hop: () if hop.client == 2 else (1.0,)
     world.finish(waiting)
     assert error_of(waiting) == (AcquireTimeout, True)
     assert waiting.at == pytest.approx(704 + WITHDRAW_GRACE_MS, abs=2)
@@ -185,7 +185,7 @@ def test_a_timeout_is_indefinite_without_confirmation_of_the_withdrawal() -> Non
     world.run(100)
     world.heal()
     world.run(2_000)
-    assert not world.claims(), "the client goes on withdrawing it"
+    assert not world.claims(), "the client keeps withdrawing it"
 
 
 def test_a_grant_between_timeout_and_withdrawal_is_released() -> None:
@@ -193,7 +193,7 @@ def test_a_grant_between_timeout_and_withdrawal_is_released() -> None:
     lease = held_by(world.client()).lease
     waiting = world.client().acquire(timeout_ms=700)
     world.run(699)
-    world.fate = lambda hop: (30.0,) if hop.client == 2 else (1.0,)
+    world.delivery = lambda hop: (30.0,) if hop.client == 2 else (1.0,)
     world.clients[0].release(lease)
     world.finish(waiting)
     assert error_of(waiting) == (AcquireTimeout, False)
@@ -221,7 +221,7 @@ def test_a_rejected_request_stays_indefinite_because_of_its_copies(reply: str) -
         world.service.reply = lambda node, request: Busy(request.number)
     else:
         world.depose()
-    world.fate = lambda hop: (1.0, 2_000.0) if hop.up else (1.0,)
+    world.delivery = lambda hop: (1.0, 2_000.0) if hop.up else (1.0,)
     waiting = client.acquire(timeout_ms=900)
     world.finish(waiting)
     assert error_of(waiting) == (Unavailable, True)
@@ -231,12 +231,12 @@ def test_a_rejected_request_stays_indefinite_because_of_its_copies(reply: str) -
     assert world.claims(waiting.tag)
 
 
-@pytest.mark.parametrize("fate", [requests_lost, responses_lost])
-def test_a_request_without_a_response_is_indefinite(fate: object) -> None:
+@pytest.mark.parametrize("delivery", [requests_lost, responses_lost])
+def test_a_request_without_a_response_is_indefinite(delivery: object) -> None:
     world = World()
     client = world.client()
     held_by(client, "warm")
-    world.fate = fate  # type: ignore[assignment]
+    world.delivery = delivery  # type: ignore[assignment]
     waiting, tried = client.acquire("x", timeout_ms=900), client.acquire("y", timeout_ms=0)
     released = client.release(held := client.held_leases()[0], 600)
     world.finish(waiting, tried, released)
@@ -267,7 +267,7 @@ def test_a_grant_that_arrives_after_the_timeout_is_released() -> None:
     world = World()
     client = world.client()
     held_by(client, "warm")
-    world.fate = lambda hop: (400.0,)
+    world.delivery = lambda hop: (400.0,)
     waiting = client.acquire(timeout_ms=600)
     world.finish(waiting)
     assert error_of(waiting) == (Unavailable, True)
@@ -345,7 +345,7 @@ def test_a_release_whose_response_was_lost_gets_the_same_response_again() -> Non
     world = World()
     client = world.client()
     lease = held_by(client).lease
-    world.fate = responses_lost
+    world.delivery = responses_lost
     released = client.release(lease)
     world.run(500)
     assert not world.claims()
@@ -358,7 +358,7 @@ def test_a_late_release_cannot_end_the_next_holders_lease() -> None:
     world = World()
     first, second = world.client(), world.client()
     lease = held_by(first).lease
-    world.fate = lambda hop: (1.0, 300.0, 2_000.0)
+    world.delivery = lambda hop: (1.0, 300.0, 2_000.0)
     first.release(lease)
     world.run(10)
     world.heal()
@@ -402,7 +402,7 @@ def test_a_lost_renewal_is_retried() -> None:
     client = world.client()
     lease = held_by(client, ttl_ms=9_000).lease
     world.run(2_500)
-    world.fate = lambda hop: ()
+    world.delivery = lambda hop: ()
     world.run(5_000)
     world.heal()
     world.run(3_000)
@@ -442,7 +442,7 @@ def test_reordered_renewal_responses_keep_the_later_deadline() -> None:  # P4
     client = world.client()
     lease = held_by(client, ttl_ms=20_000).lease
     delays = iter([(50.0,), (1.0,)])
-    world.fate = lambda hop: (1.0,) if hop.up else next(delays)
+    world.delivery = lambda hop: (1.0,) if hop.up else next(delays)
     renewals = [client.renew(lease), client.renew(lease, ttl_ms=60_000)]
     world.finish(*renewals)
     assert lease.expires_at_ms == world.claims()[0].ends_at_ms >= 60_000
@@ -481,12 +481,12 @@ def test_a_lease_is_lost_no_later_than_its_deadline_on_any_network(seed: int) ->
     cut_at = rng.randrange(20_000)
     deadlines = []
 
-    def fate(hop: Hop) -> Sequence[float]:
+    def delivery(hop: Hop) -> Sequence[float]:
         if world.now < cut_at:
             return (rng.choice([1.0, 3.0, 20.0]),)
         return () if rng.random() < 0.9 else (rng.choice([1.0, 5_000.0]),)
 
-    world.fate = fate
+    world.delivery = delivery
     for _ in range(400):
         deadlines.append(client.protocol.safe_until_ms(outcome.lease))
         world.run(100)
@@ -503,7 +503,7 @@ def test_a_lease_released_by_another_client_is_lost_by_push_or_at_the_next_renew
     client, other = world.client(), world.client()
     lease = held_by(client).lease
     world.broken.add(lease.token)
-    world.fate = lambda hop: () if hop.client == 1 and not pushed else (1.0,)
+    world.delivery = lambda hop: () if hop.client == 1 and not pushed else (1.0,)
     released = other.call(Release(lease.token))
     world.finish(released)
     assert released.value == Released()
@@ -533,7 +533,7 @@ def test_a_lease_without_a_ttl_is_kept_by_its_session_and_cannot_be_renewed() ->
     assert isinstance(renewed.value, BadRequest)
     world.run(20_000)
     assert client.holds(lease)
-    world.fate = lambda hop: ()
+    world.delivery = lambda hop: ()
     world.run(901)
     assert lease.state is LeaseState.LOST
 
@@ -547,7 +547,7 @@ def test_releasing_a_lost_lease_returns_not_held() -> None:
     released = client.release(outcome.lease)
     world.finish(released)
     assert released.value == NotHeld()
-    assert outcome.lease.state is LeaseState.LOST, "it is not called released"
+    assert outcome.lease.state is LeaseState.LOST, "it is not reported as released"
 
 
 def test_a_grant_that_arrives_after_its_expiry_is_not_returned() -> None:  # P3
@@ -556,8 +556,8 @@ def test_a_grant_that_arrives_after_its_expiry_is_not_returned() -> None:  # P3
     lease = held_by(first).lease
     waiting = second.acquire(ttl_ms=300)
     world.run(50)
-    world.fate = lambda hop: (500.0,) if hop.client == 2 and not hop.up and world.now < 400 else (1.0,)
+    world.delivery = lambda hop: (500.0,) if hop.client == 2 and not hop.up and world.now < 400 else (1.0,)
     first.release(lease)
     world.finish(waiting)
     assert second.holds(waiting.lease)
-    assert len(world.service.executed[waiting.tag]) == 2, "it was given back, and stood in line again"
+    assert len(world.service.executed[waiting.tag]) == 2, "it was released, and was queued again"

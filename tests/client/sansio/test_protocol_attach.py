@@ -100,7 +100,7 @@ def test_leases_not_returned_by_one_recover_are_returned_by_the_next(how: str) -
     outcome = new_owner.begin(lambda done: protocol.session_ticket(on_done=done, deadline_ms=new_owner.now_ms + 10_000))
     world.finish(outcome)
     if how == "timed out":
-        world.fate = lambda hop: ()
+        world.delivery = lambda hop: ()
         outcome = new_owner.begin(lambda done: protocol.recover(on_done=done, deadline_ms=new_owner.now_ms + 500))
         world.finish(outcome)
         assert isinstance(outcome.value, Unavailable)
@@ -189,7 +189,7 @@ def test_without_the_push_the_old_client_learns_of_the_takeover_at_its_next_requ
     old = world.client()
     lease = acquired(old, "a", 0)
     new_owner = successor(world, ticket_of(old))
-    world.fate = lambda hop: () if "SessionStolen" in str(hop) else (1.0,)
+    world.delivery = lambda hop: () if "SessionStolen" in str(hop) else (1.0,)
     recover(new_owner)
     request = old.acquire("c")
     world.finish(request)
@@ -203,7 +203,7 @@ def test_a_disconnected_old_client_stops_at_its_session_timeout() -> None:  # P3
     old = world.client(session_timeout_ms=2_000)
     lease = acquired(old, "a", 0)
     ticket = ticket_of(old)
-    world.fate = lambda hop: () if hop.client == old.number else (1.0,)
+    world.delivery = lambda hop: () if hop.client == old.number else (1.0,)
     until = old.protocol.safe_until_ms(lease)
     new_owner = successor(world, ticket)
     (found,) = recover(new_owner)
@@ -294,13 +294,13 @@ def test_a_takeover_survives_the_loss_of_any_response(lost: int) -> None:  # P6
     new_owner = successor(world, ticket)
     seen: list[int] = []
 
-    def fate(hop: Any) -> tuple[float, ...]:
+    def delivery(hop: Any) -> tuple[float, ...]:
         if hop.client != new_owner.number:
             return (1.0,)
         seen.append(hop.index)
         return () if len(seen) == lost + 1 else (1.0,)
 
-    world.fate = fate
+    world.delivery = delivery
     (found,) = recover(new_owner)
     assert found.token == lease.token
     assert new_owner.held_leases() == [found]
@@ -332,7 +332,7 @@ def test_after_the_session_has_ended_the_new_owner_opens_its_own() -> None:
     dead.die()
     new_owner = successor(world, ticket)
     recover(new_owner)
-    world.fate = lambda hop: ()
+    world.delivery = lambda hop: ()
     world.run(3_000)
     world.heal()
     acquired(new_owner, "new")
@@ -348,7 +348,7 @@ def successor_with_own_session(world: World) -> FakeClient:
     dead.die()
     new_owner = successor(world, ticket)
     recover(new_owner)
-    world.fate = lambda hop: ()
+    world.delivery = lambda hop: ()
     world.run(3_000)
     world.heal()
     acquired(new_owner, "new", 0)
@@ -361,7 +361,7 @@ def test_the_new_owners_own_session_can_be_taken_over_too(lost: str) -> None:  #
     new_owner = successor_with_own_session(world)
     (held,) = [lease for lease in new_owner.held_leases() if lease.path == ("new",)]
     thief = successor(world, ticket_of(new_owner))
-    world.fate = lambda hop: () if lost in str(hop.messages) else (1.0,)
+    world.delivery = lambda hop: () if lost in str(hop.messages) else (1.0,)
     assert ("new",) in [lease.path for lease in recover(thief)]
     world.run(5)
     request = new_owner.acquire("later")
@@ -379,10 +379,10 @@ def test_a_pending_request_from_the_old_session_does_not_acknowledge_new_respons
     dead.die()
     new_owner = successor(world, ticket)
     recover(new_owner)
-    world.fate = lambda hop: ()
+    world.delivery = lambda hop: ()
     description = new_owner.call(Describe("default", ("x",)), within_ms=60_000)
     world.run(3_000)
-    world.fate = lambda hop: () if hop.up and "Describe" in str(hop.messages) else (1.0,)
+    world.delivery = lambda hop: () if hop.up and "Describe" in str(hop.messages) else (1.0,)
     acquired(new_owner, "new")
     acquired(new_owner, "newer")
     request = [

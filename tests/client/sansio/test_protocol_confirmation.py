@@ -36,7 +36,7 @@ class Queue:
 
     def cut_off_waiter(self, *, up: bool = True) -> None:
         number = self.waiter.number
-        self.world.fate = lambda hop: () if hop.client == number and (up or not hop.up) else delivered(hop)
+        self.world.delivery = lambda hop: () if hop.client == number and (up or not hop.up) else delivered(hop)
 
     def outlives_session(self) -> bool:
         self.world.run(SESSION_MS + 100)
@@ -93,7 +93,7 @@ def test_a_waiter_that_gives_up_after_confirming_releases_the_grant_in_its_next_
 
 def test_a_grant_is_not_returned_until_it_is_confirmed() -> None:
     queue = Queue()
-    queue.world.fate = lambda hop: () if is_renewal(hop) else delivered(hop)
+    queue.world.delivery = lambda hop: () if is_renewal(hop) else delivered(hop)
     token = queue.release()
     queue.world.run(3 * SESSION_MS)
     assert not queue.wait.done

@@ -117,13 +117,13 @@ def test_a_notice_that_arrives_while_a_grant_is_being_confirmed_is_kept() -> Non
     lease = hold(holder)
     second = other.acquire(ttl_ms=2 * limits.UNCONFIRMED_TTL_MS_MAX)
     world.run(100)
-    world.fate = lambda hop: (200,) if any(isinstance(each, Renew) for each in requests(hop)) else (LATENCY_MS,)
+    world.delivery = lambda hop: (200,) if any(isinstance(each, Renew) for each in requests(hop)) else (LATENCY_MS,)
     holder.release(lease)
     world.run(50)
     holder.acquire()
     world.run(50)
     assert not second.done
-    world.fate = delivered
+    world.delivery = delivered
     world.finish(second)
     assert second.lease.contended
 

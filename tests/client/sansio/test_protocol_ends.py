@@ -75,7 +75,7 @@ def test_a_client_stops_holding_a_lease_as_soon_as_it_requests_its_end(how: str)
     assert not client.held_leases(), "before anybody else can be granted"
     world.finish(done)
     assert done.value in (Released(), Done(changed=True))
-    assert (lease.state, lease.loss, lease.reason) == (state, loss, reason), "before the caller goes on"
+    assert (lease.state, lease.loss, lease.reason) == (state, loss, reason), "before the caller continues"
     assert not client.protocol.leases
 
 

@@ -202,28 +202,28 @@ CONVERSATIONS = (
 )
 
 
-@pytest.mark.parametrize("play", CONVERSATIONS)
-def test_a_fault_on_any_packet_neither_changes_the_outcome_nor_leaves_claims(play: Callable[[World], None]) -> None:
-    assert each_fault(play) > 40
+@pytest.mark.parametrize("scenario", CONVERSATIONS)
+def test_a_fault_on_any_packet_neither_changes_the_outcome_nor_leaves_claims(scenario: Callable[[World], None]) -> None:
+    assert each_fault(scenario) > 40
 
 
 @pytest.mark.parametrize(
     ("after_ms", "timeout_ms"), [*((after_ms, FOREVER) for after_ms in (0, 1, 2, 3, 4, 5, 30)), (3, 0), (4, 0), (5, 0)]
 )
 def test_an_abandoned_acquire_leaves_nothing_behind_under_any_fault(after_ms: int, timeout_ms: int) -> None:
-    def play(world: World) -> None:
+    def scenario(world: World) -> None:
         client = world.client()
         outcome = client.acquire(timeout_ms=timeout_ms)
         world.run(after_ms)
         client.abandon(outcome)
         assert_settled(world)
 
-    each_fault(play, nodes=2)
+    each_fault(scenario, nodes=2)
 
 
 @pytest.mark.parametrize("after_ms", [0, 1, 2])
 def test_a_wait_abandoned_around_its_grant_leaves_nothing_behind_under_any_fault(after_ms: int) -> None:
-    def play(world: World) -> None:
+    def scenario(world: World) -> None:
         first, second = world.client(), world.client()
         taken = first.acquire()
         world.finish(taken)
@@ -234,12 +234,12 @@ def test_a_wait_abandoned_around_its_grant_leaves_nothing_behind_under_any_fault
         second.abandon(waiting)
         assert_settled(world)
 
-    each_fault(play, nodes=1)
+    each_fault(scenario, nodes=1)
 
 
 @pytest.mark.parametrize("adopt", [True, False])
 def test_a_leader_dying_with_a_request_changes_no_outcome_under_any_fault(*, adopt: bool) -> None:
-    def play(world: World) -> None:
+    def scenario(world: World) -> None:
         client = world.client()
         warm = client.acquire("warm")
         world.finish(warm)
@@ -255,4 +255,4 @@ def test_a_leader_dying_with_a_request_changes_no_outcome_under_any_fault(*, ado
         assert_executed_once(world, warm, taken)
         assert_settled(world)
 
-    each_fault(play)
+    each_fault(scenario)

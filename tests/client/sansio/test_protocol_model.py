@@ -47,7 +47,7 @@ def resume(client: FakeClient, lease: LeaseRecord) -> Outcome:
 
 
 def cut(world: World, client: FakeClient, *, up: bool = True, down: bool = True) -> None:
-    world.fate = lambda hop: () if hop.client == client.number and (up if hop.up else down) else (1.0,)
+    world.delivery = lambda hop: () if hop.client == client.number and (up if hop.up else down) else (1.0,)
 
 
 # --- transactions ----------------------------------------------------------------------------------------------------
@@ -146,7 +146,7 @@ def test_a_transaction_that_finds_its_lease_not_held_reports_the_loss() -> None:
     client, operator = world.client(), world.client()
     lease = acquired(client)
     acquired(operator, "y")
-    world.fate = lambda hop: () if hop.client == client.number and not hop.up and "Notice" in str(hop) else (1.0,)
+    world.delivery = lambda hop: () if hop.client == client.number and not hop.up and "Notice" in str(hop) else (1.0,)
     world.broken.add(lease.token)
     world.finish(operator.call(Break(lease.token, "its push is lost")))
     done = transact(client, PutRegister("default", ("x",), lease.token, 0, b""), Release(lease.token))
@@ -161,7 +161,7 @@ def test_a_renewal_that_finds_the_lease_released_by_a_transaction_is_not_a_loss(
     world = World()
     client = world.client()
     lease = acquired(client, ttl_ms=3_000)
-    world.fate = lambda hop: () if not hop.up and "Transacted" in str(hop) else (1.0,)
+    world.delivery = lambda hop: () if not hop.up and "Transacted" in str(hop) else (1.0,)
     renewed = client.renew(lease)
     done = transact(client, Release(lease.token))
     world.finish(renewed)
@@ -263,7 +263,7 @@ def test_the_first_waiter_keeps_its_position_during_an_outage_longer_than_the_tt
     world.run(500)
     outage(world, 3_000)
     world.finish(one)
-    assert one.lease.token == lease.token + 1, "no grant was given back"
+    assert one.lease.token == lease.token + 1, "no grant was released"
     assert first.held_leases() == [one.lease]
     assert not two.done
 
@@ -279,7 +279,7 @@ def test_an_acquire_sent_during_an_outage_keeps_its_first_grant(ms: float) -> No
     world.run(ms)
     world.elect(2)
     world.finish(request)
-    assert world.service.kinds.count("granted") == 2, "the first grant was of use"
+    assert world.service.kinds.count("granted") == 2, "the first grant was usable"
 
 
 def late_push(world: World, ttl_ms: int = 2_000, **options: Any) -> tuple[FakeClient, Outcome]:
@@ -344,7 +344,7 @@ def test_an_expired_grant_is_released_and_requested_again_without_a_busy_loop() 
     world = World()
     client = world.client()
     acquired(client, "warm")
-    world.fate = lambda hop: (1.0,) if hop.up else (400.0,)
+    world.delivery = lambda hop: (1.0,) if hop.up else (400.0,)
     request = client.acquire(ttl_ms=100, auto_renew=False)
     world.run(3_000)
     assert not request.done
@@ -375,7 +375,7 @@ def test_an_observer_learns_of_a_free_moment_despite_a_lost_push() -> None:  # n
     next_one.acquire()
     request = observe(client)
     world.run(100)
-    world.fate = lambda hop: () if hop.client == client.number and not hop.up else (1.0,)
+    world.delivery = lambda hop: () if hop.client == client.number and not hop.up else (1.0,)
     holder.release(lease)
     world.run(200)
     world.heal()
@@ -469,7 +469,7 @@ def test_a_former_owner_learns_of_the_move_by_its_pings_at_the_latest() -> None:
     owner, successor = world.client(), world.client()
     lease = acquired(owner, ttl_ms=0)
     world.run(5_000)  # after the connection's first ping, which checks everything
-    world.fate = lambda hop: () if hop.client == owner.number and "'taken_over'" in str(hop) else (1.0,)
+    world.delivery = lambda hop: () if hop.client == owner.number and "'taken_over'" in str(hop) else (1.0,)
     world.finish(resume(successor, lease))
     world.run(40_000)
     assert lease.loss is Loss.ENDED, "according to the service"
@@ -515,7 +515,7 @@ def test_a_released_lease_cannot_be_resumed() -> None:
     assert isinstance(taken.value, LeaseLost)
 
 
-def test_a_client_that_resumes_its_own_lease_holds_it_once() -> None:  # P3
+def test_a_client_that_resumes_its_own_lease_still_holds_itce() -> None:  # P3
     world = World()
     client = world.client()
     lease = acquired(client)

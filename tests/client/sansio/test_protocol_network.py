@@ -160,7 +160,7 @@ def test_a_redirect_to_a_dead_leader_is_not_followed_in_a_loop() -> None:
 def test_a_redirect_to_an_unresponsive_leader_costs_little_time() -> None:
     world = World()
     client = warm(world)
-    world.fate = lambda hop: () if hop.node == 1 else (LATENCY_MS,)  # node 1 hangs, unnoticed by the others
+    world.delivery = lambda hop: () if hop.node == 1 else (LATENCY_MS,)  # node 1 hangs, unnoticed by the others
     taken = client.acquire()
     world.run(RESPONSE_TIMEOUT_MS + 20)
     assert set(contacted(world)) == {1, 2}
@@ -171,7 +171,7 @@ def test_a_redirect_to_an_unresponsive_leader_costs_little_time() -> None:
 def test_a_late_redirect_from_a_former_node_is_ignored() -> None:
     world = World(leader=2)
     client = world.client()
-    world.fate = lambda hop: (1_500.0,) if hop.node == 1 and not hop.up else (1.0,)
+    world.delivery = lambda hop: (1_500.0,) if hop.node == 1 and not hop.up else (1.0,)
     world.set_known_leader(1, 3)
     taken = client.acquire()
     world.finish(taken)
@@ -184,7 +184,7 @@ def test_a_late_redirect_from_a_former_node_is_ignored() -> None:
 def test_an_unreachable_node_is_soon_skipped(lost: int) -> None:
     """No error arrives: the connection attempt or the DNS lookup gets no response."""
     world = World(leader=3)
-    world.silent.update(range(1, lost + 1))
+    world.unresponsive.update(range(1, lost + 1))
     taken = world.client().acquire()
     world.finish(taken, within_ms=lost * (CONNECT_TIMEOUT_MS + 2 * RETRY_MS_MAX))
 
@@ -206,7 +206,7 @@ def test_a_timeout_makes_the_client_try_one_node_after_the_other() -> None:
     world = World()
     client = warm(world)
     since = world.now
-    world.fate = lambda hop: ()
+    world.delivery = lambda hop: ()
     client.call(READ)
     world.run(5 * RESPONSE_TIMEOUT_MS)
     changes = [
@@ -229,13 +229,13 @@ def test_a_single_lost_response_is_requested_again_from_the_same_node() -> None:
     client = warm(world)
     lost: list[Hop] = []
 
-    def fate(hop: Hop) -> Sequence[float]:
+    def delivery(hop: Hop) -> Sequence[float]:
         if hop.up or lost:
             return (1.0,)
         lost.append(hop)
         return ()
 
-    world.fate = fate
+    world.delivery = delivery
     taken = client.acquire()
     for _ in range(2 * RESPONSE_TIMEOUT_MS // 50):
         world.run(50)
@@ -316,7 +316,7 @@ def test_a_service_of_an_unknown_version_ends_the_client(*, sent_before: bool) -
     world = World()
     client = warm(world)
     if sent_before:
-        world.fate = lambda hop: ()
+        world.delivery = lambda hop: ()
     taken = client.acquire()
     world.run(RESPONSE_TIMEOUT_MS + 1 if sent_before else 0.5)
     client.protocol.receive(
@@ -403,7 +403,7 @@ def test_pings_rotate_through_more_claims_than_one_ping_holds() -> None:
     holder, client = warm(world), world.client(session_timeout_ms=3_000)
     waiting = call_together(client, lambda: [client.acquire("warm") for _ in range(2 * limits.CLAIMS_PER_PING_MAX + 7)])
     world.run(100)
-    world.fate = lambda hop: (1.0,) if hop.up or hop.client == 1 else ()
+    world.delivery = lambda hop: (1.0,) if hop.up or hop.client == 1 else ()
     holder.release(holder.held_leases()[0])
     world.run(20)
     world.heal()
@@ -428,18 +428,18 @@ def random_run(seed: int, every_ms: float) -> tuple[list[Any], list[Any]]:
     """Run clients on a faulty network chosen by the seed; they wake on request, or else every `every_ms`."""
     rng = random.Random(seed)
     world = World()
-    weathers = [random.Random(f"{seed} {number}") for number in range(2 * 4)]
+    link_rngs = [random.Random(f"{seed} {number}") for number in range(2 * 4)]
     clients = [world.client(session_timeout_ms=rng.choice([600, 3_000])) for _ in range(3)]
     for client in clients:
         client.tick_every_ms = every_ms
         client.turn()
 
-    def fate(hop: Hop) -> Sequence[float]:
-        weather = weathers[2 * hop.client + hop.up]
-        draw = weather.random()
-        return () if draw < 0.1 else (float(weather.randrange(1, 900)),) if draw < 0.2 else (1.0,)
+    def delivery(hop: Hop) -> Sequence[float]:
+        link_rng = link_rngs[2 * hop.client + hop.up]
+        draw = link_rng.random()
+        return () if draw < 0.1 else (float(link_rng.randrange(1, 900)),) if draw < 0.2 else (1.0,)
 
-    world.fate = fate
+    world.delivery = delivery
     outcomes: list[Outcome] = []
     for _ in range(40):
         world.run(rng.choice([1, 7, 60, 400]))
@@ -483,7 +483,7 @@ def test_a_client_does_not_spin_when_a_connection_breaks_around_the_response_tim
     client = warm(world)
     client.call(READ)
     world.run(3)
-    world.fate = lambda hop: ()
+    world.delivery = lambda hop: ()
     client.call(READ)
     world.run(after_ms)
     client.lose_connection(1)

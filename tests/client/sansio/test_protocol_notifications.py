@@ -157,7 +157,7 @@ def test_a_disconnected_holder_loses_a_pinned_lease_but_the_name_stays_held() ->
     world.finish(lease)
     execute(operator, Pin("default", ("x",), "maintenance"))
     world.run(1_000)
-    world.fate = lambda hop: () if hop.client == client.number else (1.0,)
+    world.delivery = lambda hop: () if hop.client == client.number else (1.0,)
     world.run(10_000)
     assert lease.lease.loss is Loss.UNREACHABLE
     world.heal()

@@ -118,7 +118,7 @@ def test_late_response_extends_only_what_the_original_request_renewed(*, fails_o
         is_renewal = any(isinstance(m, Response) and isinstance(m.result, RenewedMany) for m in hop.messages)
         return () if is_renewal else delivered(hop)
 
-    world.fate = lose_renewals
+    world.delivery = lose_renewals
     world.until(lambda: "renewed" in world.service.kinds)
     leases += hold(client, "granted later")
     world.run(1_000)
@@ -135,7 +135,7 @@ def test_lease_with_time_left_is_retried_when_another_in_its_request_expires() -
     (first,) = hold(client, "a")
     world.run(200)
     (second,) = hold(client, "b")
-    world.fate = lambda _: ()
+    world.delivery = lambda _: ()
     world.until(lambda: first.has_ended)
     world.heal()
     world.run(TTL_MS)

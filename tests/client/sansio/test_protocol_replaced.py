@@ -107,10 +107,12 @@ def test_leases_that_outlive_their_session_while_they_are_being_polled_stay_held
     held = [client.acquire(f"x{number}", 600_000) for number in range(2 * limits.CLAIMS_PER_PING_MAX)]
     world.finish(*held)
     session = client.protocol.session_number
-    world.fate = lambda _: (600.0,)  # longer than the session timeout, but too short for the client to try another node
+    world.delivery = lambda _: (
+        600.0,
+    )  # longer than the session timeout, but too short for the client to try another node
     client.protocol.handle_connect(client.protocol.target, client.now_ms)
     client.turn()
-    world.fate = delivered
+    world.delivery = delivered
     world.run(5_000)
     assert client.protocol.session_number not in (0, session)
     assert len(client.held_leases()) == len(held)
@@ -212,7 +214,7 @@ def test_requests_by_token_are_not_repeated_to_a_new_cluster() -> None:
     world.finish(held.acquire("waited for"))
     waiting = client.acquire("waited for")
     world.run(100)
-    world.fate = lambda hop: ()  # from now on, nothing arrives
+    world.delivery = lambda hop: ()  # from now on, nothing arrives
     tokens = [lease.lease.token for lease in leases]
     released = client.release(leases[0].lease)
     renewed = client.renew(leases[1].lease)
@@ -224,7 +226,7 @@ def test_requests_by_token_are_not_repeated_to_a_new_cluster() -> None:
     )
     semaphore = client.call(CreateSemaphore("default", ("s",), 2, b""))
     since = len(world.hops)
-    world.fate = delivered
+    world.delivery = delivered
     world.replace(5, OTHER)
     world.finish(released, renewed, broken, transacted, semaphore, waiting)
     assert [type(outcome.value) for outcome in (released, renewed)] == [NotHeld, NotHeld]
@@ -232,7 +234,7 @@ def test_requests_by_token_are_not_repeated_to_a_new_cluster() -> None:
         assert isinstance(outcome.value, Unavailable), outcome
         assert outcome.value.indefinite
     world.run(5_000)
-    assert client.held_leases() == [waiting.lease], "who waited stands in line again"
+    assert client.held_leases() == [waiting.lease], "a waiter is queued again"
     in_new_session = [
         message.operation
         for hop in world.hops[since:]
@@ -278,7 +280,7 @@ def test_one_response_shows_that_all_of_a_packet_are_from_an_earlier_state() -> 
     world = World()
     client = world.client()
     world.finish(client.acquire("x", 30_000))
-    world.fate = lambda hop: ()
+    world.delivery = lambda hop: ()
     first = client.call(CreateSemaphore("default", ("s",), 2, b""))
     world.run(10)
     calls = client.protocol._requests
@@ -302,7 +304,7 @@ def test_no_lease_outlives_its_cluster_on_any_network(seed: int) -> None:
     rng = random.Random(seed)
     world = World()
 
-    def fate(hop: Hop) -> Sequence[float]:
+    def delivery(hop: Hop) -> Sequence[float]:
         draw = rng.random()
         if draw < 0.1:
             return ()
@@ -311,7 +313,7 @@ def test_no_lease_outlives_its_cluster_on_any_network(seed: int) -> None:
     clients = [world.client(session_timeout_ms=rng.choice([2_000, 60_000])) for _ in range(3)]
     nameless = rng.randrange(12)  # two clusters without identity differ only in their clocks
     for number in range(6):
-        world.fate = fate
+        world.delivery = delivery
         for _ in range(rng.randrange(1, 6)):
             client = rng.choice(clients)
             client.acquire(rng.choice("xyz"), rng.choice([300, 3_000, 30_000]), rng.choice([0, 2_000]))

@@ -15,7 +15,7 @@ from lessor.core.wire.commands import CreateSemaphore, Describe, OpenSession, Re
 from lessor.core.wire.requests import Busy, Response
 from lessor.core.wire.results import ClaimStatus, Failed, Released, SessionClosed
 
-from ...support.fake_service import FakeClient, Fate, Hop, Outcome, World
+from ...support.fake_service import DeliveryPolicy, FakeClient, Hop, Outcome, World
 
 SESSION_MS = 1_000
 
@@ -27,14 +27,14 @@ def acquired(client: FakeClient, name: str = "x", ttl_ms: int = 30_000, **option
     return outcome
 
 
-def cut_off(world: World, client: FakeClient, *, up: bool = True, down: bool = True) -> Fate:
-    """Return a fate that loses one client's packets in the given directions."""
+def cut_off(world: World, client: FakeClient, *, up: bool = True, down: bool = True) -> DeliveryPolicy:
+    """Return a delivery that loses one client's packets in the given directions."""
     return lambda hop: () if hop.client == client.number and (up if hop.up else down) else (1.0,)
 
 
 def outlive_the_session(world: World, client: FakeClient) -> None:
     """Disconnect a client until its session has expired, then reconnect it."""
-    world.fate = cut_off(world, client)
+    world.delivery = cut_off(world, client)
     world.until(lambda: client.protocol.session.number not in _sessions(world))  # type: ignore[union-attr]
     world.run(50)
     world.heal()
@@ -163,7 +163,7 @@ def test_a_release_is_repeated_in_the_next_session() -> None:
     world = World()
     client = world.client(session_timeout_ms=SESSION_MS)
     lease = acquired(client).lease
-    world.fate = cut_off(world, client)
+    world.delivery = cut_off(world, client)
     released = client.release(lease)
     world.run(2 * SESSION_MS)
     world.heal()
@@ -178,7 +178,7 @@ def test_a_late_grant_of_an_expired_session_is_not_held(ttl_ms: int) -> None:  #
     client, other = world.client(session_timeout_ms=SESSION_MS), world.client()
     acquired(client, "warm")
 
-    def fate(hop: Hop) -> Sequence[float]:
+    def delivery(hop: Hop) -> Sequence[float]:
         if hop.client != client.number or hop.at > 2_600:
             return (1.0,)
         results = [message.result for message in hop.messages if isinstance(message, Response)]
@@ -186,7 +186,7 @@ def test_a_late_grant_of_an_expired_session_is_not_held(ttl_ms: int) -> None:  #
             return (4_000.0,)  # over a stalled connection
         return (1.0,) if hop.at < 10 else ()
 
-    world.fate = fate
+    world.delivery = delivery
     outcome = client.acquire(ttl_ms=ttl_ms)
     world.run(2_600)
     tried = other.acquire(timeout_ms=0)
@@ -203,19 +203,19 @@ def test_a_late_expiry_response_for_the_old_session_does_not_end_the_new_one() -
     world = World()
     client = world.client(session_timeout_ms=SESSION_MS)
     acquired(client, ttl_ms=0)
-    world.fate = cut_off(world, client)
+    world.delivery = cut_off(world, client)
     calls = [client.call(Release(90 + number), within_ms=30_000) for number in range(3)]
     world.run(2 * SESSION_MS)
     packets: list[Hop] = []
 
-    def fate(hop: Hop) -> Sequence[float]:
+    def delivery(hop: Hop) -> Sequence[float]:
         results = [message.result for message in hop.messages if isinstance(message, Response)]
         if any(isinstance(result, Failed) for result in results):
             packets.append(hop)
             return (1.0, 30.0, 200.0, 500.0)
         return (1.0,)
 
-    world.fate = fate
+    world.delivery = delivery
     world.finish(*calls)
     lease = acquired(client, "y", ttl_ms=0).lease
     world.run(5_000)
@@ -230,7 +230,7 @@ def test_the_second_expiry_response_for_a_dead_session_does_not_end_the_new_one(
     acquired(client, "warm")
     world.service.state._end_session(world.service.state.open_sessions[1], "session_expired")
     delays = iter([(300.0,), (1.0,)])
-    world.fate = lambda hop: (1.0,) if hop.up else next(delays, (1.0,))
+    world.delivery = lambda hop: (1.0,) if hop.up else next(delays, (1.0,))
     calls = [client.call(Release(91))]
     world.run(1)
     calls.append(client.call(Release(92)))
@@ -270,7 +270,7 @@ def test_a_release_without_a_response_is_retried_in_the_background() -> None:
     world = World()
     client = world.client()
     lease = acquired(client, ttl_ms=0).lease
-    world.fate = cut_off(world, client)
+    world.delivery = cut_off(world, client)
     released = client.release(lease, within_ms=400)
     world.finish(released)
     assert isinstance(released.value, Unavailable)
@@ -288,7 +288,7 @@ def test_requests_wait_for_the_new_session() -> None:
     acquired(client, ttl_ms=0)
     outlive_the_session(world, client)
     since = len(world.hops)
-    world.fate = lambda hop: (40.0,)
+    world.delivery = lambda hop: (40.0,)
     calls = [client.call(Release(90 + number), within_ms=30_000) for number in range(3)]
     for node in (1, 2, 3, 1):
         world.run(15)
@@ -305,10 +305,10 @@ def test_a_timeout_is_indefinite_when_its_grant_was_lost_with_the_session() -> N
     world = World()
     client = world.client(session_timeout_ms=SESSION_MS)
     acquired(client, "warm")
-    world.fate = cut_off(world, client, up=False)
+    world.delivery = cut_off(world, client, up=False)
     outcome = client.acquire(ttl_ms=60_000, timeout_ms=9_000)
     world.run(2)
-    world.fate = cut_off(world, client)
+    world.delivery = cut_off(world, client)
     world.run(3 * SESSION_MS)
     world.heal()
     world.finish(outcome)
@@ -323,10 +323,10 @@ def test_an_acquire_in_an_expired_session_is_indefinite_with_and_without_a_ttl(t
     world = World()
     client = world.client(session_timeout_ms=SESSION_MS)
     acquired(client, "warm", ttl_ms=0)
-    world.fate = cut_off(world, client, up=False)
+    world.delivery = cut_off(world, client, up=False)
     outcome = client.acquire(ttl_ms=ttl_ms, timeout_ms=9_000)
     world.run(2)
-    world.fate = cut_off(world, client)
+    world.delivery = cut_off(world, client)
     world.run(3 * SESSION_MS)
     world.heal()
     world.service.reply = lambda node, request: (
@@ -343,10 +343,10 @@ def test_a_try_blocked_by_its_own_lost_grant_is_indefinite_not_denied(ttl_ms: in
     world = World()
     client = world.client(session_timeout_ms=SESSION_MS)
     acquired(client, "warm")
-    world.fate = cut_off(world, client, up=False)
+    world.delivery = cut_off(world, client, up=False)
     outcome = client.acquire(ttl_ms=ttl_ms, timeout_ms=0)
     world.run(2)
-    world.fate = cut_off(world, client)
+    world.delivery = cut_off(world, client)
     world.run(3 * SESSION_MS)
     world.heal()
     world.finish(outcome)
@@ -363,7 +363,7 @@ def test_a_timeout_is_indefinite_when_a_push_was_lost_with_the_session() -> None
     lease = acquired(first).lease
     waiting = second.acquire(ttl_ms=30_000, timeout_ms=9_000)
     world.run(50)
-    world.fate = cut_off(world, second)
+    world.delivery = cut_off(world, second)
     first.release(lease)
     world.run(3 * SESSION_MS)
     world.heal()
@@ -379,12 +379,12 @@ def test_a_try_is_indefinite_when_its_late_grant_outlives_the_session() -> None:
     world.pause_clock(8_500)
     attempt = client.acquire(ttl_ms=3_000, timeout_ms=0)
 
-    def fate(hop: Hop) -> tuple[float, ...]:
+    def delivery(hop: Hop) -> tuple[float, ...]:
         if hop.at >= 10_000:
             return (1.0,) if not hop.up or "Cancel" in str(hop) else ()
         return (4_000.0,) if not hop.up and "token=2" in str(hop) else ()
 
-    world.fate = fate
+    world.delivery = delivery
     world.finish(attempt)
     assert world.claims(attempt.tag)
     assert attempt.value.indefinite
@@ -413,7 +413,7 @@ def test_close_without_a_response_ends_at_its_deadline() -> None:
     world = World()
     client = world.client()
     acquired(client, "a", ttl_ms=60_000)
-    world.silent = set(world.up)
+    world.unresponsive = set(world.up)
     closed = client.close(within_ms=2_000)
     world.run(1_990)
     assert not closed.done
@@ -510,7 +510,7 @@ def test_closing_without_a_service_ends_in_time() -> None:
     world = World()
     client = world.client()
     acquired(client)
-    world.fate = lambda hop: ()
+    world.delivery = lambda hop: ()
     world.finish(closed := client.close(within_ms=2_000), within_ms=2_000)
     assert isinstance(closed.value, Unavailable)
     assert closed.value.indefinite
@@ -570,10 +570,10 @@ def test_a_request_of_an_expired_session_is_indefinite_because_of_its_copies() -
     world = World()
     client = world.client(session_timeout_ms=500)
     acquired(client)
-    world.fate = lambda hop: (1.0, 600.0) if hop.up else ()
+    world.delivery = lambda hop: (1.0, 600.0) if hop.up else ()
     request = client.call(CreateSemaphore("default", ("s",), 3, b""))
     world.run(2)
-    world.fate = lambda hop: () if hop.up and world.now < 598 else (1.0,)
+    world.delivery = lambda hop: () if hop.up and world.now < 598 else (1.0,)
     world.finish(request)
     assert isinstance(request.value, Unavailable)
     assert request.value.indefinite

@@ -19,7 +19,7 @@ def delay_responses(world: World, delay_ms: float) -> list[Operation]:
             received.extend(message.operation for message in hop.messages if isinstance(message, Request))
         return (1.0,) if hop.up or hop.node != LEADER else (delay_ms,)
 
-    world.fate = deliver
+    world.delivery = deliver
     return received
 
 
@@ -47,7 +47,7 @@ def test_a_long_timeout_does_not_keep_a_renewal_from_failing_over() -> None:
     short = client.acquire("short", 3_000)
     world.finish(short)
     world.run(900)
-    world.fate = lambda hop: () if hop.node == LEADER else (1.0,)
+    world.delivery = lambda hop: () if hop.node == LEADER else (1.0,)
     world.run(800)
     world.elect(2)
     world.run(4_000)
@@ -88,7 +88,7 @@ def test_a_long_timeout_does_not_keep_a_ping_from_failing_over() -> None:
         delay_responses(world, delay_ms)
         world.finish(client.call(ListClaims("", 0, 10)))
     world.heal()
-    world.fate = lambda hop: () if hop.node == LEADER else (1.0,)
+    world.delivery = lambda hop: () if hop.node == LEADER else (1.0,)
     world.run(800)
     world.elect(2)
     for _ in range(40):

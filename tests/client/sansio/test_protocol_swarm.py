@@ -22,7 +22,7 @@ class RandomRun:
         self.world = World(self.rng.choice([1, 2, 3]))
         self.nodes = list(self.world.service.endpoints)
         self.waiting: list[tuple[FakeClient, Outcome]] = []
-        self.world.fate = self.random_network()
+        self.world.delivery = self.random_network()
         for _ in range(3):
             self.world.client(session_timeout_ms=self.rng.choice([600, 3_000, 10_000]))
 
@@ -30,11 +30,11 @@ class RandomRun:
         rng = self.rng
         loss, late, late_ms = rng.choice([0, 0.05, 0.2]), rng.choice([0, 0.05, 0.2]), rng.choice([30, 900, 5_000])
 
-        def fate(hop: Hop) -> Sequence[float]:
+        def delivery(hop: Hop) -> Sequence[float]:
             draw = rng.random()
             return () if draw < loss else (float(rng.randrange(1, late_ms)),) if draw < loss + late else (1.0,)
 
-        return fate
+        return delivery
 
     def step(self) -> None:
         """Do one random thing, as a user or to the service."""
@@ -73,7 +73,7 @@ class RandomRun:
             case 12:
                 world.pause_clock(500)
             case 13 if rng.random() < 0.3:
-                world.silent ^= {node}
+                world.unresponsive ^= {node}
             case _:
                 pass
         world.run(rng.choice([0, 1, 2, 7, 60, 400]))

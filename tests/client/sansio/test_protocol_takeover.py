@@ -50,7 +50,7 @@ def test_a_takeover_during_a_disconnection_is_noticed_on_reconnecting() -> None:
     world = World()
     owner, successor = world.client(session_timeout_ms=1_000), world.client()
     lease = finished(world, owner.acquire("x", 600_000)).lease
-    world.fate = lambda hop: () if hop.client == owner.number else delivered(hop)
+    world.delivery = lambda hop: () if hop.client == owner.number else delivered(hop)
     world.run(2_000)
     resume(successor, lease)
     world.heal()
@@ -63,7 +63,7 @@ def test_the_successor_remains_the_holder_after_its_own_session_ends(*, with_ses
     world = World()
     owner, successor = world.client(session_timeout_ms=1_000), world.client(session_timeout_ms=1_000)
     lease = finished(world, owner.acquire("x", TTL_MS)).lease
-    world.fate = lambda hop: () if hop.client == owner.number else delivered(hop)
+    world.delivery = lambda hop: () if hop.client == owner.number else delivered(hop)
     if with_session:
         assert owner.protocol.session is not None
         successor.protocol._session._ticket = owner.protocol.session.ticket

@@ -72,9 +72,9 @@ def test_an_unresponsive_endpoint_does_not_hide_a_reachable_leader(connects: boo
     del client.protocol.endpoints[2:]
     client.protocol._requests._locator = LeaderLocator(client.protocol.endpoints)
     if connects:
-        world.fate = lambda hop: () if hop.node == 2 else (LATENCY_MS,)
+        world.delivery = lambda hop: () if hop.node == 2 else (LATENCY_MS,)
     else:
-        world.silent.add(2)
+        world.unresponsive.add(2)
     world.finish(client.acquire(), within_ms=RESPONSE_TIMEOUT_MS + 2 * RETRY_MS_MAX)
     assert client.protocol.target == world.service.endpoints[3]
 
@@ -83,7 +83,7 @@ def test_an_unresponsive_endpoint_does_not_hide_a_reachable_leader(connects: boo
     "dead_for_ms", [0, FAILURE_COOLDOWN_MS // 2, FAILURE_COOLDOWN_MS, 3 * FAILURE_COOLDOWN_MS, 30 * FAILURE_COOLDOWN_MS]
 )
 def test_an_endpoint_that_died_does_not_hide_a_leader_that_only_the_nodes_name(dead_for_ms: int) -> None:
-    """The client was given nodes 1 and 2. It alternated between them for ever, since node 1 had died too long ago."""
+    """The client was given nodes 1 and 2. It alternated between them forever, since node 1 had died too long ago."""
     world = World(leader=2)
     client = world.client()
     del client.protocol.endpoints[2:]
@@ -99,9 +99,9 @@ def test_an_endpoint_that_died_does_not_hide_a_leader_that_only_the_nodes_name(d
 def test_an_error_names_a_leader_that_only_the_client_cannot_reach(connects: bool) -> None:  # noqa: FBT001
     world = World(leader=3)
     if connects:
-        world.fate = lambda hop: () if hop.node == 3 else (LATENCY_MS,)
+        world.delivery = lambda hop: () if hop.node == 3 else (LATENCY_MS,)
     else:
-        world.silent.add(3)
+        world.unresponsive.add(3)
     taken = world.client().acquire(timeout_ms=0)
     world.finish(taken)
     assert isinstance(taken.value, Unavailable)
@@ -125,7 +125,7 @@ def test_a_leader_whose_connection_keeps_failing_is_still_tried() -> None:
     """Its host may have another address, which is found only while the client tries to send."""
     world = World(leader=2)
     client = world.client()
-    world.silent.add(2)
+    world.unresponsive.add(2)
     client.acquire()
     leader = world.service.endpoints[2]
     targets = []
@@ -146,12 +146,12 @@ def test_the_successor_of_a_leader_that_stands_still_is_found_soon(seed: int) ->
     nodes_contacted(world, client)
     for _ in range(4):
         hung, leader = leader, random.choice([node for node in (1, 2, 3) if node != leader])
-        world.fate = lambda hop, hung=hung: () if hop.node == hung else (LATENCY_MS,)
+        world.delivery = lambda hop, hung=hung: () if hop.node == hung else (LATENCY_MS,)
         taken = client.acquire(f"at {world.now}")
         world.run(random.randrange(RESPONSE_TIMEOUT_MS, 2 * RESPONSE_TIMEOUT_MS))
         world.elect(leader)
         world.finish(taken, within_ms=2 * CONNECT_TIMEOUT_MS)
-        world.fate = lambda _: (LATENCY_MS,)
+        world.delivery = lambda _: (LATENCY_MS,)
         world.run(random.randrange(RESPONSE_TIMEOUT_MS))
 
 

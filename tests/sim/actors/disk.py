@@ -26,7 +26,7 @@ class WatchedJournal(Journal):
         boot_marks = (contents.boots, contents.peer_positions)
         votes = [disk.votes[slot] for slot in sorted(disk.votes)]
         committed = (disk.promised, votes, disk.truncated_upto, disk.watermark)
-        if (on_disk, boot_marks) != (committed, (disk.lives, disk.heard)):
+        if (on_disk, boot_marks) != (committed, (disk.boots, disk.heard)):
             raise self.node.world.violation_error("P2", f"the journal of node {self.node.number} has changed")
         return contents
 

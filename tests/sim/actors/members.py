@@ -49,12 +49,14 @@ class AdmissionMonitor:
             packet.verdict = decide(sender, header, *args)
             accepted = packet.verdict is SenderKind.MEMBER
             packet.stale = accepted and links.headers.is_stale((sender.node, sender.incarnation), header.journal.boot)
-            law, membership = node.world.contract, links.admission.membership
+            contract, membership = node.world.contract, links.admission.membership
             is_member = packet.sender in node.world.member_changes.epochs[membership.epoch]
             # a node that joins hides its incarnation until it is called
-            if law is not None and membership.is_voter and sender.incarnation and accepted != is_member:
+            if contract is not None and membership.is_voter and sender.incarnation and accepted != is_member:
                 action = f"takes node {sender.node} for a member" if accepted else f"refuses node {sender.node}"
-                raise law.fail(f"the {role.name.lower()} of node {node.number} {action} in epoch {membership.epoch}")
+                raise contract.fail(
+                    f"the {role.name.lower()} of node {node.number} {action} in epoch {membership.epoch}"
+                )
             return packet.verdict
 
         links._classify_sender = judge

@@ -167,8 +167,8 @@ def _promise_not_handed_on() -> Iterator[None]:
     init = ProposerShell.__init__
 
     def forgetful(self: ProposerShell, *arguments: Any) -> None:
-        fate, links, port, members, _, applied = arguments
-        init(self, fate, links, port, members, NO_BALLOT, applied)
+        supervisor, links, port, members, _, applied = arguments
+        init(self, supervisor, links, port, members, NO_BALLOT, applied)
 
     with mock.patch.object(ProposerShell, "__init__", forgetful):
         yield

@@ -415,7 +415,7 @@ class ShellNode(Node):
             connection = ClientConnection(frames[0])
             responses = [Send(connection, message) for message in decode_packet(frames[-1])]
             if any(type(send.message) is Redirect and not send.message.number for send in responses):
-                world.mark("a client told that its node leads no more")
+                world.mark("a client notified that its node is no longer the leader")
             self._queue_output(responses, lambda: world.send_response(self, connection, frames[-1]))
         else:
             assert socket.address is not None

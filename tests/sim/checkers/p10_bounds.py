@@ -68,7 +68,7 @@ class ResourceBounds(Checker):
         others = len(state.tombstones) + len(state.semaphores.table)
         self._check_limit("queues", len(state.claims.queues), len(claims) + others)
         max_replies = max((len(session.replies) for session in sessions.values()), default=0)
-        self._check_limit("kept answers", max_replies, limits.REPLIES_PER_SESSION_MAX)
+        self._check_limit("stored responses", max_replies, limits.REPLIES_PER_SESSION_MAX)
         for claim in claims.values():
             if not claim.token and claim.session not in sessions:
                 raise self.fail(f"claim {claim.claim} waits although its session has ended")

@@ -110,7 +110,7 @@ class Agreement(Checker):
             if type(message) is Prepare:
                 remote = type(send.to) is Address and send.to.node != node.number
                 if remote and self.ballot_owners.setdefault(message.ballot, boot) != boot:
-                    raise self.fail(f"ballot {message.ballot} was prepared in two lives")
+                    raise self.fail(f"ballot {message.ballot} was prepared in two boots")
             elif type(message) is Accept:
                 if self.ballot_owners.setdefault(message.ballot, boot) != boot:
                     raise self.fail(f"a value under {message.ballot} by a node that has not prepared it")

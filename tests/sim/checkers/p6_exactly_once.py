@@ -35,7 +35,7 @@ class ExactlyOnce(Checker):
     def __init__(self, world: "World") -> None:
         super().__init__(world)
         self.first_results: dict[tuple[int, int], Result] = {}
-        self.answered: dict[tuple[int, int, int], None] = {}  # keyed by (node, boot, tag)
+        self.responded: dict[tuple[int, int, int], None] = {}  # keyed by (node, boot, tag)
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         commands = self.world.ledger.commands
@@ -64,12 +64,12 @@ class ExactlyOnce(Checker):
             if type(send.message) is not Applied:
                 continue
             if send.message.ballot.node != node.number:
-                raise self.fail(f"node {node.number} answers for the leader of {send.message.ballot}")
+                raise self.fail(f"node {node.number} responds for the leader of {send.message.ballot}")
             for tag, _ in send.message.responses:
                 key = (node.number, node.boot, tag)
-                if tag and key in self.answered:
-                    raise self.fail(f"node {node.number} answers command {tag} twice")
-                self.answered[key] = None
+                if tag and key in self.responded:
+                    raise self.fail(f"node {node.number} responds to command {tag} twice")
+                self.responded[key] = None
 
     _last_claim = 0
 
@@ -82,9 +82,9 @@ class ExactlyOnce(Checker):
         if first is None:
             self.first_results[key] = result
             return int(isinstance(command.operation, Claim) and isinstance(result, ClaimStatus))
-        self.world.mark("a retry that found its answer")
+        self.world.mark("a retry that found its stored response")
         if first != result:
-            raise self.fail(f"{command} was answered {first}, and later {result}")
+            raise self.fail(f"{command} returned {first}, and later {result}")
         return 0
 
 

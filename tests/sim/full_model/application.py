@@ -157,7 +157,7 @@ class FullModelApplication(Application):
         if isinstance(outcome, SessionStolen) and not self.closed:
             # it must not continue: a new process starts without its session
             self.closed = True
-            self.world.mark("a stolen session told")
+            self.world.mark("a stolen session reported")
             self.world.call_at(self.world.now_us + 1 * MS, self._restart_without_session, self.client.generation)
 
     def _restart_without_session(self, generation: int) -> None:

@@ -37,14 +37,14 @@ FULL_MODEL_SOMETIMES: Final = (
     "a session ended by an operator",
     "a lease adopted",
     "a lease held for as long as it may be",
-    "an observer told that it is free",
+    "an observer notified that its name is free",
     "an observer that saw the end",
     "a deadlock found",
     "a re-attach after a crash",
     "a session stolen",
-    "a stolen session told",
+    "a stolen session reported",
     "a request of a stolen session",
-    "a request of a stranger",
+    "a request of an intruder",
     "a wrong key refused",
     "a re-attach out of sequence",
     "a pinned lease that outlived its time",
@@ -96,7 +96,7 @@ class FullModelCoverage(Checker):
             case "adopted":
                 mark("a lease adopted")
             case "cancelled" if format_reason(event) == "it is free":
-                mark("an observer told that it is free")
+                mark("an observer notified that its name is free")
             case "expired" if "as long as it may be" in format_reason(event):
                 mark("a lease held for as long as it may be")
             case "expired" if "its last pin is gone" in format_reason(event):

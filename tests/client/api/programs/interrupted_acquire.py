@@ -26,7 +26,7 @@ for turn in range(10):
         except KeyboardInterrupt:
             pass
         assert not entered
-        client.describe("x")  # earlier requests have been answered
+        client.describe("x")  # earlier requests have completed
         assert [lease.holder for lease in holder.describe("x")] == [holder.holder], holder.describe("x")
         assert not client._connection.protocol.leases
 print("left nothing behind", flush=True)

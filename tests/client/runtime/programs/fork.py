@@ -50,7 +50,7 @@ if not child:
                 raise AssertionError(call)
         assert of_the_parent.release() is False
     assert client.holder.endswith(f":{os.getpid()}")
-    assert client.try_acquire("x") is None, "the parent holds it on"
+    assert client.try_acquire("x") is None, "the parent still holds it"
     with client.lock("y", ttl=60) as other:
         assert other.held
         assert [view.holder for view in client.describe("y")] == [client.holder]

@@ -31,11 +31,11 @@ ready, go = os.pipe()
 child = os.fork()
 if not child:
 
-    async def begun():
+    async def started():
         os.write(go, b"!")
         await in_the_child()
 
-    asyncio.run(begun())
+    asyncio.run(started())
     os._exit(0)
 os.read(ready, 1)
 loop.run_until_complete(in_the_parent())

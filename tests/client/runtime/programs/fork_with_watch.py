@@ -18,7 +18,7 @@ child = os.fork()
 if not child:
     del gone
     os.write(ready[1], b"!")
-    assert watch.next(timeout=20).kind == "granted", "it goes on here by itself"
+    assert watch.next(timeout=20).kind == "granted", "it continues here by itself"
     client.close()
     assert watch.closed
     os._exit(0)
@@ -26,7 +26,7 @@ os.read(ready[0], 1)
 line = watch._source
 lease = client.acquire("x", ttl=60)
 assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 0
-assert not select.select([line.waker.fileno()], [], [], 0)[0], "the child has not rung in the parent"
+assert not select.select([line.waker.fileno()], [], [], 0)[0], "the child has not woken the parent"
 assert gone.next(timeout=20).kind == "granted"
 lease.release()
 while "released" not in seen:

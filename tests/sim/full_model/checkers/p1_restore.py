@@ -80,9 +80,7 @@ class RestoreEquivalence(Checker):
             if isinstance(command.operation, _NODE_LOCAL) or self._is_cut_short(expected[1], actual[1]):
                 continue
             if _unordered(expected[1]) != _unordered(actual[1]):
-                raise self.fail(
-                    f"slot {slot}: after a restart {command} would be answered {actual[1]}, not {expected[1]}"
-                )
+                raise self.fail(f"slot {slot}: after a restart {command} would return {actual[1]}, not {expected[1]}")
         if slot % RESTORE_EVERY_SLOTS == 0:
             if fingerprint(self.twin) != fingerprint(state):
                 raise self.fail(f"after slot {slot} the restored state differs")

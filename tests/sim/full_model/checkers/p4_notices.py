@@ -44,7 +44,9 @@ class HolderNotified(Checker):
                 claim.session,
                 claim.claim,
             ) not in notified:
-                raise self.fail(f"slot {slot}: the holder of token {claim.token} was not told what others did for it")
+                raise self.fail(
+                    f"slot {slot}: the holder of token {claim.token} was not notified of what others did for it"
+                )
 
 
 def _is_pinned(view: View, claim: ClaimRecord) -> bool:

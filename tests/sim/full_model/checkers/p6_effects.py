@@ -254,6 +254,6 @@ class SessionTakeover(Checker):
             if served:
                 raise self.fail(f"request {number} was executed after session {session} was taken over: {request}")
         elif number >= (attach + 1) * REQUEST_NUMBERS_PER_ATTACH or proof != derive_proof(self.keys.get(session, b"")):
-            self.world.mark("a request of a stranger")
+            self.world.mark("a request of an intruder")
             if served:
                 raise self.fail(f"request {number} of an intruder was executed in session {session}: {request}")
