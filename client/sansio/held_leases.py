@@ -15,6 +15,7 @@ from typing import Final
 from ...core import limits
 from ...core.errors import BadRequest
 from ...core.wire import causes, versions
+from ...core.wire.codec import INT_MAX
 from ...core.wire.commands import Cancel, Release, RenewMany, Validate
 from ...core.wire.events import KINDS
 from ...core.wire.reasons import format_reason
@@ -92,6 +93,7 @@ class HeldLeases:
         self._random = random
         self._in_doubt: dict[int, LeaseRecord] = {}
         self._suspended_at_ms = -1
+        self._check_at_ms = 0  # ticks before this time can skip the leases
 
     def list_all(self) -> list[LeaseRecord]:
         """Return all leases, including those in doubt."""
@@ -151,17 +153,35 @@ class HeldLeases:
 
     def schedule_wake(self, lease: LeaseRecord) -> None:
         """Schedule a tick for the lease's next renewal or state change."""
-        # Compute the deadline only once: this runs for every lease on every tick.
+        # Compute the deadline only once: this runs for every lease.
         granted_until_ms = self._granted_until_ms(lease)
         wake_ms = _safe_until_ms(lease, granted_until_ms)
         if lease.in_doubt:
             self._requests.wake_by(wake_ms)
+            self._check_at_ms = 0
             return
         if lease.state is LeaseState.HELD:
             wake_ms = min(wake_ms, self._jeopardy_from_ms(lease, granted_until_ms))
         if lease.renew_at_ms < wake_ms and self._should_renew(lease, granted_until_ms):
             wake_ms = lease.renew_at_ms
         self._requests.wake_by(wake_ms)
+        # Other leases can change without a call to this method: with their session, their keeper or the anchor.
+        awaits_renewal = lease.ttl_ms and (wake_ms == lease.renew_at_ms or lease.renewing)
+        is_routine = awaits_renewal and lease.state is LeaseState.HELD and lease.keeper_deadline is None
+        self._check_at_ms = min(self._check_at_ms, wake_ms) if is_routine else 0
+
+    def needs_check(self) -> bool:
+        """Return whether a tick has to visit the leases. Most ticks are for pings, and need not."""
+        return self._requests.now_ms >= self._check_at_ms or self._requests.deadlines_moved
+
+    def schedule_all(self, *, checked: bool) -> None:
+        """Schedule the next tick for all leases. `checked` says whether this tick has visited them."""
+        if checked:
+            self._check_at_ms, self._requests.deadlines_moved = INT_MAX, False
+            for lease in self.list_all():
+                self.schedule_wake(lease)
+        elif self.held or self._in_doubt:
+            self._requests.wake_by(max(self._check_at_ms, self._requests.now_ms))
 
     # --- events -------------------------------------------------------------------------------------------------------
 
@@ -183,6 +203,7 @@ class HeldLeases:
         """Bring the next background renewal of every lease forward to the next tick."""
         for lease in self.held.values():
             lease.renew_at_ms = min(lease.renew_at_ms, self._requests.now_ms)
+        self._check_at_ms = 0
         self._requests.wake_by(self._requests.now_ms)
 
     def record_progress(self, lease: LeaseRecord) -> None:

@@ -329,7 +329,8 @@ class Protocol:
     def tick(self, now_ms: int) -> None:
         """Process the deadlines, retries, pings and renewals that are due."""
         self.now_ms = now_ms
-        self._leases.tick()
+        if checks_leases := self._leases.needs_check():
+            self._leases.tick()
         self._acquires.tick()
         for callback in [callback for callback, at_ms in self._timers.items() if at_ms <= now_ms]:
             del self._timers[callback]
@@ -338,14 +339,14 @@ class Protocol:
         self._requests.retry_due()
         if not self.closed:
             self._pings.send_if_due()
-            self._leases.renew_due()
+            if checks_leases:
+                self._leases.renew_due()
         self._requests.reset_wake()
         self._requests.wake_by(min(self._timers.values(), default=None))
         self._session.schedule_wake()
         self._acquires.schedule_wake()
         self._pings.schedule_wake()
-        for lease in self._leases.list_all():
-            self._leases.schedule_wake(lease)
+        self._leases.schedule_all(checked=checks_leases)
 
     def take_output(self) -> list[Packet]:
         self._session.fail_blocked_calls_on_conflict()
