@@ -145,4 +145,5 @@ nav:
           - decisions/0013-one-group-of-nodes.md
           - decisions/0014-no-compiled-core.md
           - decisions/0015-a-majority-first.md
+          - decisions/0017-renewals-name-their-leases.md
           - decisions/0016-interpreter-assumptions.md
