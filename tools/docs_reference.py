@@ -48,6 +48,7 @@ def api_pages() -> dict[str, str]:
         **client_topics("lessor", ""),
         "Embedded nodes": ["lessor.embedded", "lessor.Embedded"],
         "Errors": errors,
+        "Transactions and events": [f"lessor.{name}" for name in ("Transaction", "Watch", "Event", "Events", "Missed")],
         "Values and results": public_names("lessor"),
         **client_topics("lessor.aio", "asyncio "),
         "asyncio values": public_names("lessor.aio"),
@@ -108,26 +109,34 @@ def command_pages() -> dict[str, str]:
 
 
 def root_help() -> str:
-    """Return the help of `lessor` itself, with a link to each command."""
-    text = render_help(build_parser())
-    for name in command_pages():
-        command = name.removeprefix("cli/").removesuffix(".md")
-        text = text.replace(f"<dt>{command}</dt>", f'<dt><a href="cli/{command}.html">{command}</a></dt>')
-    return f"\n## lessor\n\n{text}"
+    """Return the overview of `lessor --help` with a link to each command, followed by the exit codes."""
+    parser = build_parser()
+    _, _, *groups, _ = parser.help_by_flag["--help"]().split("\n\n")
+    lines = ["\n## Commands\n"]
+    for group in groups:
+        title, *rows = group.splitlines()
+        lines.append(f"### {title.rstrip(':').capitalize()}\n")
+        for row in rows:
+            names, meaning = re.split(r"\s{2,}", row.strip(), maxsplit=1)
+            lines.append("- " + re.sub(r"\w+", r"[`\g<0>`](cli/\g<0>.md)", names) + f": {meaning}")
+        lines.append("")
+    exit_codes = render_paragraph(parser.format_help().partition("exit codes:\n")[2].partition("\n\n")[0])
+    return "\n".join([*lines, "## Exit codes\n", exit_codes])
 
 
 def render_help(parser: ArgumentParser) -> str:
     """Turn a help text into paragraphs and definition lists, which wrap at any width."""
     with mock.patch.dict(os.environ, COLUMNS="10000", NO_COLOR="1"):
         usage, *paragraphs = parser.format_help().replace(HELP_FOOTER.strip(), "").strip().split("\n\n")
-    parts = [f'<p class="usage">{html.escape(usage)}</p>']
-    for paragraph in paragraphs:
-        prose, *items = re.split(r"^ {2,4}(?=\S)", paragraph, flags=re.MULTILINE)
-        if prose.strip():
-            parts.append(f"<p>{render_text(prose)}</p>")
-        if items:
-            parts.append(f'<dl class="help">{"".join(render_items(items))}</dl>')
-    return "\n\n".join(parts) + "\n"
+    return "\n\n".join([f'<p class="usage">{html.escape(usage)}</p>', *map(render_paragraph, paragraphs)]) + "\n"
+
+
+def render_paragraph(paragraph: str) -> str:
+    prose, *items = re.split(r"^ {2,4}(?=\S)", paragraph, flags=re.MULTILINE)
+    parts = [f"<p>{render_text(prose)}</p>"] if prose.strip() else []
+    if items:
+        parts.append(f'<dl class="help">{"".join(render_items(items))}</dl>')
+    return "\n\n".join(parts)
 
 
 def render_items(items: list[str]) -> Iterable[str]:
