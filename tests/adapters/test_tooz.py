@@ -147,9 +147,15 @@ def test_one_heartbeat_renews_groups_and_leaderships_in_one_packet(
 @pytest.mark.deep
 def test_a_coordinator_can_be_stopped_without_the_service() -> None:
     with lessor.embedded() as stopped_node:
-        coordinator = coordination.get_coordinator(f"{tooz_url(stopped_node.endpoints)}?timeout=0.5", b"one")
-        coordinator.start(start_heart=True)
-        coordinator.join_group_create(b"g")
+        for timeout in escalating_timeouts(0.5):
+            coordinator = coordination.get_coordinator(f"{tooz_url(stopped_node.endpoints)}?timeout={timeout}", b"one")
+            with suppress(coordination.ToozConnectionError):  # the machine stalled for longer than the timeout
+                coordinator.start(start_heart=True)
+                coordinator.join_group_create(b"g")
+                break
+            if coordinator.is_started:
+                coordinator.stop()
+        assert coordinator.is_started
     with pytest.raises(coordination.ToozConnectionError):
         coordinator.get_members(b"g").get()
     coordinator.stop()

@@ -155,7 +155,7 @@ def test_a_node_serves_after_every_other_kind_of_installation(
     way: Callable[[Path, Path], tuple[str | Path, ...]], python: Path, checkout: Path, tmp_path: Path
 ) -> None:
     what = way(checkout, tmp_path)
-    run(python, "-m", "pip", "install", "-q", "--no-deps", "--no-build-isolation", *what)
+    run(python, "-m", "pip", "install", "-q", "--no-deps", "--no-build-isolation", "--no-compile", *what)
     if "-e" not in what:
         check_files(python, checkout)
     assert "lessor" in run(python.with_name("lessor"), "--version")

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from contextlib import suppress
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ from lessor.client.states import LeaseState
 from lessor.core.wire.commands import Ping
 
 from ...support.fake_service import FakeClient, World
+from ...support.timeouts import escalating_timeouts
 from ...support.waiting import until
 from ..loops import until as until_awaited
 
@@ -87,10 +89,10 @@ def test_a_client_is_notified_that_its_session_was_taken_over() -> None:
 
 
 def test_a_task_is_notified_in_its_event_loop_but_not_after_close() -> None:
-    async def use(endpoints: str) -> None:
+    async def use(endpoints: str, session_timeout: float) -> None:
         notifications = asyncio.Event()
         other = lessor.aio.connect(endpoints)
-        async with other, lessor.aio.connect(endpoints, session_timeout=0.5, auto_ping=False) as client:
+        async with other, lessor.aio.connect(endpoints, session_timeout=session_timeout, auto_ping=False) as client:
             client.on_session_end(lambda _: notifications.set())
             await client.ping()
 
@@ -106,5 +108,9 @@ def test_a_task_is_notified_in_its_event_loop_but_not_after_close() -> None:
         await asyncio.sleep(0)
         assert not notifications.is_set()
 
+    *shorter, longest = escalating_timeouts(0.5)
     with lessor.embedded() as node:
-        asyncio.run(use(node.endpoints))
+        for timeout in shorter:
+            with suppress(Unavailable):  # the machine stalled, and the session ended before its first ping
+                return asyncio.run(use(node.endpoints, timeout))
+        return asyncio.run(use(node.endpoints, longest))

@@ -189,10 +189,12 @@ def test_an_exception_while_the_clients_thread_starts_is_raised_unchanged(
     node: Embedded, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Python's `Thread.start` then fails with a KeyError during its cleanup."""
-    start = threading.Thread.start
+    start, caller = threading.Thread.start, threading.current_thread()
 
     def interrupted(thread: threading.Thread) -> None:
         start(thread)
+        if threading.current_thread() is not caller:
+            return  # the node, which runs in this process, starts threads too
         error = KeyError(thread)
         error.__context__ = TimeLimit()
         raise error
