@@ -13,6 +13,8 @@ tolerance.
 
 import argparse
 import time
+from concurrent.futures import Executor, ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -42,23 +44,26 @@ def measure(pid: int, directory: Path) -> Usage:
     return Usage(memory_bytes(pid) / MB, open_files(pid), disk_bytes / MB)
 
 
-def visit(endpoints: str, number: int) -> None:
+def visit(endpoints: str, pool: Executor, number: int) -> None:
     """Act as a short-lived client, so that connections, sessions, subscriptions and expired leases come and go."""
     with lessor.connect(endpoints, request_timeout=REQUEST_TIMEOUT_S) as client, client.watch(f"visit {number}"):
         with client.lock("setting") as lease:
             client.write_register("setting", str(number).encode(), lease.token)
-        for index in range(ABANDONED_PER_VISIT):
-            client.acquire((f"visit {number}", index), ttl=1, detached=True, auto_renew=False)
+        abandon = partial(client.acquire, ttl=1, detached=True, auto_renew=False)
+        list(pool.map(abandon, [(f"visit {number}", index) for index in range(ABANDONED_PER_VISIT)]))
 
 
-def run_load(cluster: LocalCluster, client: lessor.Client, seconds: range, rate: int) -> dict[int, Usage]:
+def run_load(
+    cluster: LocalCluster, client: lessor.Client, pool: Executor, seconds: range, rate: int
+) -> dict[int, Usage]:
     """Apply the load for each of these seconds. Return the peak usage of each running node."""
     peaks = dict.fromkeys(cluster.running, Usage(0, 0, 0))
     started = time.monotonic()
     for second in seconds:
-        visit(cluster.endpoints, second)
-        for number in range(rate):
-            client.acquire(f"job {second} {number}", ttl=60).release()
+        # Concurrent requests keep the rate steady on a busy machine.
+        jobs = pool.map(lambda name: client.acquire(name, ttl=60).release(), [f"job {second} {n}" for n in range(rate)])
+        visit(cluster.endpoints, pool, second)
+        list(jobs)
         time.sleep(max(0.0, started + second - seconds.start + 1 - time.monotonic()))
         for node, peak in peaks.items():
             peaks[node] = Usage(*map(max, peak, measure(cluster.pid(node), cluster.data_dir(node))))
@@ -84,9 +89,12 @@ def soak(quarter_s: int, rate: int) -> list[dict[int, Usage]]:
         cluster.wait_until_caught_up(away)
         cluster.kill(away)
         started = time.monotonic()
-        with lessor.connect(cluster.endpoints, request_timeout=REQUEST_TIMEOUT_S) as client:
+        with (
+            lessor.connect(cluster.endpoints, request_timeout=REQUEST_TIMEOUT_S) as client,
+            ThreadPoolExecutor(rate + ABANDONED_PER_VISIT) as pool,
+        ):
             for start in range(0, QUARTERS * quarter_s, quarter_s):
-                quarters.append(run_load(cluster, client, range(start, start + quarter_s), rate))
+                quarters.append(run_load(cluster, client, pool, range(start, start + quarter_s), rate))
                 leader = cluster.wait_for_leader()
                 for node, peak in quarters[-1].items():
                     print(
