@@ -14,7 +14,7 @@ from lessor.testing.chaos.workload import Worker, probe_availability, share_cach
 from ..support.waiting import until
 
 
-def test_a_client_that_stalled_until_the_end_still_asks_for_a_lease(tmp_path: Path) -> None:
+def test_a_client_that_stalled_until_the_end_still_requests_a_lease(tmp_path: Path) -> None:
     """Otherwise the liveness check would blame the service for not granting this client a lease after healing."""
     file = tmp_path / "client.jsonl"
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client, closing(Recorder(file)) as recorder:

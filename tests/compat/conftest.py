@@ -8,10 +8,10 @@ import pytest
 from lessor.storage.directory import DataDirectory
 
 from ..storage.histories import ALICE
-from .service import WAYS, Service, User
+from .service import MODES, Service, User
 
 
-@pytest.fixture(autouse=True, params=[WAYS[0], *[pytest.param(way, marks=pytest.mark.deep) for way in WAYS[1:]]])
+@pytest.fixture(autouse=True, params=[MODES[0], *[pytest.param(way, marks=pytest.mark.deep) for way in MODES[1:]]])
 def service(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Service]:
     if request.param != "restarted":
         service = Service(request.param)

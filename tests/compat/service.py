@@ -48,7 +48,7 @@ from lessor.storage.lease_tables import LeaseTables
 
 from ..support.leases import StateDriver, check_consistent, check_nothing_overdue, replay_log
 
-WAYS = ("plain", "restarted", "new leader")
+MODES = ("plain", "restarted", "new leader")
 """What happens after each command: nothing, a restart of all nodes from their files, or a new leader."""
 
 T = TypeVar("T")

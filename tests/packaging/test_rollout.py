@@ -23,7 +23,7 @@ UNSAFE, OLD_RELEASE = "node 2 must keep running", "lessor member: unknown comman
 
 
 def roll_out(directory: Path, pods: str, refusal: str, serving: str = "") -> tuple[str, bool]:
-    """Return the pod that was asked about lessor-1, and whether lessor-1 was evicted."""
+    """Return the pod that was queried about lessor-1, and whether lessor-1 was evicted."""
     (directory / "kubectl").write_text(KUBECTL)
     (directory / "kubectl").chmod(0o755)
     variables = {"PATH": f"{directory}:{os.environ['PATH']}", "TIMEOUT": "0"}

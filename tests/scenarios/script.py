@@ -45,7 +45,7 @@ from lessor.core.wire.commands import Describe, Operation, Ping, Release, Renew
 from lessor.core.wire.messages import PeerLost
 from lessor.core.wire.results import Denied
 
-from .words import NAMESPACE, claim, duration, ms, show, split_options
+from .syntax import NAMESPACE, claim, duration, ms, show, split_options
 from .world import MESSAGES, NOTHING, OUTCOMES, SLOTS, Client, Node, World
 
 REQUEST_TIMEOUT_MS = 5_000

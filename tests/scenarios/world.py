@@ -27,7 +27,7 @@ from lessor.transport.packets import Sender, decode_packet, decode_peer_packet, 
 
 from ..sim.disk import Disk
 from ..sim.learner import WatchedLearner
-from .words import ms, show, span
+from .syntax import ms, show, span
 
 ROLES = (Role.LEARNER, Role.GATEWAY, Role.EXPIRY_TIMER, Role.ACCEPTOR, Role.PROPOSER)
 MESSAGES, SLOTS, OUTCOMES, NOTHING = range(4)

@@ -21,8 +21,8 @@ import lessor
 from lessor.testing.local_cluster import LocalCluster
 from lessor.testing.network import CLIENTS, Direction, Network
 
-from ..support import believer
-from ..support.believer import QUERIES, Probe, now_ns, read_probes, spans
+from ..support import lease_poller
+from ..support.lease_poller import QUERIES, Probe, now_ns, read_probes, spans
 from ..support.processes import process_state
 from ..support.waiting import until
 
@@ -48,14 +48,14 @@ sockets.Dealer.connect_endpoint = lambda dealer, endpoint: go(dealer, proxies[en
 """Makes every Python process, including helper processes, connect to the nodes through the proxy network."""
 
 
-class Believer:
+class LeasePoller:
     """A process that holds a lease or waits for it, and its records."""
 
     def __init__(self, api: str, endpoints: str, name: str, ttl: float, files: Path, **environment: str) -> None:
         """Start the process."""
         self._files = files
         self._records = Path(f"{files}.records")
-        command = [sys.executable, believer.__file__, api, endpoints, name, str(ttl), str(self._records)]
+        command = [sys.executable, lease_poller.__file__, api, endpoints, name, str(ttl), str(self._records)]
         with Path(f"{files}.output").open("wb") as output, Path(f"{files}.log").open("wb") as log:
             self._process = subprocess.Popen(
                 command, stdin=subprocess.PIPE, stdout=output, stderr=log, env=os.environ | environment
@@ -157,22 +157,22 @@ class Stage:
         self.connect()
         self.network.heal()
 
-    def first(self, api: str) -> Believer:
+    def first(self, api: str) -> LeasePoller:
         """Start the client that the test disturbs, and wait until it holds the lease and checks it."""
         files, environment = self._files / "one", self._through_proxies
-        first = self._start(Believer(api, self.cluster.endpoints, self.name, TTL, files, **environment))
+        first = self._start(LeasePoller(api, self.cluster.endpoints, self.name, TTL, files, **environment))
         first.wait_until_held()
         first.wait_for_checks()
         return first
 
-    def second(self) -> Believer:
+    def second(self) -> LeasePoller:
         """Start the undisturbed client, and wait until it waits for the lease."""
         files = self._files / "two"
-        second = self._start(Believer("thread", self.cluster.endpoints, self.name, LONG_TTL, files))
+        second = self._start(LeasePoller("thread", self.cluster.endpoints, self.name, LONG_TTL, files))
         self.wait_for_queue(second)
         return second
 
-    def wait_for_queue(self, process: Believer, *, holds: int = 1) -> None:
+    def wait_for_queue(self, process: LeasePoller, *, holds: int = 1) -> None:
         """Wait until a client waits for the lease. After a stall of the machine it can hold the lease already.
 
         Args:
@@ -187,7 +187,7 @@ class Stage:
 
             until(waits_or_holds, "a client waits")
 
-    def _start(self, process: Believer) -> Believer:
+    def _start(self, process: LeasePoller) -> LeasePoller:
         return self._stack.enter_context(process)
 
     @property
@@ -300,27 +300,27 @@ def test_a_client_that_was_stopped_past_its_ttl_notices_the_loss_at_once(stage: 
     second.line("released")
 
 
-def cut_both_ways(stage: Stage, _: Believer) -> None:
+def cut_both_ways(stage: Stage, _: LeasePoller) -> None:
     """Block both directions, without closing connections."""
     stage.network.block(stage.up + stage.down)
 
 
-def drop_responses(stage: Stage, _: Believer) -> None:
+def drop_responses(stage: Stage, _: LeasePoller) -> None:
     """Let requests arrive, but no responses. So the service accepts renewals that the client does not know of."""
     stage.network.block(stage.down)
 
 
-def lose_requests(stage: Stage, _: Believer) -> None:
+def lose_requests(stage: Stage, _: LeasePoller) -> None:
     """Let responses and notifications arrive, but no requests."""
     stage.network.block(stage.up)
 
 
-def reset(stage: Stage, _: Believer) -> None:
+def reset(stage: Stage, _: LeasePoller) -> None:
     """Close every connection."""
     stage.break_connections()
 
 
-def delay_response(stage: Stage, first: Believer) -> None:
+def delay_response(stage: Stage, first: LeasePoller) -> None:
     """Delay the response to a renewal, and block everything else. The new deadline must count from the request."""
     with lessor.connect(stage.cluster.endpoints) as client:
 
@@ -347,7 +347,7 @@ def delay_response(stage: Stage, first: Believer) -> None:
 @pytest.mark.parametrize("cut", [cut_both_ways, drop_responses, lose_requests, reset, delay_response])
 @pytest.mark.parametrize("api", APIS)
 def test_a_client_without_network_notices_the_loss_before_the_next_grant(
-    stage: Stage, api: str, cut: Callable[[Stage, Believer], None]
+    stage: Stage, api: str, cut: Callable[[Stage, LeasePoller], None]
 ) -> None:
     """P3, P8: and when the network works again, it does not disturb the new holder."""
     first = stage.first(api)

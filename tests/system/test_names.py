@@ -70,7 +70,7 @@ SLOW_LOOKUP = """
 import fcntl, socket, struct
 fcntl.ioctl(socket.socket(), 0x8914, struct.pack("16sH14x", b"lo", 1))  # SIOCSIFFLAGS: up
 server = socket.socket(type=socket.SOCK_DGRAM)
-server.bind(("127.0.0.1", 53))  # takes each question, and answers none
+server.bind(("127.0.0.1", 53))  # receives each query, and never responds
 
 import lessor
 with lessor.embedded() as node, lessor.connect(node.endpoints, request_timeout=20) as client:

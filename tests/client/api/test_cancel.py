@@ -93,7 +93,7 @@ async def acquire_timeout(client: Client) -> None:
     async with client.lock("x"):
         with pytest.raises(
             (lessor.AcquireTimeout, lessor.Unavailable)
-        ):  # the latter if it is not even answered in time
+        ):  # the latter if it is not even acknowledged in time
             await client.acquire("x", timeout=0.05)
 
 

@@ -88,7 +88,7 @@ def operations(world: World, client: FakeClient) -> list[str]:
     ]
 
 
-@pytest.mark.parametrize("how", ["timed out", "interrupted before the answer", "interrupted after it"])
+@pytest.mark.parametrize("how", ["timed out", "interrupted before the response", "interrupted after it"])
 def test_leases_not_returned_by_one_recover_are_returned_by_the_next(how: str) -> None:
     world = World()
     dead = world.client()

@@ -1,6 +1,6 @@
 """Holds a lease and repeatedly records whether it considers it held; run by tests/system/test_belief.
 
-    believer.py API ENDPOINTS NAME TTL FILE
+    lease_poller.py API ENDPOINTS NAME TTL FILE
 
 It reports lease events on stdout, appends `Probe` records to FILE, and exits when stdin is closed.
 """
