@@ -7,6 +7,7 @@ group again is what costs a node least.
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from ..states import LeaseState
 from .records import LeaseRecord
 
 EARLY_RENEWAL_DIVISOR: Final = 12
@@ -14,10 +15,15 @@ EARLY_RENEWAL_DIVISOR: Final = 12
 
 
 def group_renewals(leases: Iterable[LeaseRecord], now_ms: int, size_max: int) -> Iterator[list[LeaseRecord]]:
-    """Yield the groups to renew now. Each has one holder and TTL, and at least one lease that is due."""
-    cohorts: dict[tuple[int, int, int], dict[int, list[LeaseRecord]]] = {}
+    """Yield the groups to renew now. Each has one holder and TTL, and at least one lease that is due.
+
+    A request is abandoned at its group's earliest deadline, so leases in jeopardy share one only if they expire
+    together. Otherwise deadlines that are less than a round trip apart would cut short one attempt after another.
+    """
+    cohorts: dict[tuple[int, int, int, int], dict[int, list[LeaseRecord]]] = {}
     for lease in leases:
-        by_time = cohorts.setdefault((lease.session, lease.attach, lease.ttl_ms), {})
+        expiry_ms = lease.expires_at_ms if lease.state is LeaseState.JEOPARDY else 0
+        by_time = cohorts.setdefault((lease.session, lease.attach, lease.ttl_ms, expiry_ms), {})
         by_time.setdefault(lease.renew_at_ms, []).append(lease)
     for by_time in cohorts.values():
         groups: list[list[LeaseRecord]] = []

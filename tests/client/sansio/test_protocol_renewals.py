@@ -142,6 +142,20 @@ def test_lease_with_time_left_is_retried_when_another_in_its_request_expires() -
     assert client.held_leases() == [second]
 
 
+def test_deadlines_closer_than_a_round_trip_do_not_cost_the_later_leases() -> None:
+    world = World()
+    client, leases = world.client(session_timeout_ms=60_000), []
+    for number in range(12):
+        leases += hold(client, f"n{number}")
+        world.run(30)
+    world.delivery = lambda _: ()
+    world.until(lambda: leases[0].has_ended)
+    world.heal()
+    world.delivery = lambda _: (40,)
+    world.run(TTL_MS)
+    assert client.held_leases()[-5:] == leases[-5:]
+
+
 @pytest.mark.parametrize("peer", ["older cluster", "older node", "leader that has yet to upgrade"])
 def test_older_nodes_get_single_renewals(peer: str) -> None:
     world = World(version=versions.LATEST if peer == "older node" else versions.BULK_RENEWALS - 1)
