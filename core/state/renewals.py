@@ -70,6 +70,7 @@ class Renewals:
         """Forget a claim in `by_claim` that has ended."""
         record = self.by_claim.pop(number)
         record.ended_count += 1
+        record.leases = b""  # it cannot be used again, and no quota covers the paths of an ended claim (P10)
         if 2 * record.ended_count > len(record.claims):
             self._drop(record)
 

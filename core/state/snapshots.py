@@ -19,7 +19,7 @@ from ..pacing import Pacer
 from ..value import value
 from ..wire import versions
 from ..wire.codec import dumps, encode
-from ..wire.events import EventOrRun
+from ..wire.events import EventOrRun, count_events
 from ..wire.messages import BackupRequest, BackupResponse, FetchSnapshot, SnapshotChunk
 from ..wire.requests import BackupChunk
 from ..wire.routing import to_gateway, to_learner
@@ -181,18 +181,19 @@ def _pack(
 
 def _encode_events(events: list[EventOrRun]) -> Generator[None, None, bytes]:
     """Encode as many of the newest events as fit in `EVENTS_BYTES_MAX`. Return b"" if there are none."""
-    blocks: list[bytes] = []
-    count = size = 0
-    while count < len(events):
-        end = len(events) - count
-        block = [encode(event) for event in events[max(0, end - EVENTS_PER_SLICE) : end]]
-        size += sum(map(len, block))
+    encoded: list[bytes] = []
+    size = slice_events = 0
+    for item in reversed(events):
+        data = encode(item)
+        size += len(data)
         if size > EVENTS_BYTES_MAX:
             break
-        count += len(block)
-        blocks.append(b"".join(block))
-        yield None
-    return _list_header(count) + b"".join(reversed(blocks)) if count else b""
+        encoded.append(data)
+        slice_events += count_events(item)
+        if slice_events >= EVENTS_PER_SLICE:
+            slice_events = 0
+            yield None
+    return _list_header(len(encoded)) + b"".join(reversed(encoded)) if encoded else b""
 
 
 def _encode_intervals(samples: list[Any], rings: list[SavedRing]) -> Generator[None, None, bytes]:

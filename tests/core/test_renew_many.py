@@ -8,6 +8,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.effects import ClientConnection
 from lessor.core.gateway import RateLimiter
+from lessor.core.state import snapshots
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.snapshots import make_snapshot
 from lessor.core.wire import versions
@@ -158,6 +159,29 @@ def test_request_quota_is_charged_by_the_number_of_leases():
     assert not limiter.take(client, operation, 3_999)
     assert limiter.take(client, Ping(()), 4_000)
     assert required_version(operation, restricted=False) == versions.BULK_RENEWALS
+
+
+def test_paths_of_an_ended_lease_are_not_kept_for_the_rest_of_its_group():  # no quota covers them (P10)
+    leases, session, (kept,) = hold(1)
+    ended = leases.claim(session, "long" * 50, ttl_ms=TTL_MS).token
+    leases.advance(1)
+    renew(leases, session, kept, ended)
+    leases.release(session, ended)
+    (record,) = leases.state.claims.renewals.records()
+    assert b"long" not in record.leases
+
+
+def test_snapshot_keeps_the_newest_runs_that_fit_and_encodes_them_in_slices(monkeypatch):
+    leases, session, tokens = hold(10)
+    for _ in range(6):
+        leases.advance(10)
+        renew(leases, session, *tokens)
+    newest = leases.state.history.after(0)[-3:]
+    monkeypatch.setattr(snapshots, "EVENTS_PER_SLICE", len(tokens))
+    monkeypatch.setattr(snapshots, "EVENTS_BYTES_MAX", sum(len(encode(run)) for run in newest))
+    *slices, snapshot = make_snapshot(leases.state)
+    assert StateMachine.restore(b"".join(snapshot.chunks)).history.after(0) == newest
+    assert len(slices) >= len(newest)
 
 
 def test_history_is_retained_and_resumed_event_by_event(monkeypatch):
