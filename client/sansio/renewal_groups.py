@@ -7,6 +7,7 @@ group again is what costs a node least.
 from collections.abc import Iterable, Iterator
 from typing import Final
 
+from ...core.wire.commands import can_share_renewal
 from ..states import LeaseState
 from .records import LeaseRecord
 
@@ -22,6 +23,10 @@ def group_renewals(leases: Iterable[LeaseRecord], now_ms: int, size_max: int) ->
     """
     cohorts: dict[tuple[int, int, int, int], dict[int, list[LeaseRecord]]] = {}
     for lease in leases:
+        if not can_share_renewal(lease.resources):
+            if lease.renew_at_ms <= now_ms:
+                yield [lease]
+            continue
         expiry_ms = lease.expires_at_ms if lease.state is LeaseState.JEOPARDY else 0
         by_time = cohorts.setdefault((lease.session, lease.attach, lease.ttl_ms, expiry_ms), {})
         by_time.setdefault(lease.renew_at_ms, []).append(lease)

@@ -12,7 +12,7 @@ from dataclasses import replace
 
 from .. import limits
 from ..wire import causes, versions
-from ..wire.commands import FOREVER, KEEP, Amend, Claim, NamespaceConfig, Release, Renew, RenewMany
+from ..wire.commands import FOREVER, KEEP, Amend, Claim, NamespaceConfig, Release, Renew, RenewMany, can_share_renewal
 from ..wire.resources import ALL_FREE, ALL_UNITS, COUNT, OBSERVE, WRITE, Mode, Resource, drop_covered
 from ..wire.results import (
     CANNOT_GROW,
@@ -279,6 +279,7 @@ class Claims:
                 or 0 < claim.hold_until_ms < ends_at_ms
                 or claim.unconfirmed
                 or claim.ends_at_ms <= clock_ms  # overdue and pinned, so it has no entry in the heap
+                or not can_share_renewal(claim.resources)
                 or (may_hold is not None and not may_hold(claim))
             ):
                 skipped.append(token)

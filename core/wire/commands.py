@@ -184,14 +184,20 @@ class Renew:
 class RenewMany:
     """Renew the grants with these tokens, as `Renew(token, 0, session, attach)` would, where that is routine.
 
-    A grant is skipped unless it belongs to that holder, has a TTL of `ttl_ms`, and can be extended by all of it. The
-    client sends a `Renew` for each skipped grant, whose response explains what has happened to it.
+    A grant is skipped unless it belongs to that holder, has a TTL of `ttl_ms`, can be extended by all of it, and
+    passes `can_share_renewal`. The client sends a `Renew` for each skipped grant, whose response explains what has
+    happened to it.
     """
 
     tokens: Tokens
     ttl_ms: int
     session: int
     attach: int
+
+
+def can_share_renewal(resources: tuple[Resource, ...]) -> bool:
+    """Return whether a grant is small enough for a `RenewMany`. One with a single path always is."""
+    return len(resources) == 1 or sum([len(r.path) for r in resources]) <= limits.SHARED_RENEWAL_SEGMENTS_MAX
 
 
 @wire(47, added=2)

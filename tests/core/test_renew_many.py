@@ -108,6 +108,17 @@ def test_only_routine_renewals_are_reported_as_done():
     check_consistent(leases.state)
 
 
+def test_lease_with_many_segments_is_left_to_a_single_renewal():  # a run of them would be slow to read (P10)
+    leases, session, _ = hold(0)
+
+    def grant(name, count):
+        resources = tuple(Resource((f"{name}{number}",)) for number in range(count))
+        return leases.execute(session, replace(claim("", ttl_ms=TTL_MS), resources=resources)).token
+
+    small, large = grant("a", limits.SHARED_RENEWAL_SEGMENTS_MAX), grant("b", limits.SHARED_RENEWAL_SEGMENTS_MAX + 1)
+    assert renew(leases, session, small, large).skipped == (large,)
+
+
 def test_leases_that_outlived_their_session_are_renewed_only_by_their_holder():
     leases, first, (kept, adopted) = hold(2, timeout_ms=200)
     leases.advance(200)

@@ -89,6 +89,16 @@ def test_each_ttl_is_renewed_by_its_own_length() -> None:
     }
 
 
+def test_lease_with_many_segments_is_renewed_on_its_own() -> None:
+    world = World()
+    client = world.client()
+    *small, large = leases = hold(client, "a", "b", "c")
+    large.resources *= limits.SHARED_RENEWAL_SEGMENTS_MAX + 1
+    world.run(2 * TTL_MS)
+    shared = {token for renewal in list_renewals(world) for token in getattr(renewal, "tokens", ())}
+    assert (shared, client.held_leases()) == ({lease.token for lease in small}, leases)
+
+
 @pytest.mark.parametrize("outlives_session", [False, True])
 def test_skipped_leases_are_not_extended_even_without_notices(*, outlives_session: bool) -> None:
     world = World()
