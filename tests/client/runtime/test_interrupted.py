@@ -17,6 +17,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
+from ...support.children import read_program
 from ...support.progress import without_progress
 from ...support.waiting import until
 
@@ -207,31 +208,7 @@ def test_an_exception_while_the_clients_thread_starts_is_raised_unchanged(
         assert client.acquire("x", timeout=60).held
 
 
-TIMED = """
-import random, signal, sys, time, lessor
-class TimeLimit(Exception):
-    pass
-def limit(*_):
-    raise TimeLimit
-signal.signal(signal.SIGALRM, limit)
-random.seed(7)
-limits = 0
-with lessor.connect(sys.argv[1], "timed") as client:
-    assert client.wait_free("x")  # Python prints an error when the start of a thread is interrupted
-    until = time.monotonic() + 3
-    while time.monotonic() < until:
-        try:
-            signal.setitimer(signal.ITIMER_REAL, random.uniform(0.0002, 0.01))
-            try:
-                with client.lock("x", ttl=600, timeout=60):  # waits if the lock of the previous job is still held
-                    pass
-            finally:
-                signal.setitimer(signal.ITIMER_REAL, 0)
-        except TimeLimit:
-            limits += 1
-    assert client.wait_free("x", timeout=60)
-print(limits)
-"""
+TIMED = read_program(__file__, "time_limits.py")
 
 
 def test_a_program_whose_jobs_hit_their_time_limit_can_keep_taking_the_lock(node: Embedded) -> None:
