@@ -37,7 +37,7 @@ def single(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Keyed]:
 
 
 def key_file(cluster: Keyed, owner: str) -> Path | None:
-    return {"nobody": None, "stranger": cluster.root / "strangers/eve.key"}.get(owner, cluster.key(owner))
+    return {"nobody": None, "unknown": cluster.root / "unknown-keys/eve.key"}.get(owner, cluster.key(owner))
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -47,8 +47,8 @@ def eve(single: Keyed) -> Path:
 
 @pytest.mark.parametrize(
     ("port", "owner"),
-    [(port, owner) for port in PORTS for owner in ("nobody", "stranger", "alice", "node-1")]
-    + [(Role.FEED, owner) for owner in ("nobody", "stranger", "node-1")],
+    [(port, owner) for port in PORTS for owner in ("nobody", "unknown", "alice", "node-1")]
+    + [(Role.FEED, owner) for owner in ("nobody", "unknown", "node-1")],
 )
 def test_a_port_accepts_only_its_own_kind_of_key(single: Keyed, port: Role, owner: str) -> None:
     allowed = owner == {Role.GATEWAY: "alice", Role.FEED: ""}.get(port, "node-1")
@@ -100,7 +100,7 @@ def test_known_node_cannot_impersonate_another(tmp_path: Path) -> None:
     ("owner", "reason"),
     [
         ("nobody", "accepts only clients with a key"),
-        ("stranger", "rejected the key of 'eve'"),
+        ("unknown", "rejected the key of 'eve'"),
         ("node-1", "rejected the key of 'node-1'"),
     ],
 )

@@ -37,7 +37,7 @@ def operator(single: Keyed) -> Iterator[lessor.Client]:
 
 def register_key(single: Keyed, operator: lessor.Client, name: str, right: str | None = None, **scope: str) -> Path:
     """Create a key that is known only to the replicated state, and grant it a right."""
-    private = single.root / f"strangers/{name}.key"
+    private = single.root / f"unknown-keys/{name}.key"
     if not private.exists():
         single.make_unknown_key(name)
     public = private.with_suffix(".pub").read_text().split()[0]

@@ -132,6 +132,7 @@ def test_ending_a_session_as_an_operator_breaks_its_leases() -> None:  # P3
     service = Service()
     held, waits = service.claim_with_delay(service.anna), service.claim_with_delay(service.ben)
     service.pop_event_kinds()
+    service.pop_notices(service.anna)  # that another session waits
     assert service.execute(0, EndSession(service.anna)).released == 1
     assert service.pop_notices(service.anna) == [
         ClaimStatus(held.claim, ClaimPhase.GONE, held.token, 0, 0, cause=causes.SESSION_ENDED)
