@@ -7,6 +7,7 @@ however, stores exactly these strings, and 0.1.0 clients parse causes out of the
 from typing import Final
 
 from . import causes
+from .access import ALL_NAMESPACES
 from .events import Event
 from .resources import format_quoted_path
 from .results import (
@@ -39,6 +40,8 @@ CAUSE_MESSAGES: Final = {
     causes.HELD: "it is held",
 }
 """Text for each cause, except those whose code is self-explanatory, such as "expired"."""
+
+_HOW_TO_ALLOW: Final = "; an operator can grant the right with `lessor keys allow`"
 
 _TEMPLATES: Final = {
     "state_bytes": "the state takes {a} bytes and more: nothing can be added",
@@ -82,9 +85,9 @@ _TEMPLATES: Final = {
     "claims_of_key": "{name} has as many claims as its quota allows: {a}",
     "bytes_of_key": "{name} has stored {b} bytes, and {c} more would exceed its quota of {a}: "
     "erase registers, or raise the quota with `lessor keys allow --bytes`",
-    "needs_see": "the key of this client may not see {name}",
-    "needs_hold": "the key of this client may not hold {name}",
-    "needs_manage": "the key of this client may not manage {name}",
+    "needs_see": "the key of this client may not see {location}" + _HOW_TO_ALLOW,
+    "needs_hold": "the key of this client may not hold {location}" + _HOW_TO_ALLOW,
+    "needs_manage": "the key of this client may not manage {location}" + _HOW_TO_ALLOW,
     "needs_operate": "the key of this client may not operate the cluster",
 }
 """The template for each `Details.kind`. `{a}` to `{d}` are the numbers; `{b_s}` is the second one as a duration."""
@@ -120,6 +123,8 @@ def _format_details(optional_details: tuple[Details, ...]) -> str:
         return ""
     (details,) = optional_details
     values = {"name": format_quoted_path(details.name)}
+    if details.name:  # in a refusal, the first segment is the namespace
+        values["location"] = _format_location(details.name[0], details.name[1:])
     for letter, number in zip("abcd", details.numbers, strict=False):
         values |= {letter: str(number), f"{letter}_s": format_seconds(number)}
     template = _TEMPLATES.get(details.kind) or FAILURE_MESSAGES.get(details.kind, details.kind)
@@ -141,5 +146,7 @@ def _format_blocker(denied: Denied) -> str:
 
 
 def _format_location(namespace: str, path: tuple[str, ...]) -> str:
+    if namespace == ALL_NAMESPACES:
+        return f"{format_quoted_path(path)} in all namespaces" if path else "all namespaces"
     scope = f"namespace {format_quoted_path((namespace,))}"
     return f"{format_quoted_path(path)} in {scope}" if path else f"the whole {scope}"

@@ -74,8 +74,8 @@ def test_a_key_without_rights_reads_and_changes_nothing(
         refused = transfer_leadership(single.endpoints[1], 0, 60)
         assert refused.response is None
         assert lease.held
-    message = "eve at 127.0.0.1: the key of this client may not see 'default'"
-    assert f"{message} [requests_not_allowed]" in caplog.messages
+    logged = [message for message in caplog.messages if message.endswith("[requests_not_allowed]")]
+    assert any(message.startswith("eve at 127.0.0.1: ") and "namespace 'default'" in message for message in logged)
     assert single.counted("requests_not_allowed") >= before + len(attempts)
     operator.revoke_key("eve")
 
@@ -103,7 +103,7 @@ def test_client_holds_and_sees_only_paths_covered_by_its_right(single: Keyed, op
             lease.renew()
             assert [view.path for view in bob.leases()] == [("nightly", "eu")]
             assert len(operator.leases()) == 2
-        with pytest.raises(lessor.NotAllowed, match="may not hold 'default/other'"):
+        with pytest.raises(lessor.NotAllowed, match=r"may not hold 'other' in namespace 'default'.*lessor keys allow"):
             bob.acquire("other", timeout=0)
 
 
