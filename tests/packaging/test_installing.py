@@ -6,6 +6,7 @@ import shutil
 import stat
 import subprocess
 import sys
+import tarfile
 import zipfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -136,6 +137,8 @@ def test_a_release_has_a_wheel_a_source_archive_and_their_checksums(dist: Path) 
     assert sorted(path.name for path in dist.iterdir()) == ["SHA256SUMS", *files]
     expected = [f"{hashlib.sha256((dist / file).read_bytes()).hexdigest()}  {file}" for file in files]
     assert (dist / "SHA256SUMS").read_text().splitlines() == expected
+    with tarfile.open(dist / files[1]) as archive:  # the production guide copies these files
+        assert f"lessor-{PROJECT['version']}/deploy/systemd/lessor.service" in archive.getnames()
 
 
 @pytest.mark.usefixtures("uninstalled")
