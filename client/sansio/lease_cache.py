@@ -17,15 +17,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, Generic, TypeVar
 
+from ...core import limits
 from ...core.wire.resources import Resource
 from .protocol import Protocol
 from .records import LeaseRecord
 
 L = TypeVar("L")
-
-CONTENDED_TENURE_MS: Final = 50
-"""The longest tenure while another client is waiting. Handing a lease over takes a few milliseconds, so a much shorter
-tenure would be spent mostly on that."""
 
 REVIEW_INTERVAL_MS_MIN: Final = 20
 """The shortest interval between checks on a lease that is in use."""
@@ -152,7 +149,7 @@ class LeaseCache(Generic[L]):
 
     def _tenure_end_ms(self, entry: _Entry[L]) -> int:
         if entry.record.contended:
-            return entry.since_ms + min(self._tenure_ms, CONTENDED_TENURE_MS)
+            return entry.since_ms + min(self._tenure_ms, limits.CONTENDED_TENURE_MS_MAX)
         return entry.since_ms + self._tenure_ms
 
     def _idle_until_ms(self, entry: _Entry[L]) -> int:

@@ -1,5 +1,12 @@
 """lessor: a distributed lock and lease service.
 
+Set LESSOR_ENDPOINTS or call `configure`, and take a lock:
+
+    with lessor.lock("nightly-report", timeout=10) as lease:
+        print(lease.token)
+
+For everything else, `connect` returns a client. This one talks to a node in the same process:
+
 >>> import lessor
 >>> with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
 ...     with client.lock("nightly-report", ttl=30) as lease:

@@ -2,9 +2,10 @@
 
 from typing import TYPE_CHECKING
 
-from lessor.client.sansio.lease_cache import CONTENDED_TENURE_MS, REVIEW_INTERVAL_MS_MIN
+from lessor.client.sansio.lease_cache import REVIEW_INTERVAL_MS_MIN
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.states import LeaseState
+from lessor.core.limits import CONTENDED_TENURE_MS_MAX
 
 from ..cached_lock import CachedApplication
 from .base import Checker
@@ -46,7 +47,8 @@ class CachedTenure(Checker):
         assert isinstance(client.app, CachedApplication)
         lock = client.app.lock
         age_ms = client.now_ms - lock.granted_ms
-        if reused and age_ms >= min(lock.tenure_ms, CONTENDED_TENURE_MS if record.contended else lock.tenure_ms):
+        tenure_ms = min(lock.tenure_ms, CONTENDED_TENURE_MS_MAX) if record.contended else lock.tenure_ms
+        if reused and age_ms >= tenure_ms:
             raise self.fail(f"client {client.number} reuses token {record.token} after {age_ms} ms")
 
     def client_turn(self, client: "SimClient") -> None:
