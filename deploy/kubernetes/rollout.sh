@@ -15,14 +15,14 @@ SET='{.metadata.namespace} {.spec.replicas} {.metadata.generation} {.status.obse
 PODS='{{range .items}}{{if not .metadata.deletionTimestamp}}{{.metadata.name}} {{index .metadata.labels "controller-revision-hash"}}
 {{- range .status.conditions}}{{if eq .type "Ready"}} {{.status}}{{end}}{{end}}{{"\n"}}{{end}}{{end}}'
 
-# Sets $asked to a pod that sees a working cluster, and fails if there is none.
-find_witness() {
+# Sets $query_pod to a pod that sees a working cluster, and fails if there is none.
+find_query_pod() {
   # Prefer an updated pod, since an older release may lack `can-stop`.
-  asked=$(echo "$pods" | awk -v revision="$revision" \
+  query_pod=$(echo "$pods" | awk -v revision="$revision" \
     '$3 == "True" && ($2 == revision || !updated) {name = $1; updated = $2 == revision} END {print name}')
-  [ -z "$asked" ] || return 0
-  for asked in $(echo "$pods" | awk '{print $1}'); do # only the readiness probe may be broken
-    kubectl "$@" exec "$asked" -- lessor status --request-timeout 2 >/dev/null 2>&1 && return
+  [ -z "$query_pod" ] || return 0
+  for query_pod in $(echo "$pods" | awk '{print $1}'); do # only the readiness probe may be broken
+    kubectl "$@" exec "$query_pod" -- lessor status --request-timeout 2 >/dev/null 2>&1 && return
   done
   return 1
 }
@@ -30,10 +30,10 @@ find_witness() {
 # Checks that the cluster keeps its majority without the pod $next, and sets $reason if not. Readiness is not enough: it
 # is seconds old, and a pod that is catching up votes although it is not ready.
 can_stop() {
-  find_witness "$@" || return 0 # there is no majority to lose
+  find_query_pod "$@" || return 0 # there is no majority to lose
   reason='another pod is terminating or missing'
   [ "$(echo "$pods" | grep -c .)" -ge "$replicas" ] || return 1
-  reason=$(kubectl "$@" exec "$asked" -- lessor member can-stop $((${next##*-} + 1)) --request-timeout 2 2>&1) && return
+  reason=$(kubectl "$@" exec "$query_pod" -- lessor member can-stop $((${next##*-} + 1)) --request-timeout 2 2>&1) && return
   case $reason in
     *"needs every node"*) ;; # one or two nodes cannot be updated without an outage
     *"unknown command 'can-stop'"* | *"invalid choice: 'can-stop'"* | *"is not a member"*) # fall back to readiness

@@ -144,7 +144,7 @@ def queries() -> Iterator[str]:
 
 
 def selected_series(query: str) -> Iterator[tuple[str, str, str]]:
-    """Yield each metric in a query, once without labels and once forevery label value that it selects."""
+    """Yield each metric in a query, once without labels and once for every label value that it selects."""
     selectors: list[promql_parser.VectorSelector] = []
     promql_parser.walk(
         promql_parser.parse(query),

@@ -337,10 +337,10 @@ def test_a_node_that_lost_its_journal_cannot_vote_and_stops_with_the_reason(
     cluster.start()
     token = lock_once(cluster.connect_to)
     leader = cluster.leader()
-    witness, follower = sorted(set(cluster.endpoints) - {leader})
+    survivor, follower = sorted(set(cluster.endpoints) - {leader})
     lost, absent = (follower, leader) if victim == "a follower" else (leader, follower)
-    admission = cluster.running[witness]._headers.admission
-    until(lambda: admission.incarnation_of(lost), "the witness to record the victim's incarnation")
+    admission = cluster.running[survivor]._headers.admission
+    until(lambda: admission.incarnation_of(lost), "the survivor to record the victim's incarnation")
     cluster.stop(follower, leader)  # in this order, so that no other leader is elected meanwhile
     shutil.rmtree(cluster.data(lost))
     caplog.set_level("INFO", "lessor.actors.proposer")

@@ -258,25 +258,25 @@ def test_a_heartbeat_raises_for_a_deleted_group_and_rejoins_the_others(start: St
 
 @pytest.mark.deep
 def test_a_heartbeat_raises_while_another_process_has_the_name(start: Start) -> None:
-    coordinator, twin = start("one", SHORT), start("one", "?membership_timeout=600")
-    expire(coordinator, twin, b"g")
-    twin.join_group(b"g").get()
+    coordinator, duplicate = start("one", SHORT), start("one", "?membership_timeout=600")
+    expire(coordinator, duplicate, b"g")
+    duplicate.join_group(b"g").get()
     with pytest.raises(coordination.MemberAlreadyExist):
         coordinator.heartbeat()
-    twin.leave_group(b"g").get()
+    duplicate.leave_group(b"g").get()
     coordinator.heartbeat()
-    assert twin.get_members(b"g").get() == {b"one"}
+    assert duplicate.get_members(b"g").get() == {b"one"}
 
 
 @pytest.mark.deep
 def test_a_member_that_was_removed_stays_out(start: Start) -> None:
-    coordinator, twin = start("one", "?timeout=600"), start("one")
+    coordinator, duplicate = start("one", "?timeout=600"), start("one")
     coordinator.join_group_create(b"g")
-    twin.leave_group(b"g").get()
+    duplicate.leave_group(b"g").get()
     with pytest.raises(coordination.MemberNotJoined):
         coordinator.heartbeat()
     coordinator.heartbeat()
-    assert twin.get_members(b"g").get() == set()
+    assert duplicate.get_members(b"g").get() == set()
 
 
 def test_stop_releases_every_lock_and_locks_work_after_a_restart(node: Embedded) -> None:

@@ -19,8 +19,8 @@ pytestmark = pytest.mark.deep
 @pytest.mark.timeout(900)
 def test_no_lease_is_lost_or_ends_early_while_each_node_is_upgraded(program: Program, tmp_path: Path) -> None:
     upgrade = program("upgrade")
-    there = ["git", "cat-file", "-e", f"{upgrade.FIRST_RELEASE}^{{commit}}"]
-    if subprocess.run(there, cwd=ROOT, capture_output=True, check=False).returncode:
+    lookup = ["git", "cat-file", "-e", f"{upgrade.FIRST_RELEASE}^{{commit}}"]
+    if subprocess.run(lookup, cwd=ROOT, capture_output=True, check=False).returncode:
         pytest.skip("this checkout does not contain the first release")
     old = upgrade.unpack(upgrade.FIRST_RELEASE, tmp_path / "old")
     with LocalCluster(3, tmp_path) as cluster:

@@ -140,7 +140,7 @@ def test_a_node_can_be_configured_by_the_environment_alone(monkeypatch: pytest.M
     assert namespace.cluster == {1: "tcp://h1:7411", 2: "tcp://h2:7411"}
 
 
-def test_a_variable_has_the_same_meaning_forevery_command() -> None:
+def test_a_variable_has_the_same_meaning_for_every_command() -> None:
     """A node's LESSOR_DATA must not become the data of a semaphore created in the same container."""
     meanings: dict[str, set[str]] = {}
     for command_parser in commands().values():

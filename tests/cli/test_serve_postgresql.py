@@ -17,7 +17,7 @@ from .commands import Run, finish, run_process, serving
 
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
-PASSWORD = "geheim"
+PASSWORD = "hunter2"
 
 
 @pytest.fixture

@@ -324,7 +324,7 @@ def test_wait_until_expired_ends_with_the_lease(service: Service, juju: User, en
         service.wait(30)
     else:
         revoke(juju, "redis", "redis/0")
-    assert all(wait.gone for wait in waits), "all wake together: nobody of them is queued"
+    assert all(wait.gone for wait in waits), "all wake together: none of them is queued"
     [notice] = waits[0].user.notices
     assert (notice.claim, notice.phase, notice.reason) == (waits[0].number, ClaimPhase.GONE, "it is free")
     assert not juju.owners("redis")
@@ -578,7 +578,7 @@ def test_a_namespace_can_limit_the_ttl(service: Service, juju: User) -> None:
 
 
 def test_an_unknown_namespace_is_refused_in_strict_mode(service: Service, juju: User) -> None:
-    """Juju has two namespaces; in its current store, a claim in any other succeeds foreverybody."""
+    """Juju has two namespaces; in its current store, a claim in any other succeeds for everybody."""
     operation = juju.claim("redis", ttl=60)
     command = Command(1, juju.session, juju.number(), 0, operation, strict=True)
     [refused] = service._leases.batch(command)

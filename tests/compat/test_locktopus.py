@@ -66,7 +66,7 @@ def test_siblings_never_conflict_and_segments_are_opaque(
     assert ben.lock(write(*second)).held
 
 
-def test_the_root_waits_foreverything_and_blocks_everything(anna: User, ben: User, carl: User, dora: User) -> None:
+def test_the_root_waits_for_everything_and_blocks_everything(anna: User, ben: User, carl: User, dora: User) -> None:
     deep = anna.lock(write("a", "b", "c"))
     other = ben.lock(write("x"))
     root = carl.lock(write())
@@ -161,7 +161,7 @@ def test_a_read_lock_does_not_cover_a_write_below_it(anna: User, ben: User, carl
 # --- order -----------------------------------------------------------------------------------------------------------
 
 
-def test_a_claim_waits_forevery_earlier_one_that_overlaps(anna: User, ben: User, carl: User, dora: User) -> None:
+def test_a_claim_waits_for_every_earlier_one_that_overlaps(anna: User, ben: User, carl: User, dora: User) -> None:
     first = anna.lock(write("a", "b"))
     second = ben.lock(write("a"))
     third = carl.lock(write("a", "c"))

@@ -1,4 +1,4 @@
-"""Acceptor behaviour forevery ordering of ballots, slots and votes (P1, P2, P10, P11)."""
+"""Acceptor behaviour for every ordering of ballots, slots and votes (P1, P2, P10, P11)."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -91,7 +91,7 @@ def vote(slot: int, ballot: Ballot = OLD, entry: bytes = b"value") -> Vote:
 def test_a_prepare_gets_a_promise_and_all_votes_unless_a_higher_ballot_was_promised(
     promised: Ballot,
 ) -> None:
-    """P1 and P2, forevery ballot, first slot and set of votes. A non-member gets no response (P11)."""
+    """P1 and P2, for every ballot, first slot and set of votes. A non-member gets no response (P11)."""
     for ballot, first, slots in product(BALLOTS, range(9), subsets(range(4, 8))):
         votes = tuple(vote(slot, min(promised, OLD)) for slot in slots)
         acceptor = make_acceptor(promised, votes)
@@ -279,7 +279,7 @@ def test_a_fetched_value_implies_a_promise_so_no_lower_ballot_replaces_it(promis
 
 @pytest.mark.parametrize("promised", PROMISES, ids=str)
 def test_a_page_of_two_fetched_values_is_the_same_as_one_after_the_other(promised: Ballot) -> None:
-    """P1, forevery pair of a truncated, an empty, a lower, an equal and a higher slot."""
+    """P1, for every pair of a truncated, an empty, a lower, an equal and a higher slot."""
     ballots = (Ballot(4, 1), Ballot(5, 3), Ballot(6, 1))
     for first, second in product(
         product(ballots, (None, *ballots), (2, 6)), product(ballots, (None, *ballots), (3, 7))
@@ -324,7 +324,7 @@ def paginate(votes: list[Vote], slots_max: int, bytes_max: int) -> list[tuple[Vo
 def test_pages_of_promises_and_fetches_contain_everything_once(
     sizes: tuple[int, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """P10, forevery number of slots and of bytes in a page, with and without holes."""
+    """P10, for every number of slots and of bytes in a page, with and without holes."""
     for slots_max, bytes_max, hole in product(range(1, 9), range(1, 24), (0, 6)):
         monkeypatch.setattr(limits, "PAGE_SLOTS", slots_max)
         monkeypatch.setattr(limits, "PAGE_BYTES", bytes_max)

@@ -1,4 +1,4 @@
-"""Access control, checked against a naive implementation and forevery operation."""
+"""Access control, checked against a naive implementation and for every operation."""
 
 import typing
 from dataclasses import replace
@@ -224,10 +224,10 @@ def test_listings_show_only_what_the_client_may_see() -> None:
 def test_rules_are_replicated_snapshotted_and_counted_in_the_state_size() -> None:  # P1
     service = Service()
     service.allow("ann", Right.SEE, "m")
-    twin = StateMachine.restore(service.state.snapshot())
-    assert twin.access.rules == service.state.access.rules
-    assert twin.snapshot() == service.state.snapshot()
-    assert twin.context.size.total_bytes == service.state.context.size.total_bytes
+    replica = StateMachine.restore(service.state.snapshot())
+    assert replica.access.rules == service.state.access.rules
+    assert replica.snapshot() == service.state.snapshot()
+    assert replica.context.size.total_bytes == service.state.context.size.total_bytes
     assert replay_log(service.log, responding=False).snapshot() == service.state.snapshot()
 
 

@@ -33,7 +33,7 @@ FIELDS: Final = {
     190: 3, 191: 3, 195: 3, 196: 2, 197: 3, 201: 2, 216: 2,
     230: 3, 236: 4, 237: 13, 238: 5, 239: 2, 240: 5, 241: 4, 242: 6, 243: 2, 244: 6, 245: 10, 246: 3,
 }  # fmt: skip
-"""The number of fields in the first release, by code, foreverything inside a response, notice or event."""
+"""The number of fields in the first release, by code, for everything inside a response, notice or event."""
 
 
 def messages_in(value: Any) -> list[tuple[int, int]]:

@@ -388,7 +388,7 @@ def test_a_connection_that_only_names_a_session_gets_no_pushes(leader: GatewayHa
 
 def test_pushes_follow_an_attached_session_and_its_former_client_is_notified(leader: GatewayHarness) -> None:
     leader.bind_session(7, ALICE)
-    attach = AttachSession(7, bytes(limits.SESSION_KEY_BYTES), 1, 10_000, "the heir")
+    attach = AttachSession(7, bytes(limits.SESSION_KEY_BYTES), 1, 10_000, "successor")
     opened = SessionOpened(7, 14_000, 1)
     for sent in (
         [(BOB, Response(1, 4_000, opened)), (ALICE, SessionStolen(7, 1))],

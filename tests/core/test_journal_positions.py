@@ -105,7 +105,7 @@ def test_positions_from_a_finished_boot_are_ignored() -> None:
     assert peers.observe(PEER, JournalPosition(B, 4))
     assert not peers.observe(PEER, JournalPosition(A, 9))
     assert peers.observe(PEER, UNKNOWN_POSITION)
-    assert peers.observe((3, 33), JournalPosition(A, 1)), "each peer has boots of its own"
+    assert peers.observe((3, 33), JournalPosition(A, 1)), "each peer has its own boot IDs"
     assert peers.positions(PEER) == (JournalPosition(A, 5), JournalPosition(B, 4))
 
 

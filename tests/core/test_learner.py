@@ -59,7 +59,7 @@ def assert_applied_upto(learner: CheckedLearner, slot: int, reason: Any) -> None
 
 @pytest.mark.parametrize("size", [1, 2, 3, 4, 5])
 def test_a_slot_is_applied_once_this_node_and_a_majority_accepted_it_under_one_ballot(size: int) -> None:
-    """P1, forevery set of voters under two ballots and every node. Non-members and duplicates do not count."""
+    """P1, for every set of voters under two ballots and every node. Non-members and duplicates do not count."""
     members = tuple(range(1, size + 1))
     for me, voted in product({1, size}, product((None, TERM, HIGHER), repeat=size)):
         messages: list[Any] = []
@@ -124,7 +124,7 @@ def test_votes_are_counted_only_within_the_window_ahead() -> None:
 
 
 def test_a_watermark_applies_only_what_this_node_accepted_under_exactly_its_ballot() -> None:
-    """P1 (decision 6), forevery order of vote and watermarks. The highest watermark of the highest ballot wins."""
+    """P1 (decision 6), for every order of vote and watermarks. The highest watermark of the highest ballot wins."""
     watermarks = [Watermark(ballot, upto) for ballot in BALLOTS for upto in (0, 1)]
     for mine, first, second in product(BALLOTS, watermarks, watermarks):
         for order in permutations((Learn(vote(1, mine)), first, second)):
@@ -140,7 +140,7 @@ def test_a_watermark_applies_only_what_this_node_accepted_under_exactly_its_ball
 
 
 def test_a_watermark_over_many_slots_stops_at_the_first_vote_of_another_ballot() -> None:
-    """P1, forevery assignment of ballots to four slots, including one without a vote."""
+    """P1, for every assignment of ballots to four slots, including one without a vote."""
     for ballots in product((None, LOWER, TERM, HIGHER), repeat=4):
         for upto in range(6):
             learner = CheckedLearner.at()
@@ -235,7 +235,7 @@ def test_a_chosen_entry_that_cannot_be_read_stops_the_node(data: bytes) -> None:
 
 
 def test_commands_get_a_response_only_while_this_node_leads_under_their_term() -> None:
-    """P6 and P9, forevery possible leader and ballot, before and after the batch is known."""
+    """P6 and P9, for every possible leader and ballot, before and after the batch is known."""
     for leader, ballot in product((0, *MEMBERS), (NO_BALLOT, *BALLOTS)):
         learner = CheckedLearner.at()
         for role in ("candidate", "follower", "leader"):
@@ -419,7 +419,7 @@ def test_the_summary_reports_the_chosen_and_the_applied_slot() -> None:
 
 
 def test_summary_updates_to_the_gateway_are_rate_limited() -> None:
-    """P10, forevery pattern and interval of changes. A delayed summary is sent once it is due."""
+    """P10, for every pattern and interval of changes. A delayed summary is sent once it is due."""
     every = limits.SUMMARY_INTERVAL_MS
     for changes, pause in product(product((None, "mark", "slot"), repeat=4), (0, 1, every - 1, every, 3 * every)):
         learner, now, sent, sent_at = CheckedLearner.at(), 1000, (0, 0), -every

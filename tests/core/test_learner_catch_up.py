@@ -324,7 +324,7 @@ def test_a_snapshot_is_installed_after_its_last_chunk_and_reported_to_the_other_
 
 
 def test_installing_a_snapshot_applies_later_votes_and_drops_earlier_ones() -> None:
-    """P1, forevery set of slots known as chosen before the snapshot arrives."""
+    """P1, for every set of slots known as chosen before the snapshot arrives."""
     for known in product((False, True), repeat=5):
         learner = needing_snapshot()
         slots = [slot for slot, is_known in enumerate(known, 2) if is_known]
@@ -445,7 +445,7 @@ def test_a_stale_or_mislabelled_snapshot_is_not_installed() -> None:
 
 
 def test_a_corrupt_snapshot_never_stops_the_node() -> None:
-    """P11, forevery corrupted byte and every length. A snapshot that is installed anyway is at the slot it claims."""
+    """P11, for every corrupted byte and every length. A snapshot that is installed anyway is at the slot it claims."""
     good = snapshot_after(3)
     damaged = [good[:index] for index in range(1, len(good))]
     for index, byte in enumerate(good):

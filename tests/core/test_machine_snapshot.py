@@ -94,17 +94,17 @@ def test_a_paginated_listing_shows_every_claim_once(limit: int, namespace: str) 
 
 def test_a_restored_state_has_the_same_bytes_and_behaviour_at_every_slot() -> None:  # P1
     log: list[Entry] = sample_history().log
-    there = StateMachine()
+    original = StateMachine()
     for slot, entry in enumerate(log, start=1):
-        there.apply(slot, entry)
-        here = StateMachine.restore(there.snapshot())
-        assert here.snapshot() == there.snapshot()
-        check_consistent(here)
+        original.apply(slot, entry)
+        restored = StateMachine.restore(original.snapshot())
+        assert restored.snapshot() == original.snapshot()
+        check_consistent(restored)
         rest = list(enumerate(log[slot:], start=slot + 1))
-        twin = replay_log(log[:slot])
+        replayed = replay_log(log[:slot])
         for later, following in rest:
-            assert here.apply(later, following) == twin.apply(later, following)
-        assert here.snapshot() == twin.snapshot()
+            assert restored.apply(later, following) == replayed.apply(later, following)
+        assert restored.snapshot() == replayed.snapshot()
 
 
 def test_a_retry_finds_its_response_after_a_restore() -> None:  # P6
@@ -300,7 +300,7 @@ def lease_past_max_hold(records: Records) -> None:
     records[CLAIMS][6].ends_at_ms += 1
 
 
-def closed_name_still_held(records: Records) -> None:
+def tombstoned_name_still_held(records: Records) -> None:
     records[TOMBSTONES][0].namespace, records[TOMBSTONES][0].resources = "default", (Resource(("y",)),)
 
 
@@ -363,7 +363,7 @@ TAMPERED = [
     observer_without_watermark,
     overdue_lease_without_pin,
     lease_past_max_hold,
-    closed_name_still_held,
+    tombstoned_name_still_held,
     tombstone_of_live_claim,
     unissued_record_number,
     duplicate_record_number,
@@ -435,7 +435,7 @@ def test_a_damaged_snapshot_is_malformed_or_another_valid_state() -> None:  # P1
         except Malformed:
             pass
         except BaseException as error:  # noqa: BLE001 - even a panic of the decoder is reported with its bytes
-            pytest.fail(f"seed {seed}: LeaseState.restore(bytes.fromhex({damaged.hex()!r})) raised {error!r}")
+            pytest.fail(f"seed {seed}: StateMachine.restore(bytes.fromhex({damaged.hex()!r})) raised {error!r}")
 
 
 def find_integers(part: Any) -> list[tuple[list[Any], int]]:
@@ -474,7 +474,7 @@ def test_a_state_restored_from_tampered_records_is_consistent() -> None:  # P11
             run_to_completion(state)
             check_consistent(state)
         except Exception as error:  # noqa: BLE001 - any exception is reported with its seed
-            pytest.fail(f"seed {seed}: LeaseState.restore(bytes.fromhex({dumps(parts).hex()!r})): {error!r}")
+            pytest.fail(f"seed {seed}: StateMachine.restore(bytes.fromhex({dumps(parts).hex()!r})): {error!r}")
     assert restored > 200, "not all of it is refused"
 
 
@@ -497,7 +497,7 @@ def test_restoring_and_discarding_a_state_creates_no_cyclic_garbage() -> None:
     for number in range(20):
         leases.claim(anna, f"job {number % 10}", wait_ms=FOREVER)
     data = leases.state.snapshot()
-    collects = gc.isenabled()
+    gc_was_enabled = gc.isenabled()
     gc.disable()
     try:
         StateMachine.restore(data).discard()  # create one-off objects before counting
@@ -508,7 +508,7 @@ def test_restoring_and_discarding_a_state_creates_no_cyclic_garbage() -> None:
         del state
         assert gc.collect() == 0
     finally:
-        if collects:
+        if gc_was_enabled:
             gc.enable()
 
 

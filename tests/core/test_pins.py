@@ -128,15 +128,15 @@ def test_a_pinned_lease_without_a_ttl_of_an_ended_session_ends_with_its_pin_befo
 
 def test_p1_an_adopted_pinned_lease_has_the_same_maximum_hold_on_a_restored_node() -> None:
     service = pinned_lease_of_an_ended_session()
-    twin = StateDriver(StateMachine.restore(service.state.snapshot()))
-    twin.last_number = service.last_number
-    for leases in (service, twin):
+    replica = StateDriver(StateMachine.restore(service.state.snapshot()))
+    replica.last_number = service.last_number
+    for leases in (service, replica):
         leases.execute(service.ben, Adopt(1))
         leases.execute(service.anna, Unpin("default", ("x",), "machine-1"))
         for _ in range(9):
             leases.advance(400_000)
             leases.ping(service.ben)
-    assert twin.state.snapshot() == service.state.snapshot()
+    assert replica.state.snapshot() == service.state.snapshot()
     assert service.holder("x") is None, "an hour is over"
 
 

@@ -337,11 +337,11 @@ def test_phase_1_begins_when_any_majority_has_granted_the_pre_vote(size: int) ->
     for given in product(responses, repeat=len(peers)):
         proposer = CheckedProposer(members)
         start_pre_vote(proposer)
-        requests = proposer.core.ballot
+        ballot_in_use = proposer.core.ballot
         for peer, granted in zip(peers, given, strict=True):
             for _ in range(2):  # a repeated response counts once
                 if granted is not None:
-                    proposer.run(PreVoteResponse(requests, peer, granted, NO_BALLOT))
+                    proposer.run(PreVoteResponse(ballot_in_use, peer, granted, NO_BALLOT))
         won = 1 + given.count(True) >= quorum(size)
         assert proposer.core.stage is (Stage.CANDIDATE if won else Stage.PRE_CANDIDATE), f"{given}"
 
@@ -437,10 +437,10 @@ def test_a_broken_connection_in_the_same_batch_does_not_shorten_that_wait() -> N
 def test_a_follower_that_slept_through_its_timeout_grants_the_repeated_pre_vote(idle_ms: int) -> None:
     proposer = CheckedProposer()
     proposer.run(Tick(START_MS), Heartbeat(LEADER_BALLOT, APPLIED), Tick(START_MS, 0.999))
-    requests = PreVote(Ballot(9, 3), 3)
-    sent = proposer.run(requests)  # no message arrived for this long, so nothing woke it earlier
-    sent += proposer.tick(idle_ms, 0.999) + proposer.run(requests)
-    assert sent[-1] == to_proposer(3, PreVoteResponse(requests.ballot, NODE, True, LEADER_BALLOT))
+    request = PreVote(Ballot(9, 3), 3)
+    sent = proposer.run(request)  # no message arrived for this long, so nothing woke it earlier
+    sent += proposer.tick(idle_ms, 0.999) + proposer.run(request)
+    assert sent[-1] == to_proposer(3, PreVoteResponse(request.ballot, NODE, True, LEADER_BALLOT))
 
 
 @pytest.mark.parametrize("gap_ms", [0, 99, 5_000])
@@ -469,10 +469,10 @@ def test_p1_the_local_acceptor_promises_before_any_peer_is_contacted(size: int) 
     members = tuple(range(1, size + 1))
     proposer = CheckedProposer(members)
     prepare(proposer)
-    requests = Prepare(proposer.core.ballot, APPLIED + 1)
+    request = Prepare(proposer.core.ballot, APPLIED + 1)
     for _ in range(15):
         assert proposer.tick(30) == [], "however long the own acceptor takes"
-    peers = [to_acceptor(peer, requests) for peer in members if peer != NODE]
+    peers = [to_acceptor(peer, request) for peer in members if peer != NODE]
     assert proposer.run(promise(proposer, NODE)) == peers
     assert proposer.tick(29) == []
     assert proposer.tick(1) == peers, "retries"
@@ -533,8 +533,8 @@ def test_a_single_node_leads_at_its_first_tick() -> None:
         proposer = CheckedProposer((NODE,))
         sent = proposer.step(Tick(now_ms, random))
         own = Ballot(PROMISED.counter + 1, NODE)
-        requests = to_acceptor(NODE, Prepare(own, APPLIED + 1))
-        assert sent == Effects([], [*announcements("candidate"), requests]), "no wait and no pre-vote"
+        request = to_acceptor(NODE, Prepare(own, APPLIED + 1))
+        assert sent == Effects([], [*announcements("candidate"), request]), "no wait and no pre-vote"
         assert proposer.run(promise(proposer, NODE)) == announcements("leader", own)
         assert list(entries(proposer.tick(3))) == [APPLIED + 1]
 

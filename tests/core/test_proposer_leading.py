@@ -78,8 +78,8 @@ def adopted(ballot: Ballot, votes: list[Vote]) -> list[tuple[int, Entry]]:
     last = max((item.slot for item in votes), default=APPLIED)
     log: list[tuple[int, Entry]] = []
     for slot in range(FIRST, last + 1):
-        there = [item for item in votes if item.slot == slot]
-        best = max(there, key=lambda each: each.ballot, default=None)
+        slot_votes = [item for item in votes if item.slot == slot]
+        best = max(slot_votes, key=lambda each: each.ballot, default=None)
         log.append((slot, value("low" if best.ballot == LOW else "high") if best else NoOp()))
     return [*log, (last + 1, Lead(ballot))]
 
@@ -123,8 +123,8 @@ def test_p1_a_promise_counts_only_with_its_last_page() -> None:
                     assert proposer.core.stage is Stage.CANDIDATE
                     sent = proposer.run(promise(proposer, node, page, more, from_slot=page[0].slot if at else 0))
                     if more:
-                        requests = to_acceptor(node, Prepare(ballot, more)) in sent
-                        assert requests == (turn == 0), "requests the next page, once"
+                        requested = to_acceptor(node, Prepare(ballot, more)) in sent
+                        assert requested == (turn == 0), "requests the next page, once"
                     elif node == 3:
                         break
         assert proposer.core.stage is Stage.LEADER

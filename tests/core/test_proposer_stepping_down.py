@@ -255,15 +255,15 @@ def test_a_persistent_candidate_may_go_first_only_once() -> None:
     for campaigned in (True, False):
         proposer = CheckedProposer()
         follow(proposer)
-        requests = PreVote(Ballot(LEADER_BALLOT.counter + 1, 3), 3)
+        request = PreVote(Ballot(LEADER_BALLOT.counter + 1, 3), 3)
         if campaigned:
-            proposer.run(requests)
+            proposer.run(request)
         proposer.tick(5_000)
         assert proposer.core.stage is Stage.PRE_CANDIDATE
         start_ms = proposer.now_ms
         while proposer.core.stage is not Stage.CANDIDATE and proposer.now_ms < start_ms + 5_000:
-            response = proposer.run(requests)[-1]
-            assert response.message == PreVoteResponse(requests.ballot, NODE, True, proposer.core.highest_ballot)
+            response = proposer.run(request)[-1]
+            assert response.message == PreVoteResponse(request.ballot, NODE, True, proposer.core.highest_ballot)
             proposer.tick(10)
             if proposer.core.stage is Stage.PRE_CANDIDATE:
                 proposer.run(PreVoteResponse(proposer.core.ballot, 1, True, NO_BALLOT))

@@ -62,12 +62,12 @@ def test_random_histories_with_semaphores_and_amended_claims_match_the_model(see
     for history in range(25):
         lockstep = Lockstep({("a",): 2, ("b",): 3} if history % 2 else {})
         for _ in range(30):
-            there = list(lockstep.naive.claims)
+            claims = list(lockstep.naive.claims)
             roll = rng.random()
-            if there and roll < 0.42:
-                lockstep.end(rng.choice(there).number)
-            elif there and roll < 0.52:
-                shrink(lockstep, rng.choice(there), rng)
+            if claims and roll < 0.42:
+                lockstep.end(rng.choice(claims).number)
+            elif claims and roll < 0.52:
+                shrink(lockstep, rng.choice(claims), rng)
             else:
                 lockstep.add(random_resources(rng, limited=not history % 2))
             assert lockstep.queues.is_held(("a",)) == lockstep.naive.is_held(("a",)), f"seed {seed}"

@@ -85,9 +85,9 @@ def run(seed: int) -> Counter[str]:
             case _:
                 service.advance(rng.choice((10, 2_000)))
         if rng.random() < 0.1:  # a restarted node must count the same
-            twin = Service(StateMachine.restore(service.state.snapshot()))
-            twin.admin, twin.last_number = service.admin, service.last_number
-            service = twin
+            replica = Service(StateMachine.restore(service.state.snapshot()))
+            replica.admin, replica.last_number = service.admin, service.last_number
+            service = replica
     check_consistent(service.state)
     return outcomes
 

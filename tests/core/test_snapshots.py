@@ -41,23 +41,23 @@ def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_snapshot_is_the_state_at_one_slot_whatever_is_applied_between_its_slices(seed: int) -> None:
     """P1, for random histories with every kind of record, and with occasional saves of the lease tables."""
     rng, log = Random(seed), HistoryGenerator(seed).generate(60)
-    state, twin, at, built = StateMachine(), StateMachine(), {0: StateMachine().snapshot()}, 0
+    state, replica, at, built = StateMachine(), StateMachine(), {0: StateMachine().snapshot()}, 0
     builder = make_snapshot(state)
     while state.applied_upto < len(log):
         for entry in log[state.applied_upto :][: rng.choice((0, 0, 1, 1, 2, 5))]:
             slot = state.applied_upto + 1
-            for item in (state, twin):
+            for item in (state, replica):
                 item.apply(slot, entry)
-            at[slot] = twin.snapshot()
+            at[slot] = replica.snapshot()
         if rng.random() < 0.2:
             state.clear_changes()
-            twin.clear_changes()
+            replica.clear_changes()
         snapshot = next(builder)
         if snapshot is not None:
             assert to_bytes(snapshot) == at[snapshot.slot]
             builder, built = make_snapshot(state), built + 1
         changed = [table.changed for table in state.tables.values()]
-        assert changed == [table.changed for table in twin.tables.values()], "the next save is complete"
+        assert changed == [table.changed for table in replica.tables.values()], "the next save is complete"
     assert built
 
 

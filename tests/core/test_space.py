@@ -82,13 +82,13 @@ def test_a_purge_is_paginated_identically_on_a_restored_node(monkeypatch: pytest
     first = ("default", ("jobs", "0"))
     assert isinstance(service.execute(service.admin, c.PurgeRegisters(*first, below=False, version=1)), VersionMismatch)
     assert service.execute(service.admin, c.PurgeRegisters(*first, below=False)) == Purged(1, 0)
-    twin, after = StateMachine.restore(service.state.snapshot()), 0
+    replica, after = StateMachine.restore(service.state.snapshot()), 0
     for _ in range(9):
         page: Any = service.execute(service.admin, c.PurgeRegisters(*JOBS, below=True, after=after))
-        twin.apply(twin.applied_upto + 1, service.log[-1])
-        assert twin.snapshot() == service.state.snapshot()
+        replica.apply(replica.applied_upto + 1, service.log[-1])
+        assert replica.snapshot() == service.state.snapshot()
         after = page.cursor
-    assert [record.namespace for record in twin.registers.table.records()] == [""] * 3, "only the rules are left"
+    assert [record.namespace for record in replica.registers.table.records()] == [""] * 3, "only the rules are left"
 
 
 @pytest.mark.parametrize("version", [None, 3])

@@ -65,10 +65,10 @@ def test_a_restored_node_finds_the_same_deadlocks_as_the_others(
     enqueue(service, service.anna, "h")
     enqueue(service, service.ben, "y")
     enqueue(service, service.ben, "h")
-    twin = StateDriver(StateMachine.restore(service.state.snapshot()))
-    twin.last_number = service.last_number
-    assert enqueue(service, service.anna, "y") == enqueue(twin, service.anna, "y")
-    assert service.state.snapshot() == twin.state.snapshot()
+    replica = StateDriver(StateMachine.restore(service.state.snapshot()))
+    replica.last_number = service.last_number
+    assert enqueue(service, service.anna, "y") == enqueue(replica, service.anna, "y")
+    assert service.state.snapshot() == replica.state.snapshot()
 
 
 # --- codes instead of texts ------------------------------------------------------------------------------------------
@@ -89,11 +89,11 @@ def test_the_stored_state_does_not_depend_on_the_python_version() -> None:  # P1
         ]
         return service.state.snapshot(), [*responses, *service.notices, *service.events]
 
-    here = outputs(Service())
+    expected = outputs(Service())
     with different_unicode_version():
-        there = outputs(Service())
+        actual = outputs(Service())
         old = outputs(Service(versions.FIRST))
-    assert here == there
+    assert expected == actual
     assert old != outputs(Service(versions.FIRST)), "the patch has no effect"
 
 

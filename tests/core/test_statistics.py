@@ -52,11 +52,11 @@ def test_waits_holds_and_queue_positions_are_counted_on_the_lease_clock() -> Non
     leases.claim(ben, "x", wait_ms=FOREVER)
     leases.advance(250)
     leases.release(anna, held.token)
-    tally = leases.state.context.stats
-    assert bucket_counts(tally.waits_ms) == {0: 1, 300: 1}
-    assert bucket_counts(tally.holds_ms) == {300: 1}
-    assert tally.waits_ms.total == tally.holds_ms.total == 250
-    assert bucket_counts(tally.queue_positions) == {0: 1, 1: 1}
+    stats = leases.state.context.stats
+    assert bucket_counts(stats.waits_ms) == {0: 1, 300: 1}
+    assert bucket_counts(stats.holds_ms) == {300: 1}
+    assert stats.waits_ms.total == stats.holds_ms.total == 250
+    assert bucket_counts(stats.queue_positions) == {0: 1, 1: 1}
 
 
 def test_a_late_expiry_records_its_delay() -> None:
@@ -94,14 +94,14 @@ def test_each_loss_is_counted_by_its_reason() -> None:
 
 def test_the_statistics_agree_with_the_events_of_a_long_history() -> None:
     history = sample_history()
-    tally = history.state.context.stats
+    stats = history.state.context.stats
     kinds = Counter(event.kind for event in history.events)
-    assert +tally.events == kinds
-    assert sum(tally.waits_ms.counts) == kinds["granted"]
-    assert sum(tally.holds_ms.counts) == kinds["released"] + kinds["expired"] + kinds["broken"]
-    assert sum(tally.losses.values()) == kinds["expired"] + kinds["broken"] + kinds["adopted"]
-    assert tally.leaders == 2
-    assert sum(tally.batch_commands.counts) == sum(isinstance(entry, Batch) for entry in history.log)
+    assert +stats.events == kinds
+    assert sum(stats.waits_ms.counts) == kinds["granted"]
+    assert sum(stats.holds_ms.counts) == kinds["released"] + kinds["expired"] + kinds["broken"]
+    assert sum(stats.losses.values()) == kinds["expired"] + kinds["broken"] + kinds["adopted"]
+    assert stats.leaders == 2
+    assert sum(stats.batch_commands.counts) == sum(isinstance(entry, Batch) for entry in history.log)
 
 
 def test_no_decision_depends_on_the_statistics() -> None:
@@ -116,8 +116,8 @@ def test_no_decision_depends_on_the_statistics() -> None:
 
 def test_all_causes_and_kinds_start_at_zero() -> None:
     """Monitoring can notice a first loss only if the counter was zero before."""
-    tally = Statistics()
-    assert set(tally.losses.values()) == set(tally.events.values()) == {0}
+    stats = Statistics()
+    assert set(stats.losses.values()) == set(stats.events.values()) == {0}
     assert QUEUE_POSITION_BUCKETS[-1] == limits.WAITERS_COUNTED_MAX - 1
 
 

@@ -11,7 +11,7 @@ import pytest
 from ..support.project import ROOT
 from .manual import MANUAL, Page
 
-GIVEN = """\
+PRELUDE = """\
 import typing
 import lessor
 endpoints: str
@@ -58,7 +58,7 @@ def build_program(page: Page) -> str:
     """Return the Python examples of a page as one program, or an empty string if there are none."""
     code = "\n".join(block.text for block in page.examples if block.language == "python")
     given = "".join(f"{line}\n" for snippet, line in GIVEN_IF_USED.items() if snippet in code)
-    return code and GIVEN + given + code
+    return code and PRELUDE + given + code
 
 
 @pytest.mark.deep
@@ -66,7 +66,7 @@ def test_the_examples_pass_mypy(tmp_path: Path) -> None:
     for page in MANUAL:
         if program := build_program(page):
             (tmp_path / (re.sub(r"\W", "_", page.name) + ".py")).write_text(program, encoding="utf-8")
-    (tmp_path / "narrowing.py").write_text(GIVEN + NARROWING, encoding="utf-8")
+    (tmp_path / "narrowing.py").write_text(PRELUDE + NARROWING, encoding="utf-8")
     (tmp_path / "mypy.ini").write_text(CONFIG, encoding="utf-8")
     done = subprocess.run(
         [sys.executable, "-m", "mypy", "--cache-dir", os.devnull, "."],

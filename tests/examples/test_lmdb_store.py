@@ -134,9 +134,9 @@ def test_operator_commands_work(cluster: LocalCluster, run: Run, tmp_path: Path)
 @pytest.mark.parametrize(
     ("spec", "code", "message"),
     [
-        ("lmdb_stor:LmdbStore?path=geheim", exit_codes.USAGE, "No module named 'lmdb_stor'"),
+        ("lmdb_stor:LmdbStore?path=hunter2", exit_codes.USAGE, "No module named 'lmdb_stor'"),
         (
-            "lmdb_store:LmdbStore?size_gib=geheim",
+            "lmdb_store:LmdbStore?size_gib=hunter2",
             exit_codes.NODE_FAILED,
             "10: '<hidden value of size_gib>' (lmdb_store.py:",
         ),
@@ -146,9 +146,9 @@ def test_serve_explains_a_bad_store_in_one_line(run: Run, tmp_path: Path, spec: 
     result = run_process(*serve_arguments(tmp_path / "data"), "--store", spec)
     assert (result.code, result.err.count("\n")) == (code, 1)
     assert message in result.err
-    assert "geheim" not in result.err
+    assert "hunter2" not in result.err
 
 
 def test_config_show_masks_the_options(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("LESSOR_STORE", "mine?password=geheim")
+    monkeypatch.setenv("LESSOR_STORE", "mine?password=hunter2")
     assert "mine?password=***" in run("config", "show", "serve").out

@@ -36,9 +36,9 @@ def parse_node_options(
     for name, value in variables.items():
         monkeypatch.setenv(name, str(value))
     parser = build_parser()
-    found = parser.parse_args(argv)
-    found.parser.resolve_options(found, load_config(config, parser))
-    return found
+    options = parser.parse_args(argv)
+    options.parser.resolve_options(options, load_config(config, parser))
+    return options
 
 
 def test_the_systemd_unit_starts_a_node(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -48,12 +48,12 @@ def test_the_systemd_unit_starts_a_node(monkeypatch: pytest.MonkeyPatch) -> None
     assert program.endswith("/bin/lessor")
     index = argv.index("/etc/lessor.toml")
     argv[index] = config = str(DEPLOY / "systemd/lessor.toml")
-    found = parse_node_options(monkeypatch, argv, {}, config)
-    assert found.node_id in found.cluster
-    assert str(found.data) == f"/var/lib/{settings['StateDirectory']}"
-    assert found.join
-    assert (found.http_host, found.http_port) == ("0.0.0.0", 7416), "docs/monitoring.md scrapes this port"
-    assert tomllib.loads(Path(config).read_text())["endpoints"] == list(found.cluster.values())
+    options = parse_node_options(monkeypatch, argv, {}, config)
+    assert options.node_id in options.cluster
+    assert str(options.data) == f"/var/lib/{settings['StateDirectory']}"
+    assert options.join
+    assert (options.http_host, options.http_port) == ("0.0.0.0", 7416), "docs/monitoring.md scrapes this port"
+    assert tomllib.loads(Path(config).read_text())["endpoints"] == list(options.cluster.values())
 
 
 def test_the_kubernetes_pods_are_the_cluster_members(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -68,20 +68,20 @@ def test_the_kubernetes_pods_are_the_cluster_members(monkeypatch: pytest.MonkeyP
     program.chmod(0o755)
     for pod_number in range(count):
         host = f"{name}-{pod_number}"
-        path = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "HOSTNAME": host}
-        argv = subprocess.run(container["command"], env=path, capture_output=True, text=True, check=True).stdout
-        found = parse_node_options(monkeypatch, argv.split(), variables)
-        assert found.cluster[found.node_id] == f"tcp://{host}.{service['metadata']['name']}:7411"
-        assert len(found.cluster) == count
-        assert found.join
-        assert variables["LESSOR_ENDPOINTS"] == ",".join(found.cluster.values())
+        env = {"PATH": f"{tmp_path}:{os.environ['PATH']}", "HOSTNAME": host}
+        command_line = subprocess.run(container["command"], env=env, capture_output=True, text=True, check=True).stdout
+        options = parse_node_options(monkeypatch, command_line.split(), variables)
+        assert options.cluster[options.node_id] == f"tcp://{host}.{service['metadata']['name']}:7411"
+        assert len(options.cluster) == count
+        assert options.join
+        assert variables["LESSOR_ENDPOINTS"] == ",".join(options.cluster.values())
     assert nodes["spec"]["updateStrategy"]["type"] == "OnDelete", "a rolling update can take the majority down"
     ports = [item["port"] for item in service["spec"]["ports"]]
-    assert ports == [*range(7411, 7411 + limits.PORTS_PER_NODE), found.http_port]
+    assert ports == [*range(7411, 7411 + limits.PORTS_PER_NODE), options.http_port]
     assert [item["name"] for item in service["spec"]["ports"][1:5]] == [Role(n).name.lower() for n in range(1, 5)]
     probes = [container[f"{kind}Probe"] for kind in ("startup", "readiness", "liveness")]
-    assert {probe["httpGet"]["port"] for probe in probes} == {found.http_port}
-    assert [mount["mountPath"] for mount in container["volumeMounts"]] == [str(found.data)]
+    assert {probe["httpGet"]["port"] for probe in probes} == {options.http_port}
+    assert [mount["mountPath"] for mount in container["volumeMounts"]] == [str(options.data)]
     labels = nodes["spec"]["template"]["metadata"]["labels"]
     assert labels == service["spec"]["selector"] == budget["spec"]["selector"]["matchLabels"]
 
@@ -89,13 +89,13 @@ def test_the_kubernetes_pods_are_the_cluster_members(monkeypatch: pytest.MonkeyP
 def test_compose_starts_one_node_on_each_host(monkeypatch: pytest.MonkeyPatch) -> None:
     lines = (DEPLOY / "compose/example.env").read_text().splitlines()
     given = dict(line.split("=") for line in lines if line and not line.startswith("#"))
-    text = re.sub(r"\$\{(\w+)(?::([?-])([^}]*))?\}", lambda found: given.get(found[1], found[3]), COMPOSE.read_text())
+    text = re.sub(r"\$\{(\w+)(?::([?-])([^}]*))?\}", lambda match: given.get(match[1], match[3]), COMPOSE.read_text())
     (service,) = yaml.safe_load(text)["services"].values()
-    found = parse_node_options(monkeypatch, ["serve"], IMAGE | service["environment"])
-    assert found.cluster == {number: f"tcp://{given[f'HOST_{number}']}:7411" for number in (1, 2, 3)}
-    assert (found.node_id, found.join) == (1, True)
-    assert service["environment"]["LESSOR_ENDPOINTS"] == ",".join(found.cluster.values())
-    assert service["volumes"] == [f"data:{found.data}"]
+    options = parse_node_options(monkeypatch, ["serve"], IMAGE | service["environment"])
+    assert options.cluster == {number: f"tcp://{given[f'HOST_{number}']}:7411" for number in (1, 2, 3)}
+    assert (options.node_id, options.join) == (1, True)
+    assert service["environment"]["LESSOR_ENDPOINTS"] == ",".join(options.cluster.values())
+    assert service["volumes"] == [f"data:{options.data}"]
     for name, value in IMAGE.items():
         assert f"{name}={value}" in (ROOT / "Dockerfile").read_text()
 
@@ -106,8 +106,8 @@ def test_the_nodes_on_one_machine_wait_for_init(monkeypatch: pytest.MonkeyPatch)
     assert "profiles" not in init, "`docker compose up` must start it"
     endpoints = parse_node_options(monkeypatch, init["command"], init["environment"]).endpoints
     for node in range(1, 6):
-        found = parse_node_options(monkeypatch, ["serve"], services[f"node{node}"]["environment"])
-        assert (found.join, list(found.cluster.values())) == (True, list(endpoints))
+        options = parse_node_options(monkeypatch, ["serve"], services[f"node{node}"]["environment"])
+        assert (options.join, list(options.cluster.values())) == (True, list(endpoints))
 
 
 def test_the_recommended_disk_never_raises_the_alert() -> None:
@@ -125,22 +125,23 @@ def test_the_recommended_disk_never_raises_the_alert() -> None:
 def test_secure_containers_generate_their_keys_once(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     plain = yaml.safe_load((ROOT / "compose.yaml").read_text())["services"]
     secure = yaml.safe_load((ROOT / "compose.secure.yaml").read_text().replace("/keys", str(tmp_path)))["services"]
-    making = secure.pop("keys")
+    keygen = secure.pop("keys")
     assert "-g lessor /data /keys" in (ROOT / "Dockerfile").read_text()  # it gives the new volume its owner
     environment = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
-    made = []
+    key_files = []
     for _ in range(2):
-        subprocess.run([*making["entrypoint"], *making["command"]], env=environment, check=True, capture_output=True)
-        made.append({file.name: file.read_bytes() for file in tmp_path.iterdir()})
-    assert made[0] == made[1]
+        subprocess.run([*keygen["entrypoint"], *keygen["command"]], env=environment, check=True, capture_output=True)
+        key_files.append({file.name: file.read_bytes() for file in tmp_path.iterdir()})
+    assert key_files[0] == key_files[1]
     assert set(secure) == set(plain)
     for name, service in secure.items():
         variables = plain[name]["environment"] | service["environment"]
         assert read_client_credentials(Path(variables["LESSOR_KEY"])).name == "client"
         if name.startswith("node"):
-            found = parse_node_options(
+            options = parse_node_options(
                 monkeypatch, ["serve"], IMAGE | variables | {"LESSOR_CLUSTER": "1=tcp://node1:7411"}
             )
             assert (
-                KeyDirectory(Path(found.keys), found.node_id, range(1, 6)).credentials.name == f"node-{found.node_id}"
+                KeyDirectory(Path(options.keys), options.node_id, range(1, 6)).credentials.name
+                == f"node-{options.node_id}"
             )

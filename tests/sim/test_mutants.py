@@ -74,7 +74,7 @@ def test_additional_checkers_of_a_mutant_belong_to_the_same_guarantee() -> None:
         assert mutant.checker not in mutant.also
 
 
-def test_there_are_at_least_twenty_mutants_and_one_forevery_guarantee() -> None:
+def test_there_are_at_least_twenty_mutants_and_one_for_every_guarantee() -> None:
     assert len(MUTANTS) >= 20
     guarantees = {mutant.checker.guarantee for mutant in MUTANTS.values()}
     assert guarantees >= {checker.guarantee for checker in ALL if checker.guarantee.startswith("P")}

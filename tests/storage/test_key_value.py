@@ -247,7 +247,7 @@ def test_stores_cannot_be_swapped(store: MemoryStore, tmp_path: Path, identity: 
 
 @pytest.mark.parametrize("other", [None, PostgresqlUrl.parse("postgresql:///unused")])
 def test_a_directory_cannot_leave_its_store(path: Path, other: PostgresqlUrl | None) -> None:
-    DataDirectory(path, ALICE, store=CustomStore("mine", {"password": "geheim"}, MemoryStore().open)).close()
+    DataDirectory(path, ALICE, store=CustomStore("mine", {"password": "hunter2"}, MemoryStore().open)).close()
     with pytest.raises(ForeignDatabase, match=r"in the key-value store mine\?password=\*\*\*; pass that store in"):
         DataDirectory(path, ALICE, store=other)
 
@@ -391,7 +391,7 @@ def test_a_store_that_reads_incorrectly_is_refused(path: Path, distort: Callable
 
 
 def test_a_traceback_does_not_reveal_an_option(path: Path) -> None:
-    store, options = MemoryStore(), {"password": "geheim"}
+    store, options = MemoryStore(), {"password": "hunter2"}
 
     def deny() -> None:
         raise PermissionError(f"wrong password {options['password']}")
@@ -401,7 +401,7 @@ def test_a_traceback_does_not_reveal_an_option(path: Path) -> None:
         before_next_commit(store, deny)
         with pytest.raises(StorageFailed, match="wrong password <hidden value of password>") as error:
             journal.commit([vote(1)])
-    assert "geheim" not in "".join(traceback.format_exception(error.value))
+    assert "hunter2" not in "".join(traceback.format_exception(error.value))
 
 
 def test_an_error_while_closing_is_logged(path: Path, store: MemoryStore, caplog: pytest.LogCaptureFixture) -> None:

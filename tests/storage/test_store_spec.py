@@ -72,26 +72,26 @@ def test_a_postgresql_url_still_selects_postgresql() -> None:
 
 
 def test_the_name_of_a_callable_omits_its_arguments() -> None:
-    assert str(resolve_store(partial(dict, password="geheim"))) == "builtins:dict"
+    assert str(resolve_store(partial(dict, password="hunter2"))) == "builtins:dict"
 
 
 @pytest.mark.parametrize(
     ("spec", "message"),
     [
         ("", "the store must look like postgresql://.* NAME or module:factory"),
-        ("mysql://me:geheim@h/db", "must look like"),
-        ("postgresql:/me:geheim@h/db", "special characters in the password"),
-        ("postgresql:geheim", "must look like"),
-        ("host=h password=geheim", "must look like"),
+        ("mysql://me:hunter2@h/db", "must look like"),
+        ("postgresql:/me:hunter2@h/db", "special characters in the password"),
+        ("postgresql:hunter2", "must look like"),
+        ("host=h password=hunter2", "must look like"),
         ("examples/my_store.py:Store", "not as a file path"),
-        ("my-store?geheim", r"options as my-store\?key=value"),
-        ("my-store?password=a&geheim", "escaped as %26"),
-        ("my-store?a=geheim&a=2", "must not repeat the option 'a'"),
-        ("my-stor?password=geheim", r"no store named 'my-stor' is installed \(installed: my-store\)"),
-        ("my_store.Store?password=geheim", "^did you mean my_store:Store, with a colon"),
+        ("my-store?hunter2", r"options as my-store\?key=value"),
+        ("my-store?password=a&hunter2", "escaped as %26"),
+        ("my-store?a=hunter2&a=2", "must not repeat the option 'a'"),
+        ("my-stor?password=hunter2", r"no store named 'my-stor' is installed \(installed: my-store\)"),
+        ("my_store.Store?password=hunter2", "^did you mean my_store:Store, with a colon"),
         ("my_store.py", "name it as module:factory"),
         ("sqlite", "omit --store to use SQLite"),
-        ("my_stor:Store?password=geheim", "No module named 'my_stor'; .* PYTHONPATH"),
+        ("my_stor:Store?password=hunter2", "No module named 'my_stor'; .* PYTHONPATH"),
         ("my_store:Stor", "has no attribute 'Stor'"),
         ("my_store:VERSION", "expected a class or function that opens the store, got int"),
         ("broken_store:Store", "cannot load the store broken_store:Store: ZeroDivisionError"),
@@ -101,7 +101,7 @@ def test_the_name_of_a_callable_omits_its_arguments() -> None:
 def test_an_invalid_spec_is_explained_and_creates_nothing(tmp_path: Path, spec: object, message: str) -> None:
     with pytest.raises(BadRequest, match=message) as error:
         DataDirectory(tmp_path / "data", ALICE, store=spec)
-    assert "geheim" not in str(error.value)
+    assert "hunter2" not in str(error.value)
     assert not (tmp_path / "data").exists()
 
 

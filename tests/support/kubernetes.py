@@ -147,7 +147,7 @@ class Kubernetes:
     def offer_disk(self, node: str) -> None:
         """Offer an empty disk of a node to the pods."""
         folder = Path(tempfile.mkdtemp(prefix="disk", dir=self._home / node))
-        here = {"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}
+        on_node = {"key": "kubernetes.io/hostname", "operator": "In", "values": [node]}
         disk = {
             "apiVersion": "v1",
             "kind": "PersistentVolume",
@@ -156,7 +156,7 @@ class Kubernetes:
                 "capacity": {"storage": "8Gi"},
                 "accessModes": ["ReadWriteOnce"],
                 "local": {"path": f"/run/{node}/{folder.name}"},
-                "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [here]}]}},
+                "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [on_node]}]}},
             },
         }
         self.kubectl("create", "--filename=-", given=disk)
@@ -290,7 +290,7 @@ class Kubernetes:
                     read_proc_strings(path / "cmdline") == command
                     and f"/{self._name}-" in (path / "cgroup").read_text()
                 ):
-                    variables = dict(arg.split("=", 1) for arg in read_proc_strings(path / "environ"))
+                    variables = dict(entry.split("=", 1) for entry in read_proc_strings(path / "environ"))
                     found.append(Process(int(path.name), variables))
         return found
 

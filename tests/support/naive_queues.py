@@ -1,4 +1,4 @@
-"""A reference implementation of the queues: a single list of claims, scanned in full forevery query."""
+"""A reference implementation of the queues: a single list of claims, scanned in full for every query."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field

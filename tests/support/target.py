@@ -180,7 +180,7 @@ def check_node_unchanged(target: Target) -> None:
     target.worker.close()
     log = target.cluster.log_path(1).read_text(encoding="utf-8")
     assert "Traceback" not in log
-    assert len(log) < 100_000, "a log line forevery invalid packet could fill the disk"
+    assert len(log) < 100_000, "a log line for every invalid packet could fill the disk"
     process = target.cluster.handles[1].process
     target.cluster.stop(1)
     assert process.returncode == os.EX_OK

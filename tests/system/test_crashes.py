@@ -41,7 +41,7 @@ class Grants:
         return self
 
     def has_at_least(self, count: int) -> Callable[[], bool]:
-        """Return a function that returns whether there are so many grants."""
+        """Return a function that returns whether there are at least `count` grants."""
         return lambda: len(self.acknowledged) >= count
 
     def __exit__(self, *_: object) -> None:
@@ -126,7 +126,7 @@ def test_a_follower_catches_up_after_the_journal_was_truncated(cluster: LocalClu
     cluster.wait_until_caught_up(follower)
     leader = cluster.wait_for_leader()
     third = next(node for node in cluster.nodes if node not in (leader, follower))
-    # Now this follower is needed forevery majority, and may be elected.
+    # Now this follower is needed for every majority, and may be elected.
     cluster.kill(third)
     assert client.acquire("x", ttl=30).token > kept.token
     assert client.describe("kept")[0].token == kept.token

@@ -253,7 +253,7 @@ def test_a_port_in_use_is_an_error_and_leaves_no_open_socket(
     port = bind_router(context, endpoint)
     with pytest.raises(zmq.ZMQError, match="in use"):
         bind(other, endpoint)
-    closer = threading.Thread(target=other.term, daemon=True)  # waits forevery open socket
+    closer = threading.Thread(target=other.term, daemon=True)  # waits for every open socket
     closer.start()
     closer.join(60)
     assert not closer.is_alive()

@@ -29,7 +29,7 @@ def run(node: Embedded, request: pytest.FixtureRequest) -> Callable[[Body], None
     return lambda body: run_with_client(node, request.node.name[:200], body)
 
 
-def twin(node: Embedded, client: Client) -> Client:
+def connect_another(node: Embedded, client: Client) -> Client:
     """Another client of the same namespace."""
     return lessor.aio.connect(node.endpoints, client.namespace)
 
@@ -166,7 +166,7 @@ def test_a_listing_longer_than_one_page_is_complete(
 
 def test_a_release_by_token_reaches_the_holder_at_once(node: Embedded, run: Callable[[Body], None]) -> None:  # P8
     async def body(client: Client) -> None:
-        async with twin(node, client) as other:
+        async with connect_another(node, client) as other:
             lease = await client.acquire("x")
             assert await other.release(lease.token)
             await lease.lost.wait()
@@ -423,7 +423,7 @@ def test_a_failing_engine_fails_all_calls_and_loses_its_leases(
         assert "the client's engine failed" in caplog.text
         with pytest.raises(ClientClosed):
             await client.describe("x")
-        async with twin(node, client) as other:
+        async with connect_another(node, client) as other:
             assert await other.release(lease.token), "it is left to end by itself"
 
     run_with_client(node, "engine failed", body)
@@ -435,7 +435,7 @@ async def free(client: Client, name: str) -> bool:
 
 def test_close_releases_leases_and_fails_waiting_calls(node: Embedded, run: Callable[[Body], None]) -> None:
     async def body(other: Client) -> None:
-        client = twin(node, other)
+        client = connect_another(node, other)
         lease = await client.acquire("x")
         held = await other.acquire("y")
         later = asyncio.ensure_future(client.acquire("y"))
@@ -455,7 +455,7 @@ def test_close_releases_leases_and_fails_waiting_calls(node: Embedded, run: Call
 
 def test_a_cancelled_close_still_finishes(node: Embedded, run: Callable[[Body], None]) -> None:
     async def body(other: Client) -> None:
-        client = twin(node, other)
+        client = connect_another(node, other)
         await client.acquire("x")
         closing, other_s = asyncio.create_task(client.close()), asyncio.create_task(client.close())
         await asyncio.sleep(0)

@@ -184,8 +184,8 @@ def test_every_type_that_a_public_call_returns_is_exported() -> None:
 
 def test_types_that_users_annotate_are_exported() -> None:
     """These are the return values and arguments of client calls."""
-    cls = {name for name in dir(lessor) if name in lessor.__all__}
-    assert {type(lessor.read("x")).__name__, type(lessor.read("x").mode).__name__} <= cls
+    exported = {name for name in dir(lessor) if name in lessor.__all__}
+    assert {type(lessor.read("x")).__name__, type(lessor.read("x").mode).__name__} <= exported
     classes = {
         operations.Events,
         operations.Namespace,
@@ -227,7 +227,7 @@ def test_an_unknown_keyword_argument_is_reported_with_the_public_function(api: A
 @pytest.mark.parametrize("api", APIS)
 def test_reprs_are_readable(api: Any) -> None:
     client = api.connect("tcp://127.0.0.1:7411", "reports", holder="me")
-    cls = {
+    expected_reprs = {
         client: "<Client 'reports' holder='me' at tcp://127.0.0.1:7411>",
         client.lock(("users", "42")): "<Lock 'users/42'>",
         client.lock_all(["a", "b"]): "<Lock 'a', 'b'>",
@@ -238,4 +238,4 @@ def test_reprs_are_readable(api: Any) -> None:
         client.watch("x", below=True): "<Watch 'x' and below revision=0>",
         client.watch(): "<Watch everything revision=0>",
     }
-    assert [repr(each) for each in cls] == list(cls.values())
+    assert [repr(each) for each in expected_reprs] == list(expected_reprs.values())

@@ -27,7 +27,7 @@ def test_waiting_shows_how_many_waiters_are_ahead_and_updates() -> None:
             below = pool.submit(client.acquire, ("x", "below"), holder="me")
             until(lambda: positions(client.waiting()) == [("x/below", 1, 2)], "it is queued behind the first")
             apart = pool.submit(client.acquire, lessor.read("y"))
-            until(lambda: positions(client.waiting()) == [("x/below", 1, 2), ("y", 0, 1)], "so does the other")
+            until(lambda: positions(client.waiting()) == [("x/below", 1, 2), ("y", 0, 1)], "the other is queued too")
             (one, two) = client.waiting()
             assert (one.path, one.holder, two.resources) == (("x", "below"), "me", (lessor.read("y"),))
             pool.submit(client.wait_free, "y")  # does not join the queue

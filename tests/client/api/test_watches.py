@@ -126,7 +126,7 @@ def test_polling_slows_down_but_never_stops() -> None:
 def test_each_event_is_delivered_once_whatever_the_feed_loses(seed: int) -> None:
     rng = random.Random(seed)
     history: list[Event] = []
-    state, item = WatchState("n", "x", 0, below=False), []
+    state, events = WatchState("n", "x", 0, below=False), []
     for _ in range(2000):
         for _ in range(rng.choice((0, 0, 1, 5))):
             history.append(event(len(history) + 1, rng.choice("xy")))
@@ -139,14 +139,14 @@ def test_each_event_is_delivered_once_whatever_the_feed_loses(seed: int) -> None
             state.handle_page(
                 Events(tuple(e for e in span if e.path == ("x",)), span[-1].revision if span else after, 0)
             )
-        item += drained(state) if rng.random() < 0.5 else []
+        events += drained(state) if rng.random() < 0.5 else []
     state.request_poll()
     while state.is_poll_due:
         rest = history[state._cursor or 0 :][:600]
         state.handle_page(
             Events(tuple(e for e in rest if e.path == ("x",)), rest[-1].revision if rest else len(history), 0)
         )
-    assert item + drained(state) == [each for each in history if each.path == ("x",)]
+    assert events + drained(state) == [each for each in history if each.path == ("x",)]
 
 
 # --- the blocking client with nodes ----------------------------------------------------------------------------------
@@ -158,11 +158,11 @@ def test_a_watch_reports_owner_data_and_release_of_its_name_only(client: lessor.
             lease.update(b"data")
             lease.write(b"register")
             lease.erase()
-        item = kinds(watch, 5)
-    assert item == ["granted", "amended", "written", "erased", "released"]
-    assert [kind in OWNERS_CHANGED for kind in item] == [True, True, False, False, True]
-    assert item[2] in DATA_CHANGED
-    assert item[3] in DELETED
+        event_kinds = kinds(watch, 5)
+    assert event_kinds == ["granted", "amended", "written", "erased", "released"]
+    assert [kind in OWNERS_CHANGED for kind in event_kinds] == [True, True, False, False, True]
+    assert event_kinds[2] in DATA_CHANGED
+    assert event_kinds[3] in DELETED
 
 
 def test_a_watch_with_below_includes_names_under_the_prefix(client: lessor.Client) -> None:
@@ -191,14 +191,14 @@ def test_a_watch_omits_events_from_before_its_start(client: lessor.Client) -> No
     client.acquire("x").release()
     before = client.revision()
     with client.watch("x") as watch:
-        item: list[Any] = []
+        received: list[Any] = []
 
         def until_started() -> bool:
-            item.append(watch.next(timeout=0))
+            received.append(watch.next(timeout=0))
             return watch.revision > 0
 
         until(until_started, "its start is known")
-        assert set(item) == {None}
+        assert set(received) == {None}
         assert before <= watch.revision <= client.revision()
 
 
@@ -311,20 +311,20 @@ def test_the_watches_of_a_client_share_its_threads(client: lessor.Client) -> Non
 def test_closing_the_client_raises_client_closed_in_a_watchs_reader(node: Embedded) -> None:
     client = lessor.connect(node.endpoints)
     watch = without_polling(client.watch("x"))
-    item: list[Any] = []
+    received: list[Any] = []
 
     def read() -> None:
         try:
             next(watch)
         except lessor.ClientClosed as error:
-            item.append(error)
+            received.append(error)
 
     reader = threading.Thread(target=read, daemon=True)
     reader.start()
     until(lambda: watch._state.has_started, "it has begun")
     client.close()
     reader.join(SOON_S)
-    assert len(item) == 1
+    assert len(received) == 1
 
 
 @pytest.mark.parametrize(("name", "since"), [(7, None), ("x", -1), ("x", "now"), (("a", 1.5), None)])
@@ -383,9 +383,9 @@ def test_a_watch_survives_a_leaders_death_and_restarts() -> None:
             cluster.restart(killed)
             cluster.kill(cluster.wait_for_leader())
             tokens += [acquire_and_release(client), acquire_and_release(client)]
-            item = next_events(watch, 8)
-        events = [each for each in item if isinstance(each, Event)]
-        assert len(events) == len(item), item
+            received = next_events(watch, 8)
+        events = [each for each in received if isinstance(each, Event)]
+        assert len(events) == len(received), received
         assert [each.token for each in events if each.kind == "granted"] == tokens
         assert [each.revision for each in events] == sorted({each.revision for each in events})
 
@@ -414,8 +414,8 @@ def test_cancelling_a_read_loses_no_event(run: Callable[[Body], None]) -> None:
                 await waiting
             for _ in range(3):
                 await (await client.acquire("x")).release()
-                item = [await anext(watch), await watch.next(timeout=SOON_S)]
-                assert [getattr(each, "kind", None) for each in item] == ["granted", "released"]
+                received = [await anext(watch), await watch.next(timeout=SOON_S)]
+                assert [getattr(each, "kind", None) for each in received] == ["granted", "released"]
             assert await watch.next(timeout=0.01) is None
 
     run(body)
@@ -447,9 +447,9 @@ def test_cancelling_reads_at_any_moment_loses_no_event(run: Callable[[Body], Non
         for _ in range(10):
             await (await client.acquire("x")).release()
         watch, turns = client.watch("x", since=since), 0
-        item: list[Any] = []
+        received: list[Any] = []
         async with watch:
-            while len(item) < 20:
+            while len(received) < 20:
                 reading = asyncio.create_task(anext(watch))
                 for _ in range(turns % 7):
                     await asyncio.sleep(0)
@@ -457,10 +457,10 @@ def test_cancelling_reads_at_any_moment_loses_no_event(run: Callable[[Body], Non
                 if turns < 200:
                     reading.cancel()
                 try:
-                    item.append(await reading)
+                    received.append(await reading)
                 except asyncio.CancelledError:
                     continue
-        revisions = [each.revision for each in item if isinstance(each, Event)]
+        revisions = [each.revision for each in received if isinstance(each, Event)]
         assert len(revisions) == 20
         assert revisions == sorted(set(revisions))
 

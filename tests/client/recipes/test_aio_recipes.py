@@ -25,7 +25,7 @@ def run(node: Embedded, request: pytest.FixtureRequest) -> Callable[[Body], None
     return lambda body: run_with_client(node, request.node.name[:200], body)
 
 
-def twin(node: Embedded, client: Client) -> Client:
+def connect_another(node: Embedded, client: Client) -> Client:
     return lessor.aio.connect(node.endpoints, client.namespace, holder="other")
 
 
@@ -89,7 +89,7 @@ def test_a_task_can_release_only_its_own_acquisitions(run: Callable[[Body], None
 
 def test_an_election_passes_from_one_leader_to_the_next(run: Callable[[Body], None], node: Embedded) -> None:
     async def body(client: Client) -> None:
-        async with twin(node, client) as other, other.election("e").observe() as seen:
+        async with connect_another(node, client) as other, other.election("e").observe() as seen:
             assert await anext(seen) is None
             async with await client.election("e").campaign(b"1") as leading:
                 assert (await soon(anext(seen))).value == b"1"
@@ -109,7 +109,7 @@ async def waiting(client: Client, name: str) -> bool:
 
 def test_a_cancelled_candidate_leaves_the_queue(run: Callable[[Body], None], node: Embedded) -> None:
     async def body(client: Client) -> None:
-        async with twin(node, client) as other, await client.election("e").campaign():
+        async with connect_another(node, client) as other, await client.election("e").campaign():
             campaign = asyncio.create_task(other.election("e").campaign())
             await until(lambda: waiting(client, "e"), "it is queued")
             campaign.cancel()
@@ -129,7 +129,7 @@ def test_a_stable_leadership_body_is_cancelled_when_another_candidate_leads(
     """Juju's WithStableLeadership."""
 
     async def body(client: Client) -> None:
-        async with twin(node, client) as other:
+        async with connect_another(node, client) as other:
             leading = await client.election("e").campaign()
             started, steps = asyncio.Event(), []
 
@@ -242,7 +242,7 @@ def test_two_parties_giving_up_at_a_barrier_both_time_out(
             await left.wait()
             return await try_acquire(*arguments, **options)
 
-        async with twin(node, one) as other, twin(node, one) as observer:
+        async with connect_another(node, one) as other, connect_another(node, one) as observer:
             acquire_of_other = other.acquire
 
             async def in_between(*arguments: Any, **options: Any) -> Any:
@@ -335,7 +335,7 @@ def test_a_party_lists_its_members(run: Callable[[Body], None]) -> None:
 def test_workers_share_tasks_and_leave_nothing_when_cancelled(run: Callable[[Body], None], node: Embedded) -> None:
     async def body(client: Client) -> None:
         jobs = [f"job-{number}" for number in range(10)]
-        async with twin(node, client) as other:
+        async with connect_another(node, client) as other:
             first, second = client.workers(jobs, 4), other.workers(jobs, 10)
             held = [await soon(anext(first)) for _ in range(4)]
             rest = [await soon(anext(second)) for _ in range(6)]

@@ -181,7 +181,7 @@ def test_closing_an_observation_ends_its_reader(one: lessor.Client, background: 
 def test_a_stable_leadership_ends_when_the_leader_changes(one: lessor.Client, other: lessor.Client) -> None:
     """Juju's WithStableLeadership."""
     leading = one.election("e").campaign()
-    with pytest.raises(LeadershipChanged) as event, other.stable_leadership("e") as scope:  # noqa: PT012
+    with pytest.raises(LeadershipChanged) as raised, other.stable_leadership("e") as scope:  # noqa: PT012
         scope.check()
         leading.proclaim(b"no change")
         assert not scope.changed.wait(0.1)
@@ -189,7 +189,7 @@ def test_a_stable_leadership_ends_when_the_leader_changes(one: lessor.Client, ot
         assert scope.changed.wait(SOON_S)
         with pytest.raises(LeadershipChanged):
             scope.check()
-    assert "one" in str(event.value)
+    assert "one" in str(raised.value)
 
 
 def test_a_stable_leadership_without_a_change_ends_normally(one: lessor.Client, other: lessor.Client) -> None:

@@ -30,7 +30,7 @@ FAULTS = (
 
 
 def with_fault(world: World, index: int, fault: Fault) -> DeliveryPolicy:
-    """Return a delivery that applies the fault to packet `index`."""
+    """Return a delivery policy that applies the fault to packet `index`."""
 
     def delivery(hop: Hop) -> Sequence[float]:
         if hop.index != index:

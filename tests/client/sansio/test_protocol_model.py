@@ -515,7 +515,7 @@ def test_a_released_lease_cannot_be_resumed() -> None:
     assert isinstance(taken.value, LeaseLost)
 
 
-def test_a_client_that_resumes_its_own_lease_still_holds_itce() -> None:  # P3
+def test_a_client_that_resumes_its_own_lease_holds_it_once() -> None:  # P3
     world = World()
     client = world.client()
     lease = acquired(client)

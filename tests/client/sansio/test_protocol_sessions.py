@@ -28,7 +28,7 @@ def acquired(client: FakeClient, name: str = "x", ttl_ms: int = 30_000, **option
 
 
 def cut_off(world: World, client: FakeClient, *, up: bool = True, down: bool = True) -> DeliveryPolicy:
-    """Return a delivery that loses one client's packets in the given directions."""
+    """Return a delivery policy that loses one client's packets in the given directions."""
     return lambda hop: () if hop.client == client.number and (up if hop.up else down) else (1.0,)
 
 

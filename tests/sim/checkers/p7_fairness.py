@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Fairness(Checker):
-    """Keeps its own queue forevery name."""
+    """Keeps its own queue for every name."""
 
     guarantee = "P7"
     full_model = False

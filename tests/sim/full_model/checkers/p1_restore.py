@@ -38,18 +38,18 @@ def _claims_by_task(state: StateMachine) -> object:
 
 
 class RestoreEquivalence(Checker):
-    """Keeps a twin of the state that is restored from a snapshot every few slots."""
+    """Keeps a replica of the state that is restored from a snapshot every few slots."""
 
     guarantee = "P1"
     full_model = True
 
     def __init__(self, world: "World") -> None:
         super().__init__(world)
-        self.twin = StateMachine()
+        self.replica = StateMachine()
 
     def founded(self) -> None:
         """Start with the state that an operator has made."""
-        self.twin = StateMachine.restore(self.world.referee.state.snapshot())
+        self.replica = StateMachine.restore(self.world.referee.state.snapshot())
 
     def _is_cut_short(self, *results: Result) -> bool:
         """Return whether a reduced limit may have ended a page. Where it does so depends on the node's indexes."""
@@ -57,36 +57,36 @@ class RestoreEquivalence(Checker):
         return is_reduced and any(isinstance(result, ClaimPage | RecordPage) and result.cursor for result in results)
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        """Apply the slot to the twin, too, and compare all effects."""
+        """Apply the slot to the replica, too, and compare all effects."""
         state = self.world.referee.state
         try:
             with different_unicode_version() if state.header.version >= versions.REASON_CODES else nullcontext():
-                twin_outcome = self.twin.apply(slot, entry)
+                replica_outcome = self.replica.apply(slot, entry)
         except Exception as error:
             raise self.fail(f"slot {slot}: after a restart it could not be applied: {error!r}") from error
-        if twin_outcome.events != outcome.events:
+        if replica_outcome.events != outcome.events:
             raise self.fail(
-                f"slot {slot}: after a restart there would be the events {twin_outcome.events}, not {outcome.events}"
+                f"slot {slot}: after a restart there would be the events {replica_outcome.events}, not {outcome.events}"
             )
-        if twin_outcome.notices != outcome.notices:
+        if replica_outcome.notices != outcome.notices:
             raise self.fail(
-                f"slot {slot}: after a restart {twin_outcome.notices} would be pushed, not {outcome.notices}"
+                f"slot {slot}: after a restart {replica_outcome.notices} would be pushed, not {outcome.notices}"
             )
-        if find_false_gaps(state, outcome) or find_false_gaps(self.twin, twin_outcome):
+        if find_false_gaps(state, outcome) or find_false_gaps(self.replica, replica_outcome):
             raise self.fail(f"slot {slot}: events that a node keeps are reported as missed")
         for command, expected, actual in zip(
-            self.world.ledger.commands, outcome.responses, twin_outcome.responses, strict=True
+            self.world.ledger.commands, outcome.responses, replica_outcome.responses, strict=True
         ):
             if isinstance(command.operation, _NODE_LOCAL) or self._is_cut_short(expected[1], actual[1]):
                 continue
             if _unordered(expected[1]) != _unordered(actual[1]):
                 raise self.fail(f"slot {slot}: after a restart {command} would return {actual[1]}, not {expected[1]}")
         if slot % RESTORE_EVERY_SLOTS == 0:
-            if fingerprint(self.twin) != fingerprint(state):
+            if fingerprint(self.replica) != fingerprint(state):
                 raise self.fail(f"after slot {slot} the restored state differs")
             try:
-                self.twin = StateMachine.restore(state.snapshot())
+                self.replica = StateMachine.restore(state.snapshot())
             except Malformed as error:
                 raise self.fail(f"after slot {slot} the state cannot be restored: {error}") from error
-            if _claims_by_task(self.twin) != _claims_by_task(state):  # the order affects the bounded deadlock search
+            if _claims_by_task(self.replica) != _claims_by_task(state):  # the order affects the bounded deadlock search
                 raise self.fail(f"after slot {slot} the claims of a flow are restored in another order")
