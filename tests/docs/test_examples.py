@@ -17,6 +17,7 @@ from lessor.fencing import FencingMiddleware, FileGuard, SqlGuard, TokenGate
 
 from ..support import postgres
 from ..support.http_servers import wsgi_server
+from ..support.waiting import until
 from . import manual
 from .manual import Example, example
 
@@ -73,7 +74,8 @@ def run_page_of(block: Example, names: dict[str, Any]) -> dict[Example, str]:
 def test_examples_run_and_release_their_locks(page: str, names: dict[str, Any]) -> None:
     manual.run(runnable(page), names, names["endpoints"])
     with lessor.connect(names["endpoints"]) as observer:
-        assert [lease for lease in observer.leases() if not lease.detached] == []
+        # A cached lock releases its lease shortly after its last block.
+        until(lambda: all(lease.detached for lease in observer.leases()), "the examples' leases to be released")
 
 
 @pytest.mark.parametrize(
