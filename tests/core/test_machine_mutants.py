@@ -2,6 +2,8 @@
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
+from dataclasses import replace
+from itertools import product
 from typing import Any
 from unittest import mock
 
@@ -16,6 +18,7 @@ from lessor.core.state.pins import Pins
 from lessor.core.state.queues import Queues
 from lessor.core.state.sessions import Session, Sessions
 from lessor.core.state.tombstones import Tombstones
+from lessor.core.wire import versions
 from lessor.core.wire.entries import Lead
 from lessor.core.wire.resources import Mode
 
@@ -42,7 +45,7 @@ SIMULATOR_MUTANT_NAMES = (
     "wrong_key_accepted",
     "old_owner_served",
     "written_under_an_old_token",
-    "checks_not_looked_at",
+    "checks_ignored",
     "claim_that_grows",
     "renewal_that_shortens",
     "no_grace",
@@ -178,15 +181,24 @@ def notices_dropped(_: Around, *__: Any) -> None:
     return None
 
 
+@patches(Claims, "renew_many")
+def bulk_renewal_ignores_a_takeover(renew: Around, self: Claims, operation: Any, session: Any, may_hold: Any) -> Any:
+    if operation.session == session.record.session:
+        operation = replace(operation, attach=session.record.attach)
+    return renew(self, operation, session, may_hold)
+
+
 def assert_caught(bug: Callable[[], AbstractContextManager[Any]]) -> None:
     """Run histories until one exposes the bug; fail if none does."""
     for seeds in (range(10), range(10, 250)):
         for run in (run_with_model, run_with_restored_nodes):  # the second takes five times as long
-            for seed in seeds:
-                entries = HistoryGenerator(seed).generate(60)
+            for seed, version in product(seeds, (versions.FIRST, versions.LATEST)):
+                entries = HistoryGenerator(seed, version).generate(60)
                 with bug():
-                    if find_failure(entries, run):
-                        return
+                    error = find_failure(entries, run)
+                if error is not None:
+                    assert find_failure(entries, run) is None, "the history fails without the bug, too"
+                    return
     pytest.fail("no history finds this bug")
 
 

@@ -109,7 +109,9 @@ def check_coverage(counts: Counter[str], version: int) -> None:
     failures = [f"Failed {code}" for code in FAILURE_MESSAGES if code != NOT_ALLOWED]
     kinds = [kind for kind in KINDS if not kind.startswith(("key_", "members_"))]
     expected = [*kinds, *failures, *operations, *responses, "notice", "straggler", "deep queue position"]
-    too_new = ("requested PurgeRegisters", "registers_purged") if version < versions.SPACE_RECLAMATION else ()
+    too_new = (
+        ("requested PurgeRegisters", "registers_purged", "requested RenewMany") if version == versions.FIRST else ()
+    )
     rare = {name: counts[name] for name in expected if counts[name] < 5 and name not in too_new}
     assert not rare, f"too rare: {rare}"
 

@@ -48,6 +48,7 @@ from lessor.core.wire.commands import (
     RegisterHasVersion,
     Release,
     Renew,
+    RenewMany,
     ResizeSemaphore,
     TokenHeld,
     Transact,
@@ -135,6 +136,8 @@ class HistoryGenerator:
         self.number += 1
         live = self.state.open_sessions.records()
         session = self.rng.choice(live).session if live and self.rng.random() < 0.97 else self.rng.randrange(9)
+        if isinstance(operation, RenewMany) and self.state.open_sessions.get(operation.session) is not None:
+            session = self.rng.choice((operation.session, operation.session, session))
         existing = self.state.open_sessions.get(session)
         attach = existing.record.attach if existing is not None and self.rng.random() < 0.97 else self.rng.randrange(3)
         proof = derive_proof(existing.record.key) if existing is not None and self.rng.random() < 0.97 else 1
@@ -206,9 +209,11 @@ class HistoryGenerator:
     def claim_operation(self) -> Operation:
         pick, roll = self.rng.choice, self.rng.random()
         if roll < 0.36:
-            return Release(self.token())
+            return Release(token := self.token(), *self.holder(token))
         if roll < 0.5:
-            return Renew(self.token(), pick((0, 100, 250, 4000)))
+            return Renew(token := self.token(), pick((0, 100, 250, 4000)), *self.holder(token))
+        if roll < 0.58 and self.state.header.version >= versions.BULK_RENEWALS:
+            return self.renew_many()
         if roll < 0.66:
             return Cancel(self.claim_number())
         if roll < 0.86:
@@ -218,6 +223,24 @@ class HistoryGenerator:
         if roll < 0.93:
             return Break(self.token(), "it stood in the way")
         return Adopt(self.token())
+
+    def holder(self, token: int) -> tuple[int, int]:
+        """Return the session and attach number that a request gives: those of the holder, of another, or none."""
+        claim = self.state.claims.find_grant(token)
+        if claim is None or self.state.header.version < versions.HOLDER_IDENTITY:
+            return 0, 0
+        existing = self.state.open_sessions.get(claim.session)
+        own = (claim.session, existing.record.attach) if existing else (claim.last_session, claim.last_attach)
+        return self.rng.choice(((0, 0), own, own, own, (own[0], own[1] ^ 1), (self.rng.randrange(1, 5), 0)))
+
+    def renew_many(self) -> RenewMany:
+        held = [claim for claim in self.state.claims.records() if claim.token]
+        timed = [claim for claim in held if claim.ttl_ms]
+        if not timed:
+            return RenewMany((self.token(),), 1000, 1, 0)
+        first = self.rng.choice(timed)
+        others = [claim.token for claim in held if self.rng.random() < 0.8]  # may repeat the first
+        return RenewMany((first.token, *others), first.ttl_ms, *self.holder(first.token))
 
     def session_operation(self) -> Operation:
         pick, roll = self.rng.choice, self.rng.random()

@@ -8,7 +8,8 @@ from typing import Any
 
 from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT
-from lessor.core.wire.commands import FOREVER, KEEP, Amend, Claim, NamespaceConfig
+from lessor.core.wire import versions
+from lessor.core.wire.commands import FOREVER, KEEP, Amend, Claim, NamespaceConfig, Release, Renew, RenewMany
 from lessor.core.wire.events import Event
 from lessor.core.wire.requests import Notice
 from lessor.core.wire.resources import ALL_FREE, Mode, Resource, drop_covered
@@ -21,6 +22,7 @@ from lessor.core.wire.results import (
     Failed,
     NotHeld,
     Renewed,
+    RenewedMany,
     Result,
 )
 
@@ -63,6 +65,7 @@ class ModelClaim:
     ended_at_ms: int = 0
     reason: str = ""
     cause: str = ""
+    last_holder: tuple[int, int] | None = None  # the session and attach number of a claim that has outlived its session
 
     @property
     def namespace(self) -> str:
@@ -352,10 +355,41 @@ class ClaimsModel:
 
     # --- renewing, adopting and amending -----------------------------------------------------------------------------
 
-    def renew(self, token: int, ttl_ms: int, session: ModelSession | None) -> Result:
-        claim = self.find_grant(token)
+    def holder_of(self, claim: ModelClaim) -> tuple[int, int] | None:
+        session = self.find_session(claim.session)
+        return (session.number, session.attach) if session else claim.last_holder
+
+    def find_for_holder(self, request: Renew | Release) -> ModelClaim | NotHeld | ClaimStatus:
+        claim = self.find_grant(request.token)
         if claim is None:
             return NotHeld()
+        holder = self.holder_of(claim)
+        if request.session and holder and holder != (request.session, request.attach):
+            return ClaimStatus(claim.number, GONE, claim.token, 0, 0, cause="taken_over", taken_over_by=holder[0])
+        return claim
+
+    def renew_many(self, request: RenewMany, session: ModelSession) -> Result:
+        """Renew the routine grants one by one, which is what a run of renewals stands for."""
+        ends_at_ms, skipped = self.clock_ms + request.ttl_ms, []
+        for token in request.tokens:
+            claim = self.find_grant(token)
+            if (
+                claim is not None
+                and claim.session in (0, session.number)
+                and self.holder_of(claim) == (request.session, request.attach)
+                and claim.ttl_ms == request.ttl_ms
+                and self.clock_ms < claim.ends_at_ms
+                and ends_at_ms <= (claim.hold_until_ms or FOREVER)
+            ):
+                self.renew(Renew(token, 0), session)
+            else:
+                skipped.append(token)
+        return RenewedMany(ends_at_ms, tuple(skipped))
+
+    def renew(self, request: Renew, session: ModelSession | None) -> Result:
+        claim, ttl_ms = self.find_for_holder(request), request.ttl_ms
+        if not isinstance(claim, ModelClaim):
+            return claim
         if not claim.ttl_ms:
             return failed("no_ttl")
         max_ms = self.config(claim.namespace).ttl_max_ms
@@ -518,6 +552,8 @@ class ClaimsModel:
                 if not claim.ttl_ms:
                     claim.ends_at_ms = min(claim.ends_at_ms or self.clock_ms, self.clock_ms)
                 claim.detached, claim.session = True, 0
+                if self.version >= versions.HOLDER_IDENTITY:
+                    claim.last_holder = session.number, session.attach
             else:
                 ended += 1
                 if broken:
@@ -566,4 +602,4 @@ class ClaimsModel:
             fields = (claim.namespace, paths[0], claim.number, claim.token, claim.session, claim.request.holder)
             others = tuple(paths[1:])
         values: list[Any] = [*first, *fields, expires_at_ms, others, reason, self.wall_ms, cause]
-        self.outcome.emitted.append(Event(*values))
+        self.outcome.events.append(Event(*values))

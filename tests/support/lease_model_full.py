@@ -43,6 +43,7 @@ from lessor.core.wire.commands import (
     RegisterHasVersion,
     Release,
     Renew,
+    RenewMany,
     ResizeSemaphore,
     TokenHeld,
     Transact,
@@ -259,15 +260,18 @@ class LeaseModel(ClaimsModel):
                 return Cancelled(GONE)
             case Amend():
                 return self.amend(operation, session)
-            case Renew(token, ttl_ms):
-                return self.renew(token, ttl_ms, session)
+            case Renew():
+                return self.renew(operation, session)
+            case RenewMany():
+                return self.renew_many(operation, session)
             case Adopt(token):
                 return self.adopt(token, session)
-            case Release(token):
-                held = self.find_grant(token)
-                if held is not None:
-                    self.end(held, "released", notify=held.session != session.number)
-                return NotHeld() if held is None else Released()
+            case Release():
+                own = self.find_for_holder(operation)
+                if not isinstance(own, ModelClaim):
+                    return own
+                self.end(own, "released", notify=own.session != session.number)
+                return Released()
             case Break(token, reason):
                 held = self.find_grant(token)
                 if held is not None:
@@ -429,10 +433,11 @@ class LeaseModel(ClaimsModel):
         assert owner is not None
         numbered = sorted(enumerate(operation.steps), key=lambda step: STEP_ORDER.get(type(step[1]), 0))
         results = {
-            index: self.renew(step.token, step.ttl_ms, None) if isinstance(step, Renew) else self.execute(step, owner)
+            index: self.renew(step, None) if isinstance(step, Renew) else self.execute(step, owner)
             for index, step in numbered
         }
-        bad = [index for index in sorted(results) if isinstance(results[index], Failed | VersionMismatch | NotHeld)]
+        refusals = (Failed, VersionMismatch, NotHeld, ClaimStatus)
+        bad = [index for index in sorted(results) if isinstance(results[index], refusals)]
         done: Any = tuple(results[index] for index in sorted(results))
         self.try_outcome = Declined("step", bad[0], "") if bad else Transacted(done)
         return self.try_outcome
