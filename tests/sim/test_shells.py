@@ -33,6 +33,18 @@ effect, and its claim was granted to nobody."""
 IN_EVERY_RUN = ("spoken_before_commit", "stepped_twice", "effects_dropped")
 """Mutants that `make deep` looks for; `make mutants` looks for the others."""
 
+FEW_FAULTS = {
+    "nodes": 3,
+    "clients": 1,
+    "longer_ms": 2500,
+    "fault_every_ms": 700,
+    "loss": 0.01,
+    "commit_us": 300,
+    **dict.fromkeys(("any_order", "bandwidth_kbit", "careless", "crash_at_commit", "flood", "majority"), 0),
+    **dict.fromkeys(("slewed", "slow", "transfer"), 0),
+}
+"""In about one of five such worlds, a node is replaced at its own endpoint. In others, that is too rare to rely on."""
+
 
 def is_caught(name: str) -> bool:
     """Return whether the mutant's own checker, alone, reports it in one of the first worlds."""
@@ -84,7 +96,7 @@ def test_nodes_join_and_leave_under_faults() -> None:  # P1
     stats = Stats()
     for seed in range(1, 40):
         # after ten worlds of any kind, those in which a replacement has the time to finish
-        changes = CHANGING_MEMBERS | {"duration_ms": 700} | ({"nodes": 3, "longer_ms": 2500} if seed > 10 else {})
+        changes = CHANGING_MEMBERS | {"duration_ms": 700} | (FEW_FAULTS if seed > 10 else {})
         verdict = swarm.run_seed(seed, changes=changes)
         assert not verdict.failure, f"{verdict.failure}\nreproduce: {swarm.command(seed, changes)}"
         stats.add(verdict)

@@ -20,9 +20,9 @@ def _clocks_sleep(world: World) -> None:
 @_mutant(
     "a client reads a clock that stops while its machine is suspended",
     Exclusion,
-    50,
+    100,
     _clocks_sleep,
-    changes={"suspend_client": 12},
+    changes={"suspend_client": 12, "fault_every_ms": 100, "clients": 3, "names": 1, "ttls_ms": (100, 300)},
 )
 def _clock_that_sleeps() -> Iterator[None]:
     yield

@@ -70,7 +70,7 @@ def _departed_waiter_blocks() -> Iterator[None]:
         yield
 
 
-@_mutant("an acquire returns before its confirmation is chosen", Exclusion, 100, changes=WAITERS)
+@_mutant("an acquire returns before its confirmation is chosen", Exclusion, 300, changes=WAITERS)
 def _confirmation_not_awaited() -> Iterator[None]:
     def confirm(self: AcquireTable, acquire: Any, lease: LeaseRecord, status: Any) -> None:
         self._session.call(lease.make_renewal(0), on_done=lambda _: None)

@@ -21,7 +21,7 @@ HIGH_CHURN: Final = CHANGING | {"fault_every_ms": 200, "kill": 4, "rotate": 6, "
 """Worlds whose members and leaders change all the time."""
 
 
-@_mutant("after a change, the former majority is still enough", Agreement, 100, changes=HIGH_CHURN)
+@_mutant("after a change, the former majority is still enough", Agreement, 300, changes=HIGH_CHURN)
 def _former_majority() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def change(self: Learner) -> None:

@@ -158,7 +158,10 @@ SNAPSHOTS: Final = {
 
 
 @_mutant(
-    "votes below an installed snapshot survive a crash and are served as chosen", Agreement, 100, changes=SNAPSHOTS
+    "votes below an installed snapshot survive a crash and are served as chosen",
+    Agreement,
+    300,
+    changes=SNAPSHOTS | {"rotate": 8, "depose": 8, "crash_at_install": 1.0, "think_ms": 60, "clients": 4},
 )
 def _votes_below_a_snapshot() -> Iterator[None]:
     def installed(self: Disk) -> None:

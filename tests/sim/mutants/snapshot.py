@@ -5,8 +5,8 @@ from unittest import mock
 
 from lessor.core.effects import Effects
 from lessor.core.paxos.learner import Learner
-from lessor.core.state import snapshots
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.table import ChangeTracker
 from lessor.core.wire.messages import SnapshotChunk
 
 from ..checkers.p1_agreement import Agreement
@@ -15,11 +15,11 @@ from .registry import _mutant
 
 @_mutant("a snapshot mixes two slots: changes between its slices are not encoded again", Agreement, 200)
 def _slices_of_two_slots() -> Iterator[None]:
-    def record_change(self: snapshots._ChangeTracker, number: int, _: None) -> None:
+    def record_change(self: ChangeTracker, number: int, _: None) -> None:
         """Record it for the lease tables only."""
         dict.__setitem__(self, number, None)
 
-    with mock.patch.object(snapshots._ChangeTracker, "__setitem__", record_change):
+    with mock.patch.object(ChangeTracker, "__setitem__", record_change):
         yield
 
 
