@@ -220,12 +220,12 @@ def test_the_dashboard_prompts_for_the_token(protected: WebClient, tmp_path: Pat
             page.evaluate(f"document.querySelector('#login input').value = {token!r}")
             page.evaluate("document.querySelector('#login button').click()")
 
-        page.open(f"http://{protected.address}/lock?path=x")
+        page.open(f"http://{protected.address}/lock?path=unused")
         page.wait_for("#login", "Log in")
         submit("not-the-right-token")
         page.wait_for("#login .error", "invalid access token")
         submit(TOKEN)
-        page.wait_for("#availability", "The lock is free.")
+        page.wait_for("#availability", "There is no record of this name.")
         page.open(f"http://{protected.address}/")
         page.wait_for("#status", "leader: node 1")
         assert page.text("#login") == ""
