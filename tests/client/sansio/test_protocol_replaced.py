@@ -284,16 +284,16 @@ def test_one_response_shows_that_all_of_a_packet_are_from_an_earlier_state() -> 
     first = client.call(CreateSemaphore("default", ("s",), 2, b""))
     world.run(10)
     calls = client.protocol._requests
-    (first,) = calls.list_pending()
+    (earlier,) = calls.list_pending()
     second = client.call(CreateSemaphore("default", ("t",), 2, b""))
     world.run(10)
     later = next(
-        call for call in calls.list_pending() if call is not first and isinstance(call.operation, CreateSemaphore)
+        call for call in calls.list_pending() if call is not earlier and isinstance(call.operation, CreateSemaphore)
     )
     later.clock_ms += 5_000  # other responses had come before it was sent
     calls._max_call_clock_ms = later.clock_ms
     between = later.clock_ms - 1_000
-    responses = [Response(call.number, between, Done(changed=True), IDENTITY) for call in (first, later)]
+    responses = [Response(call.number, between, Done(changed=True), IDENTITY) for call in (earlier, later)]
     client.protocol.receive(client.protocol.target, encode_packet(responses), client.now_ms)
     for outcome in (first, second):
         assert isinstance(outcome.value, Unavailable), outcome
