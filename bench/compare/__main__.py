@@ -28,7 +28,7 @@ from pathlib import Path
 
 from lessor.cli.tables import format_table
 
-from .chart import draw_chart
+from .chart import draw_chart, format_median
 from .lockers import CACHED, WITHOUT_WAITING
 from .measure import Load, measure_failover, measure_idle, measure_kept, measure_pairs
 from .servers import PACKAGES, PROGRAMS, Server, find_missing_programs, run_server
@@ -74,7 +74,7 @@ def list_loads(workers: list[int]) -> dict[str, Load]:
     some = min(CONTENDERS, max(workers))
     few = max(1, some // PROCESSES)
     return {
-        **{f"own locks, {count} workers": Load("own", count) for count in workers},
+        **{f"own locks, {count} worker{'s' * (count > 1)}": Load("own", count) for count in workers},
         f"new names, {some} workers": Load("new", some),
         f"own locks, {PROCESSES} processes of {some} workers": Load("own", some, PROCESSES),
         f"one lock, {some} workers": Load("contended", some),
@@ -135,10 +135,6 @@ def summarize(results: Results, names: list[str]) -> list[tuple[str, list[float 
             ratio = ours / theirs if workload.endswith("pairs/s") else theirs / max(ours, 1e-9)
         rows.append((workload, medians, ratio))
     return rows
-
-
-def format_median(value: float | None) -> str:
-    return "-" if value is None else f"{value:,.0f}" if value >= 10 else f"{value:.3f}"
 
 
 def is_charted(title: str) -> bool:

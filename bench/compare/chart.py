@@ -6,6 +6,10 @@ COLUMNS = 4
 COLOURS = {"lessor": "#2b6cb0", "etcd": "#718096", "Redis": "#cbd5e0", "PostgreSQL": "#cbd5e0"}
 
 
+def format_median(value: float | None) -> str:
+    return "-" if value is None else f"{value:,.0f}" if value >= 10 else f"{value:.3f}"
+
+
 def draw_chart(path: Path, names: list[str], rows: list[tuple[str, list[float | None]]]) -> None:
     """Write the charts to `path`, whose extension determines the format."""
     import matplotlib as mpl
@@ -22,7 +26,7 @@ def draw_chart(path: Path, names: list[str], rows: list[tuple[str, list[float | 
         bars = axes.bar([name for name, _ in measured], [value for _, value in measured])
         for bar, (name, _) in zip(bars, measured, strict=True):
             bar.set_color(COLOURS.get(name, "#90cdf4"))
-        axes.bar_label(bars, fmt="{:,.4g}")
+        axes.bar_label(bars, fmt=format_median, fontsize=9)
         axes.set_title("\n".join(workload.rsplit(", ", 1)), fontsize=9)
         axes.set_yticks([])
         axes.tick_params(labelsize=8)
