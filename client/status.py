@@ -1,5 +1,7 @@
-"""The former location of `ops/status.py`, kept for scripts that import `query_status` from here."""
+"""The former location of `ops/status.py`, kept for scripts that import from here."""
 
 from .ops.status import query_status
 
-__all__ = ["query_status"]
+__all__ = ["ask_status", "query_status"]
+
+ask_status = query_status  # its name in earlier releases

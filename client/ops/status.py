@@ -119,9 +119,6 @@ def query_status(endpoints: Sequence[str], timeout: float = 2.0, key: KeyFile = 
     return _query(list(endpoints), StatusRequest(1), timeout, key)
 
 
-ask_status = query_status  # its name in earlier releases
-
-
 def change_member(leader: str, change: ChangeMember, timeout: float = 2.0) -> NodeStatus:
     """Ask the leader at this endpoint to change the membership. If it declines, `response.refusal` says why."""
     (node,) = _query([leader], change, timeout).nodes

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.client.status import query_status
+from lessor.client.ops.status import query_status
 from lessor.transport.security.keys import read_client_credentials, read_private
 
 from ..docs.manual import example

@@ -502,3 +502,9 @@ def test_status_keeps_its_released_attributes() -> None:
     (node,) = status.nodes
     assert (status.answers, node.refused, node.rejected) == ([node.answer], False, "")
     assert 0 < node.asked_ns <= node.answered_ns
+
+
+def test_query_status_keeps_its_released_location_and_name() -> None:
+    from lessor.client import status
+
+    assert status.query_status is status.ask_status is query_status
