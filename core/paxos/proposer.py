@@ -76,6 +76,7 @@ class PhaseOne:
     started_at_ms: int
     next_pages: dict[int, int]  # node -> the slot at which the next page of its promise starts
     resend_ms: int  # doubles with each resend, since every `Prepare` may be answered with a page of votes
+    own_request_at_ms: int  # when the local acceptor was last sent the `Prepare`
     has_own_promise: bool = False
     promised: dict[int, None] = field(default_factory=dict)  # the nodes whose last page has arrived
     votes: dict[int, Vote] = field(default_factory=dict)  # slot -> the vote with the highest ballot
@@ -396,6 +397,10 @@ class Proposer:
         else:
             # Still waiting for the local disk, so a new ballot would not help.
             candidacy.give_up_at_ms = self.now_ms + limits.CANDIDACY_MS
+            # A starting acceptor may have dropped the request, and nothing else would end this candidacy (P12).
+            if self.now_ms - phase_one.own_request_at_ms >= limits.CANDIDACY_MS:
+                phase_one.own_request_at_ms = self.now_ms
+                effects.send(to_acceptor(self.node), Prepare(candidacy.ballot, phase_one.from_slot))
 
     def _on_pre_vote_response(self, response: PreVoteResponse, effects: Effects) -> None:
         self._observe_ballot(response.highest_ballot)
@@ -418,7 +423,7 @@ class Proposer:
         self._observe_ballot(candidacy.ballot)
         from_slot = self.applied_upto + 1
         candidacy.phase_one = PhaseOne(
-            from_slot, self.now_ms, dict.fromkeys(self.members, from_slot), limits.ELECTION_RESEND_MS
+            from_slot, self.now_ms, dict.fromkeys(self.members, from_slot), limits.ELECTION_RESEND_MS, self.now_ms
         )
         # Peers are asked for a promise only after the ballot is on this node's disk. Otherwise the node could restart,
         # use the same ballot again, and propose a second value in a slot.

@@ -482,6 +482,19 @@ def test_p1_the_local_acceptor_promises_before_any_peer_is_contacted(size: int) 
         assert proposer.tick(1) == peers[1:], "retries the peers that have not responded"
 
 
+def test_p12_a_candidate_repeats_its_request_until_its_own_acceptor_responds() -> None:
+    """A starting acceptor drops what it has no room to defer, and a waiting candidate refuses all pre-votes."""
+    proposer = CheckedProposer()
+    prepare(proposer)
+    request = to_acceptor(NODE, Prepare(proposer.core.ballot, APPLIED + 1))
+    for _ in range(3):
+        assert [send for _ in range(limits.CANDIDACY_MS // 30) for send in proposer.tick(30)] == [request]
+    proposer.run(promise(proposer, NODE))
+    assert proposer.run(promise(proposer, NODE)) == [], "the acceptor may respond to each copy"
+    proposer.run(promise(proposer, 1))
+    assert proposer.core.stage is Stage.LEADER
+
+
 @pytest.mark.parametrize("size", SIZES)
 def test_p1_a_candidate_leads_only_after_a_majority_has_sent_all_pages_of_its_promises(size: int) -> None:
     members = tuple(range(1, size + 1))

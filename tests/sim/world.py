@@ -267,7 +267,7 @@ class World:
         sweeper = Sweeper(self, FIRST_CLIENT + len(self.clients)) if options.wide else None
         probe_ttl_ms = TIMEOUT_MS if options.one_faulty or options.majority else 0  # a grant whose notice was lost
         timeout_ms = HEAL_MS + 2 * max(*options.ttls_ms, *options.waits_ms, options.session_timeout_ms, probe_ttl_ms)
-        self.wait_until("every cevery call has completed", self._all_calls_ended, timeout_ms)
+        self.wait_until("every call has completed", self._all_calls_ended, timeout_ms)
         for client in self.clients:
             client.app.close()
         self.wait_until("every client is closed", self._all_calls_ended, timeout_ms)
