@@ -261,8 +261,7 @@ class Learner:
     def _report(self, changed: Membership | None, effects: Effects) -> None:
         header = self.state.header
         applied_upto, version = header.applied_upto, header.version
-        # Tell the acceptor first: it drops a `Prepare` from an unknown epoch, and the local proposer does not resend
-        # that message.
+        # Tell the acceptor first: it drops a `Prepare` from an unknown epoch, which would delay the election.
         if self.saved_upto != self._reported_saved:
             self._reported_saved = self.saved_upto
             progress = Progress(applied_upto, self._truncatable_upto(), self.highest_ballot, version, changed)
@@ -346,6 +345,7 @@ class Learner:
             state.header.cluster,
             state.header.last_token,
             state.tombstones.all_blocked_until_ms,
+            state.header.term,
         )
 
     def _save(self, effects: Effects, *, force: bool) -> None:

@@ -539,7 +539,7 @@ class Events:
 
 @value
 class Summary:
-    """To the gateway, for `lessor status`."""
+    """To the gateway, for `lessor status` and to decide which requests the log may contain."""
 
     chosen_upto: int
     applied_upto: int
@@ -557,6 +557,7 @@ class Summary:
     cluster: int = 0  # the cluster's identity
     last_token: int = 0
     closed_until_ms: int = 0  # after a restore, the time at which leases can be granted again
+    term: Ballot = NO_BALLOT  # the ballot of the latest leader whose `Lead` was applied
 
 
 @value

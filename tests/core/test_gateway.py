@@ -20,10 +20,13 @@ from lessor.core.wire.commands import (
     ListClaims,
     OpenSession,
     Operation,
+    Release,
     Renew,
+    RenewMany,
     ResizeSemaphore,
 )
 from lessor.core.wire.entries import Voter
+from lessor.core.wire.inspection import ListBlockers
 from lessor.core.wire.messages import Leadership, Submit, Summary, Tick
 from lessor.core.wire.requests import (
     Announce,
@@ -302,6 +305,18 @@ def test_requests_that_an_older_member_cannot_read_are_busy_until_all_members_ca
     leader.step(Summary(1, 1, 1, 0, 0, 0, 0, version=versions.RESIZABLE_SEMAPHORES))
     assert leader.send_requests(*requests) == []
     assert len(leader.submitted) == 2
+
+
+@pytest.mark.parametrize("operation", [Renew(1, 0, 7), Release(1, 7), RenewMany((1, 2), 500, 7, 0), ListBlockers(1)])
+def test_a_new_leader_rejects_nothing_for_its_version_until_it_has_caught_up(
+    leader: GatewayHarness, operation: Operation
+) -> None:
+    """The log may already have a later version. A client that fell back would stop naming the holder (P3)."""
+    leader.step(Summary(1, 1, 1, 0, 0, 0, 0, version=3, term=Ballot(1, 1)))
+    assert leader.send_requests(request(1, operation=operation)) == [(ALICE, Busy(1))]
+    leader.step(Summary(2, 2, 1, 0, 0, 0, 0, version=3, term=OWN_BALLOT))
+    [(_, response)] = leader.send_requests(request(1, operation=operation))
+    assert isinstance(response, Rejected)
 
 
 def test_a_leader_change_clears_the_requests_in_flight(leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch) -> None:
