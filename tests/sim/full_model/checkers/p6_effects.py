@@ -1,6 +1,7 @@
 """P6 for the full lease model: responses match effects, transactions are atomic, former owners have no effect."""
 
 from collections import Counter
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from lessor.core.state.machine import Outcome
@@ -71,8 +72,10 @@ class AtomicTransactions(Checker):
         self.seen: dict[tuple[int, int], None] = {}
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        before, _ = slot_views(self.world)
-        self._check_conditions(outcome, before)
+        before, after = slot_views(self.world)
+        # A lock delay ends without an event, before the slot's commands are executed.
+        delayed = [tombstone for tombstone in before.tombstones if tombstone.closed_until_ms > after.clock_ms]
+        self._check_conditions(outcome, replace(before, tombstones=delayed))
         expected: Counter[tuple[Any, ...]] = Counter()
         released: list[int] = []
         purged = 0
