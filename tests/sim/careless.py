@@ -231,8 +231,13 @@ class CarelessOperator:
         """Send `lessor init` to every running node, even those awaiting admission."""
         self.world.count_fault("lessor init at every node")
         for node in list(self.world.hosts.values()):
-            if len(node.endpoints) > 1 or node in self.world.nodes.values():  # alone it would rightly found one
+            if node in self.world.nodes.values() or self._can_learn_of_cluster(node):
                 self.changes.send(node, TERMINAL, InitCluster(1, self.rng.choice(BOUNDARY_VALUES[::2])))
+
+    def _can_learn_of_cluster(self, outsider: Node) -> bool:
+        """Return whether a peer of this node knows the cluster. Otherwise, `lessor init` rightly founds another."""
+        peers = [node for node in self._intact_members() if node.number != outsider.number]
+        return len(outsider.endpoints) > 1 and any(peer.disk.lease_state().header.applied_upto for peer in peers)
 
     def _change_members(self) -> None:
         """Run `lessor member`, without waiting for anything, and often with a mistake."""
