@@ -229,7 +229,9 @@ class Learner:
 
     def _respond(self, responses: list[tuple[int, Result]], notices: list[Notice], effects: Effects) -> None:
         header, work = self.state.header, self._queries.take_work()
-        applied = Applied(self.leading, header.clock_ms, tuple(responses), tuple(notices), header.cluster, work)
+        applied = Applied(
+            self.leading, header.clock_ms, tuple(responses), tuple(notices), header.cluster, work, header.version
+        )
         effects.send(self._gateway, applied)
 
     # --- reporting and saving, at the end of each batch --------------------------------------------------------------

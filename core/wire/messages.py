@@ -528,6 +528,7 @@ class Applied:
     notices: tuple[Notice, ...]
     cluster: int = 0  # the cluster's identity
     work: tuple[tuple[int, int], ...] = ()  # by tag, for the responses to queries that scan records
+    version: int = versions.FIRST  # the state version
 
 
 @value

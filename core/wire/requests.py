@@ -2,7 +2,7 @@
 
 import enum
 from dataclasses import asdict, replace
-from typing import Annotated, Final
+from typing import Annotated
 
 from .. import limits
 from ..ballot import Ballot
@@ -12,9 +12,6 @@ from .codec import MaxBytes, MaxItems, wire
 from .commands import Operation
 from .entries import Endpoint
 from .results import ClaimStatus, Result
-
-NEEDS_LATER_VERSION: Final = "the request needs a later state version"
-"""The reason for rejecting a request that has an older form, which the client can send instead."""
 
 
 @wire(110)

@@ -26,8 +26,8 @@ from lessor.core.wire.commands import (
     ResizeSemaphore,
 )
 from lessor.core.wire.entries import Voter
-from lessor.core.wire.inspection import ListBlockers
-from lessor.core.wire.messages import Leadership, Submit, Summary, Tick
+from lessor.core.wire.inspection import NOT_UPGRADED, ListBlockers
+from lessor.core.wire.messages import Applied, Leadership, Submit, Summary, Tick
 from lessor.core.wire.requests import (
     Announce,
     Busy,
@@ -307,16 +307,30 @@ def test_requests_that_an_older_member_cannot_read_are_busy_until_all_members_ca
     assert len(leader.submitted) == 2
 
 
-@pytest.mark.parametrize("operation", [Renew(1, 0, 7), Release(1, 7), RenewMany((1, 2), 500, 7, 0), ListBlockers(1)])
-def test_a_new_leader_rejects_nothing_for_its_version_until_it_has_caught_up(
-    leader: GatewayHarness, operation: Operation
+@pytest.mark.parametrize("term", [Ballot(1, 1), OWN_BALLOT], ids=["new leader", "deposed leader"])
+@pytest.mark.parametrize("operation", [Renew(1, 0, 7), Release(1, 7), RenewMany((1, 2), 500, 7, 0)])
+def test_a_leader_that_has_missed_the_upgrade_does_not_reject_a_holder(
+    leader: GatewayHarness, operation: Operation, term: Ballot
 ) -> None:
-    """The log may already have a later version. A client that fell back would stop naming the holder (P3)."""
-    leader.step(Summary(1, 1, 1, 0, 0, 0, 0, version=3, term=Ballot(1, 1)))
+    """A client that fell back would stop naming the holder (P3)."""
+    leader.step(Summary(1, 1, 1, 0, 0, 0, 0, version=4, term=term))
     assert leader.send_requests(request(1, operation=operation)) == [(ALICE, Busy(1))]
+
+
+def test_a_new_leader_catches_up_before_it_calls_the_cluster_too_old(leader: GatewayHarness) -> None:
+    query = request(1, operation=ListBlockers(1))
+    leader.step(Summary(1, 1, 1, 0, 0, 0, 0, version=3, term=Ballot(1, 1)))
+    assert leader.send_requests(query) == [(ALICE, Busy(1))]
     leader.step(Summary(2, 2, 1, 0, 0, 0, 0, version=3, term=OWN_BALLOT))
-    [(_, response)] = leader.send_requests(request(1, operation=operation))
-    assert isinstance(response, Rejected)
+    assert leader.send_requests(query) == [(ALICE, Rejected(1, NOT_UPGRADED))]
+
+
+def test_a_response_reports_the_version_in_which_its_request_was_executed(leader: GatewayHarness) -> None:  # P3
+    leader.step(ClientMessage(ALICE, Announce(5)), Summary(1, 1, 1, 0, 0, 0, 0, version=4))
+    leader.send_requests(request(1, operation=claim()))
+    [(_, response)] = leader.step(Applied(OWN_BALLOT, 4_000, ((leader.last_tag(), status(1)),), (), version=5))
+    assert response.version == 5
+    assert leader.send_requests(request(2, operation=Release(1, 7))) == []
 
 
 def test_a_leader_change_clears_the_requests_in_flight(leader: GatewayHarness, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,6 +12,7 @@ from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.errors import Corrupt
 from lessor.core.paxos.learner import Learner
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.records import StateHeader
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, OpenSession
 from lessor.core.wire.entries import Batch, Lead, NoOp
@@ -450,3 +451,10 @@ def test_a_batch_of_a_deposed_leader_is_applied_in_its_slot_and_has_no_effect() 
         learner.step(Chosen(Vote(3, HIGHER, encode(item))))
         assert learner.applied_upto == 3
         assert (learner.core.state.clock_ms == before) == (term != TERM), term
+
+
+def test_the_gateway_learns_the_term_and_the_state_version() -> None:
+    learner = Learner(ME, MEMBERS, StateMachine(StateHeader(version=4)))
+    messages = (Leadership("leader", TERM, ME), Chosen(vote(1)), Chosen(vote(2)), Tick(1_000))
+    sent = {type(send.message): send.message for message in messages for send in learner.step(message).sends}
+    assert (sent[Applied].version, sent[Summary].term) == (4, TERM)

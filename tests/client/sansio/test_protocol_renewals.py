@@ -166,15 +166,13 @@ def test_deadlines_closer_than_a_round_trip_do_not_cost_the_later_leases() -> No
     assert client.held_leases()[-5:] == leases[-5:]
 
 
-@pytest.mark.parametrize("peer", ["older cluster", "older node", "leader that has yet to upgrade"])
+@pytest.mark.parametrize("peer", ["older cluster", "older node"])
 def test_older_nodes_get_single_renewals(peer: str) -> None:
     world = World(version=versions.LATEST if peer == "older node" else versions.BULK_RENEWALS - 1)
     client = world.client()
     leases = hold(client, "a", "b", "c")
     if peer == "older node":
         world.service.reply = lambda _, r: Rejected(r.number, "unknown") if type(r.operation) is RenewMany else None
-    elif peer != "older cluster":
-        client.protocol._requests.version = versions.LATEST
     world.run(3 * TTL_MS)
     assert client.held_leases() == leases
     assert (RenewMany in map(type, list_renewals(world))) == (peer != "older cluster")

@@ -121,16 +121,6 @@ def test_a_node_that_cannot_decode_the_holder_gets_the_token_alone() -> None:
     assert finished(world, client.release(lease)).value == Released()
 
 
-@pytest.mark.parametrize("delay_ms", [1.0, 20.0])
-def test_a_duplicate_rejection_of_the_holder_does_not_fail_the_release(delay_ms: float) -> None:
-    world = World(version=VERSION_4)
-    client = world.client()
-    lease = finished(world, client.acquire("x", TTL_MS)).lease
-    client.protocol._requests.version = versions.LATEST
-    world.delivery = lambda hop: (10.0,) if hop.up else (1.0, delay_ms)
-    assert finished(world, client.release(lease)).value == Released()
-
-
 @pytest.mark.parametrize("action", [FakeClient.renew, FakeClient.release])
 def test_the_leader_learns_the_holder_even_if_an_older_node_was_tried_first(action: Callable[..., Outcome]) -> None:
     world, owner, lease, taken = superseded(auto_renew=False)
@@ -154,5 +144,8 @@ def test_a_version_4_log_never_contains_the_holder() -> None:
     client.protocol._requests.version = versions.LATEST
     world.service.commits_stalled = True
     client.renew(lease)
+    world.run(500)
+    assert not world.service.pending
+    client.protocol._requests.version = VERSION_4
     world.until(lambda: world.service.pending)
     assert decode(world.service.pending[0]).operation == Renew(lease.token, 0)
