@@ -317,6 +317,8 @@ class Options:
             small["UNCONFIRMED_TTL_MS_MAX"] = rng.choice((99, 500))
         if not self.one_faulty and rng.random() < 0.4:
             small |= {name: rng.choice(values) for name, values in SLICE_LIMITS.items() if rng.random() < 0.5}
+        if "EVENTS_PER_SLICE" in small:  # a full history would take most of a minute to encode in such slices
+            small.setdefault("EVENTS_RETAINED", 200)
         return tuple(sorted(small.items()))
 
     def consistent(self) -> "Options":
