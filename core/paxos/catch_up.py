@@ -1,7 +1,7 @@
 """Fetches a learner's missing slots from its peers, either as votes or as a snapshot.
 
 Peers serve only what they have applied, so any of them can be the source. The choice of source and the timeouts here
-affect only how fast a node catches up.
+affect progress, never safety.
 """
 
 from dataclasses import dataclass, field
@@ -50,6 +50,7 @@ class CatchUp:
         self._requested_at_ms = 0
         self._attempts = 0  # requests since the last response
         self._timeout_count = 0  # selects the source, so that each timeout moves on to the next peer
+        self._snapshot_source = 0  # the peer that sent the last snapshot; only it retains the slots that follow
         self._prefers_leader = False  # whether to ask the leader because the hinted peer is unresponsive
 
     def follow_new_leader(self) -> None:
@@ -87,7 +88,7 @@ class CatchUp:
         if applied_upto >= chosen_upto or source == self._node:
             self.wake_at_ms = self.download = None
             self._prefers_leader = False
-            self._timeout_count = self._attempts = self._part_bytes = 0
+            self._timeout_count = self._attempts = self._part_bytes = self._snapshot_source = 0
         elif has_response:
             self._requested_at_ms, self._attempts = now_ms, 1
             self.wake_at_ms = now_ms + self._timer.timeout_ms(self._part_bytes)
@@ -121,6 +122,7 @@ class CatchUp:
         The preferred source may be a leader that has just died. This node should catch up from another peer before
         becoming leader, or it would have to propose every missing slot again.
         """
+        sources = (self._snapshot_source, *sources)
         return [node for node in dict.fromkeys(sources) if node not in (self._node, NO_BALLOT.node)]
 
     def _request_votes(self, peers: list[int], effects: Effects) -> None:
@@ -144,7 +146,7 @@ class CatchUp:
     def start_download(self, source: int, applied_upto: int, effects: Effects) -> None:
         """Request a snapshot from a peer that has truncated the missing slots, unless a download is in progress."""
         if self.download is None:
-            self.download = SnapshotDownload(source)
+            self.download, self._snapshot_source = SnapshotDownload(source), 0
             self.record_response(0)
             self._request_chunk(self.download, applied_upto, effects)
 
@@ -179,7 +181,7 @@ class CatchUp:
         if len(data) < chunk.total:
             self._request_chunk(download, applied_upto, effects)
             return None
-        self.download = None
+        self.download, self._snapshot_source, self._timeout_count = None, chunk.node, 0
         return data
 
     def _retry_download(self, now_ms: int, download: SnapshotDownload, peers: list[int], effects: Effects) -> None:

@@ -255,6 +255,7 @@ class SnapshotSender:
         self._readers: dict[int, _Reader] = {}
         self._job: SnapshotJob | None = None
         self._state: StateMachine | None = None  # the state that `_job` is encoding
+        self._job_slot = 0  # the last applied slot when `_job` started; its snapshot is no older
         self._next_slice_ms = 0
         self._now_ms = 0
 
@@ -271,8 +272,9 @@ class SnapshotSender:
     @property
     def log_needed_after(self) -> int:
         """The slot after which peers will need the log once they have installed their snapshots, or 0 if none will."""
-        slots = (reader.slot for reader in self._readers.values() if reader.slot and reader.backup is None)
-        return min(slots, default=0)
+        building = self._job_slot if self._job is not None else 0
+        slots = (reader.slot or building for reader in self._readers.values() if reader.backup is None)
+        return min(filter(None, slots), default=0)
 
     @property
     def wake_at_ms(self) -> int:
@@ -364,7 +366,7 @@ class SnapshotSender:
         if len(self.retained) >= SNAPSHOTS_MAX:
             self._reclaim_idle_snapshots()
         if len(self.retained) < SNAPSHOTS_MAX:
-            self._state, self._job = state, make_snapshot(state)
+            self._state, self._job, self._job_slot = state, make_snapshot(state), state.applied_upto
             self._run_slice(effects)
 
     def _reclaim_idle_snapshots(self) -> None:

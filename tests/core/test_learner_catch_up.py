@@ -323,6 +323,21 @@ def test_a_snapshot_is_installed_after_its_last_chunk_and_reported_to_the_other_
     assert learner.step_and_collect(Tick(1001), Fetch) == [Fetch(ME, 5)], "later slots are fetched at once"
 
 
+@pytest.mark.parametrize("source", [1, 3])
+@pytest.mark.parametrize("timeouts", range(3))
+def test_the_slots_after_a_snapshot_are_fetched_from_its_source_first(source: int, timeouts: int) -> None:
+    """Only that node retains them. Any other might demand another snapshot, again and again."""
+    learner, now_ms = CheckedLearner.at(), 0
+    learner.step(Watermark(TERM, 9))
+    for _ in range(1 + timeouts):
+        learner.step(Tick(now_ms := now_ms + limits.RETRY_MS_MAX))
+    learner.step(SnapshotNeeded(source))
+    learner.step(make_chunk(3, 0, 10_000, source))
+    assert learner.applied_upto == 3
+    sends = [send for after in (0, limits.RETRY_MS_MAX) for send in learner.step(Tick(now_ms + after))]
+    assert [send.to.node for send in sends if isinstance(send.message, Fetch)] == [source, 4 - source]
+
+
 def test_installing_a_snapshot_applies_later_votes_and_drops_earlier_ones() -> None:
     """P1, for every set of slots known as chosen before the snapshot arrives."""
     for known in product((False, True), repeat=5):

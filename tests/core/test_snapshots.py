@@ -283,6 +283,18 @@ def test_the_log_is_retained_for_a_peer_that_is_installing_its_snapshot() -> Non
 
 
 @pytest.mark.usefixtures("small_slices")
+def test_the_log_is_retained_while_a_snapshot_is_being_built() -> None:
+    """Its slot is fixed long before its first chunk is sent, and a busy journal would move past it."""
+    sender = Sender(records=50)
+    sender.fetch(2)
+    retained_after = []
+    while 2 not in (sent := sender.tick()):
+        retained_after.append(sender.sender.log_needed_after)
+        sender.leases.session()
+    assert 0 < min(retained_after) <= max(retained_after) <= sent[2].slot
+
+
+@pytest.mark.usefixtures("small_slices")
 def test_building_a_snapshot_stops_when_no_peer_waits_for_it() -> None:
     """P10: the state stops recording changes for it."""
     sender = Sender(records=50)
