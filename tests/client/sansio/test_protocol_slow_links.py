@@ -2,10 +2,14 @@
 
 from collections.abc import Sequence
 
+import pytest
+
+from lessor.core import limits
 from lessor.core.wire.commands import Claim, ListClaims, Operation
 from lessor.core.wire.requests import Request
+from lessor.core.wire.results import ClaimPage
 
-from ...support.fake_service import Hop, World
+from ...support.fake_service import Hop, World, delivered
 
 LEADER = 1
 
@@ -62,6 +66,21 @@ def test_a_query_whose_response_takes_long_is_repeated_with_backoff() -> None:
     received = delay_responses(world, 5_000)
     world.finish(client.call(ListClaims("", 0, 10)))
     assert 1 < sum(isinstance(operation, ListClaims) for operation in received) <= 4
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+@pytest.mark.parametrize("outage_ms", [100, 1_000, 3_000, 8_000])
+def test_a_query_that_was_held_back_reaches_the_leader_after_an_outage(nodes: int, outage_ms: int) -> None:
+    """The leader must not be blamed for its silence while the query is held back, or it is held back forever."""
+    world = World(nodes=nodes)
+    client = world.client()
+    world.finish(client.call(ListClaims("", 0, 10)))
+    world.delivery = lambda hop: () if hop.node == LEADER else delivered(hop)
+    outcome = client.call(ListClaims("", 0, 10), 60_000)
+    world.run(outage_ms)
+    world.delivery = delivered
+    world.run(2 * limits.RETRY_MS_MAX)
+    assert isinstance(outcome.value, ClaimPage)
 
 
 def test_data_is_held_back_on_a_slow_link_but_not_on_a_fast_one() -> None:
