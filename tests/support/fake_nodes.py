@@ -52,7 +52,6 @@ class Service:
     def announce_leader(self, node: int, leader: int) -> list[Send]:
         """Notify a node that `leader` is the leader (0 for none), which redirects its in-flight requests."""
         role = "leader" if leader == node else "follower"
-        self.gateways[node].summary = replace(self.gateways[node].summary, term=self.ballot)
         return self.gateways[node].step(Leadership(role, self.ballot if leader else NO_BALLOT, leader)).sends
 
     # --- time --------------------------------------------------------------------------------------------------------
