@@ -450,7 +450,7 @@ class Proposer:
                 phase_one.votes[vote.slot] = vote
         if promise.node == self.node and not phase_one.has_own_promise:
             phase_one.has_own_promise = True
-            self._promise_latency_ms = self.now_ms - phase_one.started_at_ms
+            self._measure_promise(phase_one)
             candidacy.give_up_at_ms = self.now_ms + max(self._candidacy_timeout_ms(), 4 * self._promise_latency_ms)
             self._request_votes(candidacy, effects)
         if promise.from_slot != phase_one.next_pages[promise.node]:
@@ -470,8 +470,11 @@ class Proposer:
         self._catch_up_to_epoch(nack.promised.epoch, nack.node, effects)
         if nack.ballot == self.ballot and self._has_prepared:
             if nack.node == self.node and self.candidacy is not None and self.candidacy.phase_one is not None:
-                self._promise_latency_ms = self.now_ms - self.candidacy.phase_one.started_at_ms
+                self._measure_promise(self.candidacy.phase_one)
             self._give_up(effects)
+
+    def _measure_promise(self, phase_one: PhaseOne) -> None:
+        self._promise_latency_ms = min(self.now_ms - phase_one.started_at_ms, limits.SLOW_COMMIT_MS_MAX)
 
     def _give_up(self, effects: Effects) -> None:
         """End the candidacy or the term, and campaign again after a random delay unless a leader appears."""

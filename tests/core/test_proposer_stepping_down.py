@@ -145,9 +145,9 @@ def test_after_stepping_down_without_progress_a_node_starts_no_election_until_sl
         assert (after_ms >= limits.LEADER_COOLDOWN_MS) != learns, f"it campaigned after {after_ms} ms"
 
 
-def test_a_leader_that_stepped_down_within_the_last_minute_waits_twice_as_long() -> None:
+def test_a_leader_that_stepped_down_within_the_last_minute_waits_twice_as_long_up_to_a_limit() -> None:
     proposer = leader()
-    for timeout_ms in (STUCK, 2 * STUCK, 4 * STUCK):
+    for timeout_ms in (STUCK, 2 * STUCK, 4 * STUCK, 8 * STUCK, 20_000, 20_000):
         propose(proposer)
         start_ms = proposer.now_ms
         pass_time(proposer, 100 * STUCK)
@@ -175,28 +175,31 @@ def test_a_leader_waits_no_longer_than_before_if_another_one_did_better(after_ms
     assert proposer.now_ms - start_ms == timeout_ms
 
 
-def test_a_leader_with_a_slow_disk_waits_longer_before_it_steps_down() -> None:
+@pytest.mark.parametrize(("promise_ms", "timeout_ms"), [(3_000, 12_000), (600_000, 20_000)], ids=["slow", "hung"])
+def test_a_leader_with_a_slow_disk_waits_longer_before_it_steps_down(promise_ms: int, timeout_ms: int) -> None:
     proposer = CheckedProposer()
     prepare(proposer)
-    for _ in range(100):  # ten seconds for a promise: a new ballot would not be faster
+    for _ in range(promise_ms // 100):  # a new ballot would not be faster
         proposer.tick(100)
     proposer.run(promise(proposer, NODE), promise(proposer, 1))
     assert proposer.core.stage is Stage.LEADER
     proposer.tick()
-    pass_time(proposer, 39_900)
+    pass_time(proposer, timeout_ms - 100)
     assert proposer.core.stage is Stage.LEADER
     pass_time(proposer, 200)
     assert proposer.core.stage is Stage.FOLLOWER
 
 
-def test_with_a_slow_disk_the_wait_after_a_failed_election_is_longer() -> None:
+@pytest.mark.parametrize(("promise_ms", "delay_ms"), [(1_000, 2_000), (600_000, 10_000)], ids=["slow", "hung"])
+def test_with_a_slow_disk_the_wait_after_a_failed_election_is_longer(promise_ms: int, delay_ms: int) -> None:
+    """But once storage that hung under all nodes is back, they must not wait for as long again (P12)."""
     proposer = CheckedProposer()
     prepare(proposer)
-    for _ in range(10):
+    for _ in range(promise_ms // 100):
         proposer.tick(100)
     proposer.run(Nack(proposer.core.ballot, NODE, Ballot(proposer.core.ballot.counter, 3)))
     proposer.tick(0, 0.5)
-    assert proposer.core.wake_at_ms == proposer.now_ms + 2_000
+    assert proposer.core.wake_at_ms == proposer.now_ms + delay_ms
 
 
 # --- a role hangs ----------------------------------------------------------------------------------------------------
