@@ -20,6 +20,7 @@ from lessor.core.wire.commands import (
     ListClaims,
     OpenSession,
     Operation,
+    Ping,
     Release,
     Renew,
     RenewMany,
@@ -48,6 +49,8 @@ from lessor.core.wire.results import (
 )
 
 from ..support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, claim, request, status
+
+LISTING = ListClaims("default", 0, 10)
 
 
 @pytest.fixture
@@ -145,10 +148,30 @@ def test_a_retry_during_the_first_request_is_also_answered_over_its_own_connecti
     ]
 
 
-def test_a_request_repeated_within_one_batch_gets_one_response_per_copy(leader: GatewayHarness) -> None:
-    leader.send_requests(*[request(3)] * 3)
-    responses = leader.apply([(command.tag, Released()) for _, command in leader.submitted])
-    assert responses == [(ALICE, Response(3, 4_000, Released()))] * 3
+@pytest.mark.parametrize("operation", [claim(), Ping((5,)), OpenSession(bytes(16), 10_000, "", "default"), LISTING])
+def test_retries_of_a_pending_request_add_no_work(leader: GatewayHarness, operation: Operation) -> None:
+    """Otherwise a queue that is longer than the clients' timeout grows faster than it drains (P12)."""
+    leader.send_requests(*[request(3, operation=operation)] * 3)
+    for _ in range(limits.SCANS_PER_CLIENT_MAX):
+        assert leader.send_requests(request(3, operation=operation, acked_below=2)) == []
+    assert len(leader.submitted) == 1
+    assert leader.apply([(leader.last_tag(), Released())]) == [(ALICE, Response(3, 4_000, Released()))]
+
+
+def test_a_retry_is_submitted_again_once_its_response_may_have_been_lost(leader: GatewayHarness) -> None:
+    leader.send_requests(request(3))
+    leader.apply([(leader.last_tag(), Released())])
+    leader.send_requests(request(3))
+    leader.step(Leadership("leader", Ballot(6, 2), 2))
+    leader.send_requests(request(3))
+    assert [ballot for ballot, _ in leader.submitted] == [OWN_BALLOT, OWN_BALLOT, Ballot(6, 2)]
+
+
+@pytest.mark.parametrize("change", [{"session": 8}, {"proof": 1}, {"operation": Release(4)}])
+def test_a_different_request_with_the_same_number_is_not_a_retry(leader: GatewayHarness, change: dict) -> None:
+    leader.send_requests(request(3), dataclasses.replace(request(3), **change))
+    first, second = [command.tag for _, command in leader.submitted]
+    assert len(leader.apply([(first, Released()), (second, NotHeld())])) == 2
 
 
 def test_two_clients_with_the_same_request_numbers_get_their_own_responses(leader: GatewayHarness) -> None:
@@ -192,7 +215,7 @@ def test_every_request_gets_exactly_one_response_in_random_runs(rng: random.Rand
     responded = [(to, number) for to, message in harness.sent if (number := getattr(message, "number", 0))]
     assert sorted(responded, key=repr) == sorted(requested, key=repr)
     assert {type(message) for _, message in harness.sent} == {Response, Redirect}
-    assert harness.gateway._pending == {}
+    assert harness.gateway._pending == harness.gateway._pending_by_number == {}
     assert harness.gateway._pending_bytes == 0
 
 

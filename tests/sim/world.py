@@ -163,7 +163,7 @@ class World:
 
     def run(self) -> None:
         """Run both phases."""
-        overrides = dict(self.options.limits)
+        overrides, catch_up_ms = dict(self.options.limits), limits.CHANGE_CATCH_UP_MS
         if self.options.uneven:
             overrides = {
                 name: getattr(limits, name) for name in PER_NODE_LIMITS
@@ -207,7 +207,9 @@ class World:
             if self.options.any_order:
                 AnyOrder(self).run()
             if self.options.careless:
-                Repair(self).run()
+                # Under load, a new node on a slow link may never get within the short margin.
+                with override_limits({"CHANGE_CATCH_UP_MS": catch_up_ms}):
+                    Repair(self).run()
             self._heal()
             for checker in self.hooks.finished:
                 checker.finished()

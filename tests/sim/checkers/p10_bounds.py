@@ -1,8 +1,10 @@
 """P10: every queue, window and table has its limit, and ended claims leave nothing behind."""
 
+from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 from lessor.core import limits
+from lessor.core.effects import Role
 from lessor.core.state.machine import Outcome
 from lessor.core.wire.codec import dumps, encode, to_list
 from lessor.core.wire.commands import CloseSession
@@ -28,6 +30,8 @@ EMPTY_BYTES_MAX = 100
 MAX_APPLIED_PER_BATCH = 60
 """The slots a learner may apply before it reports them, with a margin that a leak would still exceed."""
 
+COPIES_MAX = 4
+"""Retries share a command, unless the client alternates between the forms for older and newer releases."""
 
 IN_DOUBT_US = 3_000_000
 """How long a request that was abandoned before the client's last response may remain in flight."""
@@ -83,6 +87,9 @@ class ResourceBounds(Checker):
         if not node.up:
             return
         acceptor, learner = node.acceptor, node.learner
+        pending = node.running_roles[Role.GATEWAY].core._pending.values()
+        copies = Counter((request.connection.identity, request.number) for request in pending)
+        self._check_limit("pending copies of a request", max(copies.values(), default=0), COPIES_MAX)
         unsaved = limits.SAVE_EVERY_SLOTS * limits.SAVE_LAG_FACTOR
         retained = limits.JOURNAL_RETAIN_SLOTS * 5 // 4 + unsaved + MAX_APPLIED_PER_BATCH
         if learner._log_retained_after or self._boots.get(node.number) != node.boot:

@@ -5,10 +5,12 @@ from typing import Any, Final
 from unittest import mock
 
 from lessor.core.ballot import Ballot
+from lessor.core.gateway import _PendingRequest
 from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.paxos.admission import Admission
 from lessor.core.paxos.proposer import Proposer
 
+from ..checkers.p10_bounds import ResourceBounds
 from ..checkers.p12_progress import MajorityProgress
 from .member import CHANGING
 from .registry import _mutant, _replacing
@@ -52,4 +54,10 @@ def _later_epoch_ends_campaigns() -> Iterator[None]:
         self.highest_ballot = max(self.highest_ballot, ballot)
 
     with mock.patch.object(Proposer, "_observe_ballot", observe):
+        yield
+
+
+@_mutant("the gateway submits every retry of a pending request", ResourceBounds, 100)
+def _retries_pile_up() -> Iterator[None]:
+    with mock.patch.object(_PendingRequest, "matches", return_value=False):
         yield
