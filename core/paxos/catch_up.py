@@ -19,6 +19,10 @@ SOURCE_TIMEOUT_MS: Final = 5 * limits.FETCH_RETRY_MS
 """A peer that has sent part of a snapshot is asked for the rest, even if it is no longer the leader. Once its next
 chunk is this late, the other peers are asked in turn as well, and the first to respond becomes the source."""
 
+SNAPSHOT_SOURCE_ATTEMPTS: Final = 3
+"""How often the source of a snapshot is asked for the slots that follow, before a peer that might demand another
+snapshot. The first request may time out before it is even sent, because the snapshot is saved first."""
+
 
 @dataclass
 class SnapshotDownload:
@@ -54,8 +58,10 @@ class CatchUp:
         self._prefers_leader = False  # whether to ask the leader because the hinted peer is unresponsive
 
     def follow_new_leader(self) -> None:
-        """Prefer the new leader as the source: it has every chosen slot."""
+        """Prefer the new leader, which has every chosen slot, to any peer but a responsive source of a snapshot."""
         self.hint = None
+        if self._timeout_count:
+            self._snapshot_source = 0
         self._timeout_count = 0
         if self.download is None:
             self._attempts = 0
@@ -117,7 +123,7 @@ class CatchUp:
             self._timer.record(now_ms - self._requested_at_ms, self._part_bytes)
 
     def _peers(self, *sources: int) -> list[int]:
-        """Return the peers to ask. `sources` are in order of preference.
+        """Return the peers to ask. `sources` are in order of preference, after the source of the last snapshot.
 
         The preferred source may be a leader that has just died. This node should catch up from another peer before
         becoming leader, or it would have to propose every missing slot again.
@@ -133,7 +139,9 @@ class CatchUp:
     def _retry_votes(self, now_ms: int, peers: list[int], effects: Effects) -> None:
         # A peer that has sent a full page may now be sending the largest slot. Another one would send it again.
         is_full_page = self._part_bytes >= limits.PART_BYTES_MIN
-        if is_full_page and now_ms - self._responded_at_ms < self._timer.transfer_ms(limits.BATCH_BYTES_MAX):
+        is_sending = is_full_page and now_ms - self._responded_at_ms < self._timer.transfer_ms(limits.BATCH_BYTES_MAX)
+        is_asking_source = self._snapshot_source and not self._timeout_count
+        if is_sending or (is_asking_source and self._attempts < SNAPSHOT_SOURCE_ATTEMPTS):
             self._timer.back_off()
         elif self._attempts:
             self._timeout_count += 1

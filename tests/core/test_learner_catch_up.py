@@ -326,7 +326,7 @@ def test_a_snapshot_is_installed_after_its_last_chunk_and_reported_to_the_other_
 @pytest.mark.parametrize("source", [1, 3])
 @pytest.mark.parametrize("timeouts", range(3))
 def test_the_slots_after_a_snapshot_are_fetched_from_its_source_first(source: int, timeouts: int) -> None:
-    """Only that node retains them. Any other might demand another snapshot, again and again."""
+    """Only that node retains them, and the first request leaves only once the snapshot is saved, which takes long."""
     learner, now_ms = CheckedLearner.at(), 0
     learner.step(Watermark(TERM, 9))
     for _ in range(1 + timeouts):
@@ -334,8 +334,8 @@ def test_the_slots_after_a_snapshot_are_fetched_from_its_source_first(source: in
     learner.step(SnapshotNeeded(source))
     learner.step(make_chunk(3, 0, 10_000, source))
     assert learner.applied_upto == 3
-    sends = [send for after in (0, limits.RETRY_MS_MAX) for send in learner.step(Tick(now_ms + after))]
-    assert [send.to.node for send in sends if isinstance(send.message, Fetch)] == [source, 4 - source]
+    sends = [send for minutes in range(4) for send in learner.step(Tick(now_ms + minutes * 60_000))]
+    assert [send.to.node for send in sends if isinstance(send.message, Fetch)] == [source] * 3 + [4 - source]
 
 
 def test_installing_a_snapshot_applies_later_votes_and_drops_earlier_ones() -> None:
