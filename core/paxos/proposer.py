@@ -143,6 +143,7 @@ class Proposer:
         self._highest_pre_vote = NO_BALLOT  # the highest ballot for which a peer requested a pre-vote
         self._last_successful_ballot = promised  # the last ballot under which a value is known to have been chosen
         self._promise_latency_ms = 0  # how long the local acceptor took to store its last promise
+        self._promised_at_ms = 0
         self._abstention = Abstention()
         self._roles = RoleLiveness()
         self._progress_timeout = ProgressTimeout()
@@ -475,6 +476,7 @@ class Proposer:
 
     def _measure_promise(self, phase_one: PhaseOne) -> None:
         self._promise_latency_ms = min(self.now_ms - phase_one.started_at_ms, limits.SLOW_COMMIT_MS_MAX)
+        self._promised_at_ms = self.now_ms
 
     def _give_up(self, effects: Effects) -> None:
         """End the candidacy or the term, and campaign again after a random delay unless a leader appears."""
@@ -557,8 +559,8 @@ class Proposer:
         if stalled_ms:
             self._roles.discount_stall(stalled_ms)
         stuck_ms = self._progress_timeout.stuck_ms(self.now_ms, stalled_ms, has_slots_in_flight=bool(term.in_flight))
-        overdue_ms = stuck_ms - self._progress_timeout.timeout_ms
-        if overdue_ms >= 0 and overdue_ms >= term.transfer_ms:
+        timeout_ms = self._progress_timeout.timeout_ms
+        if stuck_ms >= timeout_ms and stuck_ms >= min(timeout_ms + term.transfer_ms, limits.LEADER_STUCK_MS_MAX):
             return f"no command was decided for {stuck_ms} ms; is its disk hung, or is one of its ports blocked?"
         role = self._roles.hung_role(self.now_ms)
         return f"its {role.name.lower().replace('_', ' ')} is not responding" if role is not None else ""
@@ -627,7 +629,9 @@ class Proposer:
     def _apply_backoff(self) -> None:
         if self._backoff:
             # Elections take longer with slow disks, and a candidate that starts too soon would abort the current one.
-            jitter_ms = max(limits.ELECTION_RETRY_JITTER_MS * self._backoff_factor(), 2 * self._promise_latency_ms)
+            jitter_ms = limits.ELECTION_RETRY_JITTER_MS * self._backoff_factor()
+            if self.now_ms - self._promised_at_ms < limits.LEADER_STUCK_WINDOW_MS:
+                jitter_ms = max(jitter_ms, 2 * self._promise_latency_ms)
             until_ms = self.now_ms + int((self._backoff + self.random) * jitter_ms)
             self._election_at_ms = max(self._election_at_ms, until_ms)
             self._backoff = 0.0

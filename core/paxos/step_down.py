@@ -33,7 +33,7 @@ class ProgressTimeout:
         repeated = stepped_down_ms is not None and now_ms - stepped_down_ms < limits.LEADER_STUCK_WINDOW_MS
         # A slot may have to wait for three commits: the previous one, its own, and one by the learner.
         timeout_ms = max(limits.LEADER_STUCK_MS, 4 * promise_ms, 2 * self.timeout_ms if repeated else 0)
-        self.timeout_ms = min(timeout_ms, 4 * limits.SLOW_COMMIT_MS_MAX)
+        self.timeout_ms = min(timeout_ms, limits.LEADER_STUCK_MS_MAX)
 
     def record_progress(self, now_ms: int) -> None:
         self._progress_at_ms = now_ms

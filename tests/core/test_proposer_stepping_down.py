@@ -202,6 +202,28 @@ def test_with_a_slow_disk_the_wait_after_a_failed_election_is_longer(promise_ms:
     assert proposer.core.wake_at_ms == proposer.now_ms + delay_ms
 
 
+def test_a_slow_promise_delays_no_election_long_afterwards() -> None:
+    proposer = CheckedProposer()
+    prepare(proposer)
+    proposer.tick(5_000)
+    proposer.run(Nack(proposer.core.ballot, NODE, Ballot(proposer.core.ballot.counter, 3)))
+    proposer.tick(limits.LEADER_STUCK_WINDOW_MS, 0.5)
+    assert proposer.core.wake_at_ms <= proposer.now_ms + 2 * limits.ELECTION_RETRY_JITTER_MS
+
+
+def test_large_slots_do_not_extend_the_longest_wait_of_a_stuck_leader() -> None:
+    proposer = CheckedProposer()
+    prepare(proposer)
+    proposer.tick(5_000)
+    proposer.run(promise(proposer, NODE), promise(proposer, 1))
+    proposer.tick()
+    apply(proposer, proposer.applied + 1)
+    proposer.run(Submit(proposer.core.ballot, (bytes(limits.BATCH_BYTES_MAX),)))
+    proposer.tick()
+    pass_time(proposer, 20_100)
+    assert proposer.core.stage is Stage.FOLLOWER
+
+
 # --- a role hangs ----------------------------------------------------------------------------------------------------
 
 
