@@ -158,6 +158,13 @@ def test_retries_of_a_pending_request_add_no_work(leader: GatewayHarness, operat
     assert leader.apply([(leader.last_tag(), Released())]) == [(ALICE, Response(3, 4_000, Released()))]
 
 
+def test_retries_of_a_pending_request_use_no_quota(leader: GatewayHarness) -> None:
+    limited = dataclasses.replace(ALICE, key_name="app", requests_max=2)
+    requests = [request(number, operation=claim()) for number in (3, 3, 3, 4)]
+    assert leader.send_requests(*requests, connection=limited) == []
+    assert len(leader.submitted) == 2
+
+
 def test_a_retry_is_submitted_again_once_its_response_may_have_been_lost(leader: GatewayHarness) -> None:
     leader.send_requests(request(3))
     leader.apply([(leader.last_tag(), Released())])

@@ -5,7 +5,7 @@ from typing import Any, Final
 from unittest import mock
 
 from lessor.core.ballot import Ballot
-from lessor.core.gateway import _PendingRequest
+from lessor.core.gateway import Gateway
 from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.paxos.admission import Admission
 from lessor.core.paxos.proposer import Proposer
@@ -59,5 +59,5 @@ def _later_epoch_ends_campaigns() -> Iterator[None]:
 
 @_mutant("the gateway submits every retry of a pending request", ResourceBounds, 100)
 def _retries_pile_up() -> Iterator[None]:
-    with mock.patch.object(_PendingRequest, "matches", return_value=False):
+    with mock.patch.object(Gateway, "_is_retry", return_value=False):
         yield
