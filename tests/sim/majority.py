@@ -39,7 +39,7 @@ class MajorityPhase:
         if not self._extend():
             return
         world.count_fault("only a majority healed")
-        if len({_known_epoch(node) for node in self.healed}) > 1:
+        if len({known_epoch(node) for node in self.healed}) > 1:
             world.mark("a majority in which a node has missed a change")
         for node in world.all_nodes:
             if node not in self.healed:
@@ -82,7 +82,7 @@ class MajorityPhase:
         changes = self.world.member_changes
         for _ in range(ATTEMPTS):
             healed = self._with_majority_of(changes.epochs[changes.epoch], self.healed)
-            if changes.epoch and all(_known_epoch(node) < changes.epoch for node in healed):
+            if changes.epoch and all(known_epoch(node) < changes.epoch for node in healed):
                 healed = self._with_majority_of(changes.epochs[changes.epoch - 1], healed)
             if all(self.world.hosts.get(node.endpoint) is node and not node.retired for node in healed):
                 self.healed = healed
@@ -96,7 +96,7 @@ class MajorityPhase:
         if self.world.random() < 0.8:  # the hardest majority: the node that came or went, and those that know least
             epochs, epoch = self.world.member_changes.epochs, self.world.member_changes.epoch
             unchanged = [node for node in epochs[epoch] if node in epochs.get(epoch - 1, ())]
-            others.sort(key=lambda node: (node in unchanged, _known_epoch(node)))
+            others.sort(key=lambda node: (node in unchanged, known_epoch(node)))
         return [*healed, *others[: max(0, missing)]]
 
     def _watch(self) -> None:
@@ -119,6 +119,6 @@ class MajorityPhase:
         prober.done = True
 
 
-def _known_epoch(node: Node) -> int:
+def known_epoch(node: Node) -> int:
     """Return the epoch that a node has reached, or will start in."""
     return (node.learner.state if node.up else node.disk.lease_state()).header.members.epoch

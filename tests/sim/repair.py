@@ -6,11 +6,13 @@ its directory. The world must then converge.
 
 from typing import TYPE_CHECKING, Final
 
+from lessor.core.ballot import quorum
 from lessor.core.wire.entries import INITIAL_MEMBERS
 from lessor.core.wire.requests import ChangeKind, ChangeMember
 
 from .careless import FOREIGN_ID
 from .clock import MS
+from .majority import known_epoch
 from .member_changes import Command
 from .node import Node
 
@@ -76,7 +78,7 @@ class Repair:
 
     def _start_members(self) -> None:
         world, careless = self.world, self.careless
-        if len(world.nodes) < 3:
+        if self._needs_lost_directory():
             careless.lost = None  # the majority is gone with it, so it had better be found again
         correct: dict[int, str] = {}
         for number, address in world.endpoints().items():
@@ -90,6 +92,16 @@ class Repair:
             else:
                 node.endpoints[number] = correct[number]
         self.changes.update_clients()
+
+    def _needs_lost_directory(self) -> bool:
+        """Return whether the intact members fall short of the conditions of P12."""
+        world, epoch = self.world, self.changes.epoch
+        intact = [node for node in world.nodes.values() if node is not self.careless.lost]
+        previous = self.changes.epochs.get(epoch - 1)
+        needs_previous = previous and all(known_epoch(node) < epoch for node in intact)
+        if needs_previous and sum(node in previous for node in intact) < quorum(len(previous)):
+            return True
+        return len(world.nodes) < 3
 
     def _wait_until_stable(self) -> bool:
         """Wait until no change is planned, and all members follow a leader. Return False if the members change."""

@@ -21,6 +21,7 @@ from lessor.core.wire.entries import Batch, Lead
 from .checkers.base import Checker
 from .checkers.p5_fencing import Fencing
 from .checkers.p5_monotonic_tokens import MonotonicTokens
+from .checkers.p10_bounds import ResourceBounds
 from .clock import MS
 from .disk import Disk
 
@@ -116,6 +117,7 @@ class Replacement:
             state = _foreign_cluster_state(world.now_us // MS) if kind == ANOTHER else self._restore_backup(backup)
             world.referee.state = state
             world.referee.applied_us += [world.now_us] * state.applied_upto
+        _carry_over_calls(former_checkers, world.checkers)
         if kind == RESTORED:
             _carry_over_tokens(former_checkers, world.checkers)
         self._make_nodes(disks)
@@ -187,6 +189,13 @@ class Replacement:
         state = world.referee.state
         memo[id(state)] = StateMachine.restore(state.snapshot())  # type: ignore[assignment]
         return copy.deepcopy(world.checkers, memo)
+
+
+def _carry_over_calls(former: list[Checker], new: list[Checker]) -> None:
+    """Keep the record of abandoned calls, which the clients still have in flight."""
+    for before, after in zip(former, new, strict=True):
+        if isinstance(before, ResourceBounds) and isinstance(after, ResourceBounds):
+            after.in_doubt_us = before.in_doubt_us
 
 
 def _carry_over_tokens(former: list[Checker], checkers: list[Checker]) -> None:

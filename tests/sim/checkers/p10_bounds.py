@@ -45,19 +45,19 @@ class ResourceBounds(Checker):
     def __init__(self, world: "World") -> None:
         super().__init__(world)
         self._last_response_us: dict[int, int] = {}
-        self._in_doubt_us: dict[int, list[int]] = {}
+        self.in_doubt_us: dict[int, list[int]] = {}
         self._boots: dict[int, int] = {}  # of each node
         self._retaining: dict[int, None] = {}  # nodes that retain extra slots for a peer's catch-up
 
     def call_ended(self, op: "Op") -> None:
         """Track each client's last response and its abandoned calls, which stay in flight until they get a response."""
-        in_doubt = self._in_doubt_us.setdefault(op.client, [])
+        in_doubt = self.in_doubt_us.setdefault(op.client, [])
         if op.verdict is Verdict.UNKNOWN:
             in_doubt.append(op.end_us)
         elif op.verdict is Verdict.DONE:
             self._last_response_us[op.client] = op.end_us
         since_us = self._last_response_us.get(op.client, 0) - IN_DOUBT_US
-        self._in_doubt_us[op.client] = [end_us for end_us in in_doubt if end_us >= since_us]
+        self.in_doubt_us[op.client] = [end_us for end_us in in_doubt if end_us >= since_us]
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """Measure the replicated state."""
@@ -112,7 +112,7 @@ class ResourceBounds(Checker):
         in_flight = len(protocol._requests.list_pending())
         if in_flight > 40:
             expected = len(client.app.open_calls) + len(protocol.leases)
-            in_doubt = len(self._in_doubt_us.get(client.number, ()))
+            in_doubt = len(self.in_doubt_us.get(client.number, ()))
             self._check_limit(f"calls of client {client.number}", in_flight, 40 + 4 * expected + in_doubt)
 
     def finished(self) -> None:
