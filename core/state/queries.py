@@ -208,6 +208,9 @@ class Queries:
     def claim_info(self, claim: ClaimRecord) -> ClaimInfo:
         """Describe a claim in full, for operators and tools."""
         self._meter.work += ROW_COST + PATH_COST * len(claim.resources)
+        expires_at_ms = self._claims.expires_at_ms(claim)
+        if claim.unconfirmed and claim.session:
+            expires_at_ms = min(expires_at_ms, self._sessions[claim.session].record.expires_at_ms)
         return ClaimInfo(
             claim=claim.claim,
             namespace=claim.namespace,
@@ -218,7 +221,7 @@ class Queries:
             token=claim.token,
             ttl_ms=claim.ttl_ms,
             since_ms=claim.since_ms,
-            expires_at_ms=self._claims.expires_at_ms(claim),
+            expires_at_ms=expires_at_ms,
             detached=claim.detached,
             data=claim.data,
             resources=claim.resources,

@@ -1,11 +1,13 @@
 """Queries (descriptions, listings and events by revision) and observing claims."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
+from lessor.core.wire import versions
 from lessor.core.wire.commands import (
     ANY_VERSION,
     FOREVER,
@@ -26,7 +28,7 @@ from lessor.core.wire.commands import (
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, EventPage, NotHeld, RecordPage, SessionOpened, Valid
 
-from ..support.leases import StateDriver, check_consistent, sample_listing
+from ..support.leases import StateDriver, check_consistent, claim, sample_listing
 
 
 class Service(StateDriver):
@@ -324,3 +326,15 @@ def test_registers_and_pins_do_not_block_an_observer() -> None:
     service.execute(service.anna, Pin("n", ("x",), "e"))
     service.release(service.anna, held.token)
     assert service.observe("x").reason == "it is free"
+
+
+def test_an_unconfirmed_grant_is_shown_to_end_with_its_session() -> None:
+    """An operator who saw the whole TTL would break a lease that is about to end anyway."""
+    leases = StateDriver(version=versions.LATEST)
+    holder, waiter = leases.session(), leases.session(2_000)
+    token = leases.claim(holder, "x").token
+    leases.execute(waiter, replace(claim("x", ttl_ms=600_000, wait_ms=FOREVER), confirm_above_ms=30_000))
+    leases.release(holder, token)
+    assert leases.holder("x").expires_at_ms == leases.state.clock_ms + 2_000
+    leases.renew(waiter, leases.holding_token("x"))
+    assert leases.holder("x").expires_at_ms == leases.state.clock_ms + 600_000
