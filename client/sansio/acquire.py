@@ -334,7 +334,8 @@ def _timeout_error(acquire: Acquire, *, indefinite: bool) -> LessorError:
         return Unavailable(
             f"{_format_name(acquire)}: the grant notification did not arrive in time", indefinite=indefinite
         )
-    return AcquireTimeout(f"{_format_name(acquire)} was not granted in time", indefinite=indefinite)
+    outage = "; contact with the service was lost during the wait" if indefinite else ""
+    return AcquireTimeout(f"{_format_name(acquire)} was not granted in time{outage}", indefinite=indefinite)
 
 
 def _format_name(acquire: Acquire) -> str:
