@@ -58,11 +58,9 @@ class CatchUp:
         self._prefers_leader = False  # whether to ask the leader because the hinted peer is unresponsive
 
     def follow_new_leader(self) -> None:
-        """Prefer the new leader, which has every chosen slot, to any peer but a responsive source of a snapshot."""
+        """Prefer the new leader as the source: it has every chosen slot, and the previous source may be dead."""
         self.hint = None
-        if self._timeout_count:
-            self._snapshot_source = 0
-        self._timeout_count = 0
+        self._timeout_count = self._snapshot_source = 0
         if self.download is None:
             self._attempts = 0
             self._timer.reset_backoff()

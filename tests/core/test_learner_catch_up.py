@@ -338,6 +338,17 @@ def test_the_slots_after_a_snapshot_are_fetched_from_its_source_first(source: in
     assert [send.to.node for send in sends if isinstance(send.message, Fetch)] == [source] * 3 + [4 - source]
 
 
+def test_a_new_leader_is_preferred_to_the_source_of_a_snapshot() -> None:
+    """The source has probably died. If every new leader restarted its attempts, no other peer would ever be asked."""
+    learner = CheckedLearner.at()
+    learner.step(Watermark(Ballot(TERM.counter, 1), 9))
+    learner.step(SnapshotNeeded(1))
+    learner.step(make_chunk(3, 0, 10_000, 1))
+    learner.step(Tick(0))
+    learner.step(Watermark(Ballot(TERM.counter + 1, 3), 9))
+    assert [send.to.node for send in learner.step(Tick(60_000)) if isinstance(send.message, Fetch)] == [3]
+
+
 def test_installing_a_snapshot_applies_later_votes_and_drops_earlier_ones() -> None:
     """P1, for every set of slots known as chosen before the snapshot arrives."""
     for known in product((False, True), repeat=5):
