@@ -42,7 +42,9 @@ class LeaseView:
     @property
     def renewed_ago(self) -> float | None:
         """Seconds since the last grant or renewal, derived from the TTL. None if the claim is waiting or has no TTL."""
-        return max(0.0, self.ttl - self.expires_in) if self.ttl and not self.waiting else None
+        if self.waiting or not self.ttl:
+            return None
+        return min(self.held_for, max(0.0, self.ttl - self.expires_in))  # a new grant may end before its TTL
 
     def expire_time_unsafe(self) -> int:
         """Return the expected expiry in milliseconds since the epoch, on the local wall clock. See `Lease`."""

@@ -208,9 +208,6 @@ class Queries:
     def claim_info(self, claim: ClaimRecord) -> ClaimInfo:
         """Describe a claim in full, for operators and tools."""
         self._meter.work += ROW_COST + PATH_COST * len(claim.resources)
-        expires_at_ms = self._claims.expires_at_ms(claim)
-        if claim.unconfirmed and claim.session:
-            expires_at_ms = min(expires_at_ms, self._sessions[claim.session].record.expires_at_ms)
         return ClaimInfo(
             claim=claim.claim,
             namespace=claim.namespace,
@@ -221,12 +218,19 @@ class Queries:
             token=claim.token,
             ttl_ms=claim.ttl_ms,
             since_ms=claim.since_ms,
-            expires_at_ms=expires_at_ms,
+            expires_at_ms=self._expires_at_ms(claim),
             detached=claim.detached,
             data=claim.data,
             resources=claim.resources,
             hold_until_ms=claim.hold_until_ms,
         )
+
+    def _expires_at_ms(self, claim: ClaimRecord) -> int:
+        """Return when a grant will end if its client stays silent. An unconfirmed one ends with its session."""
+        expires_at_ms = self._claims.expires_at_ms(claim)
+        if claim.unconfirmed and claim.session:
+            return min(expires_at_ms, self._sessions[claim.session].record.expires_at_ms)
+        return expires_at_ms
 
     # --- records -----------------------------------------------------------------------------------------------------
 
@@ -384,7 +388,7 @@ class Queries:
     def _search(self, query: Search, rows: list[Any], cursor: int, waiting: int = 0) -> SearchPage:
         self._meter.work += len(rows) // 2
         rows = filter_rows(rows, query)
-        get_key = get_key_function(query, self._claims.expires_at_ms)
+        get_key = get_key_function(query, self._expires_at_ms)
         selected = select_rows(rows, query, get_key, query.limit + 1)
         page: list[Any] = []
         size = 0

@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from lessor.client.views import build_lease_view
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
@@ -336,5 +337,6 @@ def test_an_unconfirmed_grant_is_shown_to_end_with_its_session() -> None:
     leases.execute(waiter, replace(claim("x", ttl_ms=600_000, wait_ms=FOREVER), confirm_above_ms=30_000))
     leases.release(holder, token)
     assert leases.holder("x").expires_at_ms == leases.state.clock_ms + 2_000
+    assert build_lease_view(leases.holder("x"), leases.state.clock_ms, 0).renewed_ago == 0
     leases.renew(waiter, leases.holding_token("x"))
     assert leases.holder("x").expires_at_ms == leases.state.clock_ms + 600_000
