@@ -329,12 +329,12 @@ class AcquireTable:
 
 
 def _timeout_error(acquire: Acquire, *, indefinite: bool) -> LessorError:
+    outage = ", and the service did not confirm the withdrawal (is it reachable?)" if indefinite else ""
     indefinite = indefinite or acquire.may_have_orphan
     if not acquire.operation.wait_ms:
         return Unavailable(
             f"{_format_name(acquire)}: the grant notification did not arrive in time", indefinite=indefinite
         )
-    outage = "; contact with the service was lost during the wait" if indefinite else ""
     return AcquireTimeout(f"{_format_name(acquire)} was not granted in time{outage}", indefinite=indefinite)
 
 

@@ -71,7 +71,7 @@ def test_a_grant_to_a_waiter_that_gave_up_in_an_outage_ends_with_its_session(*, 
     world.depose()
     world.finish(queue.wait)
     assert isinstance(queue.wait.value, AcquireTimeout)
-    assert "contact with the service was lost" in str(queue.wait.value)
+    assert "did not confirm the withdrawal" in str(queue.wait.value)
     if exits:
         world.finish(queue.waiter.close())
     queue.cut_off_waiter()
