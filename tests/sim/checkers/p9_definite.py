@@ -57,7 +57,8 @@ class DefiniteOutcomes(Checker):
         refused = self.refused[token]
         for op in self.world.history.ops:
             retried = op is not refused and op.kind == "release" and op.token == token
-            late = op.start_us >= refused.start_us or op.verdict is Verdict.UNKNOWN  # it may still take effect
+            # An earlier call may still take effect. One whose process died stays pending.
+            late = op.start_us >= refused.start_us or op.verdict in (Verdict.UNKNOWN, Verdict.PENDING)
             closed = op.kind == "close" and op.client == refused.client and late
             lost = op.kind == "acquire" and op.token == token and op.lost_us
             if retried or closed or lost:
