@@ -7,7 +7,7 @@ every node the same events at the same revisions, but nodes may differ in how ma
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from itertools import islice, takewhile
+from itertools import islice
 from operator import attrgetter
 
 from .. import limits
@@ -54,12 +54,15 @@ class History:
 
     def after(self, revision: int) -> list[EventOrRun]:
         """Return the retained events and runs that end after `revision`."""
-        items = list(takewhile(lambda item: item.revision > revision, reversed(self._items)))
+        items = list(islice(reversed(self._items), len(self._items) - self._find_after(revision)))
         items.reverse()
         return items
 
+    def _find_after(self, revision: int) -> int:
+        return bisect_right(self._items, revision, key=attrgetter("revision"))
+
     def _read_after(self, revision: int, meter: Meter) -> Iterator[Event]:
-        for item in islice(self._items, bisect_right(self._items, revision, key=attrgetter("revision")), None):
+        for item in islice(self._items, self._find_after(revision), None):
             if isinstance(item, RenewalRun):
                 meter.work += EXPANSION_COST * item.count
                 yield from item.expand(revision)
