@@ -131,6 +131,11 @@ class Node:
         return self.links.admission
 
     @property
+    def gateway(self) -> Gateway:
+        core: Gateway = self.running_roles[Role.GATEWAY].core
+        return core
+
+    @property
     def proposer(self) -> Proposer:
         core: Proposer = self.running_roles[Role.PROPOSER].core
         return core

@@ -24,7 +24,7 @@ from lessor.actors.node import Node as ProductionNode
 from lessor.actors.node import NodeConfig
 from lessor.core.effects import Address, ClientConnection, DirectAddress, Role, Send
 from lessor.core.errors import ForeignDatabase, Malformed
-from lessor.core.gateway import ClientMessage
+from lessor.core.gateway import ClientMessage, Gateway
 from lessor.core.paxos.admission import Admission
 from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.proposer import Proposer
@@ -94,6 +94,11 @@ class ShellNode(Node):
     @property
     def admission(self) -> Admission:
         return self.shells[Role.LEARNER].links.admission
+
+    @property
+    def gateway(self) -> Gateway:
+        core: Gateway = self.shells[Role.GATEWAY].core
+        return core
 
     @property
     def proposer(self) -> Proposer:

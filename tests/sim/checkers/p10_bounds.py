@@ -4,7 +4,6 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any
 
 from lessor.core import limits
-from lessor.core.effects import Role
 from lessor.core.state.machine import Outcome
 from lessor.core.wire.codec import dumps, encode, to_list
 from lessor.core.wire.commands import CloseSession
@@ -87,7 +86,7 @@ class ResourceBounds(Checker):
         if not node.up:
             return
         acceptor, learner = node.acceptor, node.learner
-        pending = node.running_roles[Role.GATEWAY].core._pending.values()
+        pending = node.gateway._pending.values()
         copies = Counter((request.connection.identity, request.number) for request in pending)
         self._check_limit("pending copies of a request", max(copies.values(), default=0), COPIES_MAX)
         unsaved = limits.SAVE_EVERY_SLOTS * limits.SAVE_LAG_FACTOR
