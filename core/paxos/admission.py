@@ -201,14 +201,12 @@ class Admission:
                     return SenderKind.NON_VOTER
         if node not in recorded and origin.cluster and self._former_incarnations.get(node) == origin.incarnation != 0:
             return SenderKind.NON_VOTER
-        # The peer's --cluster option may have been updated after a membership change, and so differ from this node's.
-        # That is allowed if both nodes have the same cluster identity. An initial member that was down when the
-        # identity was assigned does not know it yet but must still catch up, so it also accepts a peer that has an
-        # identity if it has seen that peer's incarnation before.
+        # Either node's --cluster option may have been updated after a membership change, so that the two differ.
+        # That is allowed if both have the same cluster identity. An initial member that was down when the identity was
+        # assigned must still catch up, so if only one of them has it, an incarnation that was seen before will do.
         first_seen = self.roster.get(node)
-        if node not in recorded or not (
-            origin.same_config or (origin.cluster and (own or first_seen == origin.incarnation))
-        ):
+        is_known = (origin.cluster and own) or ((origin.cluster or own) and first_seen == origin.incarnation)
+        if node not in recorded or not (origin.same_config or is_known):
             return SenderKind.FOREIGN
         if recorded[node] or origin.joined or not origin.incarnation:
             return SenderKind.UNKNOWN_INCARNATION

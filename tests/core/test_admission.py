@@ -1,5 +1,6 @@
 """Peer admission: whose packets a node accepts, where it sends, and when it yields to an older cluster (P1, P11)."""
 
+from dataclasses import replace
 from itertools import product
 
 import pytest
@@ -145,6 +146,14 @@ def test_a_founder_without_an_identity_accepts_a_known_peer_whose_membership_has
         Origin(3, 33, OURS, same_config=False),
     ):
         assert admission.classify(other) is SenderKind.FOREIGN
+
+
+def test_a_known_founder_without_an_identity_is_accepted_after_this_node_has_updated_its_options():
+    """P12: it has missed the upgrade and a change, and cannot take a new member list until it has caught up."""
+    admission = node1(roster={2: 22})
+    assert admission.classify(Origin(2, 22, same_config=False)) is SenderKind.MEMBER
+    for other in (Origin(2, 23), Origin(3, 33), Origin(2, 22, 6)):
+        assert admission.classify(replace(other, same_config=False)) is SenderKind.FOREIGN
 
 
 @pytest.mark.parametrize("node", [3, 4], ids=["a replacement", "an added node"])
