@@ -362,9 +362,10 @@ def test_packets_of_a_cluster_with_the_same_name_and_another_identity_are_ignore
     assert is_accepted(77, 77, foreign_packet), "the identity counts, not what a configuration says"
     assert is_accepted(77, 0), "a new node, or one of an older release, does not know it yet"
     assert is_accepted(0, 77)
+    assert is_accepted(77, 0, foreign_packet), "its directory is known, and only this node's member list has changed"
     assert node1.counts == {}
     assert not is_accepted(77, 78)
-    assert not is_accepted(77, 0, foreign_packet)
+    assert not is_accepted(77, 0, encode_peer_packet(Sender(CLUSTER + 1, PEER, INCARNATIONS[PEER] + 1), [GREETING]))
     assert node1.counts == {"packets_foreign": 2}
 
 
