@@ -113,8 +113,9 @@ def test_a_with_block_that_ends_during_interpreter_shutdown_does_not_delay_the_e
         def provide():
             with lessor.embedded() as node:
                 yield node
-        provider = provide()
-        print(next(provider).running)
+        # Shutdown always clears this name. A global would be left to a garbage collection, which may not happen.
+        sys.last_value = provide()
+        print(next(sys.last_value).running)
         """
     assert run(program, str(tmp_path)) == "True"
     assert list(tmp_path.iterdir()) == []
