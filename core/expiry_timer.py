@@ -17,6 +17,8 @@ because the lease clock may lag behind this node's clock."""
 class ExpiryTimer:
     """The pure core of a node's expiry timer. It is active only on the leader."""
 
+    deferrable: tuple[type, ...] = ()
+
     def __init__(self, node: int) -> None:
         self.node = node
         self.is_leader = False

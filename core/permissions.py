@@ -239,6 +239,7 @@ DECLARATIONS: Final[dict[type, Declaration]] = {
     # claims
     commands.Claim: lambda claim, _: _with_data(claim.data, (claim,), versions.ACCESS_CONTROL),
     commands.Cancel: lambda cancel, lookup: _in_session(Right.HOLD, lookup, lookup.session, (cancel.claim,)),
+    commands.Withdraw: _any_key,  # reaches only claims that the attached client was allowed to make
     commands.Amend: lambda amend, lookup: _with_data(amend.data, lookup.claim(amend.claim), versions.INDIRECT_RIGHTS),
     commands.Renew: _on_lease(Right.HOLD),
     commands.RenewMany: _any_key,  # skips the leases that the key may not hold

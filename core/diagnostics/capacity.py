@@ -102,6 +102,7 @@ def _check_state_size(status: StatusResponse) -> Iterator[Condition]:
         "registers": (status.registers, limits.REGISTERS_MAX),
         "semaphores": (status.semaphores, limits.SEMAPHORES_MAX),
         "pins": (status.pins, limits.PINS_MAX),
+        "namespaces": (status.namespaces, limits.NAMESPACES_MAX),
     }
     bytes_used = f"{format_size(size)} of {format_size(limits.STATE_BYTES_MAX)}"
     usage = [(size > STATE_FULL_BYTES, size / limits.STATE_BYTES_MAX, bytes_used)]

@@ -38,6 +38,8 @@ class ConditionKind(enum.StrEnum):
     LEADER_MISMATCH = enum.auto()
     NEW_LEADER = enum.auto()
     CATCHING_UP = enum.auto()
+    OVERLOADED = enum.auto()
+    EXPIRY_LAGGING = enum.auto()
     ADDRESS_MISMATCH = enum.auto()
     STATE_NEARLY_FULL = enum.auto()
     WAL_GROWING = enum.auto()

@@ -49,6 +49,7 @@ class Vitals:
     new_leader: bool = False  # a leader is known, but this node has not yet seen its term begin
     behind: bool = False  # more than a second behind the log
     long_outage: bool = False  # no leader has been known for longer than a restart or a reboot explains
+    expiry_lag_ms: int = 0  # how much the lease clock loses per second under this leader, if that persists
 
 
 @value
@@ -61,6 +62,7 @@ class Observations:
     mismatch_reported_by: int = 0  # a peer that recently reported a different data directory for this node
     closed_until_ms: int = 0  # after a restore, the lease clock time at which grants resume
     listening: str = ""  # the addresses that it has bound
+    busiest_clients: tuple[str, ...] = ()  # empty unless it has recently shed load
 
 
 # --- one node --------------------------------------------------------------------------------------------------------
@@ -121,6 +123,16 @@ def _check_progress(status: StatusResponse, observations: Observations) -> Itera
         applied = describe_download(status) or f"has applied {status.applied_upto} of {status.chosen_upto} slots"
         remedy = "wait; if it falls further behind, its disk or network is too slow"
         yield ConditionKind.CATCHING_UP.create(node, f"node {node} is catching up and {applied}", remedy)
+    if clients := ", ".join(observations.busiest_clients):
+        cause = f"node {node} is overloaded and delays new work; most requests in flight: {clients}"
+        yield ConditionKind.OVERLOADED.create(
+            node, cause, "slow these clients down (see `lessor sessions`), or give the nodes more CPU"
+        )
+    if lag_ms := observations.vitals.expiry_lag_ms:
+        cause = f"leases expire late: requests wait so long on node {node} that the lease clock loses {lag_ms} ms/s"
+        yield ConditionKind.EXPIRY_LAGGING.create(
+            node, cause, "reduce the load, or give the nodes faster disks or CPUs"
+        )
     if observations.closed_until_ms:
         # An upper bound: the lease clock advances only with the log, which does not grow in an idle cluster.
         seconds = -((status.clock_ms - observations.closed_until_ms) // 1_000)
@@ -344,6 +356,11 @@ def _check_availability(
         cause = f"no leader is known: {count} of {size} nodes can vote, and {needed} {verb} needed"
         remedy = "bring the others back; until then leases cannot be renewed, and holders stop when their leases expire"
         yield ConditionKind.NO_MAJORITY.create(0, cause, f"{remedy}. {RECOVERY_HINT}" if long_outage else remedy)
+    elif not leader and unreachable and len(statuses) < count:
+        # Peers count a dead node as heard for a few seconds, so it is too early to tell whether a majority is left.
+        cause = f"no leader is known, and there is no response from {', '.join(unreachable)}"
+        remedy = "check again in a few seconds, and bring back any node that has stopped or hung"
+        yield ConditionKind.NO_LEADER.create(0, cause, remedy)
     elif not leader:
         remedy = "check again, as an election takes about a second; then check the ports between the nodes"
         activity = "responded" if len(statuses) >= count else "were seen in the last few seconds"

@@ -1,6 +1,7 @@
 """Tracks health over time: whether a node's roles are responding, and whether it is keeping up with the log."""
 
 from collections import deque
+from itertools import pairwise
 from typing import Final
 
 from ..ballot import NO_BALLOT, Ballot
@@ -24,6 +25,12 @@ verifies all its data at startup."""
 LONG_OUTAGE_S: Final = 600
 """How long a node must be without a leader before it mentions disaster recovery: longer than servers take to reboot."""
 
+LAG_WINDOW_S: Final = 10
+"""Expiry lags if the lease clock has lost time in at least half of this many seconds. A single stall does not count."""
+
+LAG_MS_PER_S_MIN: Final = 50
+"""The smallest average loss that is reported."""
+
 
 @value
 class ReplicationProgress:
@@ -33,6 +40,7 @@ class ReplicationProgress:
     term: Ballot  # the latest term whose `Lead` entry has been applied
     watermark: tuple[Ballot, int]  # the ballot and highest chosen slot last announced by a leader
     applied_upto: int
+    skipped_ms: int = 0  # the total time that the lease clock has lost while this node was the leader
 
 
 class HealthTracker:
@@ -45,6 +53,7 @@ class HealthTracker:
         self._probe_pending = dict.fromkeys(ROLES, False)
         self._recent_chosen: deque[int] = deque(maxlen=2)  # the chosen slot one second ago, and now
         self._leaderless_s = 0
+        self._recent_skipped_ms: deque[int] = deque(maxlen=LAG_WINDOW_S + 1)
 
     @property
     def started(self) -> bool:
@@ -65,6 +74,10 @@ class HealthTracker:
             self._recent_chosen.append(progress.watermark[1])
         else:
             self._recent_chosen.clear()
+        if progress is not None and progress.leader.node == self.node:
+            self._recent_skipped_ms.append(progress.skipped_ms)
+        else:
+            self._recent_skipped_ms.clear()
         is_leaderless = progress is not None and progress.leader == NO_BALLOT
         self._leaderless_s = self._leaderless_s + 1 if is_leaderless else 0
         to_probe = [role for role in ROLES if not self._probe_pending[role]]
@@ -88,7 +101,15 @@ class HealthTracker:
         previously_chosen = next(iter(self._recent_chosen.copy()), progress.watermark[1])
         behind = in_touch and progress.applied_upto < previously_chosen
         new_leader = not behind and (progress.term < progress.leader or not in_touch)
-        return Vitals(unresponsive=unresponsive, new_leader=new_leader, behind=behind)
+        return Vitals(unresponsive=unresponsive, new_leader=new_leader, behind=behind, expiry_lag_ms=self._lag_ms())
+
+    def _lag_ms(self) -> int:
+        """Return how much the lease clock loses per second, or 0 if the loss is brief or small."""
+        losses = [after - before for before, after in pairwise(self._recent_skipped_ms.copy())]
+        if 2 * sum(loss > 0 for loss in losses) < LAG_WINDOW_S:
+            return 0
+        mean_ms = min(sum(losses) // len(losses), 1_000)  # a stall also delays the ticks
+        return mean_ms if mean_ms >= LAG_MS_PER_S_MIN else 0
 
     def _is_in_touch_with_leader(self, progress: ReplicationProgress) -> bool:
         return progress.leader.node == self.node or progress.watermark[0] >= progress.leader

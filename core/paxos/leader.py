@@ -12,6 +12,7 @@ from ..wire.entries import Batch, Lead, Members, is_membership_change
 from ..wire.messages import Accept
 from .fan_out import FanOut
 from .progress import FollowerTracker, VersionUpgrade
+from .term_clock import TermClock
 
 
 @dataclass(slots=True)
@@ -20,6 +21,7 @@ class BatchCounters:
 
     batches: int = 0
     commands: int = 0
+    skipped_ms: int = 0  # time that their timestamps leave out
 
 
 class LeaderTerm:
@@ -51,8 +53,7 @@ class LeaderTerm:
         self.pending: deque[bytes] = deque()  # commands for the next batches
         self.batch_due = False  # propose a batch even without commands, to advance the lease clock
         self.in_flight: dict[int, tuple[bytes, int, int]] = {}  # slot -> (entry, first sent at, last sent at)
-        self.elapsed_ms = 0
-        self.clock_started = False  # the interval before the first tick is skipped: it may overlap phase 1
+        self.clock = TermClock()
         self.heartbeat_at_ms = now_ms
         self.followers = FollowerTracker(now_ms, peers)
         self.fan_out = FanOut(ballot.node, peers)
@@ -63,32 +64,35 @@ class LeaderTerm:
     def submit(self, commands: tuple[bytes, ...]) -> None:
         assert max(map(len, commands), default=0) <= limits.BATCH_BYTES_MAX, "the gateway bounds it"
         self.pending.extend(commands)
+        self.clock.record_queued(len(commands))
         assert len(self.pending) <= limits.PROPOSER_QUEUE_MAX, "the gateway bounds what is in flight"
+
+    def submit_first(self, commands: list[bytes]) -> None:
+        """Queue the leader's own commands ahead of those of clients."""
+        self.pending.extendleft(commands)
+        self.clock.record_queued(len(commands), first=True)
 
     def complete(self, applied_upto: int, voters: tuple[int, ...], now_ms: int, effects: Effects) -> None:
         """Stop tracking applied slots. `voters` are the nodes whose votes chose the last one."""
         if self.in_flight:
             for slot in [slot for slot in self.in_flight if slot <= applied_upto]:
                 entry, first_sent_ms, sent_ms = self.in_flight.pop(slot)
+                self.clock.record_progress()
                 if sent_ms == first_sent_ms:
                     self._retry_timer.record(now_ms - sent_ms, len(entry))
             self.fan_out.prefer(voters, now_ms, applied_upto, effects)
 
-    def advance_clock(self, now_ms: int, gap_ms: int) -> None:
-        """Add the time since the last tick to the term's clock, unless clients could not be served during it.
+    @property
+    def elapsed_ms(self) -> int:
+        """How far the lease clock has advanced in this term."""
+        return self.clock.elapsed_ms
 
-        A lease clock that runs slow only lengthens leases, which is safe (P4). Counting a stall, or time in which
-        nothing is chosen, would expire sessions whose pings are queued behind the timestamp.
-        """
-        assert gap_ms >= 0
-        stalled = gap_ms > limits.LEADER_STALL_MS
-        for _, first_sent_ms, _ in self.in_flight.values():
-            stalled |= now_ms - first_sent_ms > limits.LEADER_STALL_MS
-        if self.clock_started and not stalled:
-            # Even an idle cluster must record that it is established: see `Admission.age_ms`.
-            self.batch_due |= self.elapsed_ms <= limits.PROVISIONAL_MS < self.elapsed_ms + gap_ms
-            self.elapsed_ms += gap_ms
-        self.clock_started = True
+    def advance_clock(self, gap_ms: int) -> None:
+        """Account for the time since the last tick."""
+        before_ms = self.elapsed_ms
+        self._counters.skipped_ms += self.clock.advance(gap_ms, has_slots_in_flight=bool(self.in_flight))
+        # Even an idle cluster must record that it is established: see `Admission.age_ms`.
+        self.batch_due |= before_ms <= limits.PROVISIONAL_MS < self.elapsed_ms
 
     def retransmit(self, now_ms: int, applied_upto: int, effects: Effects) -> None:
         """Resend overdue slots to every acceptor."""
@@ -141,6 +145,7 @@ class LeaderTerm:
         assert self.next_slot > self.lead_slot, "the recovered entries and `Lead` come first"
         self.batch_due = False
         commands = _take_batch(self.pending)
+        self.clock.record_proposed(len(commands))
         self._counters.batches += 1
         self._counters.commands += len(commands)
         # The term's start time and the current time are both rounded down to whole milliseconds. Subtract 1 ms, or the

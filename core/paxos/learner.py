@@ -88,6 +88,7 @@ class Learner:
         self._publish_at_ms = 0
         self._saved_at_ms = 0
         self._save_slice_at_ms = 0
+        self._changes_after_slice: int | None = None  # set while saving in slices
         self._reported_deadline_ms = 0
         self._reported_progress = state.applied_upto
         self._reported_saved = state.applied_upto
@@ -268,7 +269,8 @@ class Learner:
             self._reported_saved = self.saved_upto
             progress = Progress(applied_upto, self._truncatable_upto(), self.highest_ballot, version, changed)
             effects.send(self._acceptor, progress)
-        if applied_upto != self._reported_progress:
+        has_progressed = applied_upto != self._reported_progress
+        if has_progressed:
             self._reported_progress = applied_upto
             voters = tuple(self._voters) if self.leading != NO_BALLOT else ()
             progress = Progress(applied_upto, self.saved_upto, self.highest_ballot, version, changed, voters)
@@ -282,7 +284,8 @@ class Learner:
         if self.leading != NO_BALLOT:
             clock, deadline, reported = header.clock_ms, self.state.next_deadline_ms(), self._reported_deadline_ms
             # A later deadline need not be reported yet: this code runs again once the clock passes the earlier one.
-            if (deadline and (not reported or deadline < reported)) or (reported and reported <= clock):
+            # Unfinished work is always due, so it is reported only after an entry: each report asks for another one.
+            if (deadline and (not reported or deadline < reported)) or (has_progressed and 0 < reported <= clock):
                 self._reported_deadline_ms = deadline
                 effects.send(self._timer, NextDeadline(clock, deadline))
 
@@ -356,12 +359,19 @@ class Learner:
         lag = max(unsaved / limits.SAVE_EVERY_SLOTS, self._unsaved_bytes / limits.SAVE_EVERY_BYTES)
         if not due and lag < 1:
             return
-        in_slices = self.state.count_changes() > limits.SAVE_SLICE_RECORDS and not force
+        # A slice also covers what has changed since the previous one. Otherwise a backlog would outpace the slices, and
+        # end in one long write.
+        changes = self.state.count_changes()
+        growth = 0 if self._changes_after_slice is None else max(0, changes - self._changes_after_slice)
+        count = limits.SAVE_SLICE_RECORDS + min(growth, limits.SAVE_LAG_FACTOR * limits.SAVE_SLICE_RECORDS)
+        in_slices = changes > count and not force
         if in_slices and lag < limits.SAVE_LAG_FACTOR:
             if self._now_ms >= self._save_slice_at_ms:
                 self._save_slice_at_ms = self._now_ms + limits.SAVE_SLICE_INTERVAL_MS
-                effects.write(SaveSlice(limits.SAVE_SLICE_RECORDS))
+                self._changes_after_slice = changes - count
+                effects.write(SaveSlice(count))
             return
+        self._changes_after_slice = None
         self._saved_at_ms = self._now_ms
         self.saved_upto, self._unsaved_bytes = self.applied_upto, 0
         effects.write(SaveState())

@@ -25,6 +25,10 @@ class FollowerTracker:
         self._responded[node] = None
         self._applied_upto[node] = applied_upto
 
+    def record_votes(self, voters: Iterable[int]) -> None:
+        """Count votes as signs of life, since a busy follower may be late in responding to heartbeats."""
+        self._responded.update(dict.fromkeys(voters))
+
     def tick(self, now_ms: int, *, stalled: bool) -> None:
         """Timestamp the responses since the last tick. A leader stall is not held against its followers."""
         for node in self._seen_at_ms:

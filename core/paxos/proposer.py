@@ -5,7 +5,7 @@ Invariants:
   the ballot cannot be reused after a restart.
 - It proposes one value per slot and ballot.
 - A new leader first re-proposes what phase 1 found (a no-op in each gap), then `Lead`, then its own batches.
-- Its timestamps never advance faster than its monotonic clock, and do not advance while it is stalled.
+- Its timestamps never advance faster than its monotonic clock, and keep advancing while slots are chosen.
 - Once it has proposed a membership change, it proposes nothing more under that ballot.
 - It counts only promises for ballots in its own epoch.
 - It steps down if nothing gets chosen, or if another role on its node hangs.
@@ -17,7 +17,7 @@ from typing import assert_never
 
 from .. import limits
 from ..ballot import NO_BALLOT, Ballot, first_ballot, next_ballot, quorum
-from ..effects import Address, Effects
+from ..effects import Address, Effects, Role
 from ..wire import versions
 from ..wire.codec import INT_MAX
 from ..wire.entries import Members
@@ -173,6 +173,7 @@ class Proposer:
                 # term has ended.
                 if self.term is not None and message.ballot == self.term.ballot:
                     self.term.submit(message.commands)
+                    self._roles.record_work(Role.GATEWAY, self.now_ms)
             case Tick():
                 self._tick(message, effects)
             case Progress():
@@ -240,6 +241,8 @@ class Proposer:
             self.applied_upto = progress.applied_upto
             self._progress_timeout.record_progress(self.now_ms)
             self._abstention.stop()
+            if self.term is not None:
+                self.term.followers.record_votes(progress.voters)
         self.version = max(self.version, progress.version)
         if progress.ballot > self._last_successful_ballot:
             self._last_successful_ballot = progress.ballot
@@ -488,6 +491,7 @@ class Proposer:
 
     def _become_leader(self, ballot: Ballot, phase_one: PhaseOne, effects: Effects) -> None:
         assert (ballot.node, ballot.epoch) == (self.node, self.epoch), "a membership change ends the candidacy"
+        assert sum(node in self.members for node in phase_one.promised) >= self.quorum, "a majority has promised"
         entries, sealed = recover_entries(phase_one.votes, phase_one.from_slot)
         assert phase_one.from_slot + len(entries) > self.applied_upto, "phase 1 recovers every untruncated slot"
         self.candidacy = None
@@ -530,7 +534,7 @@ class Proposer:
         assert term.ballot.epoch == self.epoch, "a membership change ends the term"
         now_ms, applied_upto = self.now_ms, self.applied_upto
         stalled = gap_ms > limits.LEADER_STALL_MS
-        term.advance_clock(now_ms, gap_ms)
+        term.advance_clock(gap_ms)
         term.followers.tick(now_ms, stalled=stalled)
         if 1 + len(term.followers.active(now_ms)) < self.quorum:
             self._step_down(term, effects)  # the majority may have another leader by now, so let clients fail over
@@ -547,7 +551,7 @@ class Proposer:
             self._send_heartbeat(term, effects)
         term.retransmit(now_ms, applied_upto, effects)
         if self.version < versions.LATEST and applied_upto >= term.lead_slot:
-            term.pending.extendleft(term.version_upgrade.tick(now_ms, self.version, self.members, self.random, effects))
+            term.submit_first(term.version_upgrade.tick(now_ms, self.version, self.members, self.random, effects))
         term.propose(now_ms, wall_ms if self.version >= versions.WALL_CLOCK else 0, applied_upto, effects)
         if (due_ms := term.fan_out.due_ms) is not None and now_ms >= due_ms:
             term.fan_out.flush(now_ms, applied_upto, effects)

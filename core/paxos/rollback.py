@@ -164,6 +164,8 @@ def load_peer_positions(
 class RollbackCheckingAcceptor(Acceptor):
     """An acceptor that votes only after comparing its journal with what its peers have observed."""
 
+    deferrable: tuple[type, ...] = ()
+
     def __init__(
         self,
         *args: Any,

@@ -12,16 +12,20 @@ from ..effects import Role
 
 DISKLESS_ROLES: Final = (Role.GATEWAY, Role.EXPIRY_TIMER)
 
+RECENT_WAITS: Final = 4
+"""How many waits for a slot the timeout follows. Slots in flight together may be chosen together, with no wait."""
+
 
 class ProgressTimeout:
     """How long a leader waits for a slot to be chosen before it steps down.
 
-    The timeout is longer if the leader's disk is slow, and doubles if this node is re-elected soon after stepping down
-    and no other leader made prompt progress in between.
+    The timeout is longer if the leader's promise or its latest slots were slow. It doubles if this node is re-elected
+    soon after stepping down and no other leader made prompt progress in between.
     """
 
     def __init__(self) -> None:
-        self.timeout_ms = 0
+        self._base_ms = 0
+        self._waits_ms: tuple[int, ...] = ()
         self._progress_at_ms = 0  # when a slot was last chosen, or the first in-flight slot was proposed
         self._stepped_down_at_ms: int | None = None
         self._applied_upto = 0  # as of the last step-down
@@ -32,10 +36,15 @@ class ProgressTimeout:
         stepped_down_ms = self._stepped_down_at_ms
         repeated = stepped_down_ms is not None and now_ms - stepped_down_ms < limits.LEADER_STUCK_WINDOW_MS
         # A slot may have to wait for three commits: the previous one, its own, and one by the learner.
-        timeout_ms = max(limits.LEADER_STUCK_MS, 4 * promise_ms, 2 * self.timeout_ms if repeated else 0)
-        self.timeout_ms = min(timeout_ms, limits.LEADER_STUCK_MS_MAX)
+        timeout_ms = max(limits.LEADER_STUCK_MS, 4 * promise_ms, 2 * self._base_ms if repeated else 0)
+        self._base_ms, self._waits_ms = min(timeout_ms, limits.LEADER_STUCK_MS_MAX), ()
+
+    @property
+    def timeout_ms(self) -> int:
+        return min(max(self._base_ms, 4 * max(self._waits_ms, default=0)), limits.LEADER_STUCK_MS_MAX)
 
     def record_progress(self, now_ms: int) -> None:
+        self._waits_ms = (*self._waits_ms, now_ms - self._progress_at_ms)[-RECENT_WAITS:]
         self._progress_at_ms = now_ms
 
     def stuck_ms(self, now_ms: int, stalled_ms: int, *, has_slots_in_flight: bool) -> int:
@@ -63,6 +72,11 @@ class RoleLiveness:
 
     def record_response(self, role: Role) -> None:
         self._responded[role] = True
+
+    def record_work(self, role: Role, now_ms: int) -> None:
+        """Restart the timeout of a role that is evidently working through the messages ahead of its ping."""
+        if not self._responded.get(role, True):
+            self._pinged_at_ms[role] = now_ms
 
     def take_due_pings(self, now_ms: int) -> list[Role]:
         """Return the roles to ping now. Each role has at most one outstanding ping."""

@@ -9,10 +9,21 @@ import heapq
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import replace
+from typing import Literal
 
 from .. import limits
 from ..wire import causes, versions
-from ..wire.commands import FOREVER, KEEP, Amend, Claim, NamespaceConfig, Release, Renew, RenewMany, can_share_renewal
+from ..wire.commands import (
+    FOREVER,
+    KEEP,
+    Amend,
+    Claim,
+    HolderOperation,
+    NamespaceConfig,
+    Renew,
+    RenewMany,
+    can_share_renewal,
+)
 from ..wire.resources import ALL_FREE, ALL_UNITS, COUNT, OBSERVE, WRITE, Mode, Resource, drop_covered
 from ..wire.results import (
     CANNOT_GROW,
@@ -44,10 +55,13 @@ from .queues import Queues
 from .records import ClaimRecord, TombstoneRecord
 from .renewals import Renewals
 from .sessions import Session, Sessions, adjust_count
+from .sweeps import Sweeps
 from .table import ChangeTracker
 from .tombstones import Tombstones, describe_tombstone
 
-_INVOLUNTARY_ENDS = ("expired", "broken")
+Ending = Literal["released", "cancelled", "timed_out", "expired", "broken"]
+
+_INVOLUNTARY_ENDS: tuple[Ending, ...] = ("expired", "broken")
 """Endings after which the holder may still be running. They leave a tombstone and start the lock delay, if any."""
 
 
@@ -75,6 +89,7 @@ class Claims:
         """The claims of each client thread or task, keyed by session and task ID."""
         self.count_by_owner: Counter[str] = Counter()
         self.queues: dict[str, Queues] = {}
+        self.sweeps = Sweeps()
         self.find_deadlock: Callable[[ClaimRecord], DeadlockDetected | None] = lambda _: None
         self.numbers: list[int] = []  # sorted, for pagination; may include ended claims
         self._tokens: dict[int, int] = {}  # by claim number, for grants and blocking tombstones
@@ -278,7 +293,8 @@ class Claims:
                 or claim.ttl_ms != ttl_ms
                 or 0 < claim.hold_until_ms < ends_at_ms
                 or claim.unconfirmed
-                or claim.ends_at_ms <= clock_ms  # overdue and pinned, so it has no entry in the heap
+                or claim.ends_at_ms <= clock_ms  # overdue, so it may have no entry in the heap
+                or (self.sweeps and self._is_doomed(claim))
                 or not can_share_renewal(claim.resources)
                 or (may_hold is not None and not may_hold(claim))
             ):
@@ -335,8 +351,10 @@ class Claims:
 
     def amend(self, operation: Amend, session: Session) -> Result:
         """Shrink a claim in place, or change its data or wait timeout (like a repeated acquire in YDB)."""
-        claim = self.by_number.get(operation.claim)
-        if claim is None or (claim.session != session.record.session and not claim.detached):
+        claim = self.find_for_holder(operation)
+        if not isinstance(claim, ClaimRecord):
+            return claim
+        if claim.session != session.record.session and not claim.detached:
             return NotHeld()
         resources = self._shrink_resources(claim, operation)
         if isinstance(resources, Failed):
@@ -395,7 +413,8 @@ class Claims:
             self._tokens[claim.claim] = claim.token
         else:
             queues.enqueue(claim.claim, claim.resources)
-        if claim.ends_at_ms > self._context.clock_ms:
+        is_overdue = claim.ends_at_ms <= self._context.clock_ms
+        if claim.ends_at_ms and not (is_overdue and claim.token and self._pins.is_pinned(claim)):
             kind = LEASE_ENDS if claim.token else WAIT_ENDS
             self._deadlines.add(claim.ends_at_ms, kind, claim.claim)
         self.changed[claim.claim] = None
@@ -437,10 +456,11 @@ class Claims:
         self._tombstones.clear_paths(claim.namespace, claim.resources)
         context.emit_claim("granted", claim, ends_at_ms if claim.ttl_ms else self.expires_at_ms(claim))
 
-    def end(self, claim: ClaimRecord, kind: str, cause: str = "", *, notify: bool = False, reason: str = "") -> None:
+    def end(self, claim: ClaimRecord, kind: Ending, cause: str = "", *, notify: bool = False, reason: str = "") -> None:
         """End a claim and grant the claims that it was blocking. `cause` defaults to the event kind."""
         number, namespace, context = claim.claim, claim.namespace, self._context
         cause = cause or kind
+        context.budget -= 1
         status = ClaimStatus(number, ClaimPhase.GONE, claim.token, 0, 0, reason=reason, cause=cause) if notify else None
         self._remove_from_session(claim, status)
         del self.by_number[number]
@@ -466,9 +486,11 @@ class Claims:
             self.grant_ready(namespace, claim.resources)
         self.drop_queues_if_empty(namespace)
 
-    def _end_grant(self, claim: ClaimRecord, kind: str, cause: str, reason: str) -> None:
+    def _end_grant(self, claim: ClaimRecord, kind: Ending, cause: str, reason: str) -> None:
         if kind in _INVOLUNTARY_ENDS:
             delay_ms = self._namespaces.config(claim.namespace).lock_delay_ms
+            if (deletion := self.sweeps.find_deletion(claim)) is not None:
+                delay_ms = max(delay_ms, deletion.lock_delay_ms)
             self._context.stats.losses[cause] += 1
             number = self._tombstones.add(claim, cause, reason, delay_ms)
             if delay_ms:  # the resources stay held in the queues until the lock delay has passed
@@ -506,10 +528,10 @@ class Claims:
         while candidates:
             claim = self.by_number[heapq.heappop(candidates)]
             # Check just before granting, because the claim may conflict with a grant made earlier in this loop (P3).
-            if claim.token or not queues.is_ready(claim.claim, claim.resources):
+            if not self._is_unblocked(claim):
                 continue
-            self._grant(claim, waited=True)
-            self._context.notify(claim.session, self._add_contention(self.status(claim), claim))  # it has a session
+            if not self._serve(claim):
+                return
             if any(resource.mode != WRITE for resource in claim.resources):  # the next in line may be able to share
                 for candidate in queues.grant_candidates(claim.resources):
                     heapq.heappush(candidates, candidate)
@@ -518,8 +540,46 @@ class Claims:
         queues = self.ensure_queues(namespace)
         for number in sorted(dict.fromkeys(queues.observer_candidates(resources))):
             observer = self.by_number[number]
-            if queues.is_free(observer.resources[0].path, observer.watermark, self._tokens):
-                self.end(observer, "cancelled", causes.FREE, notify=True)
+            if self._is_unblocked(observer) and not self._serve(observer):
+                return
+
+    def resume_grants(self) -> None:
+        """Serve the waiters that were postponed. One pass is enough, because a grant only unblocks later claims."""
+        context, header = self._context, self._context.header
+        first, header.grant_from = header.grant_from, 0
+        if not first:
+            return
+        for count, claim in enumerate(filter(None, map(self.by_number.get, self.numbers_after(first - 1))), 1):
+            if context.budget <= 0:
+                header.grant_from = claim.claim
+                return
+            if self._is_unblocked(claim):
+                self._serve(claim)
+            elif count % limits.CLAIMS_SCANNED_PER_WORK == 0:
+                context.budget -= 1
+
+    def _is_unblocked(self, claim: ClaimRecord) -> bool:
+        """Return whether a claim is waiting, and its turn has come."""
+        if claim.token or (self.sweeps and self._is_doomed(claim)):
+            return False
+        queues = self.queues[claim.namespace]
+        if claim.watermark:
+            return queues.is_free(claim.resources[0].path, claim.watermark, self._tokens)
+        return queues.is_ready(claim.claim, claim.resources)
+
+    def _serve(self, claim: ClaimRecord) -> bool:
+        """End the wait of an unblocked claim. Without budget, leave it to `resume_grants` and return False."""
+        context = self._context
+        if context.budget <= 0:
+            context.header.grant_from = min(context.header.grant_from or claim.claim, claim.claim)
+            return False
+        if claim.watermark:
+            self.end(claim, "cancelled", causes.FREE, notify=True)
+        else:
+            context.budget -= 1
+            self._grant(claim, waited=True)
+            context.notify(claim.session, self._add_contention(self.status(claim), claim))  # it has a session
+        return True
 
     def _remove_from_session(self, claim: ClaimRecord, notification: ClaimStatus | None) -> None:
         session = self._sessions.get(claim.session)
@@ -548,6 +608,8 @@ class Claims:
         """Expire a lease or time out a waiter, unless the deadline has been superseded."""
         claim = self.by_number.get(number)
         if claim is None or (claim.token == 0) != (kind == WAIT_ENDS) or not claim.ends_at_ms:
+            return
+        if self.sweeps.find_deletion(claim):  # if its pin was deleted too, only a restored node has this entry (P1)
             return
         # The record is authoritative: a heap entry that predates a renewal must not end the lease (P4).
         if claim.ends_at_ms > deadline_ms:
@@ -578,59 +640,63 @@ class Claims:
             claim = self.by_number.get(number)
             if claim is None or not claim.token or self._pins.is_pinned(claim):
                 continue
-            if 0 < claim.ends_at_ms <= self._context.clock_ms:
+            if not 0 < claim.ends_at_ms <= self._context.clock_ms:
+                self.notify_holder(claim)
+            elif self._context.budget > 0:
                 self.end(claim, "expired", causes.UNPINNED, notify=True)
             else:
-                self.notify_holder(claim)
+                self._deadlines.add(claim.ends_at_ms, LEASE_ENDS, number)
         self.drop_queues_if_empty(namespace)
 
-    def end_session_claims(self, session: Session, kind: str, *, broken: bool = False) -> int:
-        """End or detach the claims of a session that is ending, and return the number of grants ended.
+    def outlives_session(self, grant: ClaimRecord, cause: str) -> bool:
+        """Return whether a grant lives on as a detached lease when its session ends. For `cause`, see `Sweep`.
 
-        If the session *expired*, a grant with a TTL lives on as a detached lease, because its holder was promised the
-        full TTL (P4), unless it is unconfirmed. So does a pinned grant, until its last pin is removed. `broken` means
-        that an operator ended the session, so its client may still be running.
+        If the session *expired*, a grant with a TTL does, because its holder was promised the full TTL (P4), unless it
+        is unconfirmed. So does a pinned grant, until its last pin is removed.
         """
-        ended_count = 0
-        expired = kind == "session_expired"
-        claims = [self.by_number[number] for number in sorted(session.claims)]
-        # Cancel the waiters first, newest to oldest, so that none of them is granted along the way.
-        for claim in reversed(claims):
-            if claim.token == 0:
-                self.end(claim, "cancelled")
-        for claim in claims:
-            if claim.token == 0:
-                continue
-            is_promised = not claim.unconfirmed and (claim.detached or (expired and claim.ttl_ms))
-            if is_promised or (expired and self._pins.is_pinned(claim)):
-                self._remove_from_session(claim, None)
-                if not claim.ttl_ms:  # mark it overdue, since only the pin is keeping it alive now
-                    claim.ends_at_ms = min(claim.ends_at_ms or self._context.clock_ms, self._context.clock_ms)
-                claim.detached, claim.session, claim.unconfirmed = True, 0, False
-                if self._context.header.version >= versions.HOLDER_IDENTITY:
-                    claim.last_session, claim.last_attach = session.record.session, session.record.attach
-                self.changed[claim.claim] = None
-            else:
-                ended_count += 1
-                if broken:
-                    self.end(claim, "broken", causes.SESSION_ENDED, notify=True)
-                elif expired:
-                    self.end(claim, "expired", causes.SESSION_EXPIRED)
-                else:
-                    self.end(claim, "released")
-        return ended_count
+        expired = cause == causes.SESSION_EXPIRED
+        is_promised = not grant.unconfirmed and (grant.detached or (expired and grant.ttl_ms > 0))
+        return is_promised or (expired and self._pins.is_pinned(grant))
+
+    def end_with_session(self, claim: ClaimRecord, cause: str) -> None:
+        """End or detach a claim whose session has ended."""
+        context = self._context
+        if not claim.token:
+            self.end(claim, "cancelled")
+        elif self.outlives_session(claim, cause):
+            context.budget -= 1
+            self._remove_from_session(claim, None)
+            if not claim.ttl_ms:  # mark it overdue, since only the pin is keeping it alive now
+                claim.ends_at_ms = min(claim.ends_at_ms or context.clock_ms, context.clock_ms)
+            if context.header.version >= versions.HOLDER_IDENTITY:
+                claim.last_session, claim.last_attach = claim.session, self._sessions[claim.session].record.attach
+            claim.detached, claim.session, claim.unconfirmed = True, 0, False
+            self.changed[claim.claim] = None
+        elif cause == causes.SESSION_ENDED:  # by an operator, so the client may still be running
+            self.end(claim, "broken", cause, notify=True)
+        else:
+            self.end(claim, "expired" if cause else "released", cause)
+
+    def _is_doomed(self, claim: ClaimRecord) -> bool:
+        """Return whether an unfinished sweep is going to end a claim, so that nothing may be promised about it (P4)."""
+        sweep = self.sweeps.get(claim.session)
+        if sweep is not None and not (claim.token and self.outlives_session(claim, sweep.cause)):
+            return True
+        return self.sweeps.find_deletion(claim) is not None
 
     # --- lookups -----------------------------------------------------------------------------------------------------
 
     def find_grant(self, token: int) -> ClaimRecord | None:
         """Return the claim that currently holds this token, if any."""
-        number = self.by_token.get(token)
-        return None if number is None else self.by_number[number]
+        claim = self.by_number.get(self.by_token.get(token, 0))
+        return None if claim is None or (self.sweeps and self._is_doomed(claim)) else claim
 
-    def find_for_holder(self, operation: Renew | Release) -> ClaimRecord | ClaimStatus | NotHeld:
-        """Return the grant that a request refers to, or a refusal if it has ended or its sender was superseded (P3)."""
-        claim = self.find_grant(operation.token)
-        if claim is None:
+    def find_for_holder(self, operation: HolderOperation) -> ClaimRecord | ClaimStatus | NotHeld:
+        """Return the claim that a request refers to, or a refusal if it has ended or its sender was superseded (P3)."""
+        claim = self.by_number.get(
+            operation.claim if isinstance(operation, Amend) else self.by_token.get(operation.token, 0)
+        )
+        if claim is None or (self.sweeps and self._is_doomed(claim)):
             return NotHeld()
         if operation.session:
             session = claim.session or claim.last_session

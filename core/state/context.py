@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from .. import limits
 from ..wire import versions
 from ..wire.access import NO_QUOTA, Quota
+from ..wire.codec import INT_MAX
 from ..wire.compat import downgrade_to_v1
 from ..wire.events import Event, EventOrRun, RenewalRun, expand_runs
 from ..wire.reasons import format_reason
@@ -51,6 +52,7 @@ class Context:
     quotas: dict[str, Quota] = field(default_factory=dict)  # by key name; unlimited keys are omitted
     byte_quotas: dict[str, int] = field(default_factory=dict)  # keyed like `quotas`
     wall_ms: int = 0  # wall-clock time of the current entry; informational only
+    budget: int = INT_MAX  # how many more claims may be ended or granted for now; see `backlog`
     intervals: IntervalLog = field(init=False)
 
     def __post_init__(self) -> None:
@@ -60,6 +62,10 @@ class Context:
     def clock_ms(self) -> int:
         """The lease clock: the cluster's replicated clock, which stops while there is no leader."""
         return self.header.clock_ms
+
+    def reset_budget(self) -> None:
+        """Start a phase of the current entry."""
+        self.budget = limits.ENTRY_WORK_MAX if self.header.version >= versions.BOUNDED_WORK else INT_MAX
 
     def next_record_number(self) -> int:
         """Allocate a number for a new record. Numbers are never reused."""

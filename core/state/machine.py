@@ -4,7 +4,8 @@ The state is a pure function of the log. See "Time" and "Claims" in docs/protoco
 docs/guarantees.md. Invariants:
 - A batch is ignored unless its term is the highest ballot of any preceding `Lead`. A `Lead` with a lower ballot is
   ignored too.
-- Deadlines at or before a batch's timestamp fire, in order, before the batch's commands run.
+- Deadlines at or before a batch's timestamp fire, in order, before the batch's commands run. Work beyond the
+  entry's budget is left to later batches; see `backlog`.
 - Only the holder or an operator can end a grant early. A grant also ends with its session if it has no TTL or is
   unconfirmed (P4).
 - Tokens are unique and strictly increasing (P5).
@@ -19,7 +20,7 @@ paths for the namespace's lock delay, if one is set.
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from itertools import islice
-from typing import Any, Final, Self
+from typing import Any, Final, Self, TypeVar
 
 from .. import limits
 from ..ballot import NO_BALLOT
@@ -30,9 +31,6 @@ from ..wire.codec import decode_trusted, dumps, to_list
 from ..wire.commands import (
     DEFAULT_NAMESPACE,
     PING_FIELD_COUNT,
-    QUERIES,
-    SCANS,
-    SESSIONLESS,
     Adopt,
     AlterNamespace,
     Amend,
@@ -40,6 +38,7 @@ from ..wire.commands import (
     Break,
     Cancel,
     Claim,
+    CloseSession,
     Command,
     CreateNamespace,
     CreateSemaphore,
@@ -47,6 +46,7 @@ from ..wire.commands import (
     DropNamespace,
     EndSession,
     EraseRegister,
+    Inspection,
     KeepAlive,
     OpenSession,
     Operation,
@@ -54,6 +54,7 @@ from ..wire.commands import (
     Ping,
     PurgeRegisters,
     PutRegister,
+    Query,
     Release,
     Renew,
     RenewMany,
@@ -63,6 +64,7 @@ from ..wire.commands import (
     Unpin,
     UpdateSemaphore,
     Upgrade,
+    Withdraw,
 )
 from ..wire.compat import downgrade_to_v1
 from ..wire.entries import Batch, Entry, Lead, Members, NoOp, Voter
@@ -81,7 +83,9 @@ from ..wire.results import (
     SessionClosed,
     SessionOpened,
 )
+from ..wire.traits import SCANS, SESSIONLESS
 from .access import AccessControl, Visibility, all_visible
+from .backlog import Backlog
 from .claims import Claims
 from .context import Context, Outcome, failed
 from .deadlines import LOCK_DELAY_ENDS, SESSION_ENDS, Deadline, Deadlines
@@ -108,6 +112,15 @@ _RELEASED: Final = Released()
 _SCAN_TYPES: Final = dict.fromkeys(SCANS)
 
 
+_Op = TypeVar("_Op", bound=Operation)
+_Handlers = dict[type, Callable[[Any, Session], Result]]
+
+
+def _on(kind: type[_Op], handler: Callable[[_Op, Session], Result]) -> _Handlers:
+    """Pair an operation with its handler, so that the type checker can match them."""
+    return {kind: handler}
+
+
 class StateMachine:
     """The state as of slot `applied_upto`. Given the same log, `snapshot()` is byte-identical on every node (P1)."""
 
@@ -122,7 +135,8 @@ class StateMachine:
         self.claims = Claims(
             self.context, self._deadlines, self.open_sessions, self.namespaces, self.tombstones, self.pins
         )
-        self.semaphores = Semaphores(self.context, self.claims, self.namespaces)
+        self._backlog = Backlog(self.context, self.claims, self.open_sessions, self.namespaces)
+        self.semaphores = Semaphores(self.context, self.claims, self.namespaces, self._backlog)
         self.registers = Registers(self.context, self.claims)
         self.claims.find_deadlock = DeadlockDetector(self.claims).find
         self._transactions = Transactions(self.claims, self.pins, self.registers, self.semaphores)
@@ -144,30 +158,30 @@ class StateMachine:
         )
         self._redactor = Redactor(self.claims, self.tombstones)
         self._strict = False  # whether the current command requires an explicitly created namespace
-        self._handlers: dict[type, Callable[[Any, Session], Result]] = {
-            Claim: lambda op, session: self.claims.claim(op, session, strict=self._strict),
-            Cancel: lambda op, session: self.claims.cancel(op.claim, session),
-            Amend: self.claims.amend,
-            Renew: lambda op, session: self.claims.renew(op, session.record.session),
-            RenewMany: self._renew_many,
-            Release: self._release,
-            Break: self._break,
-            Adopt: lambda op, session: self.claims.adopt(op.token, session),
-            CreateSemaphore: lambda op, _: self.semaphores.create(op, strict=self._strict),
-            UpdateSemaphore: lambda op, _: self.semaphores.update(op),
-            ResizeSemaphore: lambda op, _: self.semaphores.resize(op),
-            DeleteSemaphore: lambda op, _: self.semaphores.delete(op),
-            Pin: self._pin,
-            Unpin: self._unpin,
-            CreateNamespace: lambda op, _: self.namespaces.create(op),
-            AlterNamespace: lambda op, _: self.namespaces.alter(op),
-            DropNamespace: self._drop_namespace,
-            PutRegister: lambda op, _: self.registers.put(op),
-            EraseRegister: lambda op, _: self.registers.erase(op),
-            PurgeRegisters: lambda op, _: self.registers.purge(op),
-            Transact: self._transact,
-            Allow: lambda op, _: self.access.allow(op),
-            Revoke: lambda op, _: self.access.revoke(op),
+        self._handlers: _Handlers = {
+            **_on(Claim, lambda op, session: self.claims.claim(op, session, strict=self._strict)),
+            **_on(Cancel, lambda op, session: self.claims.cancel(op.claim, session)),
+            **_on(Amend, self.claims.amend),
+            **_on(Renew, lambda op, session: self.claims.renew(op, session.record.session)),
+            **_on(RenewMany, self._renew_many),
+            **_on(Release, self._release),
+            **_on(Break, self._break),
+            **_on(Adopt, lambda op, session: self.claims.adopt(op.token, session)),
+            **_on(CreateSemaphore, lambda op, _: self.semaphores.create(op, strict=self._strict)),
+            **_on(UpdateSemaphore, lambda op, _: self.semaphores.update(op)),
+            **_on(ResizeSemaphore, lambda op, _: self.semaphores.resize(op)),
+            **_on(DeleteSemaphore, lambda op, _: self.semaphores.delete(op)),
+            **_on(Pin, self._pin),
+            **_on(Unpin, self._unpin),
+            **_on(CreateNamespace, lambda op, _: self.namespaces.create(op)),
+            **_on(AlterNamespace, lambda op, _: self.namespaces.alter(op)),
+            **_on(DropNamespace, self._drop_namespace),
+            **_on(PutRegister, lambda op, _: self.registers.put(op)),
+            **_on(EraseRegister, lambda op, _: self.registers.erase(op)),
+            **_on(PurgeRegisters, lambda op, _: self.registers.purge(op)),
+            **_on(Transact, self._transact),
+            **_on(Allow, lambda op, _: self.access.allow(op)),
+            **_on(Revoke, lambda op, _: self.access.revoke(op)),
         }
 
     def discard(self) -> None:
@@ -212,7 +226,9 @@ class StateMachine:
         return len(self.claims.by_number) - self.held
 
     def next_deadline_ms(self) -> int:
-        """Return the next deadline on the lease clock, or 0 if there is none."""
+        """Return the next deadline on the lease clock, or 0 if there is none. Unfinished work is due now."""
+        if self.header.sweeps or self.header.grant_from:
+            return max(self.clock_ms, 1)
         return self._deadlines.next_ms(self._is_stale)
 
     # --- applying entries --------------------------------------------------------------------------------------------
@@ -272,7 +288,12 @@ class StateMachine:
         clock_ms = header.base_ms + batch.elapsed_ms
         if batch.wall_ms and batch.wall_ms - clock_ms not in self.intervals.expected_offsets:
             self.intervals.sample_clocks(clock_ms, batch.wall_ms)
+        context.reset_budget()
         self._advance_clock(clock_ms)
+        if header.sweeps or header.grant_from:
+            self._backlog.resume()
+        self.tombstones.sweep()
+        context.reset_budget()
         context.stats.batch_commands.observe(len(batch.commands))
         responses = context.outcome.responses
         for command in self._decode_commands(batch.commands):
@@ -282,6 +303,8 @@ class StateMachine:
                 if (response := scheduler.submit(command, self._scan(command))) is not None:
                     responses.append((command.tag, response))
                 continue
+            if context.budget < limits.COMMAND_WORK_MIN:  # noqa: PLR1730 - `max` is several times slower
+                context.budget = limits.COMMAND_WORK_MIN
             result = self._execute(command, responding)
             if responding:
                 responses.append((command.tag, self._to_response(command, result)))
@@ -353,7 +376,11 @@ class StateMachine:
             return refusal
         if isinstance(operation, Ping):
             return self._ping(operation.claims if responding else (), session)
-        return SessionClosed(self._end_session(session, "session_closed"))
+        if isinstance(operation, Withdraw):
+            return self._withdraw(operation.numbers, session)
+        if not isinstance(operation, CloseSession):
+            raise InvariantBroken(f"{type(operation).__name__} has no handler")
+        return SessionClosed(self._backlog.end_session(session, ""))
 
     def _upgrade(self, upgrade: Upgrade) -> Result:
         header = self.header
@@ -397,13 +424,12 @@ class StateMachine:
                 return self._keep_alive(pings)
             case EndSession(number):
                 session = self.open_sessions.get(number)
-                broken = self.header.version >= versions.END_SESSION_BREAKS_LEASES
-                ended = self._end_session(session, "session_closed", broken=broken) if session is not None else 0
-                return SessionClosed(ended)
+                cause = causes.SESSION_ENDED if self.header.version >= versions.END_SESSION_BREAKS_LEASES else ""
+                return SessionClosed(0 if session is None else self._backlog.end_session(session, cause))
             case ListKeys() as operation:
                 return self.access.page(operation) if responding else ClaimPage((), 0, 0)
             case query:
-                assert isinstance(query, QUERIES)
+                assert isinstance(query, Query | Inspection)
                 if not responding:
                     return ClaimPage((), 0, 0)
                 return self.queries.evaluate(query, self._visibility(command))
@@ -422,21 +448,23 @@ class StateMachine:
                 self._expire_session_if_due(number, deadline_ms)
             elif kind == LOCK_DELAY_ENDS:
                 tombstone = self.tombstones.unblock(number)
+                self.context.budget -= tombstone is not None
                 if tombstone is not None and tombstone.namespace != ALL_NAMESPACES:
                     self.claims.release_resources(tombstone.claim, tombstone.namespace, tombstone.resources)
             else:
                 self.claims.handle_deadline(number, kind, deadline_ms)
-        self.tombstones.sweep()
+            if self.context.budget <= 0:
+                break
 
     def _expire_session_if_due(self, number: int, deadline_ms: int) -> None:
         session = self.open_sessions.get(number)
-        if session is None:
+        if session is None or session.has_ended:
             return
         if session.record.expires_at_ms > deadline_ms:  # extended since the deadline was scheduled
             self._deadlines.add(session.record.expires_at_ms, SESSION_ENDS, number)
         else:
             self.context.stats.lateness_ms.observe(self.clock_ms - deadline_ms)
-            self._end_session(session, "session_expired")
+            self._backlog.expire_session(session)
 
     def _is_stale(self, deadline: Deadline) -> bool:
         _, kind, number = deadline
@@ -461,6 +489,12 @@ class StateMachine:
         offsets = range(0, len(pings), PING_FIELD_COUNT)
         return KeepAliveResult(tuple([keep_alive(*pings[offset : offset + PING_FIELD_COUNT]) for offset in offsets]))
 
+    def _withdraw(self, numbers: Sequence[int], session: Session) -> Done:
+        for number in sorted(numbers, reverse=True):  # newest first, so that none is granted along the way
+            if isinstance(reply := self.open_sessions.retire_request(session, number), ClaimStatus):
+                self.claims.cancel(reply.claim, session)
+        return Done(True)
+
     def _ping(self, claims: Sequence[int], session: Session) -> Pong:
         budget = limits.WAITERS_COUNTED_MAX  # shared by all claims, to bound the cost of a ping (P10)
         statuses: list[ClaimStatus] = []
@@ -468,16 +502,6 @@ class StateMachine:
             statuses.append(self.claims.status_for(claim, session, budget))
             budget = max(0, budget - statuses[-1].waiters_ahead)
         return Pong(session.record.expires_at_ms, tuple(statuses))
-
-    def _end_session(self, session: Session, kind: str, *, broken: bool = False) -> int:
-        """End a session and its claims, and return how many grants ended. `broken` means an operator ended it."""
-        ended = self.claims.end_session_claims(session, kind, broken=broken)
-        self.open_sessions.remove(session)
-        record = session.record
-        self.context.emit(
-            kind, session=record.session, namespace=record.namespace, cause=causes.SESSION_ENDED if broken else ""
-        )
-        return ended
 
     # --- operation handlers ------------------------------------------------------------------------------------------
 
@@ -547,11 +571,7 @@ class StateMachine:
         for pin in self.pins.table.records():
             if pin.namespace == name:
                 self.pins.table.drop((name, pin.path))
-        # Newest first, so that ending one claim does not grant another.
-        for claim in [claim for claim in reversed(self.claims.records()) if claim.namespace == name]:
-            if claim.claim in self.claims.by_number:
-                kind = "broken" if claim.token else "cancelled"
-                self.claims.end(claim, kind, causes.NAMESPACE_DROPPED, notify=True)
+        self._backlog.break_claims(causes.NAMESPACE_DROPPED, name)
         for semaphore in self.semaphores.table.records():
             if semaphore.namespace == name:
                 self.semaphores.drop((name, semaphore.path))
@@ -651,6 +671,7 @@ class StateMachine:
             state.registers.table.put((record.namespace, record.path), record)
         state.access.restore()
         state._restore_claims(claims, tombstones)
+        state._backlog.restore()
         state.clear_changes()
         return state
 

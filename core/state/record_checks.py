@@ -13,10 +13,12 @@ from typing import Any
 
 from .. import limits
 from ..errors import Malformed
+from ..wire import versions
 from ..wire.causes import RESTORED
 from ..wire.resources import ALL_UNITS, Mode
 from .queues import Queues
 from .records import RECORD_KINDS, ClaimRecord, SemaphoreRecord, SessionRecord, StateHeader, TombstoneRecord
+from .sweeps import Sweeps, target_of
 
 
 def check_records(header: Any, *rows: list[Any]) -> list[list[Any]]:
@@ -37,10 +39,11 @@ def check_records(header: Any, *rows: list[Any]) -> list[list[Any]]:
     _check_sessions(header, sessions)
     _check_numbers(header, claims, tombstones, [record.number for records in others for record in records])
     session_ids = {record.session: None for record in sessions}
+    _require(all(not s.session or s.session in session_ids for s in header.sweeps), "a sweep has no session")
     pinned_paths = {(record.namespace, record.path): None for record in pins}
     for claim in claims:
         _check_claim(header, claim, session_ids)
-        is_overdue = 0 < claim.ends_at_ms <= header.clock_ms
+        is_overdue = claim.ends_at_ms and _must_have_fired(header, claim.ends_at_ms)
         has_pin = claim.token and any((claim.namespace, resource.path) in pinned_paths for resource in claim.resources)
         _require(not is_overdue or bool(has_pin), f"claim {claim.claim} is past its deadline")
     for records in (semaphores, pins, registers):
@@ -48,7 +51,7 @@ def check_records(header: Any, *rows: list[Any]) -> list[list[Any]]:
     _require(_all_unique([record.name for record in namespaces]), "two namespaces have the same name")
     _require(all(record.entities for record in pins), "a pin has no entities")
     _require(all(0 < record.version <= header.revision for record in registers), "a register version is out of range")
-    _check_queues(claims, tombstones, semaphores)
+    _check_queues(header, claims, tombstones, semaphores)
     return [sessions, claims, *others]
 
 
@@ -59,7 +62,7 @@ def _check_sessions(header: StateHeader, sessions: list[SessionRecord]) -> None:
     )
     for record in sessions:
         _require(0 < record.session <= header.last_session, f"session {record.session} was never opened")
-        _require(record.expires_at_ms > header.clock_ms, f"session {record.session} is past its deadline")
+        _require(not _must_have_fired(header, record.expires_at_ms), f"session {record.session} is past its deadline")
         _require(len(record.key) == limits.SESSION_KEY_BYTES, f"session {record.session} has a key of the wrong length")
 
 
@@ -106,14 +109,15 @@ def _check_claim(header: StateHeader, claim: ClaimRecord, sessions: dict[int, No
 
 
 def _check_queues(
-    claims: list[ClaimRecord], tombstones: list[TombstoneRecord], semaphores: list[SemaphoreRecord]
+    header: StateHeader, claims: list[ClaimRecord], tombstones: list[TombstoneRecord], semaphores: list[SemaphoreRecord]
 ) -> None:
     """Rebuild the queues to verify that no two grants conflict (P3) and that every waiter is really blocked."""
     queues: dict[str, Queues] = {}
     semaphore_limits = {(semaphore.namespace, semaphore.path): semaphore.limit for semaphore in semaphores}
+    sweeps = Sweeps({target_of(sweep): sweep for sweep in header.sweeps})
     for claim in claims:
         for resource in claim.resources:
-            if resource.mode == Mode.COUNT:
+            if resource.mode == Mode.COUNT and not sweeps.find_deletion(claim):
                 limit = semaphore_limits.get((claim.namespace, resource.path), 0) or resource.limit
                 # Grants are exempt, because a semaphore can be resized to fewer units than are held.
                 _require(bool(claim.token) or resource.count <= limit, f"claim {claim.claim} requests too many units")
@@ -138,8 +142,18 @@ def _check_queues(
         if claim.token or claim.watermark:
             continue
         queue = queues.setdefault(claim.namespace, Queues())
-        _require(not queue.is_ready(claim.claim, claim.resources), f"claim {claim.claim} is waiting but not blocked")
+        is_postponed = (
+            claim.session in sweeps or bool(sweeps.find_deletion(claim)) or 0 < header.grant_from <= claim.claim
+        )
+        _require(
+            is_postponed or not queue.is_ready(claim.claim, claim.resources),
+            f"claim {claim.claim} is waiting but not blocked",
+        )
         queue.enqueue(claim.claim, claim.resources)
+
+
+def _must_have_fired(header: StateHeader, deadline_ms: int) -> bool:
+    return deadline_ms <= header.clock_ms and header.version < versions.BOUNDED_WORK
 
 
 def _all_unique(values: list[Any]) -> bool:

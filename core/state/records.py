@@ -32,7 +32,26 @@ from ..wire.resources import Name, Path
 from ..wire.results import Result
 
 
-@wire(120, added=3)
+@wire(130)
+@value
+class Sweep:
+    """The job of ending all claims of a session, a semaphore or a namespace. See `backlog`.
+
+    Attributes:
+        cause: why they end. Empty for a session that its own client closed.
+        last_claim: a deletion spares the claims that arrived after this one.
+        lock_delay_ms: the lock delay at the time of a deletion, which may remove the namespace's config.
+    """
+
+    cause: Cause
+    session: int = 0
+    namespace: Namespace = ""
+    path: Path = ()
+    last_claim: int = 0
+    lock_delay_ms: int = 0
+
+
+@wire(120, added=5)
 @dataclass(slots=True)
 class StateHeader:
     """Cluster-wide state: the last applied slot, the lease clock and the ID counters.
@@ -42,6 +61,9 @@ class StateHeader:
 
     `version` selects the rules in force (see `versions`). `cluster` is the random cluster ID, or 0 until one is
     assigned. `members` is the most recent membership.
+
+    `sweeps` and `grant_from` are unfinished work (see `backlog`). Unless `grant_from` is 0, claims from that number on
+    may be waiting although nothing blocks them.
     """
 
     applied_upto: int = 0
@@ -56,6 +78,8 @@ class StateHeader:
     version: int = versions.FIRST
     cluster: int = 0
     members: Members = INITIAL_MEMBERS
+    sweeps: Annotated[tuple[Sweep, ...], MaxItems(limits.SWEEPS_MAX)] = ()
+    grant_from: int = 0
 
 
 @wire(121)

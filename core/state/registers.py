@@ -9,10 +9,10 @@ Labels such as P5 refer to docs/guarantees.md.
 from .. import limits
 from ..wire.commands import ANY_VERSION, EraseRegister, PurgeRegisters, PutRegister
 from ..wire.resources import Mode
-from ..wire.results import NOT_COVERED, TOO_MANY, Done, NotHeld, Purged, Register, Result, VersionMismatch
+from ..wire.results import NOT_COVERED, TOO_MANY, Done, Purged, Register, Result, VersionMismatch
 from .claims import Claims
 from .context import Context, Key, failed
-from .records import RegisterRecord
+from .records import ClaimRecord, RegisterRecord
 from .table import Table
 
 
@@ -40,9 +40,9 @@ class Registers:
         The token is checked in the same log entry that performs the write, so the lease cannot end in between (P5).
         """
         namespace, path = operation.namespace, operation.path
-        claim = self._claims.find_grant(operation.token)
-        if claim is None:
-            return NotHeld()
+        claim = self._claims.find_for_holder(operation)
+        if not isinstance(claim, ClaimRecord):
+            return claim
         if claim.namespace != namespace or not any(
             resource.mode == Mode.WRITE and path[: len(resource.path)] == resource.path for resource in claim.resources
         ):

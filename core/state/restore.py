@@ -57,6 +57,8 @@ def build_initial_state(state: StateMachine, cluster: int, wall_ms: int, closed_
         version=versions.LATEST,
         cluster=cluster,
         members=INITIAL_MEMBERS,  # filled in once the members' data directories exist
+        sweeps=(),
+        grant_from=0,
     )
     grants = [claim for claim in state.claims.records() if claim.token]
     tombstones = [_make_tombstone(claim, now_ms, _max_lifetime_ms(state, claim)) for claim in grants]

@@ -19,6 +19,7 @@ from ..wire.results import (
     Failed,
     Result,
 )
+from .backlog import Backlog
 from .claims import Claims
 from .context import Context, Key, failed
 from .namespaces import Namespaces
@@ -27,11 +28,12 @@ from .table import Table
 
 
 class Semaphores:
-    def __init__(self, context: Context, claims: Claims, namespaces: Namespaces) -> None:
+    def __init__(self, context: Context, claims: Claims, namespaces: Namespaces, backlog: Backlog) -> None:
         self.table: Table[SemaphoreRecord] = Table(context.size)
         self._context = context
         self._claims = claims
         self._namespaces = namespaces
+        self._backlog = backlog
 
     def create(self, operation: CreateSemaphore, *, strict: bool) -> Result:
         """Create a semaphore, unless the path already has a semaphore or any claims."""
@@ -105,17 +107,12 @@ class Semaphores:
         if queues.is_claimed(path):
             if not operation.force:
                 return failed(SEMAPHORE_IN_USE, "semaphore_used", name=path)
-            # Newest first, so that ending one claim does not grant another.
-            for number in reversed(queues.claims_on(path)):
-                claim = self._claims.by_number.get(number)
-                if claim is not None:
-                    kind = "broken" if claim.token else "cancelled"
-                    self._claims.end(claim, kind, SEMAPHORE_DELETED, notify=True)
+            self._backlog.break_claims(SEMAPHORE_DELETED, namespace, path)
         self._emit("semaphore_deleted", self.drop((namespace, path)))
         return Done(changed=True)
 
     def drop(self, key: Key) -> SemaphoreRecord:
-        """Remove a semaphore. The caller must have ended its claims."""
+        """Remove a semaphore. The caller must have started a sweep of its claims."""
         namespace, path = key
         self._claims.ensure_queues(namespace).limits.pop(path)
         self._claims.drop_queues_if_empty(namespace)

@@ -10,11 +10,7 @@ from ..wire.codec import INT_MAX
 from ..wire.commands import (
     REQUEST_NUMBERS_PER_ATTACH,
     AttachSession,
-    Cancel,
     OpenSession,
-    Release,
-    Renew,
-    RenewMany,
     derive_proof,
 )
 from ..wire.results import (
@@ -27,6 +23,7 @@ from ..wire.results import (
     Result,
     SessionOpened,
 )
+from ..wire.traits import TRAITS
 from .context import Context, failed
 from .deadlines import SESSION_ENDS, Deadlines
 from .paging import numbers_after
@@ -42,6 +39,8 @@ class Session:
     replies: dict[int, Result] = field(default_factory=dict)
     claims: dict[int, None] = field(default_factory=dict)
     cached_bytes: int = 0
+    has_ended: bool = False
+    """Whether the session only remains until a sweep has dealt with its claims."""
     proof: int = field(init=False)
     """Derived from the session key. Every request must carry it."""
 
@@ -55,6 +54,8 @@ class Session:
         else, the session appears not to exist. Guessing session numbers therefore reveals nothing, and a client whose
         session was lost in a restore from backup simply opens a new one.
         """
+        if self.has_ended:
+            return SESSION_EXPIRED
         attachment, record = number // REQUEST_NUMBERS_PER_ATTACH, self.record
         if attachment == record.attach and proof == self.proof:
             return ""
@@ -145,7 +146,7 @@ class Sessions:
     def attach(self, operation: AttachSession) -> Result:
         """Hand a session over to a client that knows its key. As in YDB, a sequence number orders the handovers."""
         session = self._sessions.get(operation.session)
-        if session is None:
+        if session is None or session.has_ended:
             return failed(SESSION_EXPIRED)
         record = session.record
         is_retry = operation.new_key and (record.attach, record.key) == (operation.attach, operation.new_key)
@@ -267,13 +268,20 @@ class Sessions:
             return _refuse_uncached(session, number)
         return None
 
+    def retire_request(self, session: Session, number: int) -> Result:
+        """Return the reply to a request. If it has not been executed, make sure that it never is (P9)."""
+        reply = self.find_reply(session, number)
+        if reply is None:
+            self.cache_reply(session, number, reply := failed(STALE_NUMBER))
+        return reply
+
     def check_hoarding(self, session: Session, number: int, operation: object) -> Result | None:
         """Return a refusal for a new request if the session's key has too many unacknowledged replies.
 
         Another session may be to blame, even a dead one, so a session within its own share can still renew and release.
         """
         share = limits.REPLY_BYTES_TYPICAL * (1 + len(session.claims))
-        if isinstance(operation, Renew | RenewMany | Release | Cancel) and session.cached_bytes < share:
+        if TRAITS[type(operation)].upkeep and session.cached_bytes < share:
             return None
         return _refuse_uncached(session, number) if self._is_hoarding_replies(session.record.owner) else None
 

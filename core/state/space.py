@@ -7,9 +7,8 @@ A claim is a request for a lease. A register is a small value stored at a path. 
 expiring, and its `entity` is its owner.
 """
 
-from typing import Final
-
 from .. import limits
+from ..errors import InvariantBroken
 from ..wire import versions
 from ..wire.access import Allow
 from ..wire.commands import (
@@ -23,6 +22,7 @@ from ..wire.commands import (
     UpdateSemaphore,
 )
 from ..wire.results import TOO_MANY, Failed
+from ..wire.traits import TRAITS
 from .access import AccessControl
 from .claims import Claims
 from .context import Context, failed
@@ -32,17 +32,6 @@ from .registers import Registers
 from .semaphores import Semaphores
 from .size import record_bytes
 from .tombstones import Tombstones
-
-_GROWING_BEFORE_V4: Final = (
-    Claim,
-    CreateSemaphore,
-    UpdateSemaphore,
-    Pin,
-    CreateNamespace,
-    PutRegister,
-    Transact,
-    Allow,
-)
 
 
 class SpaceChecker:
@@ -70,7 +59,7 @@ class SpaceChecker:
         Sessions can still be opened, because a client needs one to clean up.
         """
         if self._context.header.version < versions.SPACE_RECLAMATION:
-            grows = isinstance(operation, _GROWING_BEFORE_V4) or (isinstance(operation, Amend) and operation.data)
+            grows = bool(operation.data) if isinstance(operation, Amend) else TRAITS[type(operation)].grows
             return failed(TOO_MANY, "state_bytes", limits.STATE_BYTES_MAX) if grows else None
         if isinstance(operation, Allow):  # accept quota changes, so an operator can rein in the offending client
             grows = bool(operation.key or operation.grants) or operation.name not in self._access.rules
@@ -116,7 +105,11 @@ class SpaceChecker:
                 return _net_growth(self._pins.table.lookup((namespace, path)), pin)
             case Transact(_, steps):
                 return sum(max(0, self._estimate_growth(step)) for step in steps)
+            case Amend() | Pin() | CreateNamespace() | Allow():  # adds nothing, or nothing that is charged to a key
+                return 0
             case _:
+                if TRAITS[type(operation)].grows:
+                    raise InvariantBroken(f"{type(operation).__name__} grows the state, but has no size estimate")
                 return 0
 
 

@@ -86,7 +86,7 @@ class Transactions:
         queues = self._claims.queues.get(namespace, Queues())
         for number in queues.claims_on(path):
             claim = self._claims.by_number.get(number)
-            if claim is not None and claim.token and claim.holder == holder:
+            if claim is not None and claim.holder == holder and self._claims.find_grant(claim.token):
                 return any(r.path == path and r.mode != Mode.OBSERVE for r in claim.resources)
         return False
 

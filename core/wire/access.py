@@ -136,7 +136,3 @@ class KeyPage:
 
     keys: Annotated[tuple[KeyInfo, ...], MaxItems(limits.LIST_PAGE_MAX)]
     cursor: int
-
-
-ACCESS_COMMANDS: Final = (Allow, Revoke, ListKeys)
-"""Commands that older releases do not support."""

@@ -1,16 +1,14 @@
 """The commands that clients submit to the log."""
 
-from dataclasses import replace
-from typing import Annotated, Any, Final
+from typing import Annotated, Final
 
 from .. import limits
 from ..value import value
-from . import versions
-from .access import ACCESS_COMMANDS, UNCHANGED, Allow, KeyName, ListKeys, PeerAddress, Revoke
+from .access import Allow, KeyName, ListKeys, PeerAddress, Revoke
 from .codec import INT_MAX, MaxBytes, MaxItems, wire
 from .entries import Voter
-from .inspection import INSPECTIONS, ListBlockers, ReadActivity, ReadTimeline, Search
-from .resources import ALL_FREE, Name, Path, Resource
+from .inspection import ListBlockers, ReadActivity, ReadTimeline, Search
+from .resources import Name, Path, Resource
 
 Namespace = Annotated[str, MaxBytes(limits.NAMESPACE_BYTES_MAX)]
 Holder = Annotated[str, MaxBytes(limits.HOLDER_BYTES_MAX)]
@@ -147,13 +145,25 @@ class Cancel:
     claim: int
 
 
-@wire(53)
+@wire(218)
+@value
+class Withdraw:
+    """Withdraw the claims of these requests in this session, whose responses the client has not seen.
+
+    A claim that has been executed is cancelled, and any other never will be. The client must not acknowledge these
+    requests until this one has succeeded, because their cached responses identify the claims.
+    """
+
+    numbers: Tokens
+
+
+@wire(53, added=2)
 @value
 class Amend:
     """Downgrade a claim in place, to fewer units or from write to read, or change its data or wait timeout.
 
     `count` and `wait_ms` accept KEEP. Any other `wait_ms` restarts a waiting claim's timeout. With 0, the claim times
-    out unless it can be granted immediately.
+    out unless it can be granted immediately. `session` and `attach` are as in `Renew`.
     """
 
     claim: int
@@ -162,6 +172,8 @@ class Amend:
     wait_ms: int = KEEP
     replace_data: bool = False
     data: Data = b""
+    session: int = 0
+    attach: int = 0
 
 
 @wire(46, added=2)
@@ -339,19 +351,24 @@ class DropNamespace:
 # --- registers and transactions --------------------------------------------------------------------------------------
 
 
-@wire(155)
+@wire(155, added=2)
 @value
 class PutRegister:
-    """Write a register if the token's grant covers its path and `version` matches (0 means it must not exist)."""
+    """Write a register if the token's grant covers its path and `version` matches (0 means it must not exist).
+
+    `session` and `attach` are as in `Renew`.
+    """
 
     namespace: Namespace
     path: Path
     token: int
     version: int
     data: Data
+    session: int = 0
+    attach: int = 0
 
 
-@wire(156)
+@wire(156, added=2)
 @value
 class EraseRegister:
     """Erase a register, under the same conditions as `PutRegister`."""
@@ -360,6 +377,8 @@ class EraseRegister:
     path: Path
     token: int
     version: int
+    session: int = 0
+    attach: int = 0
 
 
 @wire(200)
@@ -415,6 +434,8 @@ class RegisterHasVersion:
     version: int
 
 
+HolderOperation = Amend | Renew | Release | PutRegister | EraseRegister
+"""The operations on a single lease that can name its holder."""
 Check = HeldBy | TokenHeld | PathIsFree | RegisterHasVersion
 Step = PutRegister | EraseRegister | Release | Renew | Pin | Unpin | UpdateSemaphore
 
@@ -548,6 +569,7 @@ Operation = (
     | KeepAlive
     | Claim
     | Cancel
+    | Withdraw
     | Amend
     | Renew
     | RenewMany
@@ -580,32 +602,7 @@ Operation = (
     | Revoke
     | ListKeys
 )
-SCANS: Final = (Describe, ListClaims, ListRecords, ReadRegisters, ReadEvents, ListKeys, *INSPECTIONS)
-"""The queries whose cost depends on the state. They yield to all other operations; see `query_scheduler`."""
-QUERIES: Final = (Validate, GetRegister, DescribeNamespace, *SCANS)
-"""Read-only operations."""
-IDEMPOTENT: Final = (OpenSession, AttachSession, CloseSession, EndSession, Ping, KeepAlive, *QUERIES)
-"""Operations that are safe to run twice, so their responses are not cached for retries."""
-SESSIONLESS: Final = (OpenSession, AttachSession, EndSession, KeepAlive, *QUERIES)
-"""Operations that do not require a session."""
-AUDITED_OPERATIONS: Final = (
-    EndSession,
-    Break,
-    CreateSemaphore,
-    UpdateSemaphore,
-    ResizeSemaphore,
-    DeleteSemaphore,
-    Pin,
-    Unpin,
-    CreateNamespace,
-    AlterNamespace,
-    DropNamespace,
-    PurgeRegisters,
-    Transact,
-    Allow,
-    Revoke,
-)
-"""Operations that cause the events in `events.AUDITED`, which record the client's address."""
+"""Everything that a client can request. Each has a row in `traits.TRAITS`."""
 
 
 @wire(50, added=3)
@@ -630,44 +627,3 @@ class Command:
     key_name: KeyName = ""
     restricted: bool = False
     address: PeerAddress = ""
-
-
-def downgrade_to_v4(operation: Any) -> Any:
-    """Return an operation without its optional fields from state version 5, or the same object if it uses none."""
-    kind = type(operation)
-    if kind is Renew and (operation.session or operation.attach):
-        return Renew(operation.token, operation.ttl_ms)
-    if kind is Release and (operation.session or operation.attach):
-        return Release(operation.token)
-    if kind is Claim and operation.confirm_above_ms:
-        return replace(operation, confirm_above_ms=0)
-    if kind is Transact and (steps := tuple(map(downgrade_to_v4, operation.steps))) != operation.steps:
-        return Transact(operation.checks, steps)
-    return operation
-
-
-def required_version(operation: Operation, *, restricted: bool) -> int:
-    """Return the lowest state version whose log may contain this operation. `restricted` is as in `Command`."""
-    match operation:
-        case _ if downgrade_to_v4(operation) is not operation:
-            return versions.CONFIRMED_GRANTS if isinstance(operation, Claim) else versions.HOLDER_IDENTITY
-        case RenewMany():
-            return versions.BULK_RENEWALS
-        case ReadRegisters():
-            return versions.REGISTER_READS
-        case PurgeRegisters():
-            return versions.SPACE_RECLAMATION
-        case _ if isinstance(operation, INSPECTIONS):
-            return versions.INSPECTION
-        case Allow(bytes_max=bytes_max) if bytes_max != UNCHANGED:
-            return versions.BYTE_QUOTAS
-        case Amend() | EndSession() | DeleteSemaphore(force=True) if restricted:  # may affect others' leases
-            return versions.INDIRECT_RIGHTS
-        case _ if restricted or isinstance(operation, ACCESS_COMMANDS):
-            return versions.ACCESS_CONTROL
-        case ResizeSemaphore():
-            return versions.RESIZABLE_SEMAPHORES
-        case Claim(resources=resources) if resources[0].count == ALL_FREE:
-            return versions.RESIZABLE_SEMAPHORES
-        case _:
-            return versions.FIRST

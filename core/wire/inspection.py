@@ -112,9 +112,6 @@ class ReadActivity:
     buckets: int
 
 
-INSPECTIONS: Final = (Search, ListBlockers, ReadTimeline, ReadActivity)
-
-
 @wire(236)
 @value
 class QueueInfo:

@@ -79,12 +79,14 @@ class Redirect:
     members: Annotated[tuple[Endpoint, ...], MaxItems(limits.NODES_MAX)] = ()
 
 
-@wire(113)
+@wire(113, added=1)
 @value
 class Busy:
     """Too many requests are in flight. This one had no effect and can be retried later (P10)."""
 
     number: int
+    retry_after_ms: int = 0
+    """How long to pause new work. Set only when shedding load, for clients that announced version 6 or later."""
 
 
 @wire(114)

@@ -58,6 +58,7 @@ from .commands import (
     Unpin,
     UpdateSemaphore,
     Validate,
+    Withdraw,
 )
 from .inspection import CLAIM_STATES, SORT_ORDERS, ListBlockers, ReadActivity, ReadTimeline, Scope, Search
 from .resources import ALL_FREE, WRITE, Mode, Resource, drop_covered
@@ -118,6 +119,10 @@ def check_operation(operation: Operation) -> None:
                 _check_number("claim", claim)
             if len(claims) > limits.CLAIMS_PER_PING_MAX:
                 raise BadRequest(f"a ping can list at most {limits.CLAIMS_PER_PING_MAX} claims, got {len(claims)}")
+        case Withdraw(numbers):
+            _check_range("the number of requests", len(numbers), 1, limits.REQUESTS_PER_WITHDRAWAL_MAX)
+            for number in numbers:
+                _check_range("a request number", number, 1, INT_MAX - 1)
         case Cancel(claim):
             _check_number("claim", claim)
         case Amend(claim, count, _, wait_ms, _, data):

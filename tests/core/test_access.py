@@ -15,7 +15,6 @@ from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, KeyPage, ListKeys, Quota, Revoke, Right
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import (
-    AUDITED_OPERATIONS,
     FOREVER,
     Break,
     Command,
@@ -51,13 +50,14 @@ from lessor.core.wire.results import (
     SessionClosed,
     SessionOpened,
 )
+from lessor.core.wire.traits import AUDITED_OPERATIONS
 
 from ..support.access import KEY, OTHER_KEY, Service, claim, is_refused, make_gateway
 from ..support.gateways import OWN_BALLOT, request
 from ..support.leases import StateDriver, replay_log, sample_history
 from ..support.operations import ALL_OPERATIONS
 
-OWN_SESSION = {"CloseSession", "Ping", "Cancel", "KeepAlive", "RenewMany"}
+OWN_SESSION = {"Withdraw", "CloseSession", "Ping", "Cancel", "KeepAlive", "RenewMany"}
 LISTINGS = {
     "ListClaims",
     "ListRecords",

@@ -99,7 +99,7 @@ PINNED = """
 50 Command tag session number acked_below operation strict proof key_name restricted address
 51 AttachSession session key attach timeout_ms description new_key
 52 KeepAlive pings
-53 Amend claim count to_read wait_ms replace_data data
+53 Amend claim count to_read wait_ms replace_data data session attach
 54 Break token reason
 55 Adopt token
 56 CreateSemaphore namespace path limit data
@@ -125,7 +125,7 @@ cause who address
 110 Request session number acked_below operation proof
 111 Response number clock_ms result cluster version
 112 Redirect number leader endpoint indefinite epoch members
-113 Busy number
+113 Busy number retry_after_ms
 114 Rejected number reason
 115 Notice session clock_ms status cluster
 116 StatusRequest number
@@ -135,7 +135,7 @@ sessions held waiting revision counters namespaces semaphores pins registers lap
 joined_as epoch refusal incarnation last_token progress conditions listening
 119 SessionStolen session attach
 120 StateHeader applied_upto clock_ms base_ms term last_token last_claim last_session revision last_item version \
-cluster members
+cluster members sweeps grant_from
 121 CachedReply number result
 122 SessionRecord session key timeout_ms description expires_at_ms acked_below refused_below replies namespace \
 attach owner
@@ -147,6 +147,7 @@ hold_until_ms chain watermark owner last_session last_attach unconfirmed
 127 RegisterRecord number namespace path version token data owner
 128 NamespaceRecord number name config
 129 Announce version
+130 Sweep cause session namespace path last_claim lock_delay_ms
 131 Tombstone claim holder token since_ms ended_at_ms closed_until_ms reason cause
 132 PathInfo limit ephemeral units data version pins tombstones
 133 KeepAliveResult expires_at_ms
@@ -171,8 +172,8 @@ hold_until_ms chain watermark owner last_session last_attach unconfirmed
 152 CreateNamespace name config
 153 AlterNamespace name config
 154 DropNamespace name force
-155 PutRegister namespace path token version data
-156 EraseRegister namespace path token version
+155 PutRegister namespace path token version data session attach
+156 EraseRegister namespace path token version session attach
 157 HeldBy namespace path holder
 158 TokenHeld token
 159 PathIsFree namespace path
@@ -208,6 +209,7 @@ hold_until_ms chain watermark owner last_session last_attach unconfirmed
 215 RenewMany tokens ttl_ms session attach
 216 RenewedMany expires_at_ms skipped
 217 RenewalRun revision count slot clock_ms session expires_at_ms wall_ms who leases
+218 Withdraw numbers
 220 Condition name level node cause remedy
 230 SortKey number words record
 231 Search kind sort descending namespace text holder mode state session after before cursor limit

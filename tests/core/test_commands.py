@@ -13,9 +13,7 @@ from lessor.core.wire.access import Allow
 from lessor.core.wire.codec import INT_MAX, decode, encode
 from lessor.core.wire.commands import (
     FOREVER,
-    IDEMPOTENT,
     KEEP,
-    SESSIONLESS,
     AlterNamespace,
     Amend,
     AttachSession,
@@ -48,6 +46,7 @@ from lessor.core.wire.commands import (
 )
 from lessor.core.wire.requests import Request
 from lessor.core.wire.resources import ALL_FREE, Mode, Resource
+from lessor.core.wire.traits import IDEMPOTENT, SESSIONLESS
 from lessor.core.wire.validation import check_holder, check_operation, format_seconds
 
 from ..support.operations import ALL_OPERATIONS, CLAIM, DESCRIBE, DETACHED, KEY, LISTING, OPEN, RENEW

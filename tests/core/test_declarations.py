@@ -28,6 +28,7 @@ OPERATIONS: list[tuple[Any, Right | None]] = [
     *((item, None) for item in (c.KeepAlive(()), c.Validate(1), c.ListClaims("", 0, 9))),
     *((item, None) for item in (c.ListRecords("pins", "", 0, 9), c.ReadEvents("", (), True, 0, 9))),
     (c.ReadRegisters("", (), True, 0), None),
+    (c.Withdraw((1,)), None),  # reaches only the client's own requests
     (c.RenewMany((1,), 30_000, 2, 0), None),  # skips what the key may not hold; see test_renew_many.py
     *((item, None) for item in (Search("claims", "name"), ListBlockers(1))),
     *((kind(Scope(*AT, 9), 5), None) for kind in (ReadTimeline, ReadActivity)),

@@ -48,6 +48,8 @@ NODE_CASES = [
     ({"vitals": Vitals(starting=True), "leader": 0}, "starting", "node 1 is starting"),
     ({"vitals": HUNG, "size": 5}, "role_unresponsive", "for 7 s: the disk or database holding its journal is hung"),
     ({"vitals": Vitals(new_leader=True)}, "new_leader", "node 1 has only just become the leader"),
+    ({"busiest_clients": ("batch (900)",)}, "overloaded", "batch"),
+    ({"vitals": Vitals(expiry_lag_ms=200)}, "expiry_lagging", "200 ms/s"),
     ({"vitals": Vitals(behind=True), "applied_upto": 60}, "catching_up", "60 of 70 slots"),
     (
         {"vitals": Vitals(behind=True), "snapshot_received_bytes": 10**6, "snapshot_total_bytes": 4 * 10**6},
@@ -102,6 +104,12 @@ def test_peers_are_not_reported_missing_before_they_have_had_time_to_connect() -
     new = status(unheard=(2, 3), uptime_us=500_000)
     assert cluster_conditions(new) == []
     assert cluster_conditions(new, None) == [("member_down", 2), ("no_fault_tolerance", 0)]
+
+
+def test_nodes_that_have_just_died_are_not_reported_as_seen() -> None:
+    (condition,) = diagnose_cluster({"tcp://h1:1": status(leader=0), "tcp://h2:1": None, "tcp://h3:1": None})
+    assert condition.name == "no_leader"
+    assert str(condition).startswith("no leader is known, and there is no response from tcp://h2:1, tcp://h3:1;")
 
 
 def test_only_a_long_outage_comes_with_a_recovery_hint() -> None:

@@ -222,8 +222,8 @@ def test_every_request_gets_exactly_one_response_in_random_runs(rng: random.Rand
     responded = [(to, number) for to, message in harness.sent if (number := getattr(message, "number", 0))]
     assert sorted(responded, key=repr) == sorted(requested, key=repr)
     assert {type(message) for _, message in harness.sent} == {Response, Redirect}
-    assert harness.gateway._pending == harness.gateway._pending_by_number == {}
-    assert harness.gateway._pending_bytes == 0
+    assert harness.gateway._term.pending == harness.gateway._term.pending_by_number == {}
+    assert harness.gateway._term.pending_bytes == 0
 
 
 # --- leadership ------------------------------------------------------------------------------------------------------
@@ -248,7 +248,7 @@ def test_a_follower_redirects_without_checking_or_remembering_anything() -> None
     harness.step(Leadership("follower", Ballot(4, 3), 3))
     [(_, response)] = harness.send_requests(request(3, operation=claim("")))
     assert isinstance(response, Redirect)
-    assert not harness.gateway._connections
+    assert not harness.gateway._term.connections
 
 
 @pytest.mark.parametrize(
@@ -324,7 +324,7 @@ def test_too_many_bytes_in_flight_get_busy_but_smaller_requests_are_accepted(
     assert leader.send_requests(request(4)) == []
     tags = [command.tag for _, command in leader.submitted]
     leader.apply([(tag, status(tag)) for tag in tags])
-    assert leader.gateway._pending_bytes == 0
+    assert leader.gateway._term.pending_bytes == 0
     assert leader.send_requests(large[2]) == []
 
 
@@ -376,8 +376,8 @@ def test_busy_and_rejected_requests_leave_no_trace(leader: GatewayHarness, monke
     leader.send_requests(request(1), request(2, operation=claim("")))
     assert [type(message) for _, message in leader.sent] == [Busy, Rejected]
     assert leader.submitted == []
-    assert not leader.gateway._pending
-    assert not leader.gateway._connections
+    assert not leader.gateway._term.pending
+    assert not leader.gateway._term.connections
     assert leader.step(Leadership("follower", Ballot(6, 1), 1)) == []
 
 

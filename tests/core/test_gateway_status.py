@@ -160,7 +160,7 @@ def test_a_departed_client_is_forgotten_and_an_active_one_is_not(leader: Gateway
     for _ in range(2):
         leader.bind_session(7, ALICE)
         pass_sweeps(leader, limits.CONNECTION_IDLE_SWEEPS - 1)
-    assert (len(leader.gateway._announced), len(leader.gateway._connections)) == (1, 1)
+    assert (len(leader.gateway._announced), len(leader.gateway._term.connections)) == (1, 1)
     notices = (Notice(7, 4_000, status(1)), Notice(8, 4_000, status(2)))
     assert leader.step(Applied(OWN_BALLOT, 4_000, (), notices, 77)) == [(ALICE, Notice(7, 4_000, status(1), 77))]
 

@@ -76,9 +76,9 @@ def task_index_not_updated(_: Around, *__: Any) -> None:
     return None
 
 
-@patches(Claims, "end_session_claims")
-def session_end_always_expires(end: Around, self: Claims, session: Session, _: str, **__: Any) -> Any:
-    return end(self, session, "session_expired")
+@patches(Claims, "end_with_session")
+def session_end_always_expires(end: Around, self: Claims, claim: Any, _: str) -> Any:
+    return end(self, claim, "session_expired")
 
 
 @patches(Claims, "adopt")

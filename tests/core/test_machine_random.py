@@ -7,6 +7,7 @@ A failure prints the shrunk history and the command that reproduces it. `LESSOR_
 import os
 import typing
 from collections import Counter
+from functools import partial
 from random import Random
 from typing import Final
 
@@ -15,11 +16,12 @@ import pytest
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
-from lessor.core.wire.access import ACCESS_COMMANDS
+from lessor.core.wire.access import Allow, ListKeys, Revoke
 from lessor.core.wire.commands import Operation
 from lessor.core.wire.events import KINDS
 from lessor.core.wire.results import FAILURE_MESSAGES, NOT_ALLOWED
 
+from ..support.backlogs import drain, set_budget
 from ..support.history_checks import Run, find_failure, format_entry, run_with_model, run_with_restored_nodes, shrink
 from ..support.history_generator import HistoryGenerator
 from ..support.leases import StateDriver
@@ -94,9 +96,26 @@ def test_random_histories_match_the_model(run: Run, version: int) -> None:  # P1
         check_coverage(counts, version)
 
 
+@pytest.mark.timeout(900)  # minutes of work on a busy machine
+@pytest.mark.parametrize("histories", [3, pytest.param(HISTORIES // 5, marks=pytest.mark.deep)])
+def test_restored_nodes_agree_on_postponed_work(monkeypatch: pytest.MonkeyPatch, histories: int) -> None:  # P1, P3
+    for seed in range(histories) if ONLY is None else [int(ONLY)]:
+        set_budget(monkeypatch, 1 + seed % 3 // 2)
+        monkeypatch.setattr(limits, "SWEEPS_MAX", 1 if seed % 5 == 4 else 100)
+        generator = HistoryGenerator(seed, versions.LATEST)
+        entries = generator.generate(60)
+        leases = StateDriver(generator.state)
+        leases.lead()
+        drain(leases)
+        error = find_failure([*entries, *leases.log], partial(run_with_restored_nodes, postpones=True))
+        assert error is None, f"LESSOR_SEED={seed}: {error!r}"
+
+
 def check_coverage(counts: Counter[str], version: int) -> None:
     # the model covers neither access control nor membership: see test_access.py and test_members.py
-    operations = [f"requested {cls.__name__}" for cls in typing.get_args(Operation) if cls not in ACCESS_COMMANDS]
+    operations = [
+        f"requested {cls.__name__}" for cls in typing.get_args(Operation) if cls not in (Allow, Revoke, ListKeys)
+    ]
     responses = (
         "Denied",
         "DeadlockDetected",
@@ -110,7 +129,9 @@ def check_coverage(counts: Counter[str], version: int) -> None:
     kinds = [kind for kind in KINDS if not kind.startswith(("key_", "members_"))]
     expected = [*kinds, *failures, *operations, *responses, "notice", "straggler", "deep queue position"]
     too_new = (
-        ("requested PurgeRegisters", "registers_purged", "requested RenewMany") if version == versions.FIRST else ()
+        ("requested PurgeRegisters", "registers_purged", "requested RenewMany", "requested Withdraw")
+        if version == versions.FIRST
+        else ()
     )
     rare = {name: counts[name] for name in expected if counts[name] < 5 and name not in too_new}
     assert not rare, f"too rare: {rare}"

@@ -472,7 +472,7 @@ def test_p4_timestamps_exclude_stalls_and_never_run_ahead_of_the_clock(monkeypat
             apply(proposer, max(proposer.core.term.next_slot - 1, APPLIED))
             proposer.run(ExpiryDue())
             stamped = entries([send for send in proposer.tick(gap) if send.to == Address(NODE, Role.ACCEPTOR)])
-            expected += gap if gap <= STALL else 0
+            expected += gap if gap <= STALL else limits.HEARTBEAT_MS
             stamps = [entry.elapsed_ms for entry in stamped.values() if isinstance(entry, Batch)]
             assert stamps == [max(0, expected - 1)], f"{gaps}: stamped at the tick, not before, less a millisecond"
             assert expected <= proposer.now_ms - start_ms

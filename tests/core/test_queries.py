@@ -12,7 +12,6 @@ from lessor.core.wire import versions
 from lessor.core.wire.commands import (
     ANY_VERSION,
     FOREVER,
-    QUERIES,
     Claim,
     CreateNamespace,
     CreateSemaphore,
@@ -28,6 +27,7 @@ from lessor.core.wire.commands import (
 )
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, EventPage, NotHeld, RecordPage, SessionOpened, Valid
+from lessor.core.wire.traits import QUERIES
 
 from ..support.leases import StateDriver, check_consistent, claim, sample_listing
 

@@ -13,7 +13,7 @@ import pytest
 
 from lessor.core import gateway
 from lessor.core.effects import ClientConnection
-from lessor.core.gateway import RateLimiter, can_overdraw
+from lessor.core.rate_limit import RateLimiter, can_overdraw
 from lessor.core.state import claims, sessions
 from lessor.core.state.context import Context, failed
 from lessor.core.state.machine import StateMachine

@@ -7,7 +7,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.effects import ClientConnection
-from lessor.core.gateway import RateLimiter
+from lessor.core.rate_limit import RateLimiter
 from lessor.core.state import snapshots
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.snapshots import make_snapshot
@@ -25,11 +25,11 @@ from lessor.core.wire.commands import (
     ReadEvents,
     Renew,
     RenewMany,
-    required_version,
 )
 from lessor.core.wire.events import RenewalRun, expand_runs
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Renewed, RenewedMany
+from lessor.core.wire.traits import required_version
 
 from ..support.leases import StateDriver, check_consistent, claim
 

@@ -35,7 +35,7 @@ from ..support.history_generator import HistoryGenerator
 from ..support.leases import StateDriver
 
 WALL_MS = 1_798_000_000_000
-SEEDS = (*range(12), 46)  # in the last seed, only a lease recorded in the backup keeps a name closed
+SEEDS = (*range(12), 16)  # in the last seed, only a lease recorded in the backup keeps a name closed
 
 
 def overlap(one: Resource, other: Resource) -> bool:

@@ -21,12 +21,12 @@ from lessor.core.wire.commands import (
     NamespaceConfig,
     OpenSession,
     ResizeSemaphore,
-    required_version,
 )
 from lessor.core.wire.inspection import SORT_ORDERS, ListBlockers, ReadActivity, ReadTimeline, Scope, Search
 from lessor.core.wire.labels import add_label, split_label
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import NotHeld
+from lessor.core.wire.traits import required_version
 
 from ..support.history_generator import HistoryGenerator
 from ..support.timelines import Service

@@ -1,0 +1,26 @@
+"""An index of the unfinished sweeps, which tells whether a claim is about to be ended by one. See `backlog`."""
+
+from ..wire import causes
+from .records import ClaimRecord, Sweep
+
+Target = int | str | tuple[str, tuple[str, ...]]
+"""A session number, a namespace, or the namespace and path of a semaphore."""
+
+
+def target_of(sweep: Sweep) -> Target:
+    if sweep.session:
+        return sweep.session
+    return sweep.namespace if sweep.cause == causes.NAMESPACE_DROPPED else (sweep.namespace, sweep.path)
+
+
+class Sweeps(dict[Target, Sweep]):
+    """The unfinished sweeps, in the order in which they get their next turn."""
+
+    def find_deletion(self, claim: ClaimRecord) -> Sweep | None:
+        """Return the forced deletion that covers a claim, if any."""
+        if self:
+            targets: list[Target] = [(claim.namespace, item.path) for item in claim.resources if not claim.watermark]
+            for target in (*targets, claim.namespace):
+                if (sweep := self.get(target)) is not None and claim.claim <= sweep.last_claim:
+                    return sweep
+        return None

@@ -1,0 +1,160 @@
+"""How the nodes and the client treat each command.
+
+`TRAITS` has no defaults, so a new command must answer every question. Rights are declared in `core/permissions.py`.
+The state machine reads `kind`, `grows` and `upkeep`, so changing them for a released command needs a state version.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+from enum import Enum, auto
+from typing import Any, Final, NamedTuple
+
+from . import access, inspection
+from . import commands as c
+from . import versions as v
+from .resources import ALL_FREE
+
+
+class Kind(Enum):
+    """How the state machine runs a command. All but a `WRITE` are safe to run twice."""
+
+    WRITE = auto()  # in a session, which caches the response for retries
+    SESSION = auto()  # in a session, on that session itself
+    CONTROL = auto()  # on sessions, from outside any
+    LOOKUP = auto()  # a query of constant cost
+    SCAN = auto()  # a query whose cost depends on the state, so it yields to other commands; see `query_scheduler`
+
+
+class Resend(Enum):
+    """Whether a client resends a pending request after its session has expired or its cluster has been replaced."""
+
+    ALWAYS = auto()  # in both cases, even if it may have been executed
+    BY_TOKEN = auto()  # in the next session even if it may have been executed, but never to another cluster
+    BY_NAME = auto()  # in both cases, unless it may have been executed
+    LOCAL = auto()  # in the next session unless it may have been executed, and never to another cluster
+
+
+class Traits(NamedTuple):
+    since: int  # the state version that introduced it; see also `OPTIONAL_FIELDS` and `required_version`
+    kind: Kind
+    resend: Resend
+    grows: bool  # it may add data to the state, so `SpaceChecker` must have a rule for it
+    urgent: bool  # a lease or session may end if it is late, so it overtakes the client's other requests
+    upkeep: bool  # it only extends or ends a session or claim, so quotas are lenient with it
+    audited: bool  # it causes events in `events.AUDITED`, which record the client's address
+    holder: bool  # it can name a lease's holder in `session` and `attach`, and then fails after a takeover (P3)
+
+
+_Y, _N = True, False
+
+# fmt: off
+TRAITS: Final[dict[type, Traits]] = {
+    #                                                                                     grows   upkeep  holder
+    #                               since                   kind          resend              urgent  audited
+    c.OpenSession:           Traits(v.FIRST,                Kind.CONTROL, Resend.ALWAYS,   _N, _Y, _N, _N, _N),
+    c.AttachSession:         Traits(v.FIRST,                Kind.CONTROL, Resend.ALWAYS,   _N, _Y, _N, _N, _N),
+    c.CloseSession:          Traits(v.FIRST,                Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N),
+    c.EndSession:            Traits(v.FIRST,                Kind.CONTROL, Resend.LOCAL,    _N, _N, _N, _Y, _N),
+    c.Ping:                  Traits(v.FIRST,                Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N),
+    c.KeepAlive:             Traits(v.FIRST,                Kind.CONTROL, Resend.LOCAL,    _N, _N, _N, _N, _N),
+    c.Claim:                 Traits(v.FIRST,                Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N),
+    c.Cancel:                Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _Y, _N, _N),
+    c.Withdraw:              Traits(v.WITHDRAWALS,          Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N),
+    c.Amend:                 Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _Y, _N, _N, _N, _Y),
+    c.Renew:                 Traits(v.FIRST,                Kind.WRITE,   Resend.BY_TOKEN, _N, _Y, _Y, _N, _Y),
+    c.RenewMany:             Traits(v.BULK_RENEWALS,        Kind.WRITE,   Resend.BY_TOKEN, _N, _Y, _Y, _N, _Y),
+    c.Release:               Traits(v.FIRST,                Kind.WRITE,   Resend.BY_TOKEN, _N, _N, _Y, _N, _Y),
+    c.Break:                 Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N),
+    c.Adopt:                 Traits(v.FIRST,                Kind.WRITE,   Resend.BY_TOKEN, _N, _N, _N, _N, _N),
+    c.CreateSemaphore:       Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _Y, _N, _N, _Y, _N),
+    c.UpdateSemaphore:       Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _Y, _N, _N, _Y, _N),
+    c.ResizeSemaphore:       Traits(v.RESIZABLE_SEMAPHORES, Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N),
+    c.DeleteSemaphore:       Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N),
+    c.Pin:                   Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _Y, _N, _N, _Y, _N),
+    c.Unpin:                 Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N),
+    c.CreateNamespace:       Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _Y, _N, _N, _Y, _N),
+    c.AlterNamespace:        Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N),
+    c.DropNamespace:         Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _N, _N, _N, _Y, _N),
+    c.PutRegister:           Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _Y, _N, _N, _N, _Y),
+    c.EraseRegister:         Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _N, _Y),
+    c.PurgeRegisters:        Traits(v.SPACE_RECLAMATION,    Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N),
+    c.Transact:              Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _Y, _N, _N, _Y, _N),
+    c.Validate:              Traits(v.FIRST,                Kind.LOOKUP,  Resend.LOCAL,    _N, _N, _N, _N, _N),
+    c.GetRegister:           Traits(v.FIRST,                Kind.LOOKUP,  Resend.ALWAYS,   _N, _N, _N, _N, _N),
+    c.DescribeNamespace:     Traits(v.FIRST,                Kind.LOOKUP,  Resend.ALWAYS,   _N, _N, _N, _N, _N),
+    c.Describe:              Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
+    c.ListClaims:            Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
+    c.ListRecords:           Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
+    c.ReadRegisters:         Traits(v.REGISTER_READS,       Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
+    c.ReadEvents:            Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
+    inspection.Search:       Traits(v.INSPECTION,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
+    inspection.ListBlockers: Traits(v.INSPECTION,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
+    inspection.ReadTimeline: Traits(v.INSPECTION,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
+    inspection.ReadActivity: Traits(v.INSPECTION,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
+    access.Allow:            Traits(v.ACCESS_CONTROL,       Kind.WRITE,   Resend.LOCAL,    _Y, _N, _N, _Y, _N),
+    access.Revoke:           Traits(v.ACCESS_CONTROL,       Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N),
+    access.ListKeys:         Traits(v.ACCESS_CONTROL,       Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
+}
+# fmt: on
+
+OPTIONAL_FIELDS: Final[dict[type, dict[str, int]]] = {
+    c.Claim: {"confirm_above_ms": v.CONFIRMED_GRANTS},
+    c.Renew: {"session": v.HOLDER_IDENTITY, "attach": v.HOLDER_IDENTITY},
+    c.Release: {"session": v.HOLDER_IDENTITY, "attach": v.HOLDER_IDENTITY},
+    c.Amend: {"session": v.HOLDER_WRITES, "attach": v.HOLDER_WRITES},
+    c.PutRegister: {"session": v.HOLDER_WRITES, "attach": v.HOLDER_WRITES},
+    c.EraseRegister: {"session": v.HOLDER_WRITES, "attach": v.HOLDER_WRITES},
+}
+"""The fields that a client omits for an older cluster, with their state versions. Each is 0 when it is unused."""
+_FIELD_PAIRS: Final = {kind: tuple(fields.items()) for kind, fields in OPTIONAL_FIELDS.items()}  # faster to iterate
+
+
+def _select(matches: Callable[[Traits], bool]) -> tuple[type, ...]:
+    return tuple([command for command, traits in TRAITS.items() if matches(traits)])
+
+
+SCANS: Final = _select(lambda traits: traits.kind is Kind.SCAN)
+QUERIES: Final = _select(lambda traits: traits.kind in (Kind.LOOKUP, Kind.SCAN))
+IDEMPOTENT: Final = _select(lambda traits: traits.kind is not Kind.WRITE)
+SESSIONLESS: Final = _select(lambda traits: traits.kind not in (Kind.WRITE, Kind.SESSION))
+AUDITED_OPERATIONS: Final = _select(lambda traits: traits.audited)
+INSPECTIONS: Final = _select(lambda traits: traits.kind is Kind.SCAN and traits.since == v.INSPECTION)
+
+
+def optional_fields_version(operation: c.Operation) -> int:
+    """Return the state version needed for the optional fields that an operation uses, or 0 if it uses none."""
+    if type(operation) is c.Transact:
+        return max(map(optional_fields_version, operation.steps), default=0)
+    version = 0
+    for name, since in _FIELD_PAIRS.get(type(operation), ()):
+        if since > version and getattr(operation, name):
+            version = since
+    return version
+
+
+def downgrade(operation: c.Operation, version: int) -> c.Operation:
+    """Return an operation without the optional fields that were introduced after a state version."""
+    changes: dict[str, Any]
+    if type(operation) is c.Transact:
+        changes = {"steps": tuple([downgrade(step, version) for step in operation.steps])}
+    else:
+        changes = {name: 0 for name, since in OPTIONAL_FIELDS.get(type(operation), {}).items() if since > version}
+    return replace(operation, **changes)
+
+
+def required_version(operation: c.Operation, *, restricted: bool) -> int:
+    """Return the lowest state version whose log may contain this operation. `restricted` is as in `Command`."""
+    version = max(
+        TRAITS[type(operation)].since, optional_fields_version(operation), v.ACCESS_CONTROL if restricted else v.FIRST
+    )
+    match operation:
+        case c.Transact(_, steps):
+            return max([version, *[required_version(step, restricted=restricted) for step in steps]])
+        case access.Allow(bytes_max=bytes_max) if bytes_max != access.UNCHANGED:
+            return max(version, v.BYTE_QUOTAS)
+        case c.Amend() | c.EndSession() | c.DeleteSemaphore(force=True) if restricted:  # may affect others' leases
+            return max(version, v.INDIRECT_RIGHTS)
+        case c.Claim(resources=resources) if resources[0].count == ALL_FREE:
+            return max(version, v.RESIZABLE_SEMAPHORES)
+        case _:
+            return version

@@ -1,0 +1,146 @@
+"""No entry ends or grants more than its budget of claims, and the rest of the work survives a restore (P1, P10)."""
+
+import pytest
+
+from lessor.core import limits
+from lessor.core.paxos.learner import Learner
+from lessor.core.state.machine import StateMachine
+from lessor.core.wire import versions
+from lessor.core.wire.codec import encode
+from lessor.core.wire.commands import FOREVER, Adopt, AttachSession, Claim, EndSession, Ping, RenewMany
+from lessor.core.wire.entries import Batch
+from lessor.core.wire.messages import Chosen, NextDeadline, SaveSlice, Tick, Vote
+from lessor.core.wire.resources import Mode, Resource
+from lessor.core.wire.results import SESSION_EXPIRED, Denied, NotHeld, Renewed, SessionClosed
+
+from ..support import backlogs
+from ..support.backlogs import BUDGET, BURSTS, COUNT, drain, has_backlog, hold_many
+from ..support.history_checks import run_with_restored_nodes
+from ..support.leases import StateDriver
+
+
+@pytest.fixture
+def leases(monkeypatch):
+    backlogs.set_budget(monkeypatch, BUDGET)
+    return StateDriver(version=versions.LATEST)
+
+
+@pytest.mark.parametrize("burst", BURSTS)
+def test_a_burst_is_spread_over_entries_with_the_same_result(leases, burst):
+    older = StateDriver(version=versions.BOUNDED_WORK - 1)
+    burst(older)
+    assert not has_backlog(older.state)
+    burst(leases)
+    assert has_backlog(leases.state)
+    leases.lead()
+    drain(leases)
+
+    def changes(driver):
+        return [(event.kind, event.claim, event.token) for event in driver.events if event.claim]
+
+    assert changes(leases) == changes(older)
+    assert leases.state.sessions == older.state.sessions
+    assert leases.state.tombstones.blocking_count == older.state.tombstones.blocking_count
+    replica = StateMachine()
+    for slot, entry in enumerate(leases.log, 1):
+        outcome = replica.apply(slot, entry)
+        assert max(len(outcome.events), len(replica.take_changes(1000)["claims"])) <= 2 * BUDGET
+    run_with_restored_nodes(leases.log, postpones=True)
+
+
+@pytest.mark.parametrize("burst", BURSTS)
+def test_other_clients_are_served_meanwhile(leases, burst):
+    first, second = leases.session(600_000), leases.session(600_000)
+    burst(leases)
+    assert leases.claim(first, "x", namespace="other").token
+    waiter = leases.claim(second, "x", namespace="other", wait_ms=FOREVER)
+    leases.close(first)
+    assert leases.state.claims.by_number[waiter.claim].token
+    assert has_backlog(leases.state)
+
+
+def test_nothing_is_promised_about_a_session_that_has_ended(leases):  # P3, P4
+    other = leases.session()
+    session = hold_many(leases, ttl_ms=5000)
+    key = leases.state.open_sessions[session].record.key
+    assert leases.execute(0, EndSession(session)) == SessionClosed(COUNT)
+    assert leases.execute(session, Ping(())).code == SESSION_EXPIRED
+    assert (
+        leases.execute(0, AttachSession(session=session, key=key, attach=1, timeout_ms=1000, description="")).code
+        == SESSION_EXPIRED
+    )
+    assert leases.renew(other, COUNT) == leases.execute(other, Adopt(COUNT)) == NotHeld()
+    assert isinstance(leases.claim(other, f"n{COUNT}"), Denied)
+
+
+def test_a_waiter_of_an_ended_session_is_not_granted(leases):
+    holder, session = leases.session(), leases.session()
+    token = leases.claim(holder, "x").token
+    for _ in range(COUNT):
+        leases.claim(session, "x", wait_ms=FOREVER)
+    leases.claim(holder, "x", wait_ms=FOREVER)
+    leases.close(session)
+    leases.release(holder, token)
+    drain(leases)
+    assert [event.session for event in leases.events if event.kind == "granted"] == [holder, holder]
+
+
+def test_a_deletion_stops_renewals_and_spares_later_claims(leases):  # P4
+    backlogs.namespace_drop(leases)
+    session = leases.state.claims.by_number[1].session
+    assert leases.execute(session, RenewMany((1,), 5000, session, 0)).skipped == (1,)
+    token = leases.claim(session, "later", namespace="batch").token
+    drain(leases)
+    assert list(leases.state.claims.by_token) == [token]
+
+
+def test_an_overdue_lease_that_is_renewed_lasts_for_its_ttl(leases):  # P4
+    backlogs.lease_expiry(leases)
+    assert leases.renew(leases.session(), COUNT) == Renewed(2000)
+    leases.advance(999)
+    drain(leases)
+    assert list(leases.state.claims.by_token) == [COUNT]
+
+
+def test_a_new_reader_does_not_overtake_postponed_grants(leases):  # P5, P7
+    backlogs.run_of_grants(leases)
+    assert not backlogs.ask(leases, leases.session(), backlogs.READER).token
+    drain(leases)
+    assert [event.claim for event in leases.events if event.kind == "granted"] == list(range(1, COUNT + 3))
+
+
+def test_the_learner_asks_for_one_entry_at_a_time_and_its_saves_keep_up(leases, monkeypatch):
+    monkeypatch.setattr(limits, "SAVE_SLICE_RECORDS", BUDGET)  # less than an entry changes
+    backlogs.session_expiry(leases)
+    state = leases.state
+    state.clear_changes()
+    learner = Learner(1, (1,), state)
+    learner.leading = leases.term
+    while has_backlog(state):
+        slot = state.applied_upto + 1
+        learner.step(Chosen(Vote(slot, leases.term, encode(Batch(leases.term, leases.elapsed_ms, ())))))
+        for expected in (1, 0):
+            effects = learner.step(Tick(slot * limits.SAVE_EVERY_MS, 0.0))
+            assert sum(isinstance(send.message, NextDeadline) for send in effects.sends) == expected
+            assert state.count_changes() <= 4 * BUDGET
+            for write in effects.writes:
+                state.take_changes(write.count if isinstance(write, SaveSlice) else state.count_changes())
+
+
+def test_the_end_of_a_session_does_not_grant_its_postponed_waiter(leases):
+    holder, readers, leaver = (leases.session(600_000) for _ in range(3))
+
+    def claim(session, name, mode=Mode.WRITE):
+        return leases.execute(
+            session, Claim("default", (Resource((name,), mode),), "h", b"", 60_000, FOREVER, session == leaver)
+        )
+
+    leases.execute(holder, Claim("default", (Resource(("x",)), Resource(("y",))), "h", b"", 60_000, 0, False))
+    for _ in range(10 * COUNT):
+        claim(readers, "x", Mode.READ)
+    first, _ = claim(leaver, "y"), claim(leaver, "y")
+    leases.close(holder)
+    assert not leases.state.claims.by_number[first.claim].token
+    leases.close(leaver)
+    drain(leases)
+    assert first.claim not in leases.state.claims.by_number
