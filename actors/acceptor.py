@@ -1,8 +1,6 @@
 """The acceptor's shell, which commits each batch to the journal in a single transaction."""
 
-import os
 import random
-import sys
 from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
@@ -15,6 +13,7 @@ from ..core.histogram import LATENCY_BOUNDS_MS, Histogram
 from ..core.paxos.rollback import UNKNOWN_POSITION, RollbackCheckingAcceptor, load_peer_positions, next_boot_id
 from ..core.wire.codec import INT_MAX
 from ..core.wire.messages import JournalPosition
+from ..platforms.files import measure_free_space
 from ..storage.directory import DataDirectory
 from ..storage.journal import Journal
 from ..storage.write_ahead_log import wal_path
@@ -107,6 +106,7 @@ class AcceptorShell(Shell):
         started_ns = awake_ns()
         self.journal.commit(writes)
         elapsed_us = (awake_ns() - started_ns) // 1_000
+        self.directory.check()  # before anything is acknowledged, since another node may be serving at this path
         self.commit_ms.observe(elapsed_us / 1_000)
         self._recent_commits_us.append(elapsed_us)
         self.inbox.may_block = elapsed_us >= SLOW_COMMIT_US
@@ -125,14 +125,18 @@ class AcceptorShell(Shell):
             self.links.counters.set("journal_commit_us", median_low(self._recent_commits_us))
         with suppress(OSError):  # only SQLite has a WAL file
             self.links.counters.set("leases_wal_bytes", wal_path(self.directory.path / "leases.db").stat().st_size)
-        if sys.platform != "win32":
-            try:
-                disk = os.statvfs(self.directory.path)
-            except OSError:
-                return PROBE_INTERVAL_MS  # the journal reports disk failures
-            self.links.counters.set("disk_free_bytes", disk.f_bavail * disk.f_frsize)
-            if disk.f_files:  # file systems without an inode limit report 0
-                self.links.counters.set("disk_free_inodes", min(disk.f_favail, INT_MAX))
+        try:
+            free = measure_free_space(self.directory.path)
+        except OSError as error:
+            self.links.counters.warn(
+                "disk_probes_failed",
+                f"cannot measure the free space in {self.directory.path} ({error.strerror}), "
+                "so this node cannot warn before the disk is full; monitor it by other means",
+            )
+            return PROBE_INTERVAL_MS
+        self.links.counters.set("disk_free_bytes", free.bytes)
+        if free.inodes is not None:
+            self.links.counters.set("disk_free_inodes", min(free.inodes, INT_MAX))
         return PROBE_INTERVAL_MS
 
     def tear_down(self) -> None:

@@ -11,11 +11,11 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, cast
+from typing import Any, NamedTuple, Protocol, cast
 
 import pykka
 
-from ..core.effects import Send
+from ..core.effects import Effects, Send
 from ..core.errors import InvariantBroken
 from ..core.wire.messages import Membership, Tick
 from ..transport.clock import now_ms
@@ -27,9 +27,28 @@ from .loop import Loop
 
 log = logging.getLogger("lessor.actors.shell")
 
-SavedState = tuple[int, int, int, Membership]
-"""The state that the learner loads from the lease tables for the other roles: the last applied slot, the slot of the
-last installed snapshot, the state version and the membership."""
+
+class SavedState(NamedTuple):
+    """The state that the learner loads from the lease tables for the other roles."""
+
+    applied_upto: int
+    snapshot_upto: int  # the slot of the last installed snapshot
+    version: int
+    membership: Membership
+
+
+class Core(Protocol):
+    """The I/O-free logic of a role."""
+
+    def step(self, message: Any, /) -> Effects: ...
+
+    @property
+    def wake_at_ms(self) -> int | None:
+        """When the next tick is due, unless a message arrives first."""
+
+    @property
+    def deferrable(self) -> tuple[type, ...]:
+        """The types of message that can wait for the role's next turn."""
 
 
 class Supervisor:
@@ -83,6 +102,7 @@ class Supervisor:
 class Shell(pykka.ThreadingActor):
     """The actor for one role. Subclasses build the core, write to disk and read from sockets."""
 
+    core: Core  # built by `set_up`
     role_name = "role"
     turn_order = 0
     """The role's position in each pass of the loop. The order lets a single pass carry a response from the learner to
@@ -94,7 +114,6 @@ class Shell(pykka.ThreadingActor):
         self.inbox.scheduler = supervisor.loop
         self.supervisor = supervisor
         self.links = links
-        self.core: Any = None  # built by `set_up`
         self._guards: list[Guard] = []
         self._stop_event = supervisor.register_role()
         self._is_consistent = True  # False while a batch is being handled, and stays False if handling fails
@@ -199,8 +218,8 @@ class Shell(pykka.ThreadingActor):
             self.send_all(sends)
         self._is_consistent = True
         core, inbox = self.core, self.inbox
-        inbox.wake_at_ms = getattr(core, "wake_at_ms", None)
-        inbox.deferrable = getattr(core, "deferrable", ())
+        inbox.wake_at_ms = core.wake_at_ms
+        inbox.deferrable = core.deferrable
 
     def on_stop(self) -> None:
         try:

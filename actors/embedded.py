@@ -3,7 +3,6 @@
 import asyncio
 import logging
 import os
-import select
 import shutil
 import sys
 import tempfile
@@ -22,12 +21,11 @@ from ..core.endpoints import LOOPBACK
 from ..core.errors import BadRequest
 from ..core.wire.requests import Condition
 from ..transport.internal_threads import is_internal_thread
-from ..transport.native import can_start_threads, is_threading_patched
 from ..transport.ports import AddressInUse, reserve_base_port
 from ..transport.security.keys import make_keys
 from . import arguments
 from .errors import NodeNotReady
-from .node import NodeConfig
+from .node import NodeConfig, require_native_threads
 from .service import Service, run_service
 
 START_ATTEMPTS: Final = 20
@@ -64,7 +62,7 @@ class Embedded:
         on_failure: Callable[[str, BaseException], object] | None = None,
     ) -> None:
         """Start the node. See `lessor.embedded` for the arguments and errors."""
-        _require_native_threads()
+        require_native_threads()  # before the first of them starts
         config = NodeConfig(
             1 if node_id is None else node_id,
             {} if cluster is None else arguments.validate_members(cluster, node_id),
@@ -269,14 +267,6 @@ class Embedded:
             except AddressInUse:
                 continue  # another process took a port between the check and the bind
         return start_on_free_ports()
-
-
-def _require_native_threads() -> None:
-    if is_threading_patched() or not can_start_threads() or (sys.platform == "linux" and not hasattr(select, "epoll")):
-        raise BadRequest(
-            "a node cannot run in a process that gevent or eventlet has monkey-patched; "
-            "start it in an unpatched process, such as the server's master process"
-        )
 
 
 def _check_combination(config: NodeConfig, port: Any, *, secure: bool, has_node_id: bool, has_data: bool) -> None:

@@ -1,10 +1,10 @@
 """A node: five actors with their sockets and files, started in order and stopped together."""
 
-import errno
 import hashlib
 import logging
-import os
+import select
 import socket
+import sys
 import threading
 import time
 import weakref
@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from functools import partial
 from importlib import metadata
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
 import pykka
 import zmq
@@ -27,15 +27,19 @@ from ..core.errors import BadRequest, ForeignDatabase, InvariantBroken
 from ..core.paxos.admission import Admission, NodeSettings
 from ..core.paxos.rollback import JournalRolledBack
 from ..core.wire.messages import HandOver
+from ..platforms.posix import register_at_fork, require_posix
 from ..storage.directory import DataDirectory, Identity
 from ..storage.failures import replacement_advice
 from ..storage.store_spec import StoreSpec
+from ..storage.token_mark import TokenMark
 from ..transport.clock import now_ms
+from ..transport.fd_limits import check_fd_limit, estimate_node_fds
 from ..transport.feed import FeedPublisher
 from ..transport.ingress.admission import AdmissionControl
 from ..transport.ingress.authentication import KeyAuthenticator
 from ..transport.ingress.inspection import close_ports, iter_connections
 from ..transport.internal_threads import mark_internal_thread
+from ..transport.native import can_start_threads, is_threading_patched
 from ..transport.packets import Sender
 from ..transport.ports import AddressInUse, AddressNotLocal, format_address, normalize_address
 from ..transport.security.keys import KeyDirectory
@@ -58,6 +62,7 @@ STOP_TIMEOUT_S = 5.0
 """How long a role may take to finish its work when the node stops."""
 
 T = TypeVar("T")
+_P = ParamSpec("_P")
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +86,8 @@ class NodeConfig:
     """A key directory. If set, all connections are encrypted and only known keys are accepted."""
     store: StoreSpec | None = None
     """If set, the journal and the lease state are kept in this store rather than in SQLite."""
+    token_mark: TokenMark | None = None
+    """If set, tokens continue from an earlier cluster's. Only for temporary data: replaying the log depends on it."""
 
 
 class Node:
@@ -94,14 +101,19 @@ class Node:
             AddressInUse: a port is taken.
             ForeignDatabase: the directory belongs to another node or cluster, or has lost its journal.
             Corrupt: a file in the directory is corrupt.
+            NoDescriptors: the limit on open files is too low.
         """
         if not __debug__:
             raise InvariantBroken("a node cannot run under `python -O`: it relies on its assertions")
+        require_native_threads()
         if config.node not in config.endpoints:
             raise BadRequest(f"node {config.node} is not in the cluster {sorted(config.endpoints)}")
+        if len(config.endpoints) > 1 or config.joins:  # a hung node could not be cut off from its peers
+            require_posix("a cluster of several nodes", "a single node")
         size, max_size = len(config.cluster.encode()), limits.CLUSTER_NAME_BYTES_MAX
         if not 1 <= size <= max_size:
             raise BadRequest(f"the cluster name must be 1 to {max_size} bytes in UTF-8, got {size}")
+        check_fd_limit(estimate_node_fds(len(config.endpoints)), f"node {config.node}")
         self.config = config
         self.members = tuple(sorted(config.endpoints))
         self.counters = NodeCounters()
@@ -187,7 +199,7 @@ class Node:
         ports, members, directory = self._ports, self.members, self.directory
         try:
             saved_state: SavedState = self._launch(
-                Role.LEARNER, LearnerShell, ports[Role.LEARNER], self._feed, members, directory
+                Role.LEARNER, LearnerShell, ports[Role.LEARNER], self._feed, members, directory, self.config.token_mark
             )
             applied_upto, _, _, membership = saved_state
             if self._keys is not None:
@@ -269,7 +281,7 @@ class Node:
         try:
             return bind(endpoint)
         except zmq.ZMQError as error:
-            if error.errno == errno.EADDRNOTAVAIL:
+            if error.errno == zmq.EADDRNOTAVAIL:
                 raise AddressNotLocal(
                     f"{host} is not an address of this machine; bring up its interface, or set the listen address "
                     "with --bind"
@@ -291,12 +303,18 @@ class Node:
             endpoint_overrides={advertised[node]: endpoint for node, endpoint in peers.items()},
         )
 
-    def _launch(self, role: Role, shell: type[Shell], *args: Any) -> Any:
+    def _launch(
+        self,
+        role: Role,
+        shell: Callable[Concatenate[Supervisor, Links, _P], Shell],
+        *args: _P.args,
+        **kwargs: _P.kwargs,
+    ) -> Any:
         links = self._make_links()
         with self._lifecycle_lock:  # a concurrent failure must wait for this launch before stopping the node
             if self.failure is not None:
                 raise self.failure[1]
-            ref = shell.start(self._supervisor, links, *args)
+            ref = cast(type[Shell], shell).start(self._supervisor, links, *args, **kwargs)
             self._refs.append(ref)  # before the wait, so that `stop` also reaches a role whose startup was aborted
             result = self._supervisor.wait_ready()
             self._recipients[role].bind(ref)
@@ -323,9 +341,14 @@ class Node:
 
     def _persist_refusal(self, error: ForeignDatabase) -> None:
         """Save the error, so that the node refuses to start when a service manager restarts it."""
-        with suppress(OSError):  # the node stops regardless, and a peer will report the problem again
+        try:
             self._refusal_file.touch(0o600)
             self._refusal_file.write_text(str(error), encoding="utf-8")
+        except OSError as cause:
+            log.warning(
+                "cannot write %s (%s); do not restart this node, because it would run until a peer refuses it again",
+                *(self._refusal_file, cause.strerror),
+            )
 
     def _fail(self, role: str, error: BaseException) -> None:
         if self.failure is not None:
@@ -375,6 +398,15 @@ class Node:
         self.directory.close()
 
 
+def require_native_threads() -> None:
+    """Raise `BadRequest` if threads are greenlets, all of which a node's first poll would block."""
+    if is_threading_patched() or not can_start_threads() or (sys.platform == "linux" and not hasattr(select, "epoll")):
+        raise BadRequest(
+            "a node cannot run in a process that gevent or eventlet has monkey-patched; "
+            "start it in an unpatched process, such as the server's master process"
+        )
+
+
 def _start_stop_thread(target: Callable[[], None]) -> None:
     def run() -> None:
         mark_internal_thread()
@@ -402,4 +434,4 @@ def _after_fork() -> None:
     _nodes.clear()
 
 
-os.register_at_fork(after_in_child=_after_fork)
+register_at_fork(after_in_child=_after_fork)

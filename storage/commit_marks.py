@@ -11,8 +11,9 @@ from pathlib import Path
 from struct import Struct
 from typing import Final
 
+from ..platforms.files import O_BINARY
+from ..platforms.fsync import sync_file
 from .failures import corruption_error, data_loss_error
-from .fsync import sync_file
 
 _RECORD: Final = Struct(">QI")  # commit count, checksum
 _OFFSETS: Final = {"journal": 0, "leases": 512}
@@ -45,9 +46,10 @@ class CommitMarks:
 
     def write(self, kind: str, count: int, *, sync: bool) -> None:
         """Record a commit count. With `sync`, flush the whole file, including earlier unsynced writes."""
-        fd = os.open(self.path, os.O_WRONLY)
+        fd = os.open(self.path, os.O_WRONLY | O_BINARY)
         try:
-            os.pwrite(fd, _RECORD.pack(count, _checksum(count)), _OFFSETS[kind])
+            os.lseek(fd, _OFFSETS[kind], os.SEEK_SET)
+            os.write(fd, _RECORD.pack(count, _checksum(count)))
             if sync:
                 sync_file(fd)
         finally:

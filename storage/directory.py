@@ -6,7 +6,6 @@ possible to detect a database that was lost or copied from another directory. It
 directory and come back with an empty one, because that peer then has a new incarnation.
 """
 
-import fcntl
 import json
 import os
 import secrets
@@ -22,9 +21,11 @@ import sqlite_utils
 
 from ..core.errors import ForeignDatabase
 from ..core.wire.codec import INT_MAX
+from ..platforms.file_locks import try_lock
+from ..platforms.fsync import sync_directory
+from ..platforms.posix import register_at_fork
 from .database import Owner, Store, Table, append_checksum, checksum, define_schema
 from .failures import DirectoryInUse, StorageFailed, data_loss_error, translate_os_error
-from .fsync import sync_directory
 from .journal import Journal
 from .key_value import KeyValueBackend
 from .lease_tables import LeaseTables
@@ -323,7 +324,7 @@ def _after_fork_in_child() -> None:
     _open_directories.clear()
 
 
-os.register_at_fork(after_in_child=_after_fork_in_child)
+register_at_fork(after_in_child=_after_fork_in_child)
 
 
 def _format_nodes(nodes: Iterable[int]) -> str:
@@ -360,20 +361,14 @@ def read_lock_holder(fd: int) -> str:
 
 
 def _take_lock(path: Path) -> int:
-    """Lock the file and return its descriptor. Closing the descriptor releases the lock.
-
-    `flock` locks belong to the open file description. Unlike `fcntl` locks, they conflict even if the same process
-    opens the file a second time, and they are not released when that second descriptor is closed.
-    """
+    """Lock the file and return its descriptor. Closing the descriptor releases the lock."""
     fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
     try:
-        try:
-            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise DirectoryInUse(
+        if not try_lock(fd):
+            raise DirectoryInUse(  # noqa: TRY301 - needs the same cleanup
                 f"{path.parent} is in use by process {read_lock_holder(fd)}; is a node or a backup already "
                 "running? Each node needs its own --data"
-            ) from None
+            )
         os.ftruncate(fd, 0)
         os.write(fd, f"{os.getpid()}\n".encode())
     except BaseException:

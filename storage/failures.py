@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from ..core.errors import Corrupt, ForeignDatabase, LessorError
+from ..platforms.files import measure_free_space
 
 
 class StorageFailed(LessorError):
@@ -152,6 +153,5 @@ def _exhaustion_remedy(error: OSError, directory: Path) -> str:
 def _is_out_of_inodes(directory: Path) -> bool:
     for path in (directory, *directory.parents):  # creating the directory itself may be what failed
         with suppress(OSError):
-            stats = os.statvfs(path)
-            return stats.f_files > 0 and stats.f_favail == 0
+            return measure_free_space(path).inodes == 0
     return False

@@ -8,9 +8,8 @@ import os
 import stat
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
 
-_GROUP_AND_OTHER: Final = stat.S_IRWXG | stat.S_IRWXO
+from ..platforms.users import get_shared_mode
 
 log = logging.getLogger(__name__)
 
@@ -30,9 +29,9 @@ def restrict_to_owner(database: Path, *, create: bool) -> None:
             mode = file.stat().st_mode
         except OSError:
             continue
-        if stat.S_ISREG(mode) and mode & _GROUP_AND_OTHER:
+        if stat.S_ISREG(mode) and (shared := get_shared_mode(mode)):
             try:
-                file.chmod(stat.S_IMODE(mode) & ~_GROUP_AND_OTHER)
+                file.chmod(stat.S_IMODE(mode) & ~shared)
             except OSError as error:  # owned by another user, or the file system does not support modes
                 log.warning(
                     "other users may be able to read %s (%s); as its owner, run: chmod 600 %s",

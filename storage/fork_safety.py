@@ -4,13 +4,14 @@ SQLite protects its allocator with a mutex. If another thread holds that mutex d
 the child, which then deadlocks as soon as it uses SQLite.
 """
 
-import os
 import sqlite3
 import threading
 import time
 import weakref
 from collections.abc import Iterable
 from typing import Any, Final, Self
+
+from ..platforms.posix import register_at_fork
 
 FORK_WAIT_S: Final = 1.0
 """How long a fork waits for calls in progress. Any call that takes longer is blocked on disk I/O and is not holding
@@ -116,4 +117,4 @@ def _after_fork_in_child() -> None:
     _connections.clear()
 
 
-os.register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_after_fork_in_child)
+register_at_fork(before=_before_fork, after_in_parent=_after_fork, after_in_child=_after_fork_in_child)

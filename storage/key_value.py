@@ -18,10 +18,10 @@ from typing import Any, Final
 
 from ..core.errors import ForeignDatabase, LessorError, Malformed
 from ..core.wire.codec import INT_MAX, dumps, loads
+from ..platforms.fsync import sync_directory, sync_file
 from .commit_marks import CommitMarks
 from .database import DISPLAY_NAMES, Database, Owner, Row, Schema, Table, append_checksum, checksum
 from .failures import StorageFailed, corruption_error, replacement_advice, translate_os_error
-from .fsync import sync_directory, sync_file
 from .migrations import expected_layout, is_upgraded
 from .store_connection import CONTRACT_HINT, StoreConnection
 from .store_files import MARKS_FILE, NAME_FILE, STORE_DIRECTORY, read_store_name

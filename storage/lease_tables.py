@@ -20,7 +20,7 @@ import sqlite_utils
 from ..core.ballot import Ballot
 from ..core.errors import InvariantBroken, Malformed
 from ..core.state.machine import StateMachine
-from ..core.state.records import RECORD_KINDS, StateHeader
+from ..core.state.records import RECORD_KINDS, StateHeader, Sweep
 from ..core.state.renewals import RenewalRecord, apply_renewals
 from ..core.wire import versions
 from ..core.wire.codec import dumps, from_list, loads, to_list
@@ -47,6 +47,7 @@ _REQUIRED_BY_VERSION: Final = {
     "m002_state_version_2": versions.REASON_CODES,
     "m006_byte_quotas": versions.BYTE_QUOTAS,
     "m008_holders": versions.HOLDER_IDENTITY,
+    "m009_backlog": versions.BOUNDED_WORK,
 }
 """The state version that requires each deferred migration. Below that version, a node can still be downgraded."""
 
@@ -84,8 +85,10 @@ lease that ended without being released."""
 
 _RENEWAL_COLUMNS: Final[dict[str, type]] = {"number": int, "ends_at_ms": int, "claims": str}
 
+_VERSION_3_HEADER: Final[dict[str, int | str]] = {"version": versions.FIRST, "cluster": 0, "members": ""}
+
 _ADDED_COLUMNS: Final[dict[str, dict[str, int | str]]] = {
-    "header": {"version": versions.FIRST, "cluster": 0, "members": ""},
+    "header": _VERSION_3_HEADER | {"sweeps": "", "grant_from": 0},
     "lapses": {"cause": "", "owner": ""},
     "sessions": {"owner": ""},
     "claims": {"owner": "", "last_session": 0, "last_attach": 0, "unconfirmed": 0},
@@ -122,6 +125,14 @@ def _decode_members(text: str) -> Members:
     return Members(epoch, tuple(Voter(*voter) for voter in voters))
 
 
+def _encode_sweeps(sweeps: tuple[Sweep, ...]) -> str:
+    return _to_json(list(map(asdict, sweeps))) if sweeps else ""
+
+
+def _decode_sweeps(text: str) -> tuple[Sweep, ...]:
+    return tuple(Sweep(**fields | {"path": tuple(fields["path"])}) for fields in json.loads(text or "[]"))
+
+
 _CONVERTERS: Final[dict[str, tuple[Callable[[Any], Any], Callable[[Any], Any]]]] = {
     "resources": (_encode_resources, _decode_resources),
     "path": (lambda path: _to_json(list(path)), lambda text: tuple(json.loads(text))),
@@ -135,6 +146,7 @@ _CONVERTERS: Final[dict[str, tuple[Callable[[Any], Any], Callable[[Any], Any]]]]
     "detached": (int, bool),
     "unconfirmed": (int, bool),
     "members": (_encode_members, _decode_members),
+    "sweeps": (_encode_sweeps, _decode_sweeps),
 }
 """(encode, decode) pairs for fields that have no native SQLite type."""
 
@@ -199,6 +211,13 @@ def m008_holders(db: sqlite_utils.Database) -> None:
     _create_table(db, "renewals", _RENEWAL_COLUMNS)
     for column in ("last_session", "last_attach", "unconfirmed"):
         db.table("claims").add_column(column, int, not_null_default=0)
+
+
+@SCHEMA.migrations()
+def m009_backlog(db: sqlite_utils.Database) -> None:
+    """Add the columns for unfinished work, which state version 6 requires."""
+    db.table("header").add_column("sweeps", str, not_null_default="")
+    db.table("header").add_column("grant_from", int, not_null_default=0)
 
 
 class _HeaderCodec:
@@ -290,14 +309,17 @@ _FORMATS: Final = {
     "m002_state_version_2": _Format({}, has_intervals=False),
     "m006_byte_quotas": _Format(
         {
-            "header": _ADDED_COLUMNS["header"],
+            "header": _VERSION_3_HEADER,
             "sessions": {"owner": ""},
             "claims": {"owner": ""},
             "lapses": {"cause": ""},
         },
         has_intervals=False,
     ),
-    "m008_holders": _Format(_ADDED_COLUMNS | {"claims": {"owner": ""}}, has_intervals=True),
+    "m008_holders": _Format(
+        _ADDED_COLUMNS | {"header": _VERSION_3_HEADER, "claims": {"owner": ""}}, has_intervals=True
+    ),
+    "m009_backlog": _Format(_ADDED_COLUMNS | {"header": _VERSION_3_HEADER}, has_intervals=True, has_renewals=True),
     None: _Format(_ADDED_COLUMNS, has_intervals=True, has_renewals=True),
 }
 """The format to use, keyed by the database's pending migration."""

@@ -5,7 +5,6 @@ therefore copied first, and the copies are opened with all the checks that a sta
 is opened on a copy of its subdirectory, and is only read.
 """
 
-import fcntl
 import json
 import shutil
 from collections.abc import Iterator, Mapping
@@ -18,6 +17,7 @@ from ..core.errors import BadRequest, LessorError
 from ..core.paxos.learner import Learner
 from ..core.state.machine import StateMachine
 from ..core.wire.messages import Learn, Watermark
+from ..platforms.file_locks import try_lock
 from . import journal, lease_tables
 from .commit_marks import CommitMarks
 from .database import DISPLAY_NAMES, Owner, Store
@@ -144,14 +144,12 @@ def _lock_directory(path: Path) -> Iterator[None]:
         yield
         return
     with (path / "lock").open("rb") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        except BlockingIOError:
+        if not try_lock(lock.fileno(), shared=True):
             holder = read_lock_holder(lock.fileno())
             raise UnusableNode(
                 f"{path} is in use by process {holder}; stop that node first, or omit --from-data if its cluster has "
                 "a leader"
-            ) from None
+            )
         yield
 
 

@@ -4,6 +4,7 @@ CLOCK_MONOTONIC does not qualify: NTP slews it together with the wall clock, by 
 CLOCK_MONOTONIC_RAW is unaffected.
 """
 
+import logging
 import time
 from collections.abc import Callable
 from functools import partial
@@ -14,6 +15,13 @@ Clock = Callable[[], int]
 
 NOISE_NS: Final = 1_000_000
 """Below this, a difference between two clocks is just the delay between reading them. A suspend always lasts longer."""
+
+_RISK_WITHOUT: Final = {
+    "CLOCK_MONOTONIC_RAW": "NTP slews the clock by more than 500 ppm",
+    "CLOCK_BOOTTIME": "this machine is suspended",
+}
+
+log = logging.getLogger(__name__)
 
 
 def select_clocks(time_module: Any) -> tuple[Clock, Clock]:
@@ -38,8 +46,14 @@ def _find_clock(time_module: Any, name: str) -> Clock | None:
     clock = partial(time_module.clock_gettime_ns, clock_id)
     try:
         clock()
-    except OSError:
-        return None  # not supported by this kernel
+    except OSError as error:
+        if name in _RISK_WITHOUT:
+            log.warning(
+                "cannot read %s (%s), so a lease may be trusted after it has expired if %s; "
+                "use a kernel or sandbox that provides this clock",
+                *(name, error.strerror, _RISK_WITHOUT[name]),
+            )
+        return None
     return clock
 
 

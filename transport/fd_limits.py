@@ -1,4 +1,4 @@
-"""Checks the process's limits on file descriptors and threads.
+"""Checks and raises the process's limits on file descriptors and threads.
 
 ZeroMQ aborts the whole process if it cannot start its threads or open their descriptors, so callers verify that enough
 of both are available before they create a context or a socket.
@@ -7,6 +7,7 @@ of both are available before they create a context or a socket.
 import errno
 import os
 import sys
+from pathlib import Path
 from typing import Final
 
 from ..core import limits
@@ -32,16 +33,56 @@ def get_fd_limit() -> int:
 
 
 def raise_fd_limit() -> int:
-    """Raise the soft limit to the hard limit, capped at `DESCRIPTORS_MAX`, and return the resulting limit."""
+    """Raise the soft limit as far as the system allows, up to `DESCRIPTORS_MAX`, and return the resulting limit.
+
+    Child processes inherit it, so a process that runs the user's command must not call this.
+    """
     if sys.platform != "win32":
-        soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-        target = limits.DESCRIPTORS_MAX if hard == resource.RLIM_INFINITY else min(hard, limits.DESCRIPTORS_MAX)
-        if soft != resource.RLIM_INFINITY and soft < target:
+        hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
+        ceiling = limits.DESCRIPTORS_MAX if hard == resource.RLIM_INFINITY else min(hard, limits.DESCRIPTORS_MAX)
+        accepted, attempt = get_fd_limit(), ceiling
+        # Bisect, because macOS reports no hard limit, yet refuses values above kern.maxfilesperproc or OPEN_MAX.
+        while accepted < ceiling:
             try:
-                resource.setrlimit(resource.RLIMIT_NOFILE, (target, hard))
+                resource.setrlimit(resource.RLIMIT_NOFILE, (attempt, hard))
             except (OSError, ValueError):
-                pass  # macOS, for example, enforces a lower limit of its own
+                ceiling = attempt - 1
+            else:
+                accepted = attempt
+            attempt = (accepted + ceiling + 1) // 2
     return get_fd_limit()
+
+
+def estimate_node_fds(members: int) -> int:
+    """Return how many descriptors one node opens in a cluster of this size, before any client connects."""
+    return limits.DESCRIPTORS_PER_NODE + limits.DESCRIPTORS_PER_PEER * (members - 1)
+
+
+def check_fd_limit(count: int, purpose: str) -> None:
+    """Raise `NoDescriptors` unless the limit leaves room for `count` more descriptors and for a node's reserve.
+
+    Unlike `require_descriptors`, this does not open them, which for a large count could starve other threads.
+    """
+    total = _count_open_fds() + count
+    needed = total + min(limits.DESCRIPTORS_RESERVED, total // 7)  # the reserve is an eighth of the sum
+    if (limit := get_fd_limit()) < needed:
+        raise NoDescriptors(
+            f"too few file descriptors for {purpose}: this process needs at least {needed}, but its limit is {limit}; "
+            "raise the limit (`ulimit -n`, LimitNOFILE), which needs root above the hard limit (`ulimit -Hn`)"
+        )
+
+
+def ensure_fd_limit(count: int, purpose: str) -> None:
+    """Raise the limit as far as possible, then check it with `check_fd_limit`."""
+    raise_fd_limit()
+    check_fd_limit(count, purpose)
+
+
+def _count_open_fds() -> int:
+    try:
+        return sum(1 for _ in Path("/dev/fd").iterdir())
+    except OSError:  # there is no such directory, or no descriptor left to read it with
+        return get_lowest_free_fd()
 
 
 def translate_exhaustion_error(error: Exception) -> NoDescriptors | None:

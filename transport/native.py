@@ -5,7 +5,7 @@ blocks inside ZeroMQ stalls all the others. Patching may happen before or after 
 """
 
 import _thread
-import select
+import math
 import sys
 import threading
 import types
@@ -26,6 +26,9 @@ allocate_lock: Final[Callable[[], _thread.LockType]] = get_original("_thread", "
 allocate_rlock: Final[Callable[[], "threading.RLock"]] = get_original("_thread", "RLock")
 sleep: Final[Callable[[float], None]] = get_original("time", "sleep")
 
+WAIT_S_MAX: Final = 0.25 if sys.platform == "win32" else math.inf
+"""The longest that a caller's thread may block at a time. On Windows, Ctrl-C does not interrupt a lock or a poll."""
+
 
 class Thread(Protocol):
     """A started thread."""
@@ -39,7 +42,10 @@ class Thread(Protocol):
 
 def make_poller() -> Any:
     """Return a native `select.poll` object, or a substitute if there is none (on Windows and under eventlet)."""
-    return get_original("select", "poll")() if hasattr(select, "poll") else zmq.Poller()
+    try:
+        return get_original("select", "poll")()
+    except AttributeError:
+        return zmq.Poller()
 
 
 def is_threading_patched() -> bool:

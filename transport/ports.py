@@ -17,9 +17,8 @@ from ..core.errors import BadRequest, LessorError
 LOWEST_PORT: Final = 10_000
 PORT_MAX: Final = 65_535
 EPHEMERAL_RANGE_FILE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
-DEFAULT_EPHEMERAL_RANGE: Final = (32_768, 60_999)
-RESERVATION: Final = "\0lessor-ports-{}"
-"""The name of the abstract socket that a process binds to reserve a base port."""
+DEFAULT_EPHEMERAL_RANGE: Final = (32_768, PORT_MAX)
+"""Covers the defaults of Linux (32768 to 60999) and of macOS and Windows (49152 to 65535)."""
 
 
 class AddressInUse(LessorError):
@@ -147,7 +146,8 @@ def get_ephemeral_range() -> tuple[int, int]:
 
 def _is_free(host: str, port: int) -> bool:
     with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # ZeroMQ sets this too
+        # ZeroMQ sets this too. On macOS, it would hide a program that listens on the same port at all addresses.
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, sys.platform == "linux")
         try:
             probe.bind((host, port))
         except OSError:
@@ -158,15 +158,13 @@ def _is_free(host: str, port: int) -> bool:
 def _reserve(base: int) -> socket.socket | None:
     """Return a socket that reserves a base port until it is closed, or None if the port is already reserved.
 
-    An abstract socket name is unique within the network namespace, just like a port, and is released when its process
-    exits (see unix(7)). On systems without abstract sockets, only the random order guards against collisions.
+    The reservation is the UDP port of the same number. On every system, it is exclusive, leaves the TCP port free, and
+    is released when its process exits. Nothing is read from it.
     """
-    if sys.platform != "linux":
-        return socket.socket()
-    reservation = socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM)
+    reservation = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     try:
-        reservation.bind(RESERVATION.format(base))
-    except OSError:  # the name is taken
+        reservation.bind(("127.0.0.1", base))
+    except OSError:  # the caller tries another port, and raises if none is left
         reservation.close()
         return None
     return reservation

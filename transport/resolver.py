@@ -5,7 +5,6 @@ the same name may overlap. All connections to a host share the results.
 """
 
 import ipaddress
-import os
 import threading
 import time
 from collections.abc import Iterable
@@ -14,8 +13,10 @@ from socket import AF_INET6, SOCK_STREAM
 from time import monotonic
 from typing import Final
 
-from ..core.endpoints import parse
+from ..core.endpoints import LOOPBACK, parse
+from ..platforms.posix import register_at_fork
 from . import native
+from .local.endpoint import find_directory
 
 getaddrinfo = native.get_original("socket", "getaddrinfo")  # gevent's version would start a thread pool per lookup
 
@@ -123,8 +124,7 @@ def reset_after_fork() -> None:
     _hosts.clear()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=reset_after_fork)
+register_at_fork(after_in_child=reset_after_fork)
 
 
 def _split_endpoint(endpoint: str) -> tuple[str, str]:
@@ -257,7 +257,7 @@ class AddressSelector:
 
 def parse_host(endpoint: str) -> str:
     """Return an endpoint's host in the form that a resolver accepts, without IPv6 brackets."""
-    return parse(endpoint)[0].strip("[]")
+    return LOOPBACK if find_directory([endpoint]) else parse(endpoint)[0].strip("[]")
 
 
 def find_unresolved_hosts(endpoints: Iterable[str], timeout_s: float = DIAGNOSIS_TIMEOUT_S) -> list[str]:

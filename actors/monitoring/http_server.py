@@ -5,7 +5,6 @@ The number of connections and the duration of each are bounded, and no role ever
 
 import asyncio
 import logging
-import os
 import socket
 import threading
 import weakref
@@ -14,6 +13,7 @@ from contextlib import suppress
 from http import HTTPStatus
 from typing import Final, NamedTuple, Self
 
+from ...platforms.posix import register_at_fork
 from ...transport.internal_threads import mark_internal_thread
 from ...transport.ports import format_listener_url
 
@@ -150,4 +150,4 @@ def _after_fork_in_child() -> None:
         listener.close()
 
 
-os.register_at_fork(after_in_child=_after_fork_in_child)
+register_at_fork(after_in_child=_after_fork_in_child)

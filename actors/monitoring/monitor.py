@@ -1,11 +1,11 @@
-"""Probes a node's roles and serves its liveness, readiness and metrics endpoints."""
+"""Probes a node's roles and serves its liveness, readiness, leadership and metrics endpoints."""
 
 import socket
 from collections.abc import Callable, Sequence
 from http import HTTPStatus
 from typing import Any
 
-from ...core.diagnostics.conditions import prevents_readiness
+from ...core.diagnostics.conditions import ConditionKind, prevents_readiness
 from ...core.diagnostics.diagnosis import Vitals, diagnose_starting, diagnose_unresponsive
 from ...core.diagnostics.health import LIVENESS_TIMEOUT_S, HealthTracker, ReplicationProgress
 from ...core.effects import Role
@@ -14,6 +14,7 @@ from ..base import Shell
 from ..gateway import GatewayShell
 from ..learner import LearnerShell
 from ..node import Node
+from ..proposer import ProposerShell
 from .http_server import MonitoringServer, Page
 from .metrics import CONTENT_TYPE, Metrics
 
@@ -30,7 +31,8 @@ class Monitor:
 
     def serve(self, listener: socket.socket) -> MonitoringServer:
         """Serve the pages until the returned server is closed."""
-        return MonitoringServer(listener, {"/metrics": self.metrics, "/livez": self.live, "/readyz": self.ready})
+        pages = {"/metrics": self.metrics, "/livez": self.live, "/readyz": self.ready, "/leaderz": self.leading}
+        return MonitoringServer(listener, pages)
 
     def poll(self) -> None:
         """Probe the roles. Call this once a second."""
@@ -64,9 +66,11 @@ class Monitor:
         learner: LearnerShell | None = self._roles.get(Role.LEARNER)
         if gateway is None or learner is None:
             return None
+        proposer: ProposerShell | None = self._roles.get(Role.PROPOSER)
+        skipped_ms = 0 if proposer is None else proposer.core.counters.skipped_ms
         header = learner.core.state.header
         return ReplicationProgress(
-            gateway.core.leadership.ballot, header.term, learner.core.watermark, header.applied_upto
+            gateway.core.leadership.ballot, header.term, learner.core.watermark, header.applied_upto, skipped_ms
         )
 
     # --- pages -------------------------------------------------------------------------------------------------------
@@ -80,6 +84,18 @@ class Monitor:
         conditions = self.conditions()
         reasons = [condition for condition in conditions if prevents_readiness(condition)]
         return _render_health("ready", reasons, [condition for condition in conditions if condition not in reasons])
+
+    def leading(self) -> Page:
+        """Report whether the node is the leader, for load balancers.
+
+        Only a hung role fails a leader, since it may have been deposed without noticing. Whatever else is wrong with
+        it, no other node could serve its clients.
+        """
+        gateway: GatewayShell | None = self._roles.get(Role.GATEWAY)
+        if gateway is None or not gateway.core.is_leader:
+            return Page(b"not leader\n", HTTPStatus.SERVICE_UNAVAILABLE)
+        hung = [condition for condition in self.conditions() if condition.name == ConditionKind.ROLE_UNRESPONSIVE]
+        return _render_health("leader", hung)
 
     def metrics(self) -> Page:
         """Return the metrics, or status 503 if any role has not started yet."""

@@ -47,6 +47,9 @@ class Recorder:
 class FakeCore:
     """Emits a write for each message that contains "w", and a send for each one that contains "s"."""
 
+    deferrable: tuple[type, ...] = ()
+    wake_at_ms: int | None = None
+
     def __init__(self, recorder: Recorder) -> None:
         self.recorder = recorder
         self.ticks: list[int] = []

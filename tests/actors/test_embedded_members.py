@@ -40,6 +40,7 @@ from ..support import postgres
 from ..support.elections import leading_ballot
 from ..support.http_client import get
 from ..support.nodes import break_commits, lock_once, wait_ports_released
+from ..support.platforms import needs_linux
 from ..support.sockets import HOST, fetch_status, free_endpoints, is_free
 from ..support.waiting import until
 
@@ -220,6 +221,7 @@ def test_store_accepts_a_postgresql_url(members: Members, postgres_host: str) ->
     assert lock_once(members.start_alone(store=url).endpoints) > token
 
 
+@needs_linux("abstract sockets")
 def test_the_node_leaves_process_settings_alone(
     members: Members, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:

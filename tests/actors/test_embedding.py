@@ -17,7 +17,8 @@ from lessor.actors.monitoring.watchdog import Watchdog
 from lessor.core.effects import Role
 from lessor.transport.ingress.inspection import close_ports, iter_connections
 
-from ..support.children import read_program
+from ..support.children import ALLOW_FORK, read_program
+from ..support.platforms import needs_linux
 from ..support.project import ROOT
 from ..support.sockets import HOST, free_port
 from ..support.waiting import until
@@ -25,7 +26,7 @@ from ..support.waiting import until
 
 def run(program: str, *arguments: str) -> str:
     result = subprocess.run(
-        [sys.executable, "-W", "error", "-c", textwrap.dedent(program), *arguments],
+        [sys.executable, "-W", "error", *ALLOW_FORK, "-c", textwrap.dedent(program), *arguments],
         capture_output=True,
         text=True,
         timeout=90,
@@ -166,13 +167,14 @@ def test_only_a_missing_server_package_is_reported_as_a_missing_extra(module: st
 
 
 @pytest.mark.deep
-def test_a_monkey_patched_process_is_refused() -> None:
-    program = """
+@pytest.mark.parametrize("call", ["embedded()", "testing.Cluster(1)"])
+def test_a_monkey_patched_process_is_refused(call: str) -> None:
+    program = f"""
         from gevent import monkey
         monkey.patch_all()
         import lessor
         try:
-            lessor.embedded()
+            lessor.{call}
         except lessor.BadRequest as error:
             print(error)
         """
@@ -228,15 +230,17 @@ def test_close_ports_closes_only_tcp_sockets_bound_to_the_port() -> None:
         socket.create_server((host, port)).close()
         listener.detach(), accepted.detach(), outgoing.close(), datagrams.close()
         """
-    assert run(program, HOST, str(free_port())) == ""
+    assert run(program, HOST, str(free_port() + 1)) == ""  # the reservation holds the first UDP port
     close_ports([])
 
 
 @pytest.mark.parametrize("platform", ["linux", "macos"])
 @pytest.mark.deep
+@needs_linux("loopback addresses other than 127.0.0.1")
 def test_node_leaves_the_programs_sockets_alone(platform: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """After `setdefaulttimeout`, merely wrapping a descriptor in a socket object makes it non-blocking."""
     if platform == "macos":
+        monkeypatch.setenv("LOOPBACK_ALIAS", "127.0.0.2")
         monkeypatch.setenv("PYTHONPATH", str(ROOT / "tests/cli/macos"), prepend=os.pathsep)
     program = read_program(__file__, "host_sockets.py")
     assert run(program) == "0 True True True True False"

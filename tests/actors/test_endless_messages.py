@@ -1,6 +1,5 @@
 """P10, P11: no port buffers an endless multipart message, and other connections are unaffected by one."""
 
-import sys
 from contextlib import suppress
 
 import pytest
@@ -9,6 +8,7 @@ from lessor.core import limits
 from lessor.core.effects import Role
 from lessor.testing.local_cluster import LocalCluster
 
+from ..support.platforms import needs_linux
 from ..support.sockets import (
     counter,
     make_context,
@@ -38,7 +38,7 @@ def send_endless_message(target: Target, role: Role, part: bytes) -> None:
         assert peer.is_closed(), "it has buffered some gigabytes of one message"
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket introspection")
+@needs_linux("socket introspection")
 @pytest.mark.parametrize("role", PORTS)
 def test_an_endless_message_is_not_kept_in_memory(target: Target, role: Role) -> None:  # P10, P11
     name = "subscriptions_endless" if role is Role.FEED else "messages_endless"
@@ -46,7 +46,7 @@ def test_an_endless_message_is_not_kept_in_memory(target: Target, role: Role) ->
     until(lambda: target.memory() < target.initial_memory + 50 * MB, "the memory to be given back")
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket introspection")
+@needs_linux("socket introspection")
 def test_an_endless_message_of_empty_parts_is_not_kept_in_memory() -> None:  # P10, P11
     """Empty frames use 30 times their wire size in memory, and the allocator does not release it."""
     with LocalCluster(1) as cluster, make_context() as context:

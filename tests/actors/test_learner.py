@@ -21,7 +21,12 @@ def test_a_warning_of_the_core_is_counted_once() -> None:
     warnings: list[tuple[str, str]] = []
     shell: Any = LearnerShell.__new__(LearnerShell)
     shell.core = SimpleNamespace(
-        applied_upto=0, step=lambda _: Effects(), warning="a snapshot is too large", download_progress=(0, 0)
+        applied_upto=0,
+        step=lambda _: Effects(),
+        warning="a snapshot is too large",
+        download_progress=(0, 0),
+        wake_at_ms=None,
+        deferrable=(),
     )
     shell.links = SimpleNamespace(counters=SimpleNamespace(warn=lambda *args: warnings.append(args)), context=None)
     shell.inbox, shell._publish_state = SimpleNamespace(), lambda: None

@@ -22,6 +22,7 @@ from lessor.core.wire.commands import Describe
 from lessor.core.wire.requests import Busy, Request
 
 from ..docs.manual import page_with
+from ..support.platforms import needs_linux
 from ..support.project import ROOT
 from ..support.sockets import RawClient, make_context
 from ..support.waiting import until
@@ -157,6 +158,7 @@ def selected_series(query: str) -> Iterator[tuple[str, str, str]]:
                 yield from ((selector.name, matcher.name, value) for value in matcher.value.split("|"))
 
 
+@needs_linux("the process metrics")
 def test_the_dashboard_and_the_alerts_use_only_existing_metrics(ready_node: tuple[Node, Monitor]) -> None:
     served = {"up", *samples(ready_node[1])}  # Prometheus adds `up` itself
     served |= {name.partition("{")[0] for name in served}

@@ -12,6 +12,7 @@ from lessor.core.endpoints import for_role
 from lessor.transport import resolver
 from lessor.transport.sockets import Context, Socket, bind_router, receive
 
+from ..support.platforms import needs_linux
 from ..support.sockets import bind_encrypted, free_endpoints, make_context
 from ..support.waiting import until
 from .node_links import make_links
@@ -48,6 +49,7 @@ def peer(monkeypatch: pytest.MonkeyPatch) -> Iterator[MovingPeer]:
         yield peer
 
 
+@needs_linux("loopback addresses other than 127.0.0.1")
 def test_a_peer_is_found_again_after_another_node_has_taken_its_address(peer: MovingPeer) -> None:
     """ZeroMQ reconnects to the old address on its own, so the link appears healthy."""
     peer.records[PEER] = ["127.0.0.2"]
@@ -61,6 +63,7 @@ def test_a_peer_is_found_again_after_another_node_has_taken_its_address(peer: Mo
     peer.reach(peer.listen("127.0.0.3", Role.ACCEPTOR), Role.ACCEPTOR)
 
 
+@needs_linux("loopback addresses other than 127.0.0.1")
 def test_peer_is_found_despite_stale_dns_responses(peer: MovingPeer, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(resolver, "REVALIDATE_S", 0.0)
     peer.records[PEER] = ["127.0.0.2"]
@@ -76,6 +79,7 @@ def test_peer_is_found_despite_stale_dns_responses(peer: MovingPeer, monkeypatch
     peer.reach(peer.listen("127.0.0.3", Role.ACCEPTOR), Role.ACCEPTOR)
 
 
+@needs_linux("loopback addresses other than 127.0.0.1")
 def test_idle_link_follows_a_peer_to_its_new_address(peer: MovingPeer) -> None:
     """An acceptor's first response to a new leader cannot wait for a reconnect."""
     peer.links.connect(Role.LEARNER)

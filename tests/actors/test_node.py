@@ -38,7 +38,7 @@ ClusterFactory = Callable[[int], Nodes]
 
 
 def open_files() -> int:
-    return len(list(Path("/proc/self/fd").iterdir()))
+    return len(list(Path("/dev/fd").iterdir()))
 
 
 def settled_slot(cluster: Nodes) -> int:

@@ -6,7 +6,7 @@ import textwrap
 
 import pytest
 
-from ..support.children import read_program
+from ..support.children import ALLOW_FORK, read_program
 
 
 @pytest.mark.parametrize("method", ["execute", "run"])
@@ -29,5 +29,5 @@ def test_two_threads_may_fork_at_the_same_time() -> None:
 
 
 def run(program: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-c", textwrap.dedent(program)]
+    command = [sys.executable, *ALLOW_FORK, "-c", textwrap.dedent(program)]
     return subprocess.run(command, capture_output=True, text=True, timeout=90, check=False)

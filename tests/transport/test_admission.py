@@ -24,10 +24,11 @@ from lessor.transport.ingress.admission import AdmissionControl
 from lessor.transport.sockets import Context
 
 from ..support.guards import GuardedPort
+from ..support.platforms import needs_linux
 from ..support.sockets import HOST, zmtp_frame
 from ..support.waiting import until
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket introspection")
+pytestmark = needs_linux("socket introspection")
 
 AMPLE, SHORT, NOTHING = 1 << 20, 10_000, 5_000
 """Descriptor limits, given a reserve of 10,000.

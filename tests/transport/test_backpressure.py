@@ -21,11 +21,13 @@ from lessor.transport.sockets import (
     receive,
 )
 
+from ..support.platforms import needs_linux
 from ..support.sockets import BURST, HOST, RawPeer
 from ..support.waiting import until
 
 
 @pytest.mark.parametrize(("bind", "kind"), [(bind_router, b"DEALER"), (bind_publisher, b"SUB")])
+@needs_linux("/proc")
 def test_port_notices_a_disconnect_before_reading_pending_messages(
     context: Context, endpoint: str, bind: Callable[[Context, str], Port], kind: bytes
 ) -> None:

@@ -18,6 +18,7 @@ from lessor.transport.packets import decode_packet, encode_packet
 from lessor.transport.sockets import Context, make_context, make_subscriber
 
 from ..support.leases import sample_history
+from ..support.platforms import needs_linux
 from ..support.sockets import RawPeer, free_endpoints, zmtp_frame
 from ..support.waiting import until
 
@@ -206,7 +207,7 @@ def memory_bytes() -> int:
     return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
-@pytest.mark.skipif(not Path("/proc/self/statm").exists(), reason="memory is measured as Linux reports it")
+@needs_linux("/proc")
 def test_a_reader_that_stops_reading_costs_limited_memory_and_does_not_block_others(
     context: Context, endpoint: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:  # P10

@@ -10,9 +10,11 @@ from lessor.transport.ingress.guard import Guard
 from lessor.transport.sockets import Context, bind_publisher
 
 from ..support.guards import FakeCounters
+from ..support.platforms import needs_linux
 from ..support.sockets import RawPeer, zmtp_frame
 
 
+@needs_linux("socket introspection")
 def test_flooding_subscriber_is_disconnected_while_the_socket_is_not_read(
     context: Context, endpoint: str
 ) -> None:  # P10

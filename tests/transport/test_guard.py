@@ -4,7 +4,6 @@ import itertools
 import os
 import socket as socketlib
 import struct
-import sys
 import threading
 import time
 import zlib
@@ -21,10 +20,11 @@ from lessor.transport.ingress.watchdog import IngressWatchdog
 from lessor.transport.sockets import Context, send
 
 from ..support.guards import PART, GuardedPort
+from ..support.platforms import needs_linux
 from ..support.sockets import RawPeer, free_port, zmtp_frame
 from ..support.waiting import until
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket introspection")
+pytestmark = needs_linux("socket introspection")
 
 
 @pytest.fixture
@@ -372,6 +372,8 @@ def test_a_connection_that_sends_much_more_than_is_read_is_closed(
         assert port.guard._admission.is_blocking, "nobody can connect and send as much again"
         other.send(zmtp_frame(b"still served"))
         until(lambda: any(b"still served" in frames for frames in port.turn()), "the other's message", interval=0)
+        while port.turn():  # a million messages, which a slow machine cannot read within any fixed time
+            pass
         until(lambda: port.turn() == [] and not port.guard._admission.is_blocking, "the port to be drained", interval=0)
     with port.peer() as late:
         late.send(zmtp_frame(b"admitted"))
@@ -422,3 +424,10 @@ def test_unread_port_is_shut_when_its_backlog_exceeds_the_limit(
         late.send(zmtp_frame(b"admitted"))
         assert until(port.turn, "its message", interval=0.002)[0][1:] == [b"admitted"]
     other_port.guard.close()
+
+
+def test_a_port_is_shut_even_if_its_descriptors_cannot_be_listed(port, monkeypatch, tmp_path):  # P10
+    monkeypatch.setattr("lessor.transport.descriptors.FD_DIRECTORIES", [tmp_path / "missing"])
+    with port.peer() as peer:
+        port.guard.block_port()
+        assert peer.is_closed()

@@ -1,15 +1,13 @@
 """Peers that vanish without closing their connections, as in a power cut, are disconnected."""
 
-import ctypes
 import socket as socketlib
-import struct
-import sys
 from collections.abc import Callable
 
 import pytest
 import zmq
 
 from lessor.transport import sockets
+from lessor.transport.ingress.packet_drop import drop_packets
 from lessor.transport.sockets import (
     Context,
     Socket,
@@ -23,15 +21,14 @@ from lessor.transport.sockets import (
 )
 
 from ..support.monitors import wait_for
+from ..support.platforms import needs_linux
 from ..support.sockets import RawPeer
 from ..support.waiting import until
 
 pytestmark = [
     pytest.mark.deep,
-    pytest.mark.skipif(sys.platform != "linux", reason="needs Linux socket filters"),
+    needs_linux("socket options"),
 ]
-
-SO_ATTACH_FILTER = 26
 
 
 @pytest.fixture(autouse=True)
@@ -41,8 +38,7 @@ def short_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def vanish(connection: socketlib.socket) -> None:
     """Make the kernel drop all packets for this socket, so that nothing is acknowledged."""
-    drop_all = ctypes.create_string_buffer(struct.pack("HBBI", 0x06, 0, 0, 0))
-    connection.setsockopt(socketlib.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HL", 1, ctypes.addressof(drop_all)))
+    drop_packets(connection.fileno())
 
 
 @pytest.mark.parametrize(("bind", "kind"), [(bind_router, b"DEALER"), (bind_publisher, b"SUB")])

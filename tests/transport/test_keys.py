@@ -20,6 +20,8 @@ from lessor.transport.security.keys import (
     read_public,
 )
 
+from ..support.platforms import needs_linux
+
 
 @pytest.fixture
 def keys(tmp_path: Path) -> Path:
@@ -173,7 +175,9 @@ def test_a_bad_file_is_logged_once_and_affects_no_other(
     assert (caplog.text.count(reason), caplog.text.count("bad.pub")) == (1, 1)
 
 
-@pytest.mark.parametrize("name", ["a" * 65, "é" * 33, "latin\udce9"])
+@pytest.mark.parametrize(
+    "name", ["a" * 65, "é" * 33, pytest.param("latin\udce9", marks=needs_linux("file names that are not UTF-8"))]
+)
 def test_key_name_that_cannot_be_stored_in_the_log_is_refused(name: str, keys: Path, caplog) -> None:
     alice = public_key(keys / "alice.key")
     (keys / "alice.pub").rename(keys / f"{name}.pub")

@@ -1,7 +1,6 @@
 """Connections between nodes time out and reconnect quickly, since an election may depend on them."""
 
 import socket as socketlib
-import sys
 from contextlib import ExitStack
 
 import pytest
@@ -12,10 +11,11 @@ from lessor.transport.ingress.inspection import iter_connections
 from lessor.transport.sockets import Context, connect_dealer, connect_monitored_dealer
 
 from ..support.monitors import wait_for
+from ..support.platforms import needs_linux
 from ..support.sockets import HOST
 from ..support.waiting import until
 
-pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="uses Linux socket options")
+pytestmark = needs_linux("its TCP options")
 
 
 def test_peer_connections_have_their_own_connect_timeout(context: Context, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,7 +1,6 @@
 """Finding free ports quickly, without overlap, and outside the kernel's ephemeral range."""
 
 import errno
-import os
 import socket
 import subprocess
 import sys
@@ -21,6 +20,8 @@ from lessor.testing.network import ProxyPort
 from lessor.transport import ports
 from lessor.transport.ports import AddressInUse, ReservedPorts, get_ephemeral_range, reserve_base_port
 
+from ..support.platforms import needs_linux
+
 HOST = "127.0.0.1"
 
 
@@ -39,10 +40,11 @@ def test_offered_ports_do_not_overlap_and_avoid_the_ephemeral_range() -> None:
 
 @pytest.fixture
 def base(monkeypatch: pytest.MonkeyPatch) -> Iterator[int]:
-    """The only base port that can be offered in this test, which uses a private reservation namespace."""
+    """The only base port that can be offered in this test, whose own reservations use the next UDP port."""
     with closing(ReservedPorts(1)) as reserved:
         [base] = reserved.bases
-        monkeypatch.setattr(ports, "RESERVATION", f"\0test-{os.getpid()}-{{}}")
+        reserve = ports._reserve
+        monkeypatch.setattr(ports, "_reserve", lambda port: reserve(port + 1))
         monkeypatch.setattr(ports, "LOWEST_PORT", base)
         monkeypatch.setattr(ports, "PORT_MAX", base + limits.PORTS_PER_NODE + 1)
         yield base
@@ -63,17 +65,18 @@ def test_a_base_is_not_offered_while_one_of_its_ports_is_taken(base: int) -> Non
 RESERVE = r"""
 import sys
 from lessor.transport import ports
-ports.RESERVATION, ports.LOWEST_PORT, ports.PORT_MAX = "\0" + sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
+ports.LOWEST_PORT, ports.PORT_MAX = int(sys.argv[1]), int(sys.argv[2])
+reserve = ports._reserve
+ports._reserve = lambda port: reserve(port + 1)
 held = ports.ReservedPorts(1)
 print(*held.bases, flush=True)
 sys.stdin.read()
 """
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="port reservations need Linux")
 def test_reserved_ports_are_not_offered_to_other_processes_until_the_owner_ends(base: int) -> None:
     """Otherwise two nodes could be offered the same ports, and the second would fail to bind."""
-    args = [ports.RESERVATION.removeprefix("\0"), str(ports.LOWEST_PORT), str(ports.PORT_MAX)]
+    args = [str(ports.LOWEST_PORT), str(ports.PORT_MAX)]
     command = [sys.executable, "-c", RESERVE, *args]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as other:
         assert other.stdin is not None
@@ -137,7 +140,7 @@ def test_a_base_is_not_offered_if_its_previous_owner_binds_it_at_the_last_moment
     assert free_base_port() == base, "the rejected base must not stay reserved"
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="port reservations need Linux")
+@needs_linux("a proxy that keeps its ports without reservations")
 @pytest.mark.parametrize(
     ("start", "binder", "method"),
     [

@@ -28,6 +28,7 @@ from lessor.transport.sockets import (
     send,
 )
 
+from ..support.platforms import needs_linux
 from ..support.shortages import refuse_thread
 from ..support.sockets import bind_encrypted, free_port, make_context
 from ..support.waiting import until
@@ -72,6 +73,7 @@ def reach(context: Context, endpoint: str, bind_endpoint: str) -> None:
 
 
 @pytest.mark.parametrize("bind_address", ["[::1]", "127.0.0.1", "127.0.0.2"])
+@needs_linux("loopback addresses other than 127.0.0.1")
 def test_a_node_is_reached_at_any_address_of_its_name(context: Context, hosts: Hosts, bind_address: str) -> None:
     if bind_address == "[::1]" and not has_ipv6():
         pytest.skip("this machine has no IPv6")
@@ -81,6 +83,7 @@ def test_a_node_is_reached_at_any_address_of_its_name(context: Context, hosts: H
 
 
 @pytest.mark.parametrize("address", ["127.0.0.2", "127.0.0.3"])
+@needs_linux("loopback addresses other than 127.0.0.1")
 def test_a_port_is_bound_at_every_local_address_of_its_name(context: Context, hosts: Hosts, address: str) -> None:
     hosts["node1.invalid"] = ["127.0.0.2", "203.0.113.1", "127.0.0.3"]
     port_number = free_port()
@@ -96,6 +99,7 @@ def test_a_name_without_a_local_address_cannot_be_bound(context: Context, hosts:
     assert refused.value.errno == zmq.EADDRNOTAVAIL
 
 
+@needs_linux("loopback addresses other than 127.0.0.1")
 def test_a_node_that_moves_to_another_address_is_found_there(context: Context, hosts: Hosts) -> None:
     port_number = free_port()
     endpoint = f"tcp://node1.invalid:{port_number}"
@@ -109,6 +113,7 @@ def test_a_node_that_moves_to_another_address_is_found_there(context: Context, h
     until(lambda: send(socket, [b"again"]) and receive(after), "the next address", interval=0.01)
 
 
+@needs_linux("loopback addresses other than 127.0.0.1")
 def test_dealer_leaves_an_address_reassigned_to_another_node(context: Context, hosts: Hosts) -> None:
     """ZeroMQ reconnects to it on its own. Docker and Kubernetes reuse container addresses."""
     port_number = free_port()
@@ -134,6 +139,7 @@ def test_dealer_leaves_an_address_reassigned_to_another_node(context: Context, h
 @pytest.mark.parametrize(
     "connect", [connect_dealer, lambda *args: connect_monitored_dealer(*args)[0]], ids=["node", "client"]
 )
+@needs_linux("loopback addresses other than 127.0.0.1")
 def test_name_is_reached_once_it_becomes_resolvable(
     context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch, connect: Callable[[Context, str], Dealer]
 ) -> None:
@@ -182,6 +188,7 @@ def publish_until_received(reader: FeedSubscriber, publisher: FeedPublisher, rev
     until(is_received, f"event {revision}", interval=0.01)
 
 
+@needs_linux("loopback addresses other than 127.0.0.1")
 def test_a_feed_is_found_at_any_address_of_its_name_and_after_it_moves(context: Context, hosts: Hosts) -> None:
     port_number = free_port()
     hosts["node1.invalid"] = ["::1", "127.0.0.2", "127.0.0.3"]
@@ -194,6 +201,7 @@ def test_a_feed_is_found_at_any_address_of_its_name_and_after_it_moves(context: 
     reader.close()
 
 
+@needs_linux("loopback addresses other than 127.0.0.1")
 def test_a_waiting_reader_connects_to_the_feeds_of_all_names(context: Context, hosts: Hosts) -> None:
     port_number = free_port()
     names = [f"node{node}.invalid" for node in (1, 2, 3)]
@@ -206,6 +214,7 @@ def test_a_waiting_reader_connects_to_the_feeds_of_all_names(context: Context, h
     reader.close()
 
 
+@needs_linux("loopback addresses other than 127.0.0.1")
 def test_idle_feed_stays_connected(context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch) -> None:
     """Even after its node restarts."""
     port_number = free_port()
@@ -224,6 +233,7 @@ def test_idle_feed_stays_connected(context: Context, hosts: Hosts, monkeypatch: 
     reader.close()
 
 
+@needs_linux("loopback addresses other than 127.0.0.1")
 def test_feeds_that_swap_addresses_are_both_received(
     context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -243,6 +253,7 @@ def test_feeds_that_swap_addresses_are_both_received(
     reader.close()
 
 
+@needs_linux("loopback addresses other than 127.0.0.1")
 def test_subscriber_leaves_an_address_reassigned_to_another_node(
     context: Context, hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:

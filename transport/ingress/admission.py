@@ -2,21 +2,19 @@
 
 The kernel always assigns the lowest free descriptor, so a high number means that nearly all are in use. The highest
 descriptors are reserved for the node's own files and peers. A connection that lands in that range is temporary: it has
-time for a short request, such as `lessor status`, and is then closed. If the reserve runs low too, a socket filter
-makes the kernel drop new connections. Otherwise ZeroMQ would spin trying to accept them.
+time for a short request, such as `lessor status`, and is then closed. If the reserve runs low too, the kernel is
+made to drop new connections. Otherwise ZeroMQ would spin trying to accept them.
 """
 
-import ctypes
 import logging
-import struct
-import sys
+import threading
 import time
-from socket import SOL_SOCKET
+from collections.abc import Callable
 from typing import Final
 
 from ...core import limits
-from ..descriptors import BorrowedSocket
 from ..fd_limits import get_fd_limit, get_lowest_free_fd
+from .packet_drop import drop_packets
 
 TEMPORARY_LIFETIME_S: Final = 0.5
 """How long a temporary connection may stay open."""
@@ -29,11 +27,6 @@ RECOVERY_S: Final = 10.0
 
 PEER_RESERVE_DIVISOR: Final = 4
 """On peer ports, the reserve is smaller by this factor."""
-
-SO_ATTACH_FILTER: Final = 26
-SO_DETACH_FILTER: Final = 27
-DROP_ALL: Final = struct.pack("HBBI", 0x06, 0, 0, 0)
-"""A one-instruction BPF program (`ret #0`) that drops every packet."""
 
 log = logging.getLogger("lessor.transport.admission")
 
@@ -48,11 +41,17 @@ class AdmissionControl:
         self._reserve_divisor = PEER_RESERVE_DIVISOR if peers_only else 1
         self._temporary: dict[int, float] = {}  # descriptor -> when it was accepted
         self._last_temporary_at = 0.0
+        self._lock = threading.RLock()  # see `hold`
+        self._blocked: dict[int, Callable[[], None]] = {}  # listener -> how to unblock it
+        self._has_warned = False
         self.has_shortage = False
-        self.is_blocking = False
-        """Whether the kernel is dropping new connections."""
         self.is_on_hold = False
         """Whether `hold` is in effect, which blocks new connections until the port's backlog has been read."""
+
+    @property
+    def is_blocking(self) -> bool:
+        """Whether the kernel is dropping new connections."""
+        return bool(self._blocked)
 
     @property
     def reserve_size(self) -> int:
@@ -78,21 +77,22 @@ class AdmissionControl:
                 max_fds,
                 reserve,
             )
-        if not self.is_blocking and fd >= max_fds - reserve // 2:
-            self._set_filter(drop=True)
+        if fd >= max_fds - reserve // 2:
+            self._block()
 
     def on_close(self, fd: int) -> None:
         self._temporary.pop(fd, None)
 
     def hold(self) -> None:
         """Block new connections until `release`. Another thread may call this while the owner is stalled."""
-        self._set_filter(drop=True)
-        self.is_on_hold = True
+        with self._lock:
+            self.is_on_hold = True
+            self._block()
 
     def release(self) -> None:
         """Admit new connections again."""
         self.is_on_hold = False
-        self._set_filter(drop=False)
+        self._unblock()
 
     def poll(self) -> list[int]:
         """Return the temporary connections that are due to be closed, and unblock the port if descriptors allow."""
@@ -100,26 +100,34 @@ class AdmissionControl:
             return []
         now = time.monotonic()
         next_fd, max_fds, reserve = get_lowest_free_fd(), get_fd_limit(), self.reserve_size
-        if self.is_blocking and not self.is_on_hold and next_fd < max_fds - reserve * 3 // 4:
-            self._set_filter(drop=False)
+        if next_fd < max_fds - reserve * 3 // 4:
+            self._unblock()
         if next_fd < max_fds - reserve and not self._temporary and now - self._last_temporary_at >= RECOVERY_S:
             self.has_shortage = False
             log.warning("port %d: file descriptors are available again", self._port)
         lifetime_s = TEMPORARY_LIFETIME_S if next_fd < max_fds else EXHAUSTED_LIFETIME_S
         return [fd for fd, accepted_at in self._temporary.items() if now - accepted_at >= lifetime_s]
 
-    def _set_filter(self, *, drop: bool) -> None:
-        """Attach or detach the socket filter that drops new connections. Linux only."""
-        if sys.platform != "linux":
-            return
-        program = ctypes.create_string_buffer(DROP_ALL)
-        for fd in self._listeners:
-            listener = BorrowedSocket(fd)
-            try:
-                if drop:
-                    listener.setsockopt(SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HL", 1, ctypes.addressof(program)))
-                else:
-                    listener.setsockopt(SOL_SOCKET, SO_DETACH_FILTER, 0)
-            except OSError as error:  # some sandboxes do not support socket filters
-                log.debug("port %d: cannot change the socket filter: %s", self._port, error)
-        self.is_blocking = drop
+    def _block(self) -> None:
+        with self._lock:
+            for fd in set(self._listeners) - self._blocked.keys():
+                try:
+                    self._blocked[fd] = drop_packets(fd)
+                except OSError as error:
+                    self._warn_unprotected(error)
+
+    def _unblock(self) -> None:
+        with self._lock:
+            while self._blocked and not self.is_on_hold:
+                _, resume = self._blocked.popitem()
+                resume()  # an error stops the node, which is better than a port that stays closed
+
+    def _warn_unprotected(self, error: OSError) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning(
+                "port %d: cannot block new connections (%s), so a flood can exhaust this node's memory or CPU; "
+                "use a firewall or, on Linux, grant CAP_NET_ADMIN",
+                self._port,
+                error.strerror,
+            )

@@ -1,17 +1,21 @@
 """Decides which keys may connect to this node's ports.
 
-ZeroMQ submits each handshake over its ZAP protocol to pyzmq's authenticator thread. Without an authenticator, CURVE
+ZeroMQ submits each handshake over its ZAP protocol to pyzmq's authenticator. Without an authenticator, CURVE
 would accept any key. `Guard` checks the key again on every message, so that revocation takes effect immediately.
 """
 
 import logging
+import threading
+from contextlib import suppress
 from typing import Final
 
-from zmq.auth.thread import ThreadAuthenticator
+import zmq
+from zmq.auth import Authenticator
 
 from ..internal_threads import mark_internal_thread
 from ..security.keys import KeyDirectory
 from ..sockets import ZAP_CLIENTS, ZAP_NODES, SecureContext
+from ..waker import make_waker
 from .guard import CounterSink
 
 SILENT_LOG: Final = logging.getLogger("lessor.zap")
@@ -19,8 +23,11 @@ SILENT_LOG: Final = logging.getLogger("lessor.zap")
 SILENT_LOG.setLevel(logging.CRITICAL + 1)
 
 
-class KeyAuthenticator(ThreadAuthenticator):
-    """Starts running as soon as it is constructed. Call `stop` before terminating the context."""
+class KeyAuthenticator(Authenticator):
+    """Starts running as soon as it is constructed. Call `stop` before terminating the context.
+
+    pyzmq's own thread is of no use, because it polls with the default event loop, which on Windows cannot do that.
+    """
 
     def __init__(self, context: SecureContext, keys: KeyDirectory, counters: CounterSink) -> None:
         super().__init__(context, log=SILENT_LOG)
@@ -30,13 +37,34 @@ class KeyAuthenticator(ThreadAuthenticator):
         self._address = ""
         for domain in (ZAP_CLIENTS, ZAP_NODES):
             self.configure_curve_callback(domain.decode(), self)
-        self.start()
+        self._waker = make_waker()
+        self._thread = threading.Thread(target=self._run, name="lessor-keys", daemon=True)
+        try:
+            self.start()
+            self._thread.start()
+        except BaseException:
+            self.stop()
+            raise
 
-    async def handle_zap_message(self, msg: list[bytes]) -> None:
-        """Remember the peer's address for `callback`. This is safe because requests are handled one at a time."""
-        mark_internal_thread()  # pyzmq starts this thread
-        self._address = msg[3].decode("ascii", "replace").removeprefix("::ffff:") if len(msg) > 3 else "unknown"
-        await super().handle_zap_message(msg)
+    def stop(self) -> None:
+        """Stop the thread and close the sockets. Idempotent."""
+        self._waker.wake()
+        if self._thread.is_alive():
+            self._thread.join()
+        self._waker.close()
+        super().stop()
+
+    def _run(self) -> None:
+        mark_internal_thread()
+        poller, waker = zmq.Poller(), self._waker.fileno()
+        poller.register(waker, zmq.POLLIN)
+        poller.register(self.zap_socket, zmq.POLLIN)
+        while waker not in dict(poller.poll()):
+            request = self.zap_socket.recv_multipart()
+            address = request[3].decode("ascii", "replace") if len(request) > 3 else "unknown"
+            self._address = address.removeprefix("::ffff:")  # for `callback`
+            with suppress(StopIteration):  # the coroutine could only wait for `callback`, so it needs no event loop
+                self.handle_zap_message(request).send(None)
 
     def callback(self, domain: str, key: bytes) -> bool:
         """Return whether `key` may connect to a port in `domain`."""

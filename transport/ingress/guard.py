@@ -7,18 +7,19 @@ a suspect, and while there are suspects the guard also asks ZeroMQ which connect
 A connection is closed if it sends too much without completing a message, or keeps sending while a large backlog of its
 messages is still unread. Our clients never do either. See P10 and P11 in docs/guarantees.md.
 
-Only Linux exposes these statistics. Elsewhere, connections are counted but never closed.
+Only Linux exposes these statistics. Elsewhere, connections are counted but not limited.
 """
 
 import array
+import errno
+import logging
 import math
-import os
 import select
 import struct
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from dataclasses import dataclass
 from socket import IPPROTO_TCP, SHUT_RDWR, SO_LINGER, SOL_SOCKET
 from typing import Any, Protocol, cast
@@ -26,7 +27,7 @@ from typing import Any, Protocol, cast
 import zmq
 
 from ...core import limits
-from ..descriptors import BorrowedSocket
+from ..descriptors import BorrowedSocket, SpareDescriptor
 from ..security.handshakes import CRYPTOGRAPHIC_ERROR, MECHANISM_MISMATCH
 from ..security.keys import Identity
 from ..sockets import Port, Socket, close_monitor, is_readable, iter_messages, monitor_port, read_events, read_frames
@@ -70,6 +71,8 @@ TCP_INFO, TCP_INFO_BYTES, BYTES_RECEIVED = 11, 136, slice(128, 136)
 
 DESCRIPTOR_SHORTAGE_COUNTER = "descriptors_short"
 """The counter that tracks how many ports are currently running low on file descriptors."""
+
+log = logging.getLogger("lessor.transport.admission")
 
 
 class CounterSink(Protocol):
@@ -146,7 +149,7 @@ class Guard:
         self._fds_to_recheck: list[int] = []
         self._round_robin: list[int] = []
         self._epoll: Any = select.epoll() if sys.platform == "linux" else None
-        self._spare_fd = os.dup(self._epoll.fileno()) if self._epoll is not None else -1
+        self._spare = SpareDescriptor((self._monitor if self._epoll is None else self._epoll).fileno())
         self.port = _get_bound_port(socket)
         self._admission = AdmissionControl(self.port, self.socket.listeners, peers_only=self.socket.peers_only)
         self._shortage_reported = False
@@ -221,10 +224,9 @@ class Guard:
     def close(self) -> None:
         """Stop monitoring. Idempotent."""
         close_monitor(self.socket, self._monitor)
-        if self._spare_fd >= 0:
-            os.close(self._spare_fd)
+        self._spare.close()
+        if self._epoll is not None:
             self._epoll.close()
-            self._spare_fd = -1
 
     # --- reading -----------------------------------------------------------------------------------------------------
 
@@ -298,7 +300,8 @@ class Guard:
         attempt = f"a peer tried to connect to port {self.port}"
         if self._identify is not None and detail != CRYPTOGRAPHIC_ERROR:
             # A client without a key may hang up before ZeroMQ detects the mismatch, so the two cases look the same.
-            self._counters.warn("keys_missing", f"{attempt} without a key, or with a protocol other than ZeroMQ")
+            causes = "without a key or with a protocol other than ZeroMQ, or gave up during the handshake"
+            self._counters.warn("keys_missing", f"{attempt} {causes}")
         elif detail == MECHANISM_MISMATCH:
             self._counters.warn("keys_unknown", f"{attempt} with a key, but this node is running without --keys")
         elif detail == CRYPTOGRAPHIC_ERROR:
@@ -397,8 +400,9 @@ class Guard:
             self._untrack(fd)  # closed, and possibly reused for a file, which must not be duplicated
             return None
         try:
-            with self._duplicate(fd) as sock:
-                if not is_bound_to(sock.fileno(), self.socket.addresses) or get_bytes_received(sock) < stats.received:
+            with self._spare.duplicate(fd) as sock:
+                is_newer = stats.received > 0 and get_bytes_received(sock) < stats.received  # only Linux counts bytes
+                if is_newer or not is_bound_to(sock.fileno(), self.socket.addresses):
                     self._untrack(fd)  # the descriptor has been reused
                     return None
                 host, port = sock.getpeername()[:2]
@@ -409,18 +413,6 @@ class Guard:
         self._suspects.pop(fd, None)
         self._backlogged.pop(fd, None)
         return f"{host.removeprefix('::ffff:')} port {port}"
-
-    @contextmanager
-    def _duplicate(self, fd: int) -> Iterator[BorrowedSocket]:
-        """Yield a duplicate of `fd`, because ZeroMQ may close the original at any time and its number may be reused.
-
-        The duplicate takes the place of our spare descriptor, in case no other is free.
-        """
-        os.dup2(fd, self._spare_fd, inheritable=False)
-        try:
-            yield BorrowedSocket(self._spare_fd)
-        finally:
-            os.dup2(self._epoll.fileno(), self._spare_fd, inheritable=False)
 
     # --- tracking connections ----------------------------------------------------------------------------------------
 
@@ -434,8 +426,14 @@ class Guard:
         try:
             # EPOLLOUT stays set, so epoll reports new data even if ZeroMQ has already read it.
             self._epoll.register(fd, select.EPOLLIN | select.EPOLLOUT | select.EPOLLET)
-        except OSError:
-            pass  # already closed; the monitor will report it next
+        except OSError as error:  # usually it is already closed, and the monitor will report that next
+            if error.errno in (errno.ENOSPC, errno.ENOMEM):
+                log.warning(
+                    "port %d: cannot monitor a connection (%s), so a flood on it would be detected late; "
+                    "raise fs.epoll.max_user_watches",
+                    self.port,
+                    error.strerror,
+                )
 
     def _untrack(self, fd: int) -> None:
         if self._connections.pop(fd, None) is not None:

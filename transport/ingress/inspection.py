@@ -8,13 +8,9 @@ import os
 import socket
 from collections.abc import Collection, Iterator
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
-from ..descriptors import BorrowedSocket
-
-FD_DIRECTORIES: Final = Path("/proc/self/fd"), Path("/dev/fd")
-"""Where Linux and other systems, respectively, list a process's open descriptors."""
+from ..descriptors import BorrowedSocket, list_open_fds
 
 WILDCARDS: Final = frozenset({"0.0.0.0", "::"})  # noqa: S104 - only compared
 
@@ -27,7 +23,7 @@ def close_ports(addresses: Addresses) -> None:
 
     This is safe only in a forked child, where ZeroMQ's threads are not running.
     """
-    for fd in _list_open_fds():
+    for fd in list_open_fds():
         if is_bound_to(fd, addresses):
             os.close(fd)
 
@@ -37,7 +33,7 @@ def iter_connections(addresses: Addresses) -> Iterator[tuple[int, BorrowedSocket
 
     Each duplicate is closed when the iteration advances.
     """
-    for fd in _list_open_fds():
+    for fd in list_open_fds():
         if not is_bound_to(fd, addresses):
             continue
         try:
@@ -59,11 +55,6 @@ def is_bound_to(fd: int, addresses: Addresses) -> bool:
         if isinstance(local, tuple) and sock.getsockopt(socket.SOL_SOCKET, socket.SO_TYPE) == socket.SOCK_STREAM:
             return any(port == local[1] and (host == local[0] or host in WILDCARDS) for host, port in addresses)
     return False
-
-
-def _list_open_fds() -> list[int]:
-    directory = next((path for path in FD_DIRECTORIES if path.is_dir()), None)
-    return [int(path.name) for path in directory.iterdir()] if directory is not None else []
 
 
 def _is_connected(fd: int) -> bool:

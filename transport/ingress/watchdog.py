@@ -4,6 +4,7 @@ Our sockets never apply backpressure (see `sockets`). While a role is blocked on
 either, yet other nodes keep sending.
 """
 
+import logging
 import sys
 from typing import Final
 
@@ -14,6 +15,8 @@ from .inspection import iter_connections
 CHECK_INTERVAL_MS: Final = 1_000
 """No healthy guard's interval is longer, so a guard that has not run since the last check must be stalled."""
 
+log = logging.getLogger("lessor.transport.admission")
+
 
 class IngressWatchdog:
     """Watches a node's guards. It must run in a role that never blocks on the disk."""
@@ -23,6 +26,8 @@ class IngressWatchdog:
         self._check_counts: dict[Guard, int] = {}
         self._received: dict[Guard, dict[int, int]] = {}  # bytes per descriptor, for stalled guards only
         self._backlog: dict[Guard, int] = {}
+        if sys.platform != "linux":
+            log.info("flood protection needs Linux and is off; keep this node's ports on a trusted network")
 
     def check(self) -> int:
         """Close any stalled port whose backlog is too large. Return the delay in milliseconds until the next call."""

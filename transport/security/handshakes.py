@@ -19,6 +19,10 @@ PROBE_TIMEOUT_S: Final = 2.0
 PROBE_INTERVAL_S: Final = 0.5
 """The minimum delay between two probes of the same port."""
 
+WRONG_KEY_PROBES: Final = 3
+"""How many probes in a row, each after a failed handshake, must find a node before the service key is blamed. A load
+balancer also hangs up when it has no node to offer, and the probe that follows may reach one."""
+
 MECHANISM_MISMATCH: Final = int(zmq.Event.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH)
 CRYPTOGRAPHIC_ERROR: Final = int(zmq.Event.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC)
 
@@ -52,12 +56,14 @@ class HandshakeTracker:
         self._is_probing = False
         self._probed_at = -PROBE_INTERVAL_S
         self._failures = 0
+        self._greetings = 0  # consecutive probes that found a node with keys
 
     def on_event(self, event: int, detail: int) -> None:
         """Handle a monitor event."""
         match event:
             case zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CLOSED:  # CLOSED means that nothing is listening
                 self.refusal, self.is_diagnosing, self._failures = "", False, 0
+                self._greetings = 0
             case zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL if detail == MECHANISM_MISMATCH:
                 self.refusal = self._describe_mismatch()
             case zmq.EVENT_HANDSHAKE_FAILED_AUTH if self._credentials is not None:
@@ -80,9 +86,13 @@ class HandshakeTracker:
     def _probe(self) -> None:
         host, _, port = self._endpoint.removeprefix("tcp://").rpartition(":")
         mechanism = probe_mechanism(host.strip("[]"), int(port))
+        self._greetings = self._greetings + 1 if mechanism == "CURVE" and self._failures else 0
         if mechanism == ("NULL" if self._credentials else "CURVE"):
             self.refusal = self._describe_mismatch()
-        elif mechanism == "CURVE" and self._credentials is not None:
+        elif self._greetings and self._credentials is not None:
+            if self._greetings < WRONG_KEY_PROBES:
+                self._is_probing = False  # the next failure starts another probe at once
+                return
             self.refusal = f"{self._endpoint} has a different service key than the one in {self._credentials.path}"
         self._probed_at = time.monotonic()
         self.is_diagnosing = self._is_probing = False

@@ -11,7 +11,6 @@ import logging
 import os
 import re
 import stat
-import sys
 import threading
 import time
 from collections.abc import Iterable, Mapping, Sequence
@@ -29,6 +28,7 @@ from ...core.text import decode_file
 from ...core.value import frozen
 from ...core.wire.access import AccessRule, Grant
 from ...core.wire.validation import KEY_NAME_PATTERN
+from ...platforms.users import get_shared_mode
 
 SERVICE: Final = "service"
 CLIENT: Final = "client"
@@ -396,8 +396,7 @@ def _read_lines(path: Path, *, private: bool) -> list[str]:
 
 def check_mode(path: Path, mode: int, description: str) -> None:
     """Raise `BadRequest` if a file that holds a secret is world-readable, and warn if it is group-readable."""
-    if sys.platform == "win32":
-        return
+    mode = get_shared_mode(mode)
     if mode & stat.S_IROTH:
         raise BadRequest(f"the {description} {path} is world-readable; run: chmod 600 {path}")
     if mode & stat.S_IRGRP:  # not an error, because Kubernetes mounts secrets this way for non-root containers

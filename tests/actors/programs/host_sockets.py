@@ -7,7 +7,6 @@ import warnings
 import lessor
 from lessor.transport.ingress import inspection
 
-inspection.FD_DIRECTORIES = inspection.FD_DIRECTORIES[1:]  # the simulated macOS cannot list /proc
 warnings.simplefilter("ignore", DeprecationWarning)  # a fork with threads
 pair = socket.socketpair()
 socket.setdefaulttimeout(30)
