@@ -70,7 +70,7 @@ class Unavailable(LessorError, ConnectionError):
 
 
 class KeyRefused(Unavailable):
-    """Every node rejected the client because its key is missing or not accepted. The message gives the reason."""
+    """Every node rejected the client's key, or its `local:` directory is unusable. The message gives the reason."""
 
 
 class ServiceBusy(LessorError):
@@ -98,7 +98,7 @@ class Refused(LessorError):
 
 
 class NotHeldError(Refused):
-    """The lease was released, has ended, or never existed (Juju's ErrNotHeld)."""
+    """The lease was released, was taken over, has ended, or never existed (Juju's ErrNotHeld)."""
 
 
 class NoSuchNamespace(Refused):
@@ -223,6 +223,8 @@ _ERRORS_BY_CODE: Final[dict[str, type[LessorError]]] = {
 def failure_to_error(failed: Failed, *, outcome_unknown: bool = False) -> LessorError:
     """Return the exception for a failed request. If `outcome_unknown`, an earlier attempt may have taken effect."""
     text = format_reason(failed)
+    if failed.code == results.NOT_COVERED:
+        text += "; writing a register requires an exclusive (write) lease on its name or on a path above it"
     return (
         Unavailable(text, indefinite=True) if outcome_unknown else _ERRORS_BY_CODE.get(failed.code, ServiceBusy)(text)
     )

@@ -17,11 +17,15 @@ from lessor.cli.parser import HELP_FOOTER
 RECOMMENDED = (
     "lessor.lock",
     "lessor.aio.lock",
+    "lessor.try_lock",
+    "lessor.aio.try_lock",
     "lessor.adapters.django.locked_transaction",
     "lessor.adapters.sqlalchemy.lock_transaction",
     "lessor.recipes.singleton",
     "lessor.units",
     "lessor.configure",
+    "lessor.default_client",
+    "lessor.aio.default_client",
 )
 
 CLIENT_TOPICS = {

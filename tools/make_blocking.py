@@ -157,7 +157,8 @@ def strip_asyncio_only(source: str) -> str:
 
 
 def convert_code(code: str) -> str:
-    """Remove `async`, `await` and `Awaitable`, and apply NAMES."""
+    """Remove `async`, `await`, `Awaitable` and `Coroutine`, and apply NAMES."""
+    code = code.replace("Coroutine[Any, Any, ", "Awaitable[")
     starts = line_starts(code)
     tokens = list(tokenize.generate_tokens(io.StringIO(code).readline))
     edits: list[tuple[int, int, str]] = []

@@ -4,12 +4,13 @@ import asyncio
 import inspect
 import os
 import weakref
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
-from ...core.wire.commands import Claim
+from ...core.wire.commands import Cancel, Claim, Release
 from ...transport import native
 from ..clock import now_ms
 from ..errors import ClientClosed, LessorError
@@ -18,14 +19,18 @@ from ..runtime.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalize
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms
 from ..shared.callbacks import Callbacks, call_safely
+from ..shared.client_ref import drop_clients_of
 from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
 from ..shared.waiting import Wait
 from .engine import LoopEngine
-from .loop import call_soon, check_not_trio, is_current_loop, running_loop
+from .loop import call_at_loop_end, call_soon, check_not_trio, is_current_loop, running_loop
 
 R = TypeVar("R")
 H = TypeVar("H")
 T = TypeVar("T")
+
+DRAIN_INTERVAL_S = 0.002
+"""How often a loop that is shutting down checks whether its last releases have been confirmed."""
 
 
 class AsyncConnection(BaseConnection):
@@ -41,6 +46,9 @@ class AsyncConnection(BaseConnection):
         self._adoption_lock = native.allocate_rlock()
         self._close_task: asyncio.Future[None] | None = None
         self._finalizer: weakref.finalize[..., Any] | None = None
+        self._loop_end_hook: object = None
+        self._undelivered: dict[object, Callable[[], None]] = {}  # how to abandon each pending `request_leases`
+        self._steps: deque[Callable[[], object]] = deque()  # not left to the loop, which may be closed first
 
     @property
     def _engine(self) -> LoopEngine | None:
@@ -72,13 +80,15 @@ class AsyncConnection(BaseConnection):
         self._protocol.now_ms = now_ms()
         handle = start(on_done=partial(_resolve, future), deadline_ms=self.request_deadline_ms())
         engine.wake()
+        self._undelivered[future] = partial(on_abandon, handle)
         try:
             return convert(_unwrap(await future))
         except BaseException:
-            self.protocol.now_ms = now_ms()
-            on_abandon(handle)
-            engine.wake()
+            if (abandon := self._undelivered.pop(future, None)) is not None:
+                self.run_soon(abandon)
             raise
+        finally:
+            self._undelivered.pop(future, None)
 
     async def acquire(
         self, claim: Claim, terms: LeaseTerms, *, convert: Callable[[AcquireResult], T], wait: Wait | None = None
@@ -97,7 +107,12 @@ class AsyncConnection(BaseConnection):
         if self._engine is None or is_current_loop(self._engine.loop):
             self.run_step(step)
         else:
-            call_soon(self._engine.loop, lambda: self.run_step(step))
+            self._steps.append(step)
+            call_soon(self._engine.loop, self._run_steps)
+
+    def _run_steps(self) -> None:
+        while self._steps:
+            self.run_step(self._steps.popleft())
 
     def release_in_background(self, record: LeaseRecord) -> None:
         """Release a lease in the background, unless it has already ended. Thread-safe."""
@@ -190,6 +205,7 @@ class AsyncConnection(BaseConnection):
             self.protocol.now_ms = now_ms()
             self._current_engine = LoopEngine(self.protocol)
             self._finalizer = finalize(self, partial(self._current_engine.retire, SHUTDOWN_TIMEOUT_MS))
+            self._loop_end_hook = call_at_loop_end(self._on_loop_end)
             register_worker_finalizer()
         elif self._current_engine.loop is not running_loop():
             self._adopt(self._current_engine)
@@ -203,10 +219,33 @@ class AsyncConnection(BaseConnection):
                     "this client belongs to another event loop; create a new client in this one, or use lessor.aio.lock"
                 )
             self._callback_tasks = set()
+            self.abandon_stranded_calls()
             engine.move_to_running_loop()
+            self._loop_end_hook = call_at_loop_end(self._on_loop_end)
+            self._run_steps()
+
+    def abandon_stranded_calls(self) -> None:
+        engine = self._engine
+        with self._adoption_lock:
+            while self._undelivered and engine is not None and not engine.ended and engine.loop.is_closed():
+                self.run_step(self._undelivered.popitem()[1])
+
+    async def _on_loop_end(self) -> None:
+        """Finish the releases and withdrawals that no task is waiting for, since nothing would send them later."""
+        engine, loop = self._engine, running_loop()
+        drop_clients_of(loop)
+        if engine is None or engine.ended:
+            return
+        for cache in list(engine.protocol.lease_caches.values()):
+            if cache.first is None:
+                cache.discard()
+        deadline = loop.time() + CLOSE_TIMEOUT_MS / 1000
+        while _has_unsettled_claims(engine) and loop.time() < deadline:  # noqa: ASYNC110 - the protocol has no such event
+            await asyncio.sleep(DRAIN_INTERVAL_S)
 
     def _abandon_engine(self) -> None:
-        retain_for_parent((self._engine, self.protocol, self._callback_tasks))
+        retain_for_parent((self._engine, self.protocol, self._callback_tasks, self._loop_end_hook, self._undelivered))
+        self._undelivered, self._steps = {}, deque()
         self._current_engine = self._close_task = None
         self._callback_tasks = set()
         self._adoption_lock = native.allocate_rlock()
@@ -244,6 +283,11 @@ class _Latch:
 
     async def wait_open(self, seconds: float) -> None:
         await asyncio.wait((self._opened,), timeout=seconds)
+
+
+def _has_unsettled_claims(engine: LoopEngine) -> bool:
+    calls = [] if engine.ended else engine.protocol.list_calls()
+    return any(isinstance(call.operation, Claim | Cancel | Release) for call in calls)
 
 
 async def _stop_after(ended: "asyncio.Future[None]", engine: LoopEngine) -> None:

@@ -1,8 +1,9 @@
-"""Locks that use the default client, which is created on first use."""
+"""The default client, which is created on first use, and the locks that use it."""
 
 import functools
 from collections.abc import Awaitable, Callable
-from typing import Literal, NoReturn, ParamSpec, TypeVar, overload
+from contextlib import AbstractAsyncContextManager
+from typing import Any, Literal, NoReturn, TypeVar, cast, overload
 
 from ...core.wire.resources import Resource
 from ...core.wire.validation import check_flag
@@ -10,26 +11,57 @@ from ..durations import Duration
 from ..errors import BadRequest
 from ..resources import ResourceSpec
 from ..shared import task_leases
-from ..shared.acquire_options import parse_acquire_options
+from ..shared.acquire_options import AcquireOptions, parse_acquire_options
 from ..shared.client import check_claim
 from ..shared.client_ref import ClientRef
 from ..shared.functions import check_decorated, ensure_finished
 from ..shared.name_function import NameFunction
 from ..shared.notify import LossAction
+from ..shared.waiting import Wait
+from .client import Client
 from .lease import Lease
 from .lease_client import LeaseClient
 from .lock import Lock
 from .task_id import current_task_id
+from .try_lock import TryLock
 
-P = ParamSpec("P")
-R = TypeVar("R")
+F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
+
+
+class _DefaultClient(Client):
+    """The full API on the connection of a pooled client, which it does not own."""
+
+    def __init__(self, pooled: LeaseClient) -> None:
+        vars(self).update(vars(pooled))
+
+    async def close(self) -> None:
+        """Do nothing, because closing would release the locks of the whole process."""
+
+    def _ref(self) -> ClientRef[LeaseClient]:
+        """Let a lock that is defined at import time follow later settings, as `lessor.aio.lock` does."""
+        return ClientRef(LeaseClient)
+
+
+def default_client() -> Client:
+    """Return a client with the settings and the session that `lessor.aio.lock` currently uses.
+
+    The call is cheap, so make it wherever you need a client. The connection is shared, and `close` leaves it open.
+
+    In asyncio, each event loop has its own default client, so call this in a coroutine.
+
+    Raises:
+        BadRequest: no endpoints are configured.
+    """
+    return _DefaultClient(ClientRef(LeaseClient).get())
 
 
 async def acquire(resources: list[Resource], ttl: Duration | None, wait: Duration | None) -> Lease:
     """Acquire a lease with the default client, on behalf of an adapter."""
-    if wait is None:
-        task_leases.check_wait(current_task_id(), resources)
-    return await ClientRef(LeaseClient).get().acquire(resources, ttl, timeout=wait)
+    client = ClientRef(LeaseClient).get()
+    options: AcquireOptions[Lease] = parse_acquire_options(resources, ttl, wait, allow_async=True)
+    if enclosing := task_leases.find_enclosing(current_task_id(), client.namespace, options.wait_ms):
+        enclosing.check(client._connection.protocol, resources)  # noqa: SLF001 - package-private
+    return await client._acquire(options, wait=Wait(enclosing=enclosing))  # noqa: SLF001 - package-private
 
 
 class _NamedByArguments:
@@ -39,20 +71,19 @@ class _NamedByArguments:
         self._name = name
         self._make_lock = make_lock
 
-    def __call__(
-        self, function: Callable[P, Awaitable[R]] | None = None, /, *_: object, **__: object
-    ) -> Callable[P, Awaitable[R]]:
-        if not callable(function):  # the name function is really the function that was meant to be decorated
+    def __call__(self, function: F | None = None, /, *_: object, **__: object) -> F:
+        if function is None or not (isinstance(cast("object", function), classmethod) or callable(function)):
+            # The name function is really the function that was meant to be decorated.
             raise BadRequest('the decorator needs a name, as in @lessor.aio.lock("report")')
         check_decorated(function, allow_async=True)
         name_of, make_lock = NameFunction(self._name, function), self._make_lock
 
         @functools.wraps(function)
-        async def wrapper(*args: P.args, **kwargs: P.kwargs) -> R:
+        async def wrapper(*args: Any, **kwargs: Any) -> Any:
             async with make_lock(name_of(args, kwargs)):
                 return ensure_finished(function, await function(*args, **kwargs))
 
-        return wrapper
+        return cast("F", wrapper)
 
     async def __aenter__(self) -> NoReturn:
         raise BadRequest("a lock whose name is a function can only be used as a decorator; pass the name itself")
@@ -72,7 +103,7 @@ def lock(
     on_lost: LossAction[Lease] | None = ...,
     keeper: Literal["process"] | None = ...,
     cancel_on_loss: bool = ...,  # asyncio only
-) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Awaitable[R]]]: ...
+) -> Callable[[F], F]: ...
 
 
 @overload
@@ -99,7 +130,7 @@ def lock(
     on_lost: LossAction[Lease] | None = None,
     keeper: Literal["process"] | None = None,
     cancel_on_loss: bool = False,  # asyncio only
-) -> Lock | Callable[[Callable[P, Awaitable[R]]], Callable[P, Awaitable[R]]]:
+) -> Lock | Callable[[F], F]:
     """Return a lock for use in `async with` or as a decorator. It connects when it is first acquired.
 
     The lock uses the default client, which `lessor.configure` or the environment configures.
@@ -140,3 +171,40 @@ def lock(
         return make_lock(name)
     make_lock("x")  # so that invalid arguments fail here, not on the first call
     return _NamedByArguments(name, make_lock)
+
+
+def try_lock(
+    name: ResourceSpec,
+    ttl: Duration | None = 30.0,
+    *,
+    timeout: Duration = 0,
+    data: bytes = b"",
+    max_hold: Duration | None = None,
+    on_lost: LossAction[Lease] | None = None,
+    keeper: Literal["process"] | None = None,
+    cancel_on_loss: bool = False,  # asyncio only
+) -> AbstractAsyncContextManager[Lease | None, None]:
+    """Try to take a lock for one `async with` block, which gets the lease, or None if the lock is taken.
+
+    The block runs either way, so it must test the lease. The arguments are those of `lessor.aio.lock`, except that it
+    does not wait by default. To skip a whole function, use `lessor.recipes.aio.singleton`.
+
+    Raises:
+        Unavailable, AcquireTimeout: on entry, if the service did not respond. An outage never yields None.
+        LeaseLost: on exit, if the lock was lost during the block.
+        BadRequest: an argument is invalid.
+    """
+    if callable(cast("object", name)):
+        raise BadRequest("try_lock is not a decorator; pass the name itself, or use lessor.recipes.aio.singleton")
+    return TryLock(
+        lock(
+            name,
+            ttl,
+            timeout=timeout,
+            data=data,
+            max_hold=max_hold,
+            on_lost=on_lost,
+            keeper=keeper,
+            cancel_on_loss=cancel_on_loss,  # asyncio only
+        )
+    )

@@ -16,6 +16,7 @@ from ...transport import native, sockets
 from .. import clock
 from ..errors import Unavailable
 from ..runtime import green
+from ..runtime.engine_log import log_from_engine
 from ..runtime.process_exit import forget_engine, wait_at_exit
 from ..sansio.protocol import Protocol
 from ..shared.sockets import FAILURE_RETRY_S, Pump
@@ -164,9 +165,9 @@ class LoopEngine:
             self._pump.signal(self._pump.descriptors)  # the interrupted turn may have consumed their signals
             self.wake()
             raise
-        except BaseException as error:
+        except BaseException as error:  # noqa: BLE001 - reported to every caller
             with suppress(MemoryError):
-                log.exception("the client's engine failed")
+                log_from_engine(log, logging.ERROR, "the client's engine failed", error=error)
             self._fail(error)
         finally:
             self._in_turn = False

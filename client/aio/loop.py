@@ -2,7 +2,8 @@
 
 import asyncio
 import sys
-from collections.abc import Callable
+import weakref
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -55,6 +56,30 @@ def call_soon(loop: asyncio.AbstractEventLoop, callback: Callable[[], object]) -
     except RuntimeError:
         return False
     return True
+
+
+def call_at_loop_end(method: Callable[[], Awaitable[None]]) -> object:
+    """Await a method when the running loop shuts down, provided that its object keeps the returned one.
+
+    asyncio has no such hook, but `asyncio.run` closes asynchronous generators after it has cancelled all tasks.
+    """
+    loop, reference = running_loop(), weakref.WeakMethod(method)
+
+    async def wait_for_end() -> AsyncGenerator[None, None]:
+        try:
+            yield
+        finally:
+            if (callback := reference()) is not None and is_current_loop(loop):  # otherwise it is being collected
+                await callback()
+
+    generator, hooks = wait_for_end(), sys.get_asyncgen_hooks()
+    try:
+        sys.set_asyncgen_hooks(finalizer=None)  # the loop's finalizer would start a task, which might never run
+        with suppress(StopIteration):
+            generator.asend(None).send(None)
+    finally:
+        sys.set_asyncgen_hooks(*hooks)
+    return generator
 
 
 class ReaderSet:

@@ -1,12 +1,9 @@
 """Task IDs, used to track which task owns a lease."""
 
 import asyncio
-import weakref
 
-from ..runtime.task_ids import task_id_counter
+from ..runtime.task_ids import asyncio_task_ids, task_id_counter
 from .loop import running_loop
-
-_task_ids: "weakref.WeakKeyDictionary[asyncio.Task[object], int]" = weakref.WeakKeyDictionary()
 
 
 def current_task_id() -> int:
@@ -14,9 +11,9 @@ def current_task_id() -> int:
     task = asyncio.current_task(running_loop())
     if task is None:
         return 0
-    task_id = _task_ids.get(task)
+    task_id = asyncio_task_ids.get(task)
     if task_id is None:
-        task_id = _task_ids[task] = next(task_id_counter)
+        task_id = asyncio_task_ids[task] = next(task_id_counter)
     return task_id
 
 

@@ -10,7 +10,7 @@ from ..clock import now_ms
 from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed, ServiceBusy, Unavailable
 from ..runtime.process import register_fork_hook
-from ..sansio.requests import ResultCallback
+from ..sansio.calls import ResultCallback
 from ..sansio.watch import MIN_REQUEST_TIMEOUT_S, RETRY_S, WatchEvent
 from .watch_io import Closed, WatchIO
 

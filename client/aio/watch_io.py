@@ -8,7 +8,7 @@ from typing import Any
 from ...transport import sockets
 from ..errors import LessorError
 from ..runtime.process import check_fork, finalize, register_fork_reset, retain_for_parent
-from ..sansio.requests import ResultCallback
+from ..sansio.calls import ResultCallback
 from ..sansio.watch import WatchState
 from ..shared.feed import Feed
 from .connection import AsyncConnection

@@ -12,9 +12,8 @@ from ...transport import sockets
 from ...transport.packets import decode_packet, encode_packet
 from ..errors import NotAllowed, Unavailable
 from ..sansio.cluster import UNKNOWN_KIND
-from ..shared.credentials import load_credentials
 from ..sync.client import Client
-from .status import query_status
+from .status import dial_node, query_status
 
 RETRY_MS: Final = 500
 """The shortest interval between retries. A request may get lost, or the snapshot may not be ready yet."""
@@ -36,9 +35,9 @@ def fetch_state(client: Client, endpoints: list[str], timeout: float) -> Generat
         NotAllowed: the client's key lacks the operate right.
     """
     for retries_left in reversed(range(SOURCES_MAX)):
-        endpoint, _ = find_source(client, endpoints, timeout)
+        endpoint, status = find_source(client, endpoints, timeout)
         try:
-            yield from _fetch_from(endpoint, timeout)
+            yield from _fetch_from(endpoint, status.leader, timeout)
         except Unavailable:
             if not retries_left:
                 raise
@@ -62,10 +61,11 @@ def find_source(client: Client, endpoints: list[str], timeout: float) -> tuple[s
     raise Unavailable("the leader keeps changing", indefinite=False)
 
 
-def _fetch_from(endpoint: str, timeout: float) -> Generator[BackupChunk, None, None]:
-    context = sockets.make_context(credentials=load_credentials())
-    dealer, monitor = sockets.connect_monitored_dealer(context, endpoint)
-    try:
+def _fetch_from(endpoint: str, node: int, timeout: float) -> Generator[BackupChunk, None, None]:
+    with dial_node(endpoint, node, timeout) as connection:
+        if error := connection.result(timeout).error:
+            raise Unavailable(f"node {node} has not responded at {endpoint}: {error}", indefinite=False)
+        dealer, monitor = connection.dealer, connection.monitor
         timer = RetryTimer(RETRY_MS)
         slot = offset = total = request_number = chunk_bytes = 0
         while not slot or offset < total:
@@ -77,10 +77,6 @@ def _fetch_from(endpoint: str, timeout: float) -> Generator[BackupChunk, None, N
                 continue
             yield chunk
             slot, total, offset = chunk.slot, chunk.total, chunk.offset + len(chunk.data)
-    finally:
-        sockets.close_monitor(dealer, monitor)
-        dealer.close()
-        sockets.terminate_context(context)
 
 
 def _fetch_chunk(
@@ -96,7 +92,6 @@ def _fetch_chunk(
     packet = encode_packet([Announce(versions.LATEST), request, StatusRequest(request.number)])
     received_at, sent_at, attempts = time.monotonic(), 0.0, 0
     while (now := time.monotonic()) - received_at < timeout:
-        dealer.read_monitor(monitor)
         # Retry at least twice per `timeout`: while the snapshot is built, only the status shows that the node is alive.
         retry_s = min(timer.timeout_ms(expected_bytes) / 1000, max(RETRY_MS / 1000, timeout / 2))
         if (not attempts or now - sent_at >= retry_s) and sockets.send(dealer, [packet]):
@@ -104,7 +99,10 @@ def _fetch_chunk(
                 timer.back_off()
             sent_at, attempts = now, attempts + 1
         dealer.poll(10 if not sent_at else 100)
-        for frames in sockets.receive(dealer):
+        received = sockets.receive(dealer)
+        if dealer.read_monitor(monitor):  # the next connection may reach another node, whose state may be older
+            raise Unavailable(f"the connection to the node at {endpoint} broke", indefinite=False)
+        for frames in received:
             try:
                 messages = decode_packet(frames[-1])
             except Malformed:

@@ -1,7 +1,9 @@
 """Queries nodes directly and in parallel. Each response is that node's own view and does not go through consensus."""
 
 import time
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 
 import zmq
@@ -24,9 +26,11 @@ from ...core.wire.requests import (
 )
 from ...transport import sockets
 from ...transport.clock import awake_ns
+from ...transport.local.endpoint import find_directory
 from ...transport.packets import decode_packet, encode_packet
 from ..sansio.cluster import UNKNOWN_KIND
 from ..shared.credentials import KeyFile, load_credentials
+from ..shared.local import to_addresses
 
 _Request = StatusRequest | TransferLeadership | ChangeMember | InitCluster
 """The requests to which a node responds with its status."""
@@ -34,10 +38,24 @@ _Request = StatusRequest | TransferLeadership | ChangeMember | InitCluster
 POLL_MS = 10
 """Interval between attempts to send while a connection is being established."""
 
+SURVEY_DIALS = 8
+"""How many connections are opened at once to find the nodes behind an address. If all of them reach the same node as
+the first one, the address is taken to lead only there."""
+
+SURVEY_ROUNDS_MAX = 4
+"""A balancer that picks one of five nodes at random hides a given node from fewer than one survey in a thousand."""
+
+SURVEY_ROUND_S = 0.5
+"""How long a round waits for connections that may have reached a hung node."""
+
 UNREACHABLE_ERROR = "cannot be reached"
 """The error reported if the connection is refused, or the host is unreachable or does not exist."""
 
 CLOSED_ERROR = "connection closed by peer"
+"""The error reported if the connection is accepted, then closed without a response."""
+
+CLOSED_CAUSES = "a load balancer that finds no leader, a node that is out of file descriptors, or not a client port"
+CLOSED_REMEDY = "try the nodes' own addresses, check their logs, or correct --endpoints"
 
 
 @frozen
@@ -57,6 +75,21 @@ class NodeStatus:
     rejection: str = ""
     """The node's reason for rejecting the request, if it did."""
 
+    @property
+    def is_indirect(self) -> bool:
+        """Whether the node responded at an address that is not its own, such as a load balancer's."""
+        status = self.response
+        if status is None or find_directory([self.endpoint]):
+            return False
+        if self.endpoint.removeprefix("tcp://") in status.listening.split(", "):
+            return False
+        return bool(status.members) and all(member.endpoint != self.endpoint for member in status.members)
+
+    @property
+    def origin(self) -> tuple[int, int] | None:
+        """The ID and incarnation of the node that responded."""
+        return None if self.response is None else (self.response.node, self.response.incarnation)
+
     # `lessor.testing.Cluster.status()` returns this class, so keep the field names from earlier releases as aliases.
     answer = property(lambda self: self.response)
     asked_ns = property(lambda self: self.sent_ns)
@@ -67,7 +100,7 @@ class NodeStatus:
 
 @frozen
 class ClusterStatus:
-    """The status of each node, in the order of the endpoints."""
+    """The status of each node, in the order of the endpoints. Nodes behind a load balancer share an endpoint."""
 
     nodes: tuple[NodeStatus, ...]
 
@@ -77,6 +110,22 @@ class ClusterStatus:
     def responses(self) -> list[StatusResponse]:
         """The responses that were received."""
         return [node.response for node in self.nodes if node.response is not None]
+
+    @property
+    def by_endpoint(self) -> dict[str, StatusResponse | None]:
+        """The responses by endpoint. Further nodes at the same endpoint are listed as `ENDPOINT (2)` and so on."""
+        responses: dict[str, StatusResponse | None] = {}
+        counts: Counter[str] = Counter()
+        for node in dict.fromkeys(self.nodes):
+            counts[node.endpoint] += 1
+            suffix = f" ({counts[node.endpoint]})" if node.endpoint in responses else ""
+            responses[node.endpoint + suffix] = node.response
+        return responses
+
+    @property
+    def shows_only_leader(self) -> bool:
+        """Whether the endpoints look like a load balancer that sends every connection to the leader."""
+        return all(node.is_indirect and node.response and node.response.node == self.leader for node in self.nodes)
 
     @property
     def leader(self) -> int:
@@ -105,7 +154,11 @@ class ClusterStatus:
         refusals = [node.error for node in self.nodes if node.key_refused]
         if refusals and not self.responses:  # the nodes are running, so advice to start them would mislead
             return (ConditionKind.NO_RESPONSE.create(0, "no node accepts this client", refusals[0]),)
-        return diagnose_cluster({node.endpoint: node.response for node in self.nodes})
+        closed = [node.endpoint for node in self.nodes if node.error == CLOSED_ERROR]
+        if closed and not self.responses:
+            cause = f"no node is responding: {closed[0]} closed the connection, so it may be {CLOSED_CAUSES}"
+            return (ConditionKind.NO_RESPONSE.create(0, cause, CLOSED_REMEDY),)
+        return diagnose_cluster(self.by_endpoint)
 
 
 def describe_role(status: StatusResponse, cluster: ClusterStatus) -> str:
@@ -115,26 +168,83 @@ def describe_role(status: StatusResponse, cluster: ClusterStatus) -> str:
 
 
 def query_status(endpoints: Sequence[str], timeout: float = 2.0, key: KeyFile = None) -> ClusterStatus:
-    """Query all endpoints in parallel, waiting up to `timeout` seconds. `key` is the same as for `connect`."""
-    return _query(list(endpoints), StatusRequest(1), timeout, key)
+    """Query all endpoints in parallel, waiting up to `timeout` seconds. `key` is the same as for `connect`.
+
+    An endpoint that leads to several nodes, as a load balancer does, gets an entry for each node that was found there.
+    """
+    deadline = time.monotonic() + timeout
+    nodes = list(query_endpoints(endpoints, timeout, key).nodes)
+    shared = list(dict.fromkeys(node.endpoint for node in nodes if node.is_indirect))
+    for _ in range(SURVEY_ROUNDS_MAX):
+        remaining_s = deadline - time.monotonic()
+        if not shared or remaining_s <= 0 or not _has_missing_members(nodes):
+            break
+        for node in _query(shared * SURVEY_DIALS, StatusRequest(1), min(remaining_s, SURVEY_ROUND_S), key):
+            if node.response is not None and all(node.origin != known.origin for known in nodes):
+                nodes.append(node)
+        counts = Counter(node.endpoint for node in set(nodes))
+        shared = [endpoint for endpoint in shared if counts[endpoint] > 1]
+    if len(nodes) > len(endpoints):
+        nodes.sort(key=lambda node: (endpoints.index(node.endpoint), node.origin or ()))
+    return ClusterStatus(tuple(nodes))
 
 
-def change_member(leader: str, change: ChangeMember, timeout: float = 2.0) -> NodeStatus:
+def _has_missing_members(nodes: Sequence[NodeStatus]) -> bool:
+    """Return whether there are members that neither the responses nor the silent endpoints account for."""
+    size = max(len(node.response.members) for node in nodes if node.response is not None)
+    return len({node.origin or node.endpoint for node in nodes}) < size
+
+
+def query_endpoints(endpoints: Sequence[str], timeout: float, key: KeyFile = None) -> ClusterStatus:
+    """Like `query_status`, but query only one node at each endpoint."""
+    nodes = {node.endpoint: node for node in _query(list(dict.fromkeys(endpoints)), StatusRequest(1), timeout, key)}
+    return ClusterStatus(tuple(nodes[endpoint] for endpoint in endpoints))
+
+
+def change_member(leader: str, change: ChangeMember, timeout: float = 2.0, *, node: int = 0) -> NodeStatus:
     """Ask the leader at this endpoint to change the membership. If it declines, `response.refusal` says why."""
-    (node,) = _query([leader], change, timeout).nodes
-    return node
+    return _ask(leader, node, change, timeout)
 
 
-def init_cluster(endpoint: str, tokens_above: int, timeout: float = 2.0) -> NodeStatus:
+def init_cluster(endpoint: str, tokens_above: int, timeout: float = 2.0, *, node: int = 0) -> NodeStatus:
     """Ask the node at this endpoint to bootstrap its cluster. If it declines, `response.refusal` says why."""
-    (node,) = _query([endpoint], InitCluster(1, tokens_above), timeout).nodes
-    return node
+    return _ask(endpoint, node, InitCluster(1, tokens_above), timeout)
 
 
-def transfer_leadership(leader: str, successor: int, timeout: float = 2.0) -> NodeStatus:
+def transfer_leadership(leader: str, successor: int, timeout: float = 2.0, *, node: int = 0) -> NodeStatus:
     """Ask the leader at this endpoint to hand over to `successor` (0 for any node). Return its prior status."""
-    (node,) = _query([leader], TransferLeadership(1, successor), timeout).nodes
-    return node
+    return _ask(leader, node, TransferLeadership(1, successor), timeout)
+
+
+def _ask(endpoint: str, node: int, request: _Request, timeout: float) -> NodeStatus:
+    """Send a request to the node with this ID at `endpoint`, or to any node there if the ID is 0."""
+    if not node:
+        return _query([endpoint], request, timeout)[0]
+    deadline = time.monotonic() + timeout
+    with dial_node(endpoint, node, timeout) as query:
+        if query.status is not None and query.status.response is not None:
+            query.begin(request)
+            _wait([query], deadline)
+        return query.result(timeout)
+
+
+@contextmanager
+def dial_node(endpoint: str, node: int, timeout: float) -> Iterator["_Query"]:
+    """Redial `endpoint` until this node responds, and yield that connection. On failure, its result has an error."""
+    (endpoint,), key = to_addresses([endpoint])
+    deadline = time.monotonic() + timeout
+    context = sockets.make_context(load_credentials(key))
+    try:
+        while True:
+            with closing(_Query(context, endpoint, StatusRequest(1))) as query:
+                _wait([query], deadline)
+                response = query.result(timeout).response
+                if response is None or response.node == node:
+                    yield query
+                    return
+            time.sleep(POLL_MS / 1000)
+    finally:
+        sockets.terminate_context(context)
 
 
 class _Query:
@@ -142,9 +252,20 @@ class _Query:
 
     def __init__(self, context: sockets.Context, endpoint: str, request: _Request) -> None:
         self.endpoint = endpoint
+        self.dealer, self.monitor = sockets.connect_monitored_dealer(context, endpoint)
+        self.begin(request)
+
+    def result(self, timeout: float) -> NodeStatus:
+        return self.status or NodeStatus(self.endpoint, None, f"no response in {timeout:g} s")
+
+    def close(self) -> None:
+        sockets.close_monitor(self.dealer, self.monitor)
+        self.dealer.close()
+
+    def begin(self, request: _Request) -> None:
+        """Start a request on this connection."""
         self.packet = encode_packet([Announce(versions.LATEST), request])
         self.status: NodeStatus | None = None
-        self.dealer, self.monitor = sockets.connect_monitored_dealer(context, endpoint)
         self._sent_ns = 0
         self._closed = False
         self._disconnected = False
@@ -176,32 +297,26 @@ class _Query:
             self.status = NodeStatus(self.endpoint, None, CLOSED_ERROR)
 
 
-def _query(endpoints: list[str], request: _Request, timeout: float, key: KeyFile = None) -> ClusterStatus:
-    context = sockets.make_context(load_credentials(key))
-    try:
-        return _query_all(context, endpoints, request, timeout)
-    finally:
-        sockets.terminate_context(context)
+def _query(endpoints: list[str], request: _Request, timeout: float, key: KeyFile = None) -> list[NodeStatus]:
+    """Send the request on a new connection for each item of `endpoints`."""
+    addresses, key = to_addresses(endpoints, key)
+    with ExitStack() as stack:
+        context = sockets.make_context(load_credentials(key))
+        stack.callback(sockets.terminate_context, context)
+        queries = [stack.enter_context(closing(_Query(context, address, request))) for address in addresses]
+        _wait(queries, time.monotonic() + timeout)
+        return [replace(query.result(timeout), endpoint=name) for query, name in zip(queries, endpoints, strict=True)]
 
 
-def _query_all(context: sockets.Context, endpoints: list[str], request: _Request, timeout: float) -> ClusterStatus:
-    queries = {endpoint: _Query(context, endpoint, request) for endpoint in dict.fromkeys(endpoints)}
+def _wait(queries: Sequence[_Query], deadline: float) -> None:
     poller = zmq.Poller()
-    for query in queries.values():
+    for query in queries:
         poller.register(query.dealer, zmq.POLLIN)
         poller.register(query.monitor, zmq.POLLIN)
-    deadline = time.monotonic() + timeout
-    while time.monotonic() < deadline and any(query.status is None for query in queries.values()):
+    while time.monotonic() < deadline and any(query.status is None for query in queries):
         poller.poll(POLL_MS)
-        for query in queries.values():
+        for query in queries:
             query.poll()
-    for query in queries.values():
-        sockets.close_monitor(query.dealer, query.monitor)
-        query.dealer.close()
-    timed_out = f"no response in {timeout:g} s"
-    return ClusterStatus(
-        tuple(queries[endpoint].status or NodeStatus(endpoint, None, timed_out) for endpoint in endpoints)
-    )
 
 
 def _parse_response(endpoint: str, frame: bytes) -> NodeStatus | None:

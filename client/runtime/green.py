@@ -26,7 +26,7 @@ POLL_S_MIN: Final = 0.0005
 POLL_S_MAX: Final = 0.02
 """The initial and maximum polling interval for a greenlet that cannot be woken directly."""
 
-WAIT_SLICE_S: Final = 60.0
+WAIT_SLICE_S: Final = min(60.0, native.WAIT_S_MAX)
 """Unbounded waits are split into slices of this length: gevent's loop exits if no timer or socket is pending."""
 
 
@@ -110,7 +110,8 @@ def wait_readable(descriptors: Sequence[int], timeout: float) -> None:
     poller = zmq.Poller()
     for descriptor in descriptors:
         poller.register(descriptor, zmq.POLLIN)
-    poller.poll(math.ceil(1000 * timeout))
+    while not poller.poll(math.ceil(1000 * min(timeout, native.WAIT_S_MAX))) and timeout > native.WAIT_S_MAX:
+        timeout -= native.WAIT_S_MAX
 
 
 class Latch:

@@ -6,7 +6,7 @@ interval, and:
 
 - renews the lease as long as the parent is alive and (if `progress_timeout` is set) is reporting progress;
 - publishes its deadline, so that the parent knows it still holds the lease as soon as it gets to run again;
-- optionally signals the parent once both its own deadline and the parent's have passed;
+- optionally stops the parent once both its own deadline and the parent's have passed;
 - exits when the parent exits or the lease ends. It never releases the lease: if the holder dies, the lease expires.
 """
 
@@ -24,7 +24,9 @@ from ..clock import now_ms
 from ..errors import Unavailable
 from ..sansio.protocol import Protocol
 from ..sansio.records import LeaseRecord
+from .engine_log import log_from_engine
 from .interpreter import build_command, build_environment
+from .stopping import OWN_STATUS, prepare_fatal_signal
 
 log = logging.getLogger("lessor.client.shared.keeper")
 
@@ -58,6 +60,8 @@ class Keeper:
             self.report_progress()
             key = str(protocol.credentials.path) if protocol.credentials else ""
             config = {"endpoints": protocol.endpoints, "ticket": ticket, "parent": os.getpid(), "signal": signum}
+            if signum:  # /proc may belong to another PID namespace, so the keeper cannot derive the path
+                config |= {"fatal_signal": prepare_fatal_signal(), "status": os.path.realpath(OWN_STATUS)}
             # avoid `subprocess.PIPE`: under gevent, only the thread that opened such a pipe can close it
             read_end, write_end = os.pipe()
             self._stdin = os.fdopen(write_end, "wb", buffering=0)
@@ -123,7 +127,9 @@ class Keeper:
         if self._exit_reported or self._record.has_ended or not self._process.poll():
             return  # the keeper exits with status 0 only when the lease has ended
         self._exit_reported = True
-        log.warning(
+        log_from_engine(
+            log,
+            logging.WARNING,
             "the keeper of %r has exited (status %d); the lease is now renewed only while this process can get the GIL",
             "/".join(self._record.path),
             self._process.returncode,

@@ -1,6 +1,6 @@
 """The keeper subprocess: renews a lease while its parent is alive, and signals the parent if the lease is lost.
 
-See `shared/keeper.py` for the parent's side.
+See `keeper.py` for the parent's side.
 """
 
 import json
@@ -9,6 +9,8 @@ import os
 import select
 import signal
 import sys
+from contextlib import suppress
+from pathlib import Path
 
 from ..clock import now_ms
 from ..errors import LeaseLost, LessorError
@@ -25,6 +27,7 @@ from .keeper import (
     RENEW_UNTIL,
     SLOT_COUNT,
 )
+from .stopping import is_handled
 
 
 def main() -> int:
@@ -53,7 +56,7 @@ def main() -> int:
                 if now_ms() >= _effective_deadline(until_ms, shared):
                     break
         if config["signal"] and not shared[ENDED] and now_ms() >= _effective_deadline(shared[KEEPER_DEADLINE], shared):
-            parent.send_signal(config["signal"])
+            parent.stop(config["signal"], config["fatal_signal"], Path(config["status"]))
     return 0
 
 
@@ -78,7 +81,15 @@ class _Parent:
         readable, _, _ = select.select(self._descriptors, [], [], max(1, wait_ms) / 1000)  # macOS may lack `poll`
         return bool(readable) or os.getppid() != self._pid
 
-    def send_signal(self, signum: int) -> None:
+    def stop(self, signum: int, fatal_signum: int, status: Path) -> None:
+        """Send `signum`, and make sure that the parent ends unless it may have a handler for it."""
+        must_end = signum == signal.SIGKILL or is_handled(status, signum) is False
+        with suppress(ProcessLookupError):
+            self._send_signal(signum)
+            if must_end:
+                self._send_signal(fatal_signum)
+
+    def _send_signal(self, signum: int) -> None:
         """Signal the parent, but never an unrelated process that has reused its PID."""
         if self._pidfd >= 0:
             signal.pidfd_send_signal(self._pidfd, signum)

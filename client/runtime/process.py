@@ -13,6 +13,7 @@ import weakref
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from ...platforms.posix import register_at_fork
 from ...transport import native, resolver
 
 W = TypeVar("W")
@@ -90,8 +91,7 @@ def _after_fork() -> None:
     check_fork()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)
+register_at_fork(after_in_child=_after_fork)
 
 
 def pickling_error(owner: object, hint: str) -> TypeError:

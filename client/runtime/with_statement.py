@@ -79,6 +79,20 @@ class WithStatement:
         return False
 
 
+class Caller:
+    """The caller of the function that creates this object, for a lock that no `with` statement delimits.
+
+    Unlike a `CallSite`, it keeps the frame alive, so a later call of the same function is never mistaken for it.
+    """
+
+    def __init__(self) -> None:
+        self._frame = sys._getframe(1).f_back  # noqa: SLF001
+
+    def is_on_stack(self) -> bool:
+        frame = self._frame
+        return frame is not None and WithStatement.is_on_stack((id(frame), frame.f_code, -1))
+
+
 class ExitDescriptor:
     """An `__exit__` that calls its owner's `_exit_statement` with the statement as an extra argument.
 

@@ -21,13 +21,21 @@ from ...core.wire.resources import OBSERVE
 from ...core.wire.results import FREE_REASON, GONE, HELD, Cancelled, ClaimStatus, NotHeld, Pong, Renewed
 from ..errors import AcquireTimeout, ClientClosed, Unavailable, to_error
 from ..states import LeaseState, Loss
+from .calls import Callback, ResultOrError, ignore_result
 from .held_leases import HeldLeases
 from .records import Acquire, AcquireCallback, AcquireResult, LeaseRecord, LeaseTerms, Waiting, record_from_grant
-from .requests import Callback, RequestTable, ResultOrError, ignore_result
+from .requests import RequestTable
 from .session import CLOSED, RETRYABLE, SessionManager
 
 WITHDRAW_GRACE_MS = 500
 """How long a timed-out acquire waits for its withdrawal to be confirmed, so that its error can be definite."""
+
+ACQUIRES_PER_MS, TIMEOUT_LATENESS_MS_MAX = 20, 100
+"""A timeout may be a millisecond late for this many pending acquires, up to a limit."""
+
+RESPONSE_GRACE_MS = 1_000
+"""How long after its start a waiting acquire still expects responses, however short its timeout. The timeout limits the
+wait for another holder, and one slow disk write is not an outage."""
 
 
 class AcquireTable:
@@ -39,6 +47,7 @@ class AcquireTable:
         """`on_stale` is called with each waiting claim that may be stale and should be polled soon."""
         self.waiting: dict[int, Acquire] = {}  # queued acquires, by claim number
         self._requests = requests
+        self._timers = requests.timers
         self._leases = leases
         self._session = session
         self._on_stale = on_stale
@@ -57,10 +66,14 @@ class AcquireTable:
         elif operation.wait_ms and not 0 < operation.ttl_ms <= limits.UNCONFIRMED_TTL_MS_MAX:
             # Without a TTL, the claim gets the namespace's default, which only the service knows.
             operation = replace(operation, confirm_above_ms=limits.UNCONFIRMED_TTL_MS_MAX)
-        acquire = Acquire(operation, on_done, deadline_ms, terms)
+        grace_ms = min(RESPONSE_GRACE_MS, self._requests.request_timeout_ms)
+        grace_until_ms = self._timers.now_ms + grace_ms if operation.wait_ms else 0
+        acquire = Acquire(operation, on_done, deadline_ms, terms, grace_until_ms)
         self._pending[id(acquire)] = acquire
-        self._requests.wake_by(deadline_ms)
+        self._timers.wake_by(deadline_ms)
         self._enqueue(acquire)
+        if self._requests.search.is_active and acquire.call is not None:
+            self._session.fail_fast(acquire.call, deadline_ms)
         return acquire
 
     def withdraw(self, acquire: Acquire) -> None:
@@ -101,12 +114,15 @@ class AcquireTable:
     def tick(self) -> None:
         """Time out the acquires that have reached their deadline."""
         for acquire in self.list_pending():
-            if acquire.deadline_ms is not None and self._requests.now_ms >= acquire.deadline_ms:
+            if (at_ms := self._get_timeout_at_ms(acquire)) is not None and self._timers.now_ms >= at_ms:
                 self._time_out(acquire)
 
     def schedule_wake(self) -> None:
+        """Wake for the next timeout. A tick visits every acquire, so many of them share their ticks."""
+        earliest_ms = self._timers.now_ms + min(len(self._pending) // ACQUIRES_PER_MS, TIMEOUT_LATENESS_MS_MAX)
         for acquire in self._pending.values():
-            self._requests.wake_by(acquire.deadline_ms)
+            if (at_ms := self._get_timeout_at_ms(acquire)) is not None:
+                self._timers.wake_by(max(at_ms, earliest_ms))
 
     # --- client and session events ------------------------------------------------------------------------------------
 
@@ -165,6 +181,8 @@ class AcquireTable:
         acquire.call = self._session.call(
             acquire.operation, on_done=lambda result: self._on_claim_response(acquire, result)
         )
+        if acquire.deadline_ms is not None and not acquire.finished:
+            acquire.call.useful_until_ms, acquire.call.give_up = acquire.deadline_ms, lambda: self._time_out(acquire)
 
     def _on_claim_response(self, acquire: Acquire, result: ResultOrError) -> None:
         if isinstance(result, ClaimStatus):
@@ -181,17 +199,21 @@ class AcquireTable:
                 self.waiting[result.claim] = acquire
                 call = acquire.call
                 assert call is not None
-                acquire.unconfirmed = call.v5_copies > 0 and result.ttl_ms > acquire.operation.confirm_above_ms
+                acquire.unconfirmed = call.extended_copies > 0 and result.ttl_ms > acquire.operation.confirm_above_ms
                 if result.claim <= self._max_unknown_claim or call.copies_sent > 1:
                     # The claim may have been granted since this response was produced: either the notice overtook the
                     # response, or the notice was lost with the old leader and a retry got the cached response.
                     self._on_stale(result.claim)
+                if acquire.on_queued is not None:
+                    acquire.on_queued()
         elif acquire.may_have_orphan:
             self._finish(
                 acquire, Unavailable(f"{_format_name(acquire)}: the session ended during the acquire", indefinite=True)
             )
         else:
             self._finish(acquire, result)
+        if acquire.claim and acquire.deadline_ms is not None:  # the deadline may have passed during the grace
+            self._timers.wake_by(max(acquire.deadline_ms, self._timers.now_ms))
         self._session.resume_close()
 
     def update(self, status: ClaimStatus) -> None:
@@ -209,7 +231,7 @@ class AcquireTable:
                 # notice that said so was lost.
                 self._finish(acquire, replace(status, reason=FREE_REASON))
             elif acquire.withdrawing or (
-                acquire.deadline_ms is not None and self._requests.now_ms >= acquire.deadline_ms
+                acquire.deadline_ms is not None and self._timers.now_ms >= acquire.deadline_ms
             ):
                 self._finish(acquire, _timeout_error(acquire, indefinite=False))
             else:
@@ -238,7 +260,7 @@ class AcquireTable:
             acquire.token = status.token
             self.waiting[status.claim] = acquire
             self._confirm(acquire, lease, status)
-        elif self._requests.now_ms < self._leases.safe_until_ms(lease):
+        elif self._timers.now_ms < self._leases.safe_until_ms(lease):
             self._leases.add(lease, acquire.terms.max_hold_ms, acquire.terms.progress_ms)
             acquire.lease = lease
             self._finish(acquire, lease)
@@ -281,6 +303,14 @@ class AcquireTable:
             self._session.forget(acquire.confirmation)
             acquire.confirmation = None
 
+    def _get_timeout_at_ms(self, acquire: Acquire) -> int | None:
+        """Return when to stop waiting: for the grant if the claim is queued, and otherwise for a response."""
+        if acquire.deadline_ms is None or (acquire.claim and not acquire.withdrawing):
+            return acquire.deadline_ms
+        assert acquire.call is not None
+        at_ms = self._requests.search.get_deadline_ms(acquire.call, max(acquire.deadline_ms, acquire.grace_until_ms))
+        return max(at_ms or 0, acquire.deadline_ms) if acquire.operation.wait_ms else at_ms
+
     def _time_out(self, acquire: Acquire) -> None:
         if acquire.withdrawing:
             self._finish(acquire, _timeout_error(acquire, indefinite=True))
@@ -288,8 +318,8 @@ class AcquireTable:
         call = acquire.call
         assert call is not None
         if acquire.claim:
-            acquire.deadline_ms = self._requests.now_ms + WITHDRAW_GRACE_MS
-            self._requests.wake_by(acquire.deadline_ms)
+            acquire.deadline_ms = self._timers.now_ms + WITHDRAW_GRACE_MS
+            self._timers.wake_by(acquire.deadline_ms)
         else:
             indefinite = call.indefinite or acquire.may_have_orphan
             self._finish(
@@ -303,10 +333,10 @@ class AcquireTable:
         self._stop_confirming(acquire)
         if acquire.claim:
             self._withdraw_claim(acquire, acquire.claim)
-        elif acquire.call is not None and not acquire.call.indefinite:
-            self._session.forget(acquire.call)
-            self._finish(acquire, _timeout_error(acquire, indefinite=False))
-        # Otherwise the claim is withdrawn as soon as a response reveals its number.
+        elif acquire.call is not None:
+            self._session.withdraw_request(
+                acquire.call, on_done=lambda: self._finish(acquire, _timeout_error(acquire, indefinite=False))
+            )
 
     def _withdraw_claim(self, acquire: Acquire, claim: int) -> None:
         def done(result: ResultOrError) -> None:
@@ -322,9 +352,11 @@ class AcquireTable:
 
     def _finish(self, acquire: Acquire, outcome: AcquireResult | LessorError) -> None:
         self._pending.pop(id(acquire), None)
+        if acquire.call is not None:
+            acquire.call.give_up = None
         self._stop_confirming(acquire)
         if not acquire.finished:
-            acquire.finished = True
+            acquire.finished, acquire.on_queued = True, None
             acquire.on_done(outcome)
 
 

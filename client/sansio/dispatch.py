@@ -8,12 +8,15 @@ A renewal by token also extends this client's deadline if it holds that lease, s
 that reveals a takeover, the lease is lost, and the request is sent again with the token alone.
 """
 
+from dataclasses import replace
+
 from ...core.errors import LessorError
 from ...core.wire.causes import TAKEN_OVER
 from ...core.wire.commands import (
     Break,
     DeleteSemaphore,
     DropNamespace,
+    HolderOperation,
     Operation,
     Release,
     Renew,
@@ -24,8 +27,10 @@ from ...core.wire.commands import (
 from ...core.wire.results import ClaimStatus, Declined, Done, NotHeld, Released, Transacted
 from ..errors import Unavailable
 from ..states import Loss
+from .calls import ResultCallback, ResultOrError
 from .held_leases import HeldLeases
-from .requests import RequestTable, ResultCallback, ResultOrError
+from .records import LeaseRecord
+from .requests import RequestTable
 from .session import SessionManager
 
 
@@ -53,6 +58,23 @@ class Dispatcher:
                 self._session.call(operation, on_done=on_done, deadline_ms=deadline_ms)
                 return
         self._send_destructive(operation, tokens, reason, on_done=on_done, deadline_ms=deadline_ms)
+
+    def call_as_holder(
+        self, lease: LeaseRecord, operation: HolderOperation, *, on_done: ResultCallback, deadline_ms: int | None
+    ) -> None:
+        def done(result: ResultOrError) -> None:
+            if isinstance(result, ClaimStatus) and result.cause == TAKEN_OVER:
+                self._leases.on_taken_over(lease, result.taken_over_by)
+                result = NotHeld()
+            on_done(result)
+
+        # The service cannot always tell: it may predate state version 6, this session may have resumed the lease
+        # again, and a replacement cluster reuses the numbers.
+        if lease.loss in (Loss.TAKEN_OVER, Loss.REPLACED):
+            on_done(NotHeld())
+        else:
+            operation = replace(operation, session=lease.session, attach=lease.attach)
+            self._session.call(operation, on_done=done, deadline_ms=deadline_ms)
 
     def _send_by_token(
         self, operation: Release | Renew | Validate, *, on_done: ResultCallback, deadline_ms: int | None

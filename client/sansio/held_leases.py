@@ -2,6 +2,7 @@
 
 Invariants:
 - A lease is reported lost no later than its deadline on the client's own clock, whatever the network does (P8).
+- A renewal is due once two thirds of the TTL remain, however old the lease was when the client got it.
 - Every loss has a reason. If a suspend or stall lasts past the deadline, the loss is the first thing reported.
 - From state version 5, renewals identify their holder, so a takeover is noticed by the deadline at the latest.
 - A renewal names its leases, so one that this client has stopped renewing, or never saw, is not kept alive.
@@ -32,9 +33,10 @@ from ...core.wire.results import (
     Valid,
 )
 from ..states import LeaseState, Loss
+from .calls import ResultCallback, ResultOrError, ignore_result
 from .records import LeaseRecord
 from .renewal_groups import EARLY_RENEWAL_DIVISOR, group_renewals
-from .requests import RequestTable, ResultCallback, ResultOrError, ignore_result
+from .requests import RequestTable
 from .session import RETRYABLE, SessionManager
 
 NOT_HELD = "the service reports that it is no longer held"
@@ -56,7 +58,7 @@ STALL_MS = 500
 """A tick that is at least this late means that the process was paused."""
 
 RENEWAL_RETRY_DIVISOR = 20
-"""A failed renewal is retried after `ttl / RENEWAL_RETRY_DIVISOR`."""
+"""Two renewals of a lease are `ttl / RENEWAL_RETRY_DIVISOR` apart, unless its deadline is too close for that."""
 
 RENEWAL_STEPS = 100
 """Renewals are aligned to multiples of `ttl / RENEWAL_STEPS`, so that many leases share packets and log entries."""
@@ -89,6 +91,7 @@ class HeldLeases:
     def __init__(self, requests: RequestTable, session: SessionManager, *, random: Callable[[], float]) -> None:
         self.held: dict[int, LeaseRecord] = {}
         self._requests = requests
+        self._timers = requests.timers
         self._session = session
         self._random = random
         self._in_doubt: dict[int, LeaseRecord] = {}
@@ -114,12 +117,12 @@ class HeldLeases:
 
     def add(self, lease: LeaseRecord, max_hold_ms: int, progress_ms: int) -> None:
         """Start holding a lease."""
-        now_ms = self._requests.now_ms
+        now_ms = self._timers.now_ms
         lease.renewed_ms = lease.progress_at_ms = now_ms
         lease.hold_until_ms = now_ms + max_hold_ms if max_hold_ms else 0
         lease.progress_ms = progress_ms
         self.held[lease.token] = lease
-        lease.renew_at_ms = self._next_renewal_ms(lease.ttl_ms)
+        self._plan_renewal([lease])
         self.schedule_wake(lease)
 
     # --- deadlines ---------------------------------------------------------------------------------------------------
@@ -157,14 +160,14 @@ class HeldLeases:
         granted_until_ms = self._granted_until_ms(lease)
         wake_ms = _safe_until_ms(lease, granted_until_ms)
         if lease.in_doubt:
-            self._requests.wake_by(wake_ms)
+            self._timers.wake_by(wake_ms)
             self._check_at_ms = 0
             return
         if lease.state is LeaseState.HELD:
             wake_ms = min(wake_ms, self._jeopardy_from_ms(lease, granted_until_ms))
         if lease.renew_at_ms < wake_ms and self._should_renew(lease, granted_until_ms):
             wake_ms = lease.renew_at_ms
-        self._requests.wake_by(wake_ms)
+        self._timers.wake_by(wake_ms)
         # Other leases can change without a call to this method: with their session, their keeper or the anchor.
         awaits_renewal = lease.ttl_ms and (wake_ms == lease.renew_at_ms or lease.renewing)
         is_routine = awaits_renewal and lease.state is LeaseState.HELD and lease.keeper_deadline is None
@@ -172,7 +175,7 @@ class HeldLeases:
 
     def needs_check(self) -> bool:
         """Return whether a tick has to visit the leases. Most ticks are for pings, and need not."""
-        return self._requests.now_ms >= self._check_at_ms or self._requests.deadlines_moved
+        return self._timers.now_ms >= self._check_at_ms or self._requests.deadlines_moved
 
     def schedule_all(self, *, checked: bool) -> None:
         """Schedule the next tick for all leases. `checked` says whether this tick has visited them."""
@@ -181,34 +184,36 @@ class HeldLeases:
             for lease in self.list_all():
                 self.schedule_wake(lease)
         elif self.held or self._in_doubt:
-            self._requests.wake_by(max(self._check_at_ms, self._requests.now_ms))
+            self._timers.wake_by(max(self._check_at_ms, self._timers.now_ms))
 
     # --- events -------------------------------------------------------------------------------------------------------
 
     def tick(self) -> None:
         """Report the leases that are past their deadline as lost, and update the jeopardy state of the others."""
         for lease in self.list_all():
+            if self._requests.deadlines_moved:
+                self._plan_renewal([lease], latest_ms=lease.renew_at_ms)
             granted_until_ms = self._granted_until_ms(lease)
-            if self._requests.now_ms >= _safe_until_ms(lease, granted_until_ms):
+            if self._timers.now_ms >= _safe_until_ms(lease, granted_until_ms):
                 self._expire(lease)
             elif not lease.in_doubt:
                 self._update_jeopardy(lease, granted_until_ms)
 
     def handle_suspend(self) -> None:
         """Handle the machine waking from suspend: renew the surviving leases immediately."""
-        self._suspended_at_ms = self._requests.now_ms
+        self._suspended_at_ms = self._timers.now_ms
         self.renew_soon()
 
     def renew_soon(self) -> None:
         """Bring the next background renewal of every lease forward to the next tick."""
         for lease in self.held.values():
-            lease.renew_at_ms = min(lease.renew_at_ms, self._requests.now_ms)
+            self._plan_renewal([lease], latest_ms=min(lease.renew_at_ms, self._timers.now_ms))
         self._check_at_ms = 0
-        self._requests.wake_by(self._requests.now_ms)
+        self._timers.wake_by(self._timers.now_ms)
 
     def record_progress(self, lease: LeaseRecord) -> None:
         """Record that the holder has made progress, which allows renewals to continue."""
-        lease.progress_at_ms = self._requests.now_ms
+        lease.progress_at_ms = self._timers.now_ms
         if not lease.has_ended:
             self.schedule_wake(lease)
 
@@ -241,7 +246,7 @@ class HeldLeases:
         if lease is None:
             return
         if status.pinned and not lease.is_kept_alive:
-            lease.renew_at_ms = self._requests.now_ms  # renewals start now, so the first one is not late
+            self._plan_renewal([lease])  # renewals start now, so the first one is not late
         lease.pinned = status.pinned
         self._extend(lease, status.expires_at_ms)
         self.schedule_wake(lease)
@@ -253,8 +258,8 @@ class HeldLeases:
             lease.reported_gone = True  # the response will show whether the pending request ended it
             return
         # Past the deadline, the local reason is more informative than the service's.
-        expired = self._requests.now_ms >= self.safe_until_ms(lease)
-        loss, reason = self.explain_expiry(lease, self._requests.now_ms) if expired else classify_loss(status)
+        expired = self._timers.now_ms >= self.safe_until_ms(lease)
+        loss, reason = self.explain_expiry(lease, self._timers.now_ms) if expired else classify_loss(status)
         self.end(lease, LeaseState.LOST, reason, loss)
 
     def end(self, lease: LeaseRecord, state: LeaseState, reason: str, loss: Loss | None = None) -> None:
@@ -269,10 +274,10 @@ class HeldLeases:
 
     def mark_released(self, lease: LeaseRecord, reason: str) -> None:
         """Mark a lease as released, or as lost if its deadline has already passed."""
-        if self._requests.now_ms < self.safe_until_ms(lease):
+        if self._timers.now_ms < self.safe_until_ms(lease):
             self.end(lease, LeaseState.RELEASED, reason)
         else:
-            loss, loss_reason = self.explain_expiry(lease, self._requests.now_ms)
+            loss, loss_reason = self.explain_expiry(lease, self._timers.now_ms)
             self.end(lease, LeaseState.LOST, loss_reason, loss)
 
     def mark_in_doubt(self, tokens: Iterable[int]) -> list[LeaseRecord]:
@@ -315,7 +320,7 @@ class HeldLeases:
         self.tick()
 
     def _expire(self, lease: LeaseRecord) -> None:
-        loss, reason = self.explain_expiry(lease, self._requests.now_ms)
+        loss, reason = self.explain_expiry(lease, self._timers.now_ms)
         self.end(lease, LeaseState.LOST, reason, loss)
         if lease.pinned and lease.ttl_ms:
             return  # the pin reserves the name, and the lease expires on its own once it is unpinned
@@ -330,7 +335,7 @@ class HeldLeases:
             return Loss.MAX_HOLD, "it reached its maximum hold time (max_hold)"
         if self._suspended_at_ms >= lease.renewed_ms:
             return Loss.SUSPENDED, "it expired while the machine was suspended"
-        wake_ms = self._requests.wake_ms  # read once: user threads call this without the lock
+        wake_ms = self._timers.wake_ms  # read once: user threads call this without the lock
         if wake_ms is not None and now_ms - wake_ms >= STALL_MS:
             return Loss.EXPIRED, "it expired while this process was paused"
         if not lease.is_kept_alive:
@@ -340,7 +345,7 @@ class HeldLeases:
         return Loss.UNREACHABLE, "it expired before it could be renewed"
 
     def _update_jeopardy(self, lease: LeaseRecord, granted_until_ms: int) -> None:
-        in_jeopardy = self._requests.now_ms >= self._jeopardy_from_ms(lease, granted_until_ms)
+        in_jeopardy = self._timers.now_ms >= self._jeopardy_from_ms(lease, granted_until_ms)
         _set_state(lease, LeaseState.JEOPARDY if in_jeopardy else LeaseState.HELD)
 
     # --- release -----------------------------------------------------------------------------------------------------
@@ -426,13 +431,13 @@ class HeldLeases:
 
     def _extend(self, lease: LeaseRecord, expires_at_ms: int) -> None:
         lease.expires_at_ms = max(lease.expires_at_ms, expires_at_ms)
-        lease.renewed_ms = self._requests.now_ms
-        if not lease.has_ended and not lease.in_doubt and self._requests.now_ms < self.safe_until_ms(lease):
+        lease.renewed_ms = self._timers.now_ms
+        if not lease.has_ended and not lease.in_doubt and self._timers.now_ms < self.safe_until_ms(lease):
             self._update_jeopardy(lease, self._granted_until_ms(lease))
 
     def renew_due(self) -> None:
         """Renew the leases that are due, and any that are nearly due and fit into the same requests."""
-        now_ms = self._requests.now_ms
+        now_ms = self._timers.now_ms
         leases = [
             lease
             for lease in self.held.values()
@@ -448,7 +453,7 @@ class HeldLeases:
     def _should_renew(self, lease: LeaseRecord, granted_until_ms: int) -> bool:
         if self._session.closed or not lease.is_kept_alive or not lease.ttl_ms or lease.renewing:
             return False
-        if not _has_recent_progress(lease, self._requests.now_ms):
+        if not _has_recent_progress(lease, self._timers.now_ms):
             return False
         return not lease.hold_until_ms or granted_until_ms < lease.hold_until_ms
 
@@ -457,20 +462,19 @@ class HeldLeases:
         first, deadline_ms = leases[0], min(map(self.safe_until_ms, leases))
 
         def done(result: ResultOrError) -> None:
-            now_ms, renew_at_ms = self._requests.now_ms, self._next_renewal_ms(first.ttl_ms)
-            if not isinstance(result, Renewed | RenewedMany):
-                # If the request ran until the earliest deadline, the other leases have no time to lose.
-                retry_ms = first.ttl_ms // RENEWAL_RETRY_DIVISOR if now_ms < deadline_ms else 0
-                renew_at_ms = min(renew_at_ms, now_ms + max(1, retry_ms))
             skipped = _find_skipped(leases, result)
+            answered = [lease for lease in leases if lease.token not in skipped]
+            if isinstance(result, RenewedMany):
+                for lease in answered:
+                    self._extend(lease, result.expires_at_ms)
+            if answered:
+                pause_ms = first.ttl_ms // RENEWAL_RETRY_DIVISOR
+                retry_ms = INT_MAX if isinstance(result, Renewed | RenewedMany) else self._timers.now_ms + pause_ms
+                self._plan_renewal(answered, pause_ms=pause_ms, latest_ms=retry_ms)
             for lease in leases:
                 lease.renewing = False
                 if lease.token in skipped:
                     self._renew_skipped(lease)
-                else:
-                    lease.renew_at_ms = renew_at_ms
-                    if isinstance(result, RenewedMany):
-                        self._extend(lease, result.expires_at_ms)
                 if not lease.has_ended:
                     self.schedule_wake(lease)
 
@@ -487,10 +491,24 @@ class HeldLeases:
         if self.held.get(lease.token) is lease and self._should_renew(lease, self._granted_until_ms(lease)):
             self._renew([lease])
 
-    def _next_renewal_ms(self, ttl_ms: int) -> int:
+    def _plan_renewal(self, leases: list[LeaseRecord], *, pause_ms: int = 0, latest_ms: int = INT_MAX) -> None:
+        """Derive the next renewal of leases with the same TTL from their earliest deadline. Nothing else sets it.
+
+        Args:
+            leases: the leases, which become due together.
+            pause_ms: how long to wait at least, if the deadline allows.
+            latest_ms: when to renew regardless of the deadline.
+        """
+        now_ms, ttl_ms = self._timers.now_ms, leases[0].ttl_ms
+        # Leases that cannot be extended are renewed at the usual pace, since that also reveals a takeover.
+        expiries = [lease.expires_at_ms for lease in leases if not 0 < lease.hold_limit_ms <= lease.expires_at_ms]
+        left_ms = min(ttl_ms, self._requests.anchor.safe_until_ms(min(expiries)) - now_ms) if expiries else ttl_ms
         # Renewing after a third of the TTL leaves time for two more attempts. The jitter spreads the load.
-        due_ms = self._requests.now_ms + int(ttl_ms / 3 * (0.93 + 0.07 * self._random()))
-        return due_ms - due_ms % (ttl_ms // RENEWAL_STEPS or 1)
+        due_ms = now_ms + left_ms - ttl_ms + int(ttl_ms / 3 * (0.93 + 0.07 * self._random()))
+        due_ms -= due_ms % (ttl_ms // RENEWAL_STEPS or 1)
+        due_ms = min(latest_ms, max(due_ms, now_ms + 1, now_ms + min(pause_ms, left_ms // 2)))
+        for lease in leases:
+            lease.renew_at_ms = due_ms
 
 
 def _find_skipped(leases: list[LeaseRecord], result: ResultOrError) -> set[int]:

@@ -73,7 +73,11 @@ class LeaseCache(Generic[L]):
         self._turns.append(turn)
 
     def leave(self, turn: Turn, now_ms: int, *, failed: bool = False) -> None:
-        """End a turn, or withdraw it. If it `failed` while it was first, its lease may be half released or acquired."""
+        """End a turn, or withdraw it.
+
+        A turn that `failed` while it was first retires the lease. The lease may be half released or acquired, or the
+        block may have left writes in flight, which only a new token can fence off (P5).
+        """
         entry = self._entry
         if entry is not None and self.first is turn:
             entry.used_ms = now_ms

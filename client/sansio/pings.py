@@ -15,9 +15,10 @@ from ...core import limits
 from ...core.wire.commands import Ping
 from ...core.wire.results import Pong
 from .acquire import AcquireTable
+from .calls import Call, ResultCallback, ResultOrError
 from .held_leases import HeldLeases
 from .records import LeaseRecord
-from .requests import Call, RequestTable, ResultCallback, ResultOrError
+from .requests import RequestTable
 from .session import SessionManager
 
 T = TypeVar("T")
@@ -36,6 +37,7 @@ class PingScheduler:
         self.due_at_ms = 0
         self.in_flight = False
         self._requests = requests
+        self._timers = requests.timers
         self._session = session
         self._acquires = acquires
         self._leases = leases
@@ -49,12 +51,12 @@ class PingScheduler:
         self._stale_watched: list[LeaseRecord] = []  # those that have not been polled yet
 
     def schedule_next(self) -> None:
-        self.due_at_ms = self._requests.now_ms + self._session.timeout_ms // 3
-        self._requests.wake_by(self.due_at_ms)
+        self.due_at_ms = self._timers.now_ms + self._session.timeout_ms // 3
+        self._timers.wake_by(self.due_at_ms)
 
     def schedule_wake(self) -> None:
         if self._session.current is not None and not self.in_flight and not self._session.closed:
-            self._requests.wake_by(self.due_at_ms)
+            self._timers.wake_by(self.due_at_ms)
 
     def poll_all_soon(self) -> None:
         """Poll every claim, since notices may have been missed, for example during a reconnect."""
@@ -86,11 +88,11 @@ class PingScheduler:
             or self._stale_watched
             or (self._should_poll_held and self._session_leases())
         ):
-            self.due_at_ms = self._requests.now_ms
-            self._requests.wake_by(self.due_at_ms)
+            self.due_at_ms = self._timers.now_ms
+            self._timers.wake_by(self.due_at_ms)
 
     def send_if_due(self) -> None:
-        if self._session.current is None or self.in_flight or self._requests.now_ms < self.due_at_ms:
+        if self._session.current is None or self.in_flight or self._timers.now_ms < self.due_at_ms:
             return
         waiting = self._acquires.waiting
         stale, self._stale = [claim for claim in self._stale if claim in waiting], {}
@@ -100,7 +102,7 @@ class PingScheduler:
         self._ping_count += 1
         is_full = self._ping_count % FULL_PING_INTERVAL == 0
         if is_full and self._requests.tracker.cluster:
-            self._requests.tracker.reannounce(self._requests.target)  # a node remembers only so many clients
+            self._requests.tracker.reannounce(self._requests.selector.target)  # a node remembers only so many clients
         if self._should_poll_held:
             self._stale_held, self._should_poll_held = self._session_leases(), False
         held = self._take_stale_held() or (self._next_held_batch() if is_full else [])

@@ -2,7 +2,7 @@
 
 `Protocol` wires the components together, and decides the order in which they handle events that affect several:
 
-- `RequestTable` numbers, retries and redirects requests;
+- `RequestTable` numbers, retries and redirects requests, with a `SendWindow` and an `EndpointSelector`;
 - `SessionManager` opens, attaches and closes the session;
 - `HeldLeases` renews held leases, and reports their loss (P8);
 - `AcquireTable` tracks waiting claims, and withdraws abandoned ones (P9);
@@ -16,7 +16,7 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from ...core.errors import LessorError
-from ...core.wire.commands import DEFAULT_NAMESPACE, Claim, Operation, Ping
+from ...core.wire.commands import DEFAULT_NAMESPACE, Claim, HolderOperation, Operation, Ping
 from ...core.wire.requests import Notice
 from ...core.wire.results import ClaimPhase, Pong, SessionClosed
 from ...transport.security.keys import Credentials
@@ -24,13 +24,16 @@ from ..clock import Anchor
 from ..errors import SessionStolen, to_error
 from ..states import LeaseState, Loss
 from .acquire import AcquireTable
+from .calls import Call, Callback, ResultCallback, ResultOrError, ignore_result
 from .cluster import ResponseOrigin
 from .dispatch import Dispatcher
 from .held_leases import HeldLeases
 from .pings import PingScheduler
 from .records import DEFAULT_TERMS, Acquire, AcquireCallback, LeaseRecord, LeaseTerms, Waiting
-from .requests import Call, Callback, Packet, RequestHooks, RequestTable, ResultCallback, ResultOrError, ignore_result
+from .redial import to_address
+from .requests import REQUEST_TIMEOUT_MS, Packet, RequestHooks, RequestTable
 from .session import CLOSED, Session, SessionManager, SessionTicket
+from .timers import Timers
 
 
 @dataclass(slots=True)
@@ -56,6 +59,7 @@ class Protocol:
         ticket: SessionTicket | None = None,
         auto_ping: bool = True,
         probe: bool = False,
+        request_timeout_ms: int = REQUEST_TIMEOUT_MS,
     ) -> None:
         """Start without a session; one is opened on first use.
 
@@ -69,6 +73,7 @@ class Protocol:
             ticket: identifies a session to take over instead of opening a new one.
             auto_ping: whether to keep the session alive in the background.
             probe: whether to check that the endpoints belong to one cluster; see `pop_idle_endpoints`.
+            request_timeout_ms: after this long without a leader, calls that were asked not to wait fail quickly.
         """
         hooks = RequestHooks(
             on_notice=self._on_notice,
@@ -77,7 +82,16 @@ class Protocol:
             on_fatal_error=self.fail_all,
             on_cluster_replaced=self._on_cluster_replaced,
         )
-        self._requests = requests = RequestTable(endpoints, random=random, hooks=hooks, probe=probe)
+        self._timers = Timers()
+        self._requests = requests = RequestTable(
+            endpoints,
+            self._timers,
+            random=random,
+            hooks=hooks,
+            probe=probe,
+            session_timeout_ms=session_timeout_ms,
+            request_timeout_ms=request_timeout_ms,
+        )
         self._session = session = SessionManager(
             requests,
             namespace=namespace,
@@ -93,20 +107,21 @@ class Protocol:
         self._pings: PingScheduler = PingScheduler(requests, session, self._acquires, leases, auto=auto_ping)
         self._dispatcher = Dispatcher(requests, session, leases)
         self._inherited: list[LeaseRecord] = []  # leases from an attached session that are not yet recovered
-        self._timers: dict[Callable[[], None], int] = {}
+        self._callbacks: dict[Callable[[], None], int] = {}
         self.lease_caches: WeakValueDictionary[object, Any] = WeakValueDictionary()  # shared by equal cached locks
         self.deferred_callbacks: list[Callable[[], None]] = []  # the engine retries these once it can start a thread
         self.on_session_end: list[Callable[[str], None]] = []  # called with the reason, unless the client was closed
         self.credentials: Credentials | None = None  # for the engine's sockets
+        self.local_address = ""  # where the engine last found the node of a `local:` endpoint
 
     @property
     def now_ms(self) -> int:
         """The most recent reading of the client's clock."""
-        return self._requests.now_ms
+        return self._timers.now_ms
 
     @now_ms.setter
     def now_ms(self, now_ms: int) -> None:
-        self._requests.now_ms = now_ms
+        self._timers.now_ms = now_ms
 
     @property
     def anchor(self) -> Anchor:
@@ -143,14 +158,21 @@ class Protocol:
     @property
     def endpoints(self) -> list[str]:
         """The known endpoints of the nodes."""
-        return self._requests.endpoints
+        return self._requests.selector.endpoints
 
     @property
     def target(self) -> str:
         """The endpoint of the presumed leader."""
-        return self._requests.target
+        return to_address(self._requests.selector.target)
 
     # --- requests ----------------------------------------------------------------------------------------------------
+
+    def list_calls(self) -> list[Call]:
+        """Return the pending requests, and the claims that are being withdrawn."""
+        return [*self._requests.list_pending(), *self._session.withdrawals.list_calls()]
+
+    def explain_delay(self, call: Call) -> str:
+        return self._session.explain_delay(call)
 
     def call(self, operation: Operation, *, on_done: ResultCallback, deadline_ms: int | None = None) -> Call:
         """Send a request that cannot end any of this client's leases."""
@@ -159,6 +181,12 @@ class Protocol:
     def dispatch(self, operation: Operation, *, on_done: ResultCallback, deadline_ms: int | None = None) -> None:
         """Send a user request. If it may end any of this client's leases, they stop counting as held at once (P3)."""
         self._dispatcher.dispatch(operation, on_done=on_done, deadline_ms=deadline_ms)
+
+    def call_as_holder(
+        self, lease: LeaseRecord, operation: HolderOperation, *, on_done: ResultCallback, deadline_ms: int | None = None
+    ) -> None:
+        """Amend a lease or write under it. The result is `NotHeld` if the lease has been taken over (P3)."""
+        self._dispatcher.call_as_holder(lease, operation, on_done=on_done, deadline_ms=deadline_ms)
 
     def acquire(
         self,
@@ -278,7 +306,7 @@ class Protocol:
         if self.closed:
             on_done(SessionClosed(0))
             return
-        self._timers.clear()
+        self._callbacks.clear()
         self._acquires.close(deadline_ms)
         self._leases.close(deadline_ms)
         self._session.close(on_done=on_done, deadline_ms=deadline_ms)
@@ -286,7 +314,7 @@ class Protocol:
     def fail_all(self, error: LessorError) -> None:
         """Close the client after a fatal error: every lease is lost, and every pending request fails."""
         self._notify_session_end(str(error))
-        self._timers.clear()
+        self._callbacks.clear()
         self._session.closed, self._session.failure = True, str(error)
         self.mark_leases_lost(str(error), Loss.STOLEN if isinstance(error, SessionStolen) else Loss.FAILED)
         self._acquires.fail(error)
@@ -323,8 +351,8 @@ class Protocol:
 
     def call_at(self, callback: Callable[[], None], at_ms: int) -> None:
         """Call `callback` in the first tick from `at_ms` on, instead of at any time that was set for it before."""
-        self._timers[callback] = at_ms = max(at_ms, self.now_ms)
-        self._requests.wake_by(at_ms)
+        self._callbacks[callback] = at_ms = max(at_ms, self.now_ms)
+        self._timers.wake_by(at_ms)
 
     def tick(self, now_ms: int) -> None:
         """Process the deadlines, retries, pings and renewals that are due."""
@@ -332,8 +360,8 @@ class Protocol:
         if checks_leases := self._leases.needs_check():
             self._leases.tick()
         self._acquires.tick()
-        for callback in [callback for callback, at_ms in self._timers.items() if at_ms <= now_ms]:
-            del self._timers[callback]
+        for callback in [callback for callback, at_ms in self._callbacks.items() if at_ms <= now_ms]:
+            del self._callbacks[callback]
             callback()
         self._session.fail_overdue_calls()
         self._requests.retry_due()
@@ -341,8 +369,9 @@ class Protocol:
             self._pings.send_if_due()
             if checks_leases:
                 self._leases.renew_due()
-        self._requests.reset_wake()
-        self._requests.wake_by(min(self._timers.values(), default=None))
+        self._timers.wake_ms = None
+        self._requests.schedule_wake()
+        self._timers.wake_by(min(self._callbacks.values(), default=None))
         self._session.schedule_wake()
         self._acquires.schedule_wake()
         self._pings.schedule_wake()
@@ -350,15 +379,20 @@ class Protocol:
 
     def take_output(self) -> list[Packet]:
         self._session.fail_blocked_calls_on_conflict()
+        self._session.withdrawals.flush()
         return self._requests.take_output()
+
+    def enable_redial(self) -> None:
+        """Declare that the engine closes idle endpoints and dials spares (see `redial`)."""
+        self._requests.selector.redialer.is_enabled = True
 
     def pop_idle_endpoints(self) -> list[str]:
         """Return the endpoints that the engine should disconnect from. It must not report these as disconnects."""
-        return self._requests.probes.pop_idle_endpoints(self.target)
+        return self._requests.pop_idle_endpoints()
 
     def wake_at_ms(self) -> int | None:
         """Return when to call `tick` next, or None. The time may be too early; each tick recomputes it."""
-        return self._requests.wake_ms
+        return self._timers.wake_ms
 
     # --- events from the components ----------------------------------------------------------------------------------
 

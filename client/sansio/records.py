@@ -9,7 +9,7 @@ from ...core.wire.commands import Claim, Release, Renew
 from ...core.wire.resources import Mode, Resource
 from ...core.wire.results import ClaimInfo, ClaimStatus, Result
 from ..states import LeaseState, Loss
-from .requests import Call, Callback
+from .calls import Call, Callback
 
 _ENDED_STATES: Final = (LeaseState.LOST, LeaseState.RELEASED)
 
@@ -113,8 +113,10 @@ class Acquire:
     on_done: AcquireCallback
     deadline_ms: int | None
     terms: LeaseTerms
+    grace_until_ms: int  # until then, it waits for a response even after its deadline
     claim: int = 0  # set once the claim is queued
     call: Call | None = None
+    on_queued: Callable[[], object] | None = None  # called each time the claim joins a queue
     waiters_ahead: int = 0
     contended_token: int = 0  # a grant that was reported as contended, possibly before it was usable
     finished: bool = False

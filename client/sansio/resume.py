@@ -8,9 +8,9 @@ from ...core.wire.commands import Adopt, Validate
 from ...core.wire.results import ClaimPhase, ClaimStatus, NotHeld, Valid
 from ..errors import LeaseLost, to_error
 from ..ticket import Ticket
+from .calls import Callback, ResultOrError
 from .protocol import Protocol
 from .records import LeaseRecord, LeaseTerms, record_from_claim
-from .requests import Callback, ResultOrError
 
 
 class LeaseResumer:

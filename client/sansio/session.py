@@ -10,28 +10,31 @@ from typing import Final
 
 from ...core import limits
 from ...core.value import value
-from ...core.wire import commands
+from ...core.wire import versions
 from ...core.wire.commands import (
-    SESSIONLESS,
     Adopt,
     AttachSession,
     Cancel,
     Claim,
     CloseSession,
+    Describe,
     ListClaims,
     OpenSession,
     Operation,
     Ping,
     Release,
     Renew,
-    RenewMany,
     Validate,
+    Withdraw,
 )
 from ...core.wire.results import Cancelled, ClaimInfo, ClaimPage, ClaimPhase, NotHeld, SessionClosed, SessionOpened
+from ...core.wire.traits import SESSIONLESS, TRAITS, Resend
 from ..errors import BadRequest, ClientClosed, LessorError, ServiceBusy, Unavailable, to_error
 from ..ticket import pack, unpack
+from .calls import Call, Callback, ResultCallback, ResultOrError, ignore_result
 from .records import LeaseRecord, record_from_claim
-from .requests import Call, Callback, RequestTable, ResultCallback, ResultOrError, ignore_result
+from .requests import RequestTable
+from .withdrawals import Withdrawals
 
 SESSION_TICKET_VERSION: Final = 129
 """Distinguishes session tickets from lease tickets."""
@@ -39,25 +42,6 @@ SESSION_TICKET_VERSION: Final = 129
 CLOSED: Final = "the client was closed while the request was pending"
 
 RETRYABLE: Final = (ServiceBusy, Unavailable)
-
-_ALWAYS_RESENT: Final = (OpenSession, AttachSession, Claim, *commands.QUERIES)
-"""Requests that are resent to a replacement cluster whether or not the old one executed them."""
-
-_SAFE_IN_NEW_SESSION: Final = (Claim, Renew, RenewMany, Release, Adopt)
-"""Requests that are resent in the next session even if the expired one may have executed them."""
-
-_ADDRESSED_BY_NAME: Final = (
-    commands.CreateSemaphore,
-    commands.UpdateSemaphore,
-    commands.ResizeSemaphore,
-    commands.DeleteSemaphore,
-    commands.Pin,
-    commands.Unpin,
-    commands.CreateNamespace,
-    commands.AlterNamespace,
-    commands.DropNamespace,
-)
-"""Requests that mean the same thing in any cluster, unlike those that refer to a session, a claim or a token."""
 
 
 @value
@@ -111,15 +95,17 @@ class SessionManager:
         self.current: Session | None = None
         self.closed = False
         self.failure = ""  # the fatal error that closed the client, if any
-        self.timeout_ms = requests.session_timeout_ms = timeout_ms
+        self.timeout_ms = timeout_ms
         self._requests = requests
+        self._timers = requests.timers
         self._namespace = namespace
         self._description = description
         self._ticket = ticket
         self._generate_key = generate_key
         self._on_opened = on_opened
         self._on_attached = on_attached
-        self._blocked: list[Call] = []
+        self.withdrawals = Withdrawals(requests)
+        self._blocked: dict[Call, None] = {}
         self._open_call: Call | None = None
         self._close_call: Call | None = None
         self._attacher: SessionAttacher | None = None
@@ -138,16 +124,24 @@ class SessionManager:
     def call(self, operation: Operation, *, on_done: ResultCallback, deadline_ms: int | None = None) -> Call:
         """Start a request. `on_done` is called exactly once."""
         call = Call(operation, on_done, deadline_ms)  # positional arguments are twice as fast
-        self._requests.wake_by(deadline_ms)
+        call.started_ms = self._timers.now_ms
+        if type(operation) is Describe:  # as for `Lock.locked`
+            self.fail_fast(call, deadline_ms)
+        self._timers.wake_by(deadline_ms)
         if self.closed:
             on_done(ClientClosed("the client is closed" + (self.failure and f": {self.failure}")))
         else:
             self._submit(call)
         return call
 
+    def fail_fast(self, call: Call, deadline_ms: int | None) -> None:
+        """Keep a call from sitting out a known outage, unless its caller has allowed it more than the usual time."""
+        if deadline_ms is not None and deadline_ms - call.started_ms <= self._requests.request_timeout_ms:
+            self._requests.search.cut_short(call)
+
     def _submit(self, call: Call) -> None:
         if self.current is None and not isinstance(call.operation, SESSIONLESS):
-            self._blocked.append(call)
+            self._blocked[call] = None
             self._open()
         else:
             self._requests.begin(call)
@@ -183,18 +177,18 @@ class SessionManager:
     def forget(self, call: Call) -> bool:
         """Drop a request without calling its callback. Return False if it had already finished."""
         if call in self._blocked:
-            self._blocked.remove(call)
+            del self._blocked[call]
             return True
         return self._requests.forget(call)
 
     def explain_delay(self, call: Call) -> str:
         """Explain why a request has had no response or, if it is blocked, why the session is not open yet."""
-        return self._open_call.delay_reason if self._open_call is not None and not call.number else call.delay_reason
+        return self._requests.explain_delay(self._open_call if self._open_call and not call.number else call)
 
     def fail_overdue_calls(self) -> None:
-        now_ms = self._requests.now_ms
-        for call in [*self._requests.list_pending(), *self._blocked]:
-            if call.deadline_ms is not None and now_ms >= call.deadline_ms and self.forget(call):
+        now_ms = self._timers.now_ms
+        for call, deadline_ms in self._list_deadlines():
+            if deadline_ms is not None and now_ms >= deadline_ms and self.forget(call):
                 call.on_done(Unavailable(self.explain_delay(call), indefinite=call.indefinite))
 
     def fail_blocked_calls_on_conflict(self) -> None:
@@ -206,16 +200,42 @@ class SessionManager:
 
     def fail_calls(self, error: LessorError | None = None) -> None:
         """Fail every pending request, by default with ClientClosed."""
-        for call in self._take_calls():
+        calls = self._take_calls()
+        self.withdrawals.clear()
+        for call in calls:
             call.on_done(error or ClientClosed(CLOSED, indefinite=call.indefinite))
 
     def _take_calls(self) -> list[Call]:
-        calls, self._blocked = [*self._requests.forget_all(), *self._blocked], []
+        calls, self._blocked = [*self._requests.forget_all(), *self._blocked], {}
         return calls
 
     def schedule_wake(self) -> None:
-        for call in self._blocked:
-            self._requests.wake_by(call.deadline_ms)
+        for _, deadline_ms in self._list_deadlines():
+            self._timers.wake_by(deadline_ms)
+
+    def _list_deadlines(self) -> list[tuple[Call, int | None]]:
+        search, calls = self._requests.search, (*self._requests.list_pending(), *self._blocked)
+        return [
+            (call, search.get_deadline_ms(call, call.deadline_ms)) for call in calls if call.deadline_ms is not None
+        ]
+
+    def withdraw_request(self, call: Call, *, on_done: Callable[[], None]) -> None:
+        """Give up a claim that has had no response, and call `on_done` once it can no longer be granted.
+
+        An older cluster can only cancel a claim by its number. The call then continues until a response reveals that,
+        and `on_done` is not used.
+        """
+
+        def done() -> None:
+            on_done()
+            self.resume_close()
+
+        call.abandoned = True
+        if not call.copies_sent:
+            self.forget(call)
+            on_done()
+        elif self._requests.version >= versions.WITHDRAWALS:
+            self.withdrawals.add(call, on_done=done)
 
     # --- opening -----------------------------------------------------------------------------------------------------
 
@@ -241,14 +261,14 @@ class SessionManager:
         leases, waiting = result.split_claims()
         # If the client has since been closed, the leases end with the session and must not count as held (P3).
         self._on_attached([] if self.closed else leases)
-        for claim in waiting:
-            self._blocked.insert(0, Call(Cancel(claim), on_done=ignore_result))  # the previous owner was waiting on it
+        cancellations = [Call(Cancel(claim), on_done=ignore_result) for claim in reversed(waiting)]
+        self._blocked = dict.fromkeys(cancellations) | self._blocked  # the previous owner was waiting for them
         self._finish_open(result.opened, self._ticket.key)
         self._ticket = None
 
     def _finish_open(self, result: ResultOrError, key: bytes) -> None:
         self._open_call = None
-        blocked, self._blocked = self._blocked, []
+        blocked, self._blocked = self._blocked, {}
         if not isinstance(result, SessionOpened):
             for call in blocked:
                 call.on_done(Unavailable(str(result), indefinite=True) if call.outcome_unknown else result)
@@ -271,13 +291,13 @@ class SessionManager:
 
         self.closed = True
         call = Call(CloseSession(), on_done=done, deadline_ms=deadline_ms)
-        self._requests.wake_by(deadline_ms)
+        self._timers.wake_by(deadline_ms)
         may_exist = self.current is not None or (self._open_call is not None and self._open_call.indefinite)
         if not may_exist and not any(isinstance(other.operation, Release) for other in self._blocked):
             done(SessionClosed(0))
         elif self._must_defer_close():
             self._close_call = call
-            self._blocked.append(call)
+            self._blocked[call] = None
         else:
             self._submit(call)
 
@@ -296,14 +316,16 @@ class SessionManager:
             self._submit(self._close_call)
 
     def _must_defer_close(self) -> bool:
-        claims = (call.operation for call in self._requests.list_pending() if isinstance(call.operation, Claim))
+        calls = (*self._requests.list_pending(), *self.withdrawals.list_calls())
+        claims = (call.operation for call in calls if isinstance(call.operation, Claim))
         return bool(self._unconfirmed_releases) or any(claim.detached for claim in claims)
 
     # --- expiry ------------------------------------------------------------------------------------------------------
 
     def expire(self) -> list[Call]:
         """Drop the session, which the service has ended, and return the requests that were pending in it."""
-        self.current, self._requests.session = None, 0
+        self.current = None
+        self._requests.clear_session()
         return [call for call in self._requests.list_pending() if not isinstance(call.operation, SESSIONLESS)]
 
     def restart_after_expiry(self, calls: list[Call]) -> None:
@@ -311,22 +333,25 @@ class SessionManager:
 
         Expiry does not reveal whether a request took effect: an earlier copy may have arrived in time.
         """
+        self.withdrawals.clear()
         for call in _close_last(calls):
             self._requests.forget(call)
             match call.operation:
-                case Ping():
+                case Ping() | Withdraw():
                     call.on_done(Unavailable("the session ended", indefinite=False))
                 case Cancel():
                     call.on_done(Cancelled(ClaimPhase.GONE))
                 case CloseSession():
                     call.on_done(SessionClosed(0))
-                case operation if call.indefinite and not isinstance(operation, _SAFE_IN_NEW_SESSION):
+                case _ if call.abandoned:
+                    call.on_done(Unavailable("the session ended", indefinite=True))
+                case operation if call.indefinite and TRAITS[type(operation)].resend in (Resend.BY_NAME, Resend.LOCAL):
                     # A retry could apply it twice: the service discarded its cached responses with the session.
                     call.on_done(Unavailable("the session ended before a response arrived", indefinite=True))
                 case _:
                     call.outcome_unknown = call.indefinite
                     call.reset()
-                    self._blocked.append(call)
+                    self._blocked[call] = None
 
     def reopen(self, *, has_leases: bool) -> None:
         """Open a new session if a request or a surviving lease needs one."""
@@ -337,7 +362,8 @@ class SessionManager:
 
     def reset(self) -> list[Call]:
         """Drop the session, because a different cluster is responding, and return all pending requests."""
-        self.current, self._requests.session = None, 0
+        self.current = None
+        self._requests.clear_session()
         calls = self._take_calls()
         if self._attacher is not None:
             calls.remove(self._attacher.call)
@@ -346,8 +372,9 @@ class SessionManager:
 
     def restart_after_reset(self, calls: list[Call], reason: str) -> None:
         """Resend the requests that are meaningful in the new cluster, and complete the others."""
+        self.withdrawals.clear()
         for call in _close_last(calls):
-            if self.closed or not _can_resend(call):
+            if self.closed or call.abandoned or not _can_resend(call):
                 call.on_done(_result_after_reset(call, reason))
                 continue
             if isinstance(call.operation, Claim):
@@ -362,10 +389,8 @@ def _close_last(calls: list[Call]) -> list[Call]:
 
 
 def _can_resend(call: Call) -> bool:
-    operation = call.operation
-    if isinstance(operation, Validate):
-        return False
-    return isinstance(operation, _ALWAYS_RESENT) or (isinstance(operation, _ADDRESSED_BY_NAME) and not call.indefinite)
+    resend = TRAITS[type(call.operation)].resend
+    return resend is Resend.ALWAYS or (resend is Resend.BY_NAME and not call.indefinite)
 
 
 def _result_after_reset(call: Call, reason: str) -> ResultOrError:

@@ -5,7 +5,7 @@ event feed only hints that there is something to read, so a lost feed message de
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from ...core import limits
@@ -63,7 +63,9 @@ class WatchState:
         self._name = name
         self._cursor = since  # the last revision read; None until the current one is known
         self._pending: deque[WatchEvent] = deque()
-        self._hinted_revision = 0
+        self.is_wanted: Callable[[Event], bool] = lambda _: True  # whether an event on the feed is worth a poll
+        self._hinted_revision = 0  # the latest wanted event on the feed
+        self._unwanted_revision = 0
         self._catching_up = True
         self._poll_interval_s = POLL_INTERVAL_MIN_S
         self.revision = since or 0
@@ -98,18 +100,26 @@ class WatchState:
         if page.revision < self._cursor:
             # The revisions went backwards: the cluster was recreated, or restored from a backup.
             self._cursor, self._hinted_revision, self._catching_up = 0, 0, True
+            self._unwanted_revision = 0
             return
         if page.missed > self._cursor:
             self._pending.append(Missed(self._cursor + 1, page.missed))
         self._pending += page.events
         is_full = len(page.events) >= limits.EVENT_PAGE_MAX or page.revision - self._cursor >= limits.LIST_SEARCH_MAX
-        self._catching_up = is_full or (self._catching_up and bool(page.events))
+        # Reading until a page is empty would never end while unwanted events keep coming.
+        has_reached_feed = self._cursor < self._unwanted_revision <= page.revision
+        self._catching_up = is_full or (self._catching_up and bool(page.events) and not has_reached_feed)
         self._cursor = page.revision
 
     def hint(self, events: Sequence[Event]) -> None:
-        """Note the latest matching revision on the feed, so that the watch reads up to it."""
-        matching = [event for event in events if event.concerns(self.namespace, self.path, below=self.below)]
-        self._hinted_revision = max([self._hinted_revision, *[event.revision for event in matching]])
+        """Note the latest wanted revision on the feed, so that the watch reads up to it."""
+        for event in events:
+            if not event.concerns(self.namespace, self.path, below=self.below):
+                continue
+            if self.is_wanted(event):
+                self._hinted_revision = max(self._hinted_revision, event.revision)
+            else:
+                self._unwanted_revision = max(self._unwanted_revision, event.revision)
 
     def request_poll(self) -> None:
         """Force a poll even though the feed has announced no event."""

@@ -1,6 +1,5 @@
 """The arguments of `acquire`, validated and converted to wire units."""
 
-import sys
 from dataclasses import replace
 from typing import Generic, Self, TypeVar
 
@@ -9,6 +8,7 @@ from ...core.value import value
 from ...core.wire.commands import FOREVER
 from ...core.wire.resources import Resource
 from ...core.wire.validation import check_flag
+from ...platforms.posix import require_posix
 from ..durations import Duration, to_milliseconds, ttl_to_milliseconds
 from ..errors import BadRequest
 from ..normalization import normalize
@@ -107,7 +107,6 @@ def _wait_ms(timeout: Duration | None) -> int:
 def _check_keeper(keeper: str, *, renews: bool) -> None:
     if keeper != "process":
         raise BadRequest(f"keeper must be 'process' or None, got {keeper!r}")
-    if sys.platform == "win32":
-        raise BadRequest('keeper="process" requires a POSIX system; on Windows, choose a longer ttl instead')
+    require_posix('keeper="process"', "choose a longer ttl")
     if not renews:
         raise BadRequest("keeper requires a ttl and auto_renew, because its job is to renew the lease")

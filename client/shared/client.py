@@ -1,6 +1,5 @@
 """Client configuration, shared by the blocking and asyncio clients and validated on construction."""
 
-import logging
 import os
 import socket
 from collections.abc import Callable, Iterable, Sequence
@@ -9,11 +8,11 @@ from random import random
 from typing import Any, Final, TypedDict, TypeVar
 
 from ...core import limits
-from ...core.endpoints import parse_list
 from ...core.wire.commands import DEFAULT_NAMESPACE, Claim, OpenSession
 from ...core.wire.labels import add_label
 from ...core.wire.resources import Resource
 from ...core.wire.validation import check_flag, check_operation
+from ...transport.local.endpoint import find_directory, parse_endpoints, pin_directory
 from ..durations import Duration, to_milliseconds
 from ..errors import BadRequest
 from ..normalization import normalize
@@ -21,16 +20,9 @@ from ..sansio.protocol import Protocol
 from ..sansio.session import parse_session_ticket
 from .acquire_options import AcquireOptions
 from .credentials import KeyFile, find_key_file, load_credentials
+from .settings import ENDPOINTS_VARIABLE, Settings, resolve
 
 L = TypeVar("L")
-
-ENDPOINTS_VARIABLE: Final = "LESSOR_ENDPOINTS"
-"""The environment variable that lists the nodes' endpoints."""
-
-NAMESPACE_VARIABLE: Final = "LESSOR_NAMESPACE"
-"""The environment variable that selects the namespace of the CLI and of the default client."""
-
-log = logging.getLogger(__name__)
 
 
 class _ImplicitNamespace(str):
@@ -79,7 +71,7 @@ class ClientConfig:
         key: KeyFile,
     ) -> None:
         if namespace is IMPLICIT_NAMESPACE:
-            _warn_if_ignored(os.environ.get(NAMESPACE_VARIABLE) or DEFAULT_NAMESPACE)
+            namespace = resolve(Settings(), inherit_namespace=False).namespace or DEFAULT_NAMESPACE
         self.namespace, self._holder, self._description, session = normalize((namespace, holder, description, session))
         check_flag("detect_deadlocks", detect_deadlocks)
         check_flag("auto_ping", auto_ping)
@@ -92,9 +84,9 @@ class ClientConfig:
             OpenSession(bytes(limits.SESSION_KEY_BYTES), self._session_timeout_ms, self._description, self.namespace)
         )
         check_operation(Claim(self.namespace, (Resource(("x",)),), self.holder, b"", 0, 0, detached=False))
-        self.endpoints = parse_list(join_endpoints(endpoints))
+        self.endpoints = parse_endpoints(join_endpoints(endpoints))
         self.request_timeout_ms = to_milliseconds(request_timeout, "request timeout", 1)
-        self._key_file = find_key_file(key)
+        self._key_file = "" if find_directory(self.endpoints) else find_key_file(key)  # a directory has its own
         self._credentials = load_credentials(self._key_file)
         self.on_session_end: list[Callable[[str], None]] = []
         self._ticket = ticket = None if session is None else parse_session_ticket(session)
@@ -136,6 +128,7 @@ class ClientConfig:
             ticket=ticket,
             auto_ping=self._auto_ping,
             probe=True,
+            request_timeout_ms=self.request_timeout_ms,
         )
         protocol.on_session_end = self.on_session_end
         protocol.credentials = self._credentials
@@ -167,19 +160,6 @@ def _make_claim(namespace: str, default_holder: str, options: AcquireOptions[L],
     return claim
 
 
-@lru_cache(1)  # warn once, not for every client
-def _warn_if_ignored(namespace: str) -> None:
-    """Following the variable instead would move the locks of programs that have always ignored it."""
-    if namespace != DEFAULT_NAMESPACE:
-        log.warning(
-            "%s is %r, but this client uses the namespace 'default', so its locks do not exclude those of "
-            "`lessor lock` or lessor.lock(); pass namespace= to connect(), or to lessor.configure() for a singleton "
-            "without a client",
-            NAMESPACE_VARIABLE,
-            namespace,
-        )
-
-
 @lru_cache(1)  # `gethostname` releases the GIL, and reacquiring it is slow with many threads
 def _default_holder(pid: int) -> str:
     return f"{socket.gethostname()}:{pid}"
@@ -192,16 +172,16 @@ def _generate_key() -> bytes:
 def join_endpoints(endpoints: object) -> str:
     """Return the `endpoints` argument as a comma-separated string. None stands for LESSOR_ENDPOINTS."""
     if endpoints is None:
-        endpoints = os.environ.get(ENDPOINTS_VARIABLE, "")
-        if not endpoints.strip():
+        endpoints = resolve(Settings()).endpoints
+        if endpoints is None:
             raise BadRequest(
                 f"no endpoints: pass them to connect() or set {ENDPOINTS_VARIABLE}, for example to "
                 "tcp://127.0.0.1:7411, where `lessor serve --dev` listens"
             )
     if isinstance(endpoints, str):
-        return normalize(endpoints)
+        return pin_directory(normalize(endpoints))
     if not isinstance(endpoints, Sequence) or not all(isinstance(endpoint, str) for endpoint in endpoints):
         raise BadRequest(
             f"endpoints must be a string or a list of strings such as 'tcp://127.0.0.1:7411', got {endpoints!r:.80}"
         )
-    return ",".join(normalize(tuple(endpoints)))
+    return pin_directory(",".join(normalize(tuple(endpoints))))

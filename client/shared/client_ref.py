@@ -1,17 +1,22 @@
 """References to clients, which let a lock be defined at import time and be sent to another process."""
 
+import threading
+import weakref
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, Generic, Protocol, TypeVar
 
 from ..errors import BadRequest
-from .client import ENDPOINTS_VARIABLE, ClientConfig
+from .client import ClientConfig
 from .connection import BaseConnection
-from .settings import Settings, current_settings
+from .settings import ENDPOINTS_VARIABLE, Settings, current_settings, resolve
+from .task_leases import default_protocols
 
 
 class EventLoop(Protocol):
     def is_closed(self) -> bool: ...
+
+    def is_running(self) -> bool: ...
 
 
 class PooledClient(Protocol):
@@ -29,6 +34,9 @@ C_co = TypeVar("C_co", bound=PooledClient, covariant=True)
 
 _pool: dict[tuple[type, EventLoop | None, Settings], Any] = {}
 """The default clients. Dropping one is safe: it closes itself once its last lease has been garbage collected."""
+
+_creators: "weakref.WeakKeyDictionary[PooledClient, threading.Thread]" = weakref.WeakKeyDictionary()
+"""The thread that was running the event loop of each asyncio client when the client was created."""
 
 _received_settings: set[Settings] = set()
 """The settings that arrived from other processes, along with a decorated function."""
@@ -48,7 +56,7 @@ class ClientRef(Generic[C_co]):
         if self._client is not None:
             return self._class, Settings(**self._client._config.to_settings()), True  # noqa: SLF001 - package-private
         settings = self.settings
-        return self._class, replace(settings, sender_namespace=settings.with_environment().namespace), self._explicit
+        return self._class, replace(settings, sender_namespace=resolve(settings).namespace), self._explicit
 
     def __setstate__(self, state: tuple[type[C_co], Settings, bool]) -> None:
         self._class, self._sender_settings, self._explicit = state
@@ -66,11 +74,11 @@ class ClientRef(Generic[C_co]):
             return self._sender_settings
         return current_settings(self._sender_settings)
 
-    def get(self) -> C_co:
-        """Return the client, creating it on first use."""
+    def get(self, settings: Settings | None = None) -> C_co:
+        """Return the client, creating it on first use, by default with the settings of `lessor.lock`."""
         if self._client is not None:
             return self._client
-        settings = self.settings.with_environment()
+        settings = settings or resolve(self.settings)
         key = (self._class, self._class._pool_scope(), settings)  # noqa: SLF001 - package-private
         client: C_co | None = _pool.get(key)
         if client is not None and client._connection.protocol.closed:  # noqa: SLF001 - package-private
@@ -87,13 +95,34 @@ class ClientRef(Generic[C_co]):
             drop_outdated_clients()
             create: Callable[..., C_co] = self._class
             client = _pool.setdefault(key, create(**settings.to_arguments()))  # a losing thread's client never connects
+            if key[1] is not None:
+                _creators[client] = threading.current_thread()
+        default_protocols.add(client._connection.protocol)  # noqa: SLF001 - a forked child has a new one
         return client
 
 
 def drop_outdated_clients() -> None:
-    """Drop the default clients whose event loop has been closed or whose settings have been replaced."""
-    wanted = {current_settings().with_environment(), *list(_received_settings)}
-    for key in list(_pool):
+    """Drop the default clients whose event loop has been left behind or whose settings have been replaced."""
+    wanted = {resolve(current_settings()), *list(_received_settings)}
+    for key, client in _pool.copy().items():
         _, loop, settings = key
-        if settings not in wanted or (loop is not None and loop.is_closed()):
+        if settings not in wanted or (loop is not None and _is_left_behind(loop, _creators.get(client))):
             _pool.pop(key, None)
+            client._connection.abandon_stranded_calls()  # noqa: SLF001 - they would keep the client alive
+
+
+def drop_clients_of(loop: EventLoop) -> None:
+    """Drop the default clients of an event loop that is shutting down."""
+    for key in list(_pool):
+        if key[1] is loop:
+            _pool.pop(key, None)
+
+
+def _is_left_behind(loop: EventLoop, thread: threading.Thread | None) -> bool:
+    """Return whether a loop is closed, or has stopped and its thread has ended or moved on.
+
+    A client keeps its loop alive, so the garbage collector cannot reveal that the program has dropped the loop. If the
+    loop does run again, it gets a new client, and the old one goes on serving its leases.
+    """
+    moved_on = thread is not None and (thread is threading.current_thread() or not thread.is_alive())
+    return loop.is_closed() or (moved_on and not loop.is_running())

@@ -14,9 +14,9 @@ from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed
 from ..runtime.process import check_fork, register_fork_reset
 from ..runtime.process_exit import shutdown_at_exit
+from ..sansio.calls import Callback
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireCallback, LeaseTerms
-from ..sansio.requests import Callback
 from ..states import Loss
 from .callbacks import Callbacks, run_callbacks
 from .waiting import Wait
@@ -113,6 +113,9 @@ class BaseConnection:
     def make_event(self) -> SettableEvent:
         """Create a threading or asyncio event, whichever suits this client."""
         raise NotImplementedError
+
+    def abandon_stranded_calls(self) -> None:
+        """Give up the claims of callers that can never continue, because their event loop has been closed."""
 
     def begin_shutdown(self) -> None:
         """Start shutting down at interpreter exit, without waiting."""

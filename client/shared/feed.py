@@ -6,6 +6,7 @@ from ...core.effects import Role
 from ...core.endpoints import for_role
 from ...transport import native, sockets
 from ...transport.feed import FeedSubscriber
+from ...transport.local.endpoint import find_directory
 from ...transport.security.keys import Credentials
 from ..runtime.process import register_fork_hook
 from ..sansio.protocol import Protocol
@@ -18,6 +19,7 @@ class _SharedContext:
 
     def __init__(self, credentials: Credentials | None) -> None:
         self.context = sockets.make_context(credentials)
+        self.credentials = credentials
         self.references = 0
 
 
@@ -38,15 +40,21 @@ class Feed:
 
     def __init__(self, connection: BaseConnection, state: WatchState) -> None:
         self._protocol = connection.protocol  # replaced on fork, so a child never shares a context with its parent
-        endpoints = self._protocol.endpoints
+        self._namespace, self._path = state.namespace, state.path
+        self._subscribe()
+
+    def _subscribe(self) -> None:
+        endpoints, self._local_address = self._protocol.endpoints, self._protocol.local_address
+        if find_directory(endpoints):
+            endpoints = [self._local_address] if self._local_address else []
         feeds = [for_role(endpoint, Role.FEED) for endpoint in endpoints]
         with _lock:
             shared = _contexts.get(self._protocol)
-            if shared is None:
+            if shared is None or shared.credentials != self._protocol.credentials:
                 shared = _contexts[self._protocol] = _SharedContext(self._protocol.credentials)
             shared.references += 1
         self._shared: _SharedContext | None = shared
-        self._subscriber = FeedSubscriber(shared.context, *feeds, namespace=state.namespace, path=state.path)
+        self._subscriber = FeedSubscriber(shared.context, *feeds, namespace=self._namespace, path=self._path)
 
     def fileno(self) -> int:
         """Return the file descriptor to poll for events."""
@@ -55,10 +63,15 @@ class Feed:
     @property
     def readable(self) -> bool:
         """Whether events are pending. The descriptor is edge-triggered, so it may not report them again."""
-        return self._subscriber.is_readable
+        return self._subscriber.is_readable or self._local_address != self._protocol.local_address
 
     def read(self, state: WatchState) -> None:
         """Pass pending events to the watch."""
+        if self._local_address != self._protocol.local_address:  # a local node has started
+            if (context := self.close()) is not None:
+                sockets.terminate_context(context, wait_s=0)
+            self._subscribe()
+            state.request_poll()
         events, undecodable = self._subscriber.drain()
         state.hint(events)
         if undecodable:  # sent by a node running a different version, and possibly relevant to this watch
@@ -74,5 +87,6 @@ class Feed:
             shared.references -= 1
             if shared.references:
                 return None
-            _contexts.pop(self._protocol, None)
+            if _contexts.get(self._protocol) is shared:
+                del _contexts[self._protocol]
         return shared.context

@@ -6,6 +6,8 @@ fail silently.
 
 import functools
 import inspect
+import sys
+import warnings
 from collections.abc import Callable
 from contextlib import AsyncContextDecorator, ContextDecorator
 from typing import TypeVar
@@ -36,6 +38,7 @@ def check_decorated(function: Callable[..., object], *, allow_async: bool) -> No
     The body of a generator function, or of a coroutine function on the blocking client, would run only after the lease
     is released. A plain function gives the asyncio client nothing to await.
     """
+    _check_decorator_order(function)
     if inspect.isclass(function) or not callable(function):
         raise BadRequest(f"only a function can be decorated, got {function!r:.80}")
     name = _get_name(function)
@@ -48,6 +51,19 @@ def check_decorated(function: Callable[..., object], *, allow_async: bool) -> No
             raise BadRequest(f"{name} is not a coroutine function; for plain functions use lessor.connect")
     elif _is_coroutine_function(function):
         raise BadRequest(f"{name} is not a plain function; for coroutine functions use lessor.aio")
+
+
+def _check_decorator_order(function: object) -> None:
+    """Report a decorator that must be the outer one. If some calls work despite the wrong order, only warn."""
+    if isinstance(function, classmethod):
+        raise BadRequest(f"put the lock's decorator below @classmethod on {_get_name(function)}")
+    if isinstance(function, staticmethod):
+        advice = f"@staticmethod on {_get_name(function)}; above it, calls through an instance get an extra argument"
+    elif isinstance(function, getattr(sys.modules.get("celery.app.task"), "Task", ())):
+        advice = f"Celery's task decorator on {function!r}; above it, workers run the task without the lock"
+    else:
+        return
+    warnings.warn(f"put the lock's decorator below {advice}", RuntimeWarning, stacklevel=4)
 
 
 def ensure_finished(function: Callable[..., object], result: T) -> T:

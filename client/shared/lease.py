@@ -15,13 +15,15 @@ from ..durations import Duration, validate_gap
 from ..errors import LeaseLost
 from ..normalization import normalize
 from ..runtime.process import check_fork
+from ..runtime.stopping import SIGNALS
+from ..sansio.calls import ResultCallback, ignore_result
 from ..sansio.records import LeaseRecord
-from ..sansio.requests import ResultCallback, ignore_result
 from ..states import LeaseState, Loss
 from ..ticket import Ticket
+from . import telemetry
 from .connection import BaseConnection, SettableEvent
 from .functions import check_callback
-from .notify import SIGNALS, LeaseNotifier, LossAction, make_contention_hook, make_loss_hook, post, run_inline
+from .notify import LeaseNotifier, LossAction, make_contention_hook, make_loss_hook, post, run_inline
 
 if TYPE_CHECKING:
     from ..runtime.keeper import Keeper  # imported lazily, because its dependencies are slow to load
@@ -35,6 +37,8 @@ def _format_loss(loss: Loss | None, reason: str) -> str:
 
 class BaseLease:
     """Base class of the blocking and asyncio leases."""
+
+    _span: telemetry.HoldSpan | None = None
 
     def __init__(
         self,
@@ -307,6 +311,15 @@ class BaseLease:
             raise
         self._add_hook(keeper.handle_change)
         self._record.keeper_deadline = keeper.merge_deadline
+
+    def _traced(self) -> Self:
+        """Start measuring a lease that this client has just obtained, if telemetry is on."""
+        tools, record = telemetry.instruments, self._raw_record
+        # A detached lease that is not renewed is meant to be handed over or to expire, which is no loss.
+        if tools is not None and (record.auto_renew or not record.detached):
+            self._span = telemetry.HoldSpan(tools, self._connection, record)
+            self._add_hook(self._span.handle_change)
+        return self
 
     def _set_if_lost(self, event: SettableEvent) -> None:
         if self._record.state is LeaseState.LOST:

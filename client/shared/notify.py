@@ -1,18 +1,17 @@
 """Reports lease state changes by setting events, running callbacks, or signaling this process."""
 
 import logging
-import os
-import signal
-import sys
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Final, Generic, Literal, TypeAlias, TypeVar
+from typing import Generic, Literal, TypeAlias, TypeVar
 
 from ...transport import native
 from ..errors import BadRequest
 from ..normalization import normalize
+from ..runtime.engine_log import log_from_engine
+from ..runtime.stopping import SIGNALS, stop_this_process
 from ..sansio.records import LeaseRecord
 from ..states import LeaseState, Loss
 from .callbacks import Callbacks
@@ -20,9 +19,6 @@ from .connection import BaseConnection, SettableEvent
 from .functions import check_callback
 
 log = logging.getLogger(__name__)
-
-SIGNALS: Final = {"terminate": signal.SIGTERM, "kill": getattr(signal, "SIGKILL", signal.SIGTERM)}
-"""The signal for each string value of `on_lost`. Windows has no SIGKILL; see `_signal_this_process`."""
 
 L = TypeVar("L")
 
@@ -111,8 +107,8 @@ class LeaseNotifier(Generic[L]):
 def run_inline(action: Callable[[], object]) -> None:
     try:
         action()
-    except RuntimeError:  # it tried to wake a task on a closed loop; the other listeners must still run
-        log.debug("failed to report a lease state change", exc_info=True)
+    except RuntimeError as error:  # it tried to wake a task on a closed loop; the other listeners must still run
+        log_from_engine(log, logging.DEBUG, "failed to report a lease state change", error=error)
 
 
 def post(connection: BaseConnection, callbacks: Callbacks) -> None:
@@ -131,8 +127,12 @@ def make_loss_hook(
         if record.state is not LeaseState.LOST:
             return
         if isinstance(on_lost, str):
-            log.critical("%r was lost (%s): terminating this process", "/".join(record.path), record.reason)
-            _signal_this_process(normalize(on_lost))
+            try:
+                message = "%r was lost (%s): terminating this process with %s"
+                signal_name = SIGNALS[normalize(on_lost)].name
+                log_from_engine(log, logging.CRITICAL, message, "/".join(record.path), record.reason, signal_name)
+            finally:
+                stop_this_process(normalize(on_lost))
             return
         live_connection = connection_ref()
         if live_connection is not None:
@@ -154,13 +154,6 @@ def make_contention_hook(
             post(live_connection, [partial(callback, make_lease(live_connection, record))])
 
     return hook
-
-
-def _signal_this_process(action: str) -> None:
-    if sys.platform == "win32" and action == "terminate":
-        signal.raise_signal(signal.SIGTERM)  # on Windows, `os.kill` would bypass the signal handler
-    else:
-        os.kill(os.getpid(), SIGNALS[action])
 
 
 def wrap_callback(connection: BaseConnection, callback: Callable[[str], object]) -> Callable[[str], None]:

@@ -3,9 +3,10 @@
 import logging
 from typing import Final
 
-from ...core.wire.commands import Ping, Renew
+from ...core.wire.commands import Ping, Renew, RenewMany, Withdraw
+from ..runtime.engine_log import log_from_engine
+from ..sansio.calls import Call
 from ..sansio.protocol import Protocol
-from ..sansio.requests import Call
 
 FIRST_WARNING_MS: Final = 1_000
 """The delay before the first warning, which is longer than a leader change takes."""
@@ -33,7 +34,7 @@ class ProgressLog:
             return
         self._next_poll_ms = now_ms + FIRST_WARNING_MS // 4
         oldest = None if protocol.closed else _find_oldest_call(protocol)
-        since_ms = oldest.first_sent_ms if oldest is not None else None
+        since_ms = oldest.started_ms if oldest is not None else None
         if since_ms != self._since_ms:
             self._since_ms, self._warn_after_ms = since_ms, FIRST_WARNING_MS
         if oldest is None or since_ms is None:
@@ -42,18 +43,20 @@ class ProgressLog:
         if waited_ms >= self._warn_after_ms:
             while waited_ms >= self._warn_after_ms:
                 self._warn_after_ms = min(self._warn_after_ms * BACKOFF_FACTOR, self._warn_after_ms + INTERVAL_MS_MAX)
-            log.warning(
+            log_from_engine(
+                log,
+                logging.WARNING,
                 "waiting for the lock service at %s for %d s: %s; still trying",
                 ", ".join(protocol.endpoints),
                 waited_ms // 1000,
-                oldest.delay_reason,
+                protocol.explain_delay(oldest),
             )
 
 
 def _find_oldest_call(protocol: Protocol) -> Call | None:
     pending = [
         call
-        for call in protocol._requests.list_pending()  # noqa: SLF001 - internal to the client
-        if call.first_sent_ms is not None and not isinstance(call.operation, Ping | Renew)
+        for call in protocol.list_calls()
+        if not call.abandoned and not isinstance(call.operation, Ping | Renew | RenewMany | Withdraw)
     ]
-    return min(pending, key=lambda call: call.first_sent_ms or 0, default=None)
+    return min(pending, key=lambda call: call.started_ms, default=None)

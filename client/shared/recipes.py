@@ -12,7 +12,7 @@ from ...core.errors import BadRequest, LessorError
 from ...core.value import frozen
 from ...core.wire.events import DELETED, OWNERS_CHANGED, Event
 from ...core.wire.resources import MARKER_SUFFIX
-from ...core.wire.validation import check_path
+from ...core.wire.validation import check_flag, check_path
 from ..durations import Duration, to_milliseconds, ttl_to_milliseconds
 from ..errors import LockMisused
 from ..normalization import normalize
@@ -20,7 +20,6 @@ from ..resources import Name, to_list, to_path
 from ..sansio.watch import WatchEvent
 from ..views import LeaseView
 from .lease import BaseLease
-from .notify import check_on_lost
 
 L = TypeVar("L", bound=BaseLease)
 
@@ -34,6 +33,9 @@ cleanly. The gate is held only briefly, unless its holder has died or someone is
 
 TASK_RETRY_INTERVAL_S: Final = 10.0
 """How often workers rescan their tasks. A name can become free without an event, such as when a lock delay ends."""
+
+MARKER_CHECK_INTERVAL_S: Final = 1.0
+"""How often a job that waits out its `min_hold` checks whether an outage has delayed the marker's expiry."""
 
 GROUP_SIZE_MAX: Final = limits.SEMAPHORE_LIMIT_MAX
 """A group is a semaphore, so that it can exist while empty. Each member holds one unit, and the limit is never hit."""
@@ -105,21 +107,18 @@ def check_ttl(ttl: Duration | None) -> None:
         ttl_to_milliseconds(ttl)
 
 
-def check_job(
-    name: Name,
-    ttl: Duration | None,
-    timeout: Duration | None,
-    min_hold: Duration,
-    on_lost: object,
-    *,
-    allow_async: bool,
-) -> None:
-    """Validate a job when it is defined rather than when it first runs, raising BadRequest for an invalid argument."""
-    check_name_and_ttl(name, ttl)
+def parse_blocking(*, blocking: bool, timeout: Duration | None) -> Duration | None:
+    """Validate `threading`'s arguments to `acquire`, and return the timeout with -1 replaced by None."""
+    check_flag("blocking", blocking)
+    if not blocking and timeout not in (None, -1, 0):
+        raise BadRequest("a timeout requires blocking=True")
+    return None if timeout == -1 else timeout
+
+
+def check_job(name: Name, min_hold: Duration) -> None:
+    """Validate what a job needs beyond its lock, raising BadRequest for an invalid argument."""
+    check_path(to_path(name))
     check_path(cooldown_path(name))
-    check_on_lost(on_lost, allow_async=allow_async)
-    if timeout is not None:
-        to_milliseconds(timeout, "timeout", 0, limits.WAIT_MS_MAX)
     if to_milliseconds(min_hold, "min_hold"):
         to_milliseconds(min_hold, "a nonzero min_hold", limits.TTL_MS_MIN)
 
@@ -348,12 +347,17 @@ class TaskAllocator(Generic[L]):
                 self._add_candidate(lease.path)
         return surplus
 
+    def may_free_task(self, event: Event) -> bool:
+        """Return whether one of the tasks may be free after this event."""
+        may_free = event.kind in OWNERS_CHANGED and event.kind != "granted"
+        return may_free and any(path in self._names for path in (event.path, *event.others))
+
     def handle_event(self, event: WatchEvent | None) -> None:
         """Note which tasks may be free after a watch event. None means that any of them may be."""
         if not isinstance(event, Event):
             for path in self._names:
                 self._add_candidate(path)
-        elif event.kind in OWNERS_CHANGED and event.kind != "granted":
+        elif self.may_free_task(event):
             for path in (event.path, *event.others):
                 self._add_candidate(path)
 

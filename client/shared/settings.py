@@ -1,19 +1,27 @@
-"""The settings of the default client: what `configure` was given, with the environment supplying the rest."""
+"""Resolves the endpoints, namespace and key of every client, from its arguments, `configure` and the environment."""
 
+import logging
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Any
+from functools import lru_cache
+from typing import Any, Final
 
-from ...core import limits
-from ...core.endpoints import DEFAULT_ENDPOINTS
 from ...core.value import frozen
 from ...core.wire.commands import DEFAULT_NAMESPACE
-from ..durations import Duration
-from ..normalization import normalize
-from .client import ENDPOINTS_VARIABLE, NAMESPACE_VARIABLE, ClientConfig, join_endpoints
-from .credentials import KEY_VARIABLE, KeyFile, find_key_file
+from ...transport.local.endpoint import pin_directory
+
+ENDPOINTS_VARIABLE: Final = "LESSOR_ENDPOINTS"
+"""The environment variable that lists the nodes' endpoints."""
+
+NAMESPACE_VARIABLE: Final = "LESSOR_NAMESPACE"
+"""The environment variable that selects the namespace of the CLI and of the default client."""
+
+KEY_VARIABLE: Final = "LESSOR_KEY"
+"""The environment variable that holds the path of the client's private key file."""
+
+log = logging.getLogger("lessor.client.shared.client")
 
 
 @frozen
@@ -27,15 +35,6 @@ class Settings:
     sender_namespace: str | None = None
     """In settings from another process, the namespace that its environment selected."""
 
-    def with_environment(self) -> "Settings":
-        """Fill in whatever was not set in code. The endpoints stay None if the environment has none either."""
-        return Settings(
-            self.endpoints or os.environ.get(ENDPOINTS_VARIABLE, "").strip() or None,
-            self.namespace or self.sender_namespace or os.environ.get(NAMESPACE_VARIABLE) or DEFAULT_NAMESPACE,
-            os.environ.get(KEY_VARIABLE, "") if self.key is None else self.key,
-            self.options,
-        )
-
     def to_arguments(self) -> dict[str, Any]:
         """Return the keyword arguments for `Client`."""
         namespace = {} if self.namespace is None else {"namespace": self.namespace}
@@ -44,49 +43,50 @@ class Settings:
 
 _configured: Settings | None = None
 _test_clusters: list[tuple[str, str]] = []
+_pin_once = lru_cache(16)(pin_directory)  # changing the working directory must not move the locks
 
 
-def configure(
-    endpoints: str | Sequence[str] | None = None,
-    namespace: str | None = None,
-    *,
-    key: KeyFile = None,
-    holder: str | None = None,
-    session_timeout: Duration = limits.SESSION_TIMEOUT_MS_DEFAULT / 1000,
-    request_timeout: Duration = 10.0,
-    description: str = "",
-    detect_deadlocks: bool = False,
-) -> None:
-    """Configure the default client, which `lessor.lock`, `lessor.aio.lock` and locked transactions use.
-
-    Call this once, when the program starts. It does not connect. A later call replaces all settings for the locks that
-    are acquired after it. See `Client` for the arguments; `endpoints`, `namespace` and `key` default to
-    LESSOR_ENDPOINTS, LESSOR_NAMESPACE and LESSOR_KEY. A `singleton` without a client also uses these settings, but
-    not LESSOR_NAMESPACE.
-
-    Raises:
-        BadRequest: an argument is invalid.
-    """
+def store_settings(settings: Settings) -> None:
     global _configured  # noqa: PLW0603 - per-process state
-    endpoints = None if endpoints is None else join_endpoints(endpoints)
-    options: dict[str, Any] = {
-        "holder": holder,
-        "session_timeout": session_timeout,
-        "request_timeout": request_timeout,
-        "description": description,
-        "detect_deadlocks": detect_deadlocks,
-    }
-    # The key is not read yet, because build steps import the program too, on machines that do not have it.
-    ClientConfig(
-        DEFAULT_ENDPOINTS if endpoints is None else endpoints,
-        DEFAULT_NAMESPACE if namespace is None else namespace,
-        key="",
-        session=None,
-        auto_ping=True,
-        **options,
+    _configured = settings
+
+
+def resolve(given: Settings, *, inherit_namespace: bool = True, default_endpoints: str = "") -> Settings:
+    """Fill in the endpoints, namespace and key that were not given. The endpoints stay None if there are none.
+
+    Entry points that predate the namespace setting pass `inherit_namespace=False`, since following it would move the
+    locks of existing programs. They get "default", and a warning if the default client uses another namespace.
+    """
+    namespace = given.namespace
+    if namespace is None:
+        sources = {
+            "lessor.configure() or Django's LESSOR setting": current_settings().namespace,
+            "the process that sent this function": given.sender_namespace,
+            NAMESPACE_VARIABLE: os.environ.get(NAMESPACE_VARIABLE),
+        }
+        source, namespace = next(((each, value) for each, value in sources.items() if value), ("", DEFAULT_NAMESPACE))
+        if not inherit_namespace and namespace != DEFAULT_NAMESPACE:
+            _warn_ignored(source, namespace)
+            namespace = DEFAULT_NAMESPACE
+    return Settings(
+        (_pin_once(os.environ.get(ENDPOINTS_VARIABLE, default_endpoints).strip()) or None)
+        if given.endpoints is None
+        else given.endpoints,
+        namespace,
+        os.environ.get(KEY_VARIABLE, "") if given.key is None else given.key,
+        given.options,
     )
-    path = None if key is None else find_key_file(key)
-    _configured = Settings(endpoints, normalize(namespace), path, tuple(options.items()))
+
+
+@lru_cache(16)  # warn once, not for every client
+def _warn_ignored(source: str, namespace: str) -> None:
+    log.warning(
+        "%s selects the namespace %r, but this client uses 'default', so its locks do not exclude those of "
+        "lessor.lock(); give the client a namespace, as in connect(namespace=...), or pass one to lessor.configure() "
+        "for a singleton without a client",
+        source,
+        namespace,
+    )
 
 
 def current_settings(fallback: Settings | None = None) -> Settings:

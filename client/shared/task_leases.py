@@ -1,43 +1,135 @@
-"""Tracks which leases of the default client each thread or task is holding, so that it never waits for itself.
+"""Keeps a thread or task from waiting forever for a lease that it holds itself.
 
-Every use of `lessor.lock` creates a new object, so the object's own acquisitions would not reveal a self-deadlock.
+A claim waits for its own caller if it cannot be granted while the caller's leases are held, or if it is queued behind
+a claim that cannot. The service can only tell the latter once the claim is queued. Later claims never overtake it (P7),
+so asking once is enough.
 """
 
+import threading
+import typing
 import weakref
-from collections.abc import Iterable, Sequence
-from typing import Protocol
+from collections.abc import Iterable, Mapping, Sequence
 
-from ...core.wire.resources import READ, WRITE, Resource, overlaps
+from ...core.wire.commands import FOREVER
+from ...core.wire.resources import ALL_FREE, ALL_UNITS, OBSERVE, READ, WRITE, Resource, overlaps
+from ...core.wire.results import Blockers
 from ..errors import LockMisused
 from ..resources import format_resources
-from .lease import BaseLease
+from ..runtime.task_ids import list_caller_ids
+from ..sansio.protocol import Protocol
 
 
-class Holder(Protocol):
-    def blocking_leases(self) -> Iterable[BaseLease]:
+class OwnLease(typing.Protocol):
+    """The members of a lease that this module uses."""
+
+    _protocol: Protocol
+
+    @property
+    def held(self) -> bool: ...
+
+    @property
+    def namespace(self) -> str: ...
+
+    @property
+    def resources(self) -> tuple[Resource, ...]: ...
+
+
+class Holder(typing.Protocol):
+    def blocking_leases(self) -> Iterable[OwnLease]:
         """Return the leases that cannot be released while the current task is waiting."""
 
 
-_holders: "weakref.WeakValueDictionary[int, weakref.WeakSet[Holder]]" = weakref.WeakValueDictionary()
+class _Registry(threading.local):
+    """The holders of this thread's tasks. It has no weakref callbacks, which would swallow a KeyboardInterrupt."""
+
+    def __init__(self) -> None:
+        self.holders: dict[int, list[weakref.ref[Holder]]] = {}
+        self.sweep_above = 0
 
 
-def register(task_id: int, holder: Holder) -> object:
-    """Record a holder for as long as the caller keeps both it and the returned object."""
-    holders = _holders.setdefault(task_id, weakref.WeakSet())
-    holders.add(holder)
-    return holders
+_registry = _Registry()
+
+default_protocols: "weakref.WeakSet[Protocol]" = weakref.WeakSet()
+"""The protocols of the clients that lessor has created on the program's behalf."""
 
 
-def check_wait(task_id: int, resources: Sequence[Resource]) -> None:
-    """Raise LockMisused if the resources conflict with a lease that the task holds."""
-    for holder in list(_holders.get(task_id, ())):
-        for lease in holder.blocking_leases():
-            if lease.held and any(_conflicts(held, wanted) for held in lease.resources for wanted in resources):
-                raise LockMisused(
-                    f"{format_resources(resources)} would wait forever, because the caller already holds "
-                    f"{lease.name!r}; take the lock only once, or release it first"
-                )
+def register(task_id: int, holder: Holder) -> None:
+    """Record a holder of the current task, for as long as the holder exists."""
+    holders = _registry.holders
+    holders[task_id] = [*[ref for ref in holders.get(task_id, ()) if ref()], weakref.ref(holder)]
+    if len(holders) > _registry.sweep_above:
+        _registry.holders = {task: refs for task, refs in holders.items() if any(ref() for ref in refs)}
+        _registry.sweep_above = 2 * len(_registry.holders)
 
 
-def _conflicts(left: Resource, right: Resource) -> bool:
-    return {left.mode, right.mode} in ({WRITE}, {READ, WRITE}) and overlaps(left.path, right.path)
+def find_enclosing(task_id: int, namespace: str, wait_ms: int) -> "EnclosingLeases | None":
+    """Return the leases that the current task would hold throughout a wait, or None if the wait cannot hang on any."""
+    if wait_ms != FOREVER:
+        return None
+    leases = [
+        lease
+        for caller_id in {task_id, *list_caller_ids()}  # blocks of the two APIs can be nested in each other
+        for ref in _registry.holders.get(caller_id, ())
+        if (holder := ref())
+        for lease in holder.blocking_leases()
+        if lease.namespace == namespace
+    ]
+    return EnclosingLeases(leases) if leases else None
+
+
+class EnclosingLeases:
+    """The leases that a task holds while it waits for another."""
+
+    def __init__(self, leases: Sequence[OwnLease]) -> None:
+        self._leases = leases
+
+    def check(self, protocol: Protocol, resources: Sequence[Resource]) -> None:
+        """Raise LockMisused if the resources conflict with these leases. This needs no request."""
+        if held := _find_conflict(self._list_held(protocol), resources, {}):
+            raise _make_error(resources, held)
+
+    def find_deadlock(self, protocol: Protocol, queue: Blockers) -> LockMisused | None:
+        """Return the error for a queued claim if it, or a waiter ahead of it, needs one of these leases to end."""
+        own = self._list_held(protocol)
+        limits = {blocker.path: blocker.limit for blocker in queue.blockers if blocker.reason == "capacity"}
+        ahead = [claim for blocker in queue.blockers if blocker.reason == "queued" for claim in blocker.claims]
+        for waiter in (queue.claim, *ahead):
+            if held := _find_conflict(own, waiter.resources, limits):
+                detail = "" if waiter is queue.claim else f", and {waiter.holder!r} is ahead and waiting for that"
+                return _make_error(queue.claim.resources, held, detail)
+        return None
+
+    def _list_held(self, protocol: Protocol) -> list[Resource]:
+        leases = [lease for lease in self._leases if lease.held and _is_same_party(lease._protocol, protocol)]  # noqa: SLF001 - package-private
+        return [resource for lease in leases for resource in lease.resources]
+
+
+def _is_same_party(left: Protocol, right: Protocol) -> bool:
+    """Return whether two clients act for one caller. With two explicit ones, a program plays both sides on purpose."""
+    if left is not right and left not in default_protocols and right not in default_protocols:
+        return False
+    first, second = (each._requests.tracker.cluster for each in (left, right))  # noqa: SLF001 - internal to the client
+    return first == second if first and second else not set(left.endpoints).isdisjoint(right.endpoints)
+
+
+def _find_conflict(
+    own: Sequence[Resource], resources: Sequence[Resource], limits: Mapping[tuple[str, ...], int]
+) -> Resource | None:
+    """Return one of `own` that would block the resources even if nothing else were held."""
+    for wanted in resources:
+        units = 1 if wanted.units == ALL_FREE else wanted.units
+        for held in () if wanted.mode == OBSERVE else own:
+            if held.path == wanted.path:
+                units += held.units
+                if WRITE in (held.mode, wanted.mode) or units > limits.get(wanted.path, ALL_UNITS):
+                    return held
+            elif overlaps(held.path, wanted.path) and not held.mode == wanted.mode == READ:
+                return held
+    return None
+
+
+def _make_error(resources: Sequence[Resource], held: Resource, detail: str = "") -> LockMisused:
+    return LockMisused(
+        f"{format_resources(resources)} would wait forever, because the caller already holds "
+        f"{format_resources([held])}{detail}; take everything in one lock, or release the outer one first"
+    )

@@ -3,21 +3,36 @@
 from collections.abc import Callable
 
 from ...core.wire.commands import Claim
+from ...core.wire.inspection import ListBlockers
+from ...core.wire.results import Blockers
 from ..clock import now_ms
-from ..errors import AcquireCancelled, AcquireTimeout, LessorError, Unavailable
+from ..errors import AcquireCancelled, AcquireTimeout, LessorError, LockMisused, Unavailable
 from ..resources import format_resources
 from ..sansio.acquire import WITHDRAW_GRACE_MS
+from ..sansio.calls import ResultOrError, ignore_result
 from ..sansio.protocol import Protocol
 from ..sansio.records import Acquire, AcquireCallback, AcquireResult, LeaseTerms
-from ..sansio.requests import ignore_result
+from .task_leases import EnclosingLeases
 
 
 class Wait:
     """A single acquire. Call its methods only where the protocol runs: on the client's thread or in the event loop."""
 
-    __slots__ = ("_acquire", "_on_done", "_protocol", "cancelled", "deadline_ms", "done", "run_soon")
+    __slots__ = (
+        "_acquire",
+        "_deadlock",
+        "_on_done",
+        "_protocol",
+        "cancelled",
+        "deadline_ms",
+        "done",
+        "enclosing",
+        "run_soon",
+    )
 
-    def __init__(self, deadline_ms: int | None = None) -> None:
+    def __init__(self, deadline_ms: int | None = None, *, enclosing: EnclosingLeases | None = None) -> None:
+        self.enclosing = enclosing
+        self._deadlock: LockMisused | None = None
         self.deadline_ms = deadline_ms  # for the response to a claim that does not wait
         self._protocol: Protocol | None = None
         self._acquire: Acquire | None = None
@@ -33,6 +48,8 @@ class Wait:
         self._acquire = protocol.acquire(claim, terms, on_done=self._complete, deadline_ms=deadline_ms)
         if self.cancelled:
             self._withdraw()
+        elif self.enclosing is not None:
+            self._check_once_queued(protocol, self._acquire, self.enclosing)
 
     def cancel(self) -> None:
         """Fail the wait with AcquireCancelled as soon as it is certain that nothing will be granted."""
@@ -45,6 +62,17 @@ class Wait:
         self.done = True
         if self._protocol is not None and self._acquire is not None:
             self._protocol.abandon(self._acquire)
+
+    def _check_once_queued(self, protocol: Protocol, acquire: Acquire, enclosing: EnclosingLeases) -> None:
+        """If the claim has to wait, ask what for, and withdraw it if that is its own caller."""
+
+        def on_blockers(result: ResultOrError) -> None:
+            if isinstance(result, Blockers) and not self.done and not self.cancelled:
+                self._deadlock = enclosing.find_deadlock(protocol, result)
+                if self._deadlock is not None:
+                    self.cancel()
+
+        acquire.on_queued = lambda: protocol.call(ListBlockers(acquire.claim), on_done=on_blockers)
 
     def _withdraw(self) -> None:
         protocol, acquire = self._protocol, self._acquire
@@ -65,7 +93,10 @@ class Wait:
         self.done = True
         if self.cancelled and isinstance(result, AcquireTimeout | Unavailable) and self._acquire is not None:
             name = format_resources(self._acquire.operation.resources)
-            result = AcquireCancelled(f"the wait for {name} was cancelled", indefinite=result.indefinite)
+            result = self._deadlock or AcquireCancelled(
+                f"the wait for {name} was cancelled", indefinite=result.indefinite
+            )
+        self._deadlock = None  # its traceback will refer to this object
         on_done, self._on_done = self._on_done, None  # so that this object does not keep the caller alive
         if self._acquire is not None:
             self._acquire.on_done = ignore_result

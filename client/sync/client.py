@@ -2,7 +2,7 @@
 """The blocking client: the lease API, plus a factory method for each recipe."""
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import ParamSpec, TypeVar, Unpack
+from typing import Literal, ParamSpec, TypeVar, Unpack
 
 from ..durations import Duration
 from ..resources import Name
@@ -39,12 +39,14 @@ class Client(LeaseClient):
         """
         return Semaphore(self, name, limit, ttl=ttl)
 
-    def reentrant_lock(self, name: Name, *, ttl: Duration | None = 30.0) -> ReentrantLock:
+    def reentrant_lock(
+        self, name: Name, *, ttl: Duration | None = 30.0, timeout: Duration | None = None
+    ) -> ReentrantLock:
         """Return a lock that its holder can acquire repeatedly. See `lessor.recipes.ReentrantLock`.
 
         Prefer `lessor.lock` unless the blocks are nested.
         """
-        return ReentrantLock(self, name, ttl=ttl)
+        return ReentrantLock(self, name, ttl=ttl, timeout=timeout)
 
     def cached_lock(
         self,
@@ -64,7 +66,7 @@ class Client(LeaseClient):
     def election(self, name: Name, *, ttl: Duration | None = 30.0) -> Election:
         """Return a leader election, which clients can join or observe. See `lessor.recipes.Election`.
 
-        Prefer `lessor.lock(name, on_lost="terminate")` unless others need to find the leader.
+        Prefer `lessor.lock(name, on_lost="kill")` unless others need to find the leader.
         """
         return Election(self, name, ttl=ttl)
 
@@ -104,12 +106,23 @@ class Client(LeaseClient):
         min_hold: Duration = 0,
         ttl: Duration = 30.0,
         on_lost: OnLost | None = None,
+        max_hold: Duration | None = None,
+        keeper: Literal["process"] | None = None,
     ) -> Callable[[Callable[P, R]], Callable[P, R | Skipped]]:
         """Decorate a function so that it runs on only one host at a time.
 
         Prefer `lessor.recipes.singleton`, which needs no client and describes the arguments.
         """
-        return singleton(name, client=self, timeout=timeout, min_hold=min_hold, ttl=ttl, on_lost=on_lost)
+        return singleton(
+            name,
+            client=self,
+            timeout=timeout,
+            min_hold=min_hold,
+            ttl=ttl,
+            on_lost=on_lost,
+            max_hold=max_hold,
+            keeper=keeper,
+        )
 
 
 def connect(

@@ -1,7 +1,6 @@
 """The bridge between user threads and the engine thread, which has exclusive use of the protocol."""
 
 import logging
-import sys
 import threading
 import weakref
 from collections.abc import Callable, Sequence
@@ -30,10 +29,8 @@ T = TypeVar("T")
 JOIN_TIMEOUT_S = 5.0
 """How long `close` waits for the engine thread, in addition to the time allowed for ending the session."""
 
-ENGINE_CHECK_INTERVAL_S = 0.25 if sys.platform == "win32" else 5.0
-"""How often a waiter checks that the engine thread is alive. That thread may die silently if it runs out of memory.
-
-The interval is short on Windows, where Ctrl-C cannot interrupt a wait for a lock."""
+ENGINE_CHECK_INTERVAL_S = min(5.0, native.WAIT_S_MAX)
+"""How often a waiter checks that the engine thread is alive. That thread may die silently if it runs out of memory."""
 
 log = logging.getLogger("lessor.client.sync.caller")
 

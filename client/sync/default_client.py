@@ -1,35 +1,65 @@
 # Generated from client/aio/default_client.py by tools/make_blocking.py: edit that file, then run `make format`.
-"""Locks that use the default client, which is created on first use."""
+"""The default client, which is created on first use, and the locks that use it."""
 
 import functools
 from collections.abc import Callable
-from typing import Literal, NoReturn, ParamSpec, TypeVar, overload
+from contextlib import AbstractContextManager
+from typing import Any, Literal, NoReturn, TypeVar, cast, overload
 
 from ...core.wire.resources import Resource
 from ..durations import Duration
 from ..errors import BadRequest
 from ..resources import ResourceSpec
 from ..shared import task_leases
-from ..shared.acquire_options import parse_acquire_options
+from ..shared.acquire_options import AcquireOptions, parse_acquire_options
 from ..shared.client import check_claim
 from ..shared.client_ref import ClientRef
 from ..shared.functions import check_decorated, ensure_finished
 from ..shared.name_function import NameFunction
 from ..shared.notify import LossAction
+from ..shared.waiting import Wait
+from .client import Client
 from .lease import Lease
 from .lease_client import LeaseClient
 from .lock import Lock
 from .task_id import current_task_id
+from .try_lock import TryLock
 
-P = ParamSpec("P")
-R = TypeVar("R")
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+class _DefaultClient(Client):
+    """The full API on the connection of a pooled client, which it does not own."""
+
+    def __init__(self, pooled: LeaseClient) -> None:
+        vars(self).update(vars(pooled))
+
+    def close(self) -> None:
+        """Do nothing, because closing would release the locks of the whole process."""
+
+    def _ref(self) -> ClientRef[LeaseClient]:
+        """Let a lock that is defined at import time follow later settings, as `lessor.lock` does."""
+        return ClientRef(LeaseClient)
+
+
+def default_client() -> Client:
+    """Return a client with the settings and the session that `lessor.lock` currently uses.
+
+    The call is cheap, so make it wherever you need a client. The connection is shared, and `close` leaves it open.
+
+    Raises:
+        BadRequest: no endpoints are configured.
+    """
+    return _DefaultClient(ClientRef(LeaseClient).get())
 
 
 def acquire(resources: list[Resource], ttl: Duration | None, wait: Duration | None) -> Lease:
     """Acquire a lease with the default client, on behalf of an adapter."""
-    if wait is None:
-        task_leases.check_wait(current_task_id(), resources)
-    return ClientRef(LeaseClient).get().acquire(resources, ttl, timeout=wait)
+    client = ClientRef(LeaseClient).get()
+    options: AcquireOptions[Lease] = parse_acquire_options(resources, ttl, wait, allow_async=False)
+    if enclosing := task_leases.find_enclosing(current_task_id(), client.namespace, options.wait_ms):
+        enclosing.check(client._connection.protocol, resources)  # noqa: SLF001 - package-private
+    return client._acquire(options, wait=Wait(enclosing=enclosing))  # noqa: SLF001 - package-private
 
 
 class _NamedByArguments:
@@ -39,18 +69,19 @@ class _NamedByArguments:
         self._name = name
         self._make_lock = make_lock
 
-    def __call__(self, function: Callable[P, R] | None = None, /, *_: object, **__: object) -> Callable[P, R]:
-        if not callable(function):  # the name function is really the function that was meant to be decorated
+    def __call__(self, function: F | None = None, /, *_: object, **__: object) -> F:
+        if function is None or not (isinstance(cast("object", function), classmethod) or callable(function)):
+            # The name function is really the function that was meant to be decorated.
             raise BadRequest('the decorator needs a name, as in @lessor.lock("report")')
         check_decorated(function, allow_async=False)
         name_of, make_lock = NameFunction(self._name, function), self._make_lock
 
         @functools.wraps(function)
-        def wrapper(*args: P.args, **kwargs: P.kwargs) -> R:
+        def wrapper(*args: Any, **kwargs: Any) -> Any:
             with make_lock(name_of(args, kwargs)):
                 return ensure_finished(function, function(*args, **kwargs))
 
-        return wrapper
+        return cast("F", wrapper)
 
     def __enter__(self) -> NoReturn:
         raise BadRequest("a lock whose name is a function can only be used as a decorator; pass the name itself")
@@ -69,7 +100,7 @@ def lock(
     max_hold: Duration | None = ...,
     on_lost: LossAction[Lease] | None = ...,
     keeper: Literal["process"] | None = ...,
-) -> Callable[[Callable[P, R]], Callable[P, R]]: ...
+) -> Callable[[F], F]: ...
 
 
 @overload
@@ -94,7 +125,7 @@ def lock(
     max_hold: Duration | None = None,
     on_lost: LossAction[Lease] | None = None,
     keeper: Literal["process"] | None = None,
-) -> Lock | Callable[[Callable[P, R]], Callable[P, R]]:
+) -> Lock | Callable[[F], F]:
     """Return a lock for use in `with` or as a decorator. It connects when it is first acquired.
 
     The lock uses the default client, which `lessor.configure` or the environment configures.
@@ -130,3 +161,28 @@ def lock(
         return make_lock(name)
     make_lock("x")  # so that invalid arguments fail here, not on the first call
     return _NamedByArguments(name, make_lock)
+
+
+def try_lock(
+    name: ResourceSpec,
+    ttl: Duration | None = 30.0,
+    *,
+    timeout: Duration = 0,
+    data: bytes = b"",
+    max_hold: Duration | None = None,
+    on_lost: LossAction[Lease] | None = None,
+    keeper: Literal["process"] | None = None,
+) -> AbstractContextManager[Lease | None, None]:
+    """Try to take a lock for one `with` block, which gets the lease, or None if the lock is taken.
+
+    The block runs either way, so it must test the lease. The arguments are those of `lessor.lock`, except that it
+    does not wait by default. To skip a whole function, use `lessor.recipes.singleton`.
+
+    Raises:
+        Unavailable, AcquireTimeout: on entry, if the service did not respond. An outage never yields None.
+        LeaseLost: on exit, if the lock was lost during the block.
+        BadRequest: an argument is invalid.
+    """
+    if callable(cast("object", name)):
+        raise BadRequest("try_lock is not a decorator; pass the name itself, or use lessor.recipes.singleton")
+    return TryLock(lock(name, ttl, timeout=timeout, data=data, max_hold=max_hold, on_lost=on_lost, keeper=keeper))

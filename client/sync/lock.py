@@ -6,7 +6,7 @@ import logging
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
 from types import TracebackType
-from typing import Any, ParamSpec, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar, cast
 
 from ...core.wire.commands import FOREVER
 from ...core.wire.resources import Mode, Resource
@@ -29,14 +29,16 @@ from .task_id import current_task_id
 
 log = logging.getLogger("lessor.client.lock")
 
-P = ParamSpec("P")
-R = TypeVar("R")
+F = TypeVar("F", bound=Callable[..., Any])
 
 
 class LockClient(PooledClient, Protocol):
     """The members of a client that a lock uses."""
 
     _connection: BlockingConnection
+
+    @property
+    def namespace(self) -> str: ...
 
     def _acquire(
         self, options: AcquireOptions[Lease], *, on_acquired: Callable[[Lease], object], wait: Wait
@@ -56,7 +58,6 @@ class Acquisition:
         self.call_site = call_site
         self.manual = manual  # `__enter__` was called directly
         self.exited = False
-        self.registration: object = None
         self._lease: Lease | None = None
         self._release_permit = [None]  # only one caller can take it, because `list.pop` is atomic
         self._exit_claims: list[int] = []  # IDs of the competing exit calls; the first one wins
@@ -145,7 +146,7 @@ class Lock(BaseLock):
         """Leave the leases behind. Dask and Ray pickle a decorated function together with its lock."""
         return vars(self) | {"_acquisitions": [], "_waits": []}
 
-    def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
+    def __call__(self, function: F) -> F:
         """Decorate a function so that every call holds this lock.
 
         Raises:
@@ -308,11 +309,17 @@ class Lock(BaseLock):
     def _acquire_lease(self, acquisition: Acquisition, wait: Wait, options: AcquireOptions[Lease]) -> Lease:
         self._acquisitions.append(acquisition)
         client = self._client.get()
+        is_default = self._client.client is None
+        if acquisition.scoped or is_default:
+            wait.enclosing = task_leases.find_enclosing(acquisition.task_id, client.namespace, options.wait_ms)
+        # An explicit client that asks for deadlock detection gets the service's report of the cycle instead.
+        if wait.enclosing and (is_default or not client._config.detect_deadlocks):  # noqa: SLF001 - package-private
+            wait.enclosing.check(client._connection.protocol, options.resources)  # noqa: SLF001 - package-private
         wait.run_soon = client._connection.run_soon  # noqa: SLF001 - package-private
         self._waits.append(wait)
         lease = client._acquire(options, on_acquired=acquisition.set_lease, wait=wait)  # noqa: SLF001 - package-private
-        if acquisition.scoped and self._client.client is None:
-            acquisition.registration = task_leases.register(acquisition.task_id, acquisition)
+        if acquisition.scoped:
+            task_leases.register(acquisition.task_id, acquisition)
         self._prune()
         return lease
 
@@ -360,13 +367,11 @@ class Lock(BaseLock):
         return next(reversed(own or [entry for entry in candidates if not entry.scoped] or candidates), None)
 
     def _check_self_deadlock(self, *, forever: bool, scoped: bool = False) -> None:
-        """Raise LockMisused if the current thread would wait forever for a lease that it holds itself.
+        """Raise LockMisused if the current thread would wait forever for a lease that it holds through this object.
 
         If `scoped`, the caller is a `with` statement. It is allowed to wait for a block that this thread
         entered but is not currently executing, because that block may be exited from elsewhere.
         """
-        if forever and self._client.client is None:
-            task_leases.check_wait(current_task_id(), self._options.resources)
         own = [
             entry for entry in list(self._acquisitions) if entry.is_releasable and entry.task_id == current_task_id()
         ]
@@ -400,13 +405,13 @@ def _is_released(acquisition: Acquisition) -> bool:
     return not acquisition.scoped and acquisition.is_active and not acquisition.is_releasable
 
 
-def decorate(function: Callable[P, R], lock: AbstractContextManager[Lease]) -> Callable[P, R]:
+def decorate(function: F, lock: AbstractContextManager[Lease]) -> F:
     """Wrap a function so that every call runs inside the lock."""
     check_decorated(function, allow_async=False)
 
     @functools.wraps(function)
-    def wrapper(*args: P.args, **kwargs: P.kwargs) -> R:
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
         with lock:
             return ensure_finished(function, function(*args, **kwargs))
 
-    return wrapper
+    return cast("F", wrapper)

@@ -3,27 +3,11 @@
 import functools
 import logging
 import sys
-import threading
-import weakref
 
-from ..runtime.green import spawned_greenlet
-from ..runtime.task_ids import task_id_counter
+from ..runtime.task_ids import current_thread_id
 from ..shared.client_ref import EventLoop
 
-
-class _ThreadLocal(threading.local):
-    def __init__(self) -> None:
-        self.task_id = next(task_id_counter)
-
-
-_local = _ThreadLocal()
-_greenlet_ids: "weakref.WeakKeyDictionary[object, int]" = weakref.WeakKeyDictionary()
-
-
-def current_task_id() -> int:
-    """Return the ID of the current thread or greenlet. IDs are never reused within a process."""
-    greenlet = spawned_greenlet()
-    return _local.task_id if greenlet is None else _greenlet_ids.setdefault(greenlet, next(task_id_counter))
+current_task_id = current_thread_id
 
 
 def client_scope() -> EventLoop | None:

@@ -10,7 +10,7 @@ from ...transport.waker import make_waker
 from ..errors import LessorError
 from ..runtime import green
 from ..runtime.process import check_fork, finalize, register_fork_reset, retain_for_parent
-from ..sansio.requests import ResultCallback
+from ..sansio.calls import ResultCallback
 from ..sansio.watch import WatchState
 from ..shared.feed import Feed
 from .connection import BlockingConnection

@@ -24,6 +24,9 @@ if TYPE_CHECKING:
     from typing import Any
 
     from . import aio, recipes
+    from . import fencing as fencing
+    from . import store as store
+    from . import testing as testing
     from .actors.embedded import Embedded as Embedded
     from .actors.errors import NodeHung, NodeNotReady
     from .client.access import KeyRight, KeyRule
@@ -64,11 +67,11 @@ if TYPE_CHECKING:
     from .client.resources import read, units, write
     from .client.sansio.records import Waiting
     from .client.sansio.watch import Missed
+    from .client.shared.configuration import configure
     from .client.shared.recipes import Leader, Member, Skipped
-    from .client.shared.settings import configure
     from .client.states import LeaseState, Loss
     from .client.sync.client import Client, Lease, Lock, connect
-    from .client.sync.default_client import lock
+    from .client.sync.default_client import default_client, lock, try_lock
     from .client.sync.watch import Watch
     from .client.views import Description, Lapse, LeaseView
     from .core.errors import Corrupt, ForeignDatabase
@@ -77,7 +80,7 @@ if TYPE_CHECKING:
     from .storage.failures import DirectoryInUse, StorageFailed
     from .transport.ports import AddressInUse
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 
 __all__ = [
     "DATA_CHANGED",
@@ -151,13 +154,17 @@ __all__ = [
     "aio",
     "configure",
     "connect",
+    "default_client",
     "embedded",
     "lock",
     "read",
     "recipes",
+    "try_lock",
     "units",
     "write",
 ]
+
+_SUBMODULES = ("adapters", "aio", "core", "fencing", "recipes", "store", "testing", "web")
 
 _LAZY_IMPORTS = {
     "actors.embedded": "Embedded",
@@ -179,8 +186,8 @@ _LAZY_IMPORTS = {
     "client.states": "LeaseState Loss",
     "client.resources": "read units write",
     "client.sync.client": "Client Lease Lock connect",
-    "client.sync.default_client": "lock",
-    "client.shared.settings": "configure",
+    "client.sync.default_client": "default_client lock try_lock",
+    "client.shared.configuration": "configure",
     "client.sync.watch": "Watch",
     "core.errors": "Corrupt ForeignDatabase",
     "core.wire.events": "DATA_CHANGED DELETED OWNERS_CHANGED Event",
@@ -195,7 +202,7 @@ if not TYPE_CHECKING:  # type checkers would accept any attribute of a module th
         """Import names lazily, so that the CLI can handle Ctrl-C without waiting for the whole package to load."""
         from importlib import import_module  # noqa: PLC0415 - see above
 
-        if name in ("aio", "recipes"):
+        if name in _SUBMODULES:
             return import_module(f".{name}", __name__)
         for module, names in _LAZY_IMPORTS.items():
             if name in names.split():
@@ -262,6 +269,7 @@ def embedded(
         DirectoryInUse: another node is running on the directory.
         ForeignDatabase, Corrupt: the directory is not usable.
         StorageFailed: the directory or the store cannot be read or written.
+        LessorError: the limit on open files is too low. An embedded node does not raise it.
     """
     from .core.extras import is_server_extra_missing  # noqa: PLC0415 - keeps `import lessor` fast
 

@@ -44,6 +44,12 @@ def long_close_timeouts() -> Iterator[None]:
         yield
 
 
+@pytest.fixture(autouse=True)
+def patient_engine_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let tests read the log right after an event, even if the machine stalls."""
+    monkeypatch.setattr("lessor.client.runtime.engine_log.WAIT_S", 60)
+
+
 @pytest.fixture(scope="module")
 def node() -> Iterator[Embedded]:
     with lessor.embedded() as embedded:

@@ -19,6 +19,7 @@ from ...shared.recipes import (
 )
 from ..lease import Lease
 from ..lease_client import LeaseClient
+from .watching import wake_only_for
 
 
 class Barrier:
@@ -66,7 +67,7 @@ class Barrier:
         return index
 
     async def _wait_until_open(self, round_id: bytes, presence: Lease, since: int, deadline: Deadline) -> None:
-        async with self._client.watch(self._gate, since=since) as watch:
+        async with wake_only_for(self._client.watch(self._gate, since=since), is_wanted=may_open_gate) as watch:
             while True:
                 event = await watch.next(timeout=deadline.remaining_at_most(LEASE_CHECK_INTERVAL_S))
                 if may_open_gate(event) and await self._has_opened(round_id):

@@ -5,8 +5,9 @@ import time
 from ...durations import Duration
 from ...errors import NoSuchSemaphore, SemaphoreExists
 from ...resources import Name
-from ...shared.recipes import Deadline, check_name_and_ttl, subpath
+from ...shared.recipes import Deadline, check_name_and_ttl, may_open_gate, subpath
 from ..lease_client import LeaseClient
+from .watching import wake_only_for
 
 
 class Gate:
@@ -58,9 +59,9 @@ class Gate:
         since = await self._client.revision()
         if not await self.is_shut():
             return True
-        async with self._client.watch(self._marker, since=since) as watch:
+        async with wake_only_for(self._client.watch(self._marker, since=since), is_wanted=may_open_gate) as watch:
             while not deadline.expired:
-                await watch.next(timeout=deadline.remaining())
-                if not await self.is_shut():
+                event = await watch.next(timeout=deadline.remaining())
+                if (deadline.remaining() == 0 or may_open_gate(event)) and not await self.is_shut():
                     return True
         return False

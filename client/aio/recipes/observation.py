@@ -7,6 +7,7 @@ from typing import Generic, Self, TypeVar
 from ...resources import Name
 from ...shared.recipes import may_change_holders
 from ..lease_client import LeaseClient
+from .watching import wake_only_for
 
 T = TypeVar("T")
 
@@ -15,7 +16,7 @@ class Observation(Generic[T]):
     """Yields the current value, and then the new value after each change. Short-lived values may be skipped."""
 
     def __init__(self, client: LeaseClient, name: Name, *, fetch: Callable[[], Awaitable[T]]) -> None:
-        self._watch = client.watch(name)
+        self._watch = wake_only_for(client.watch(name), is_wanted=may_change_holders)
         self._fetch = fetch
         self._last: list[T] = []  # empty until the first value, which may be None
         self._stale = True

@@ -2,23 +2,23 @@
 
 from collections.abc import Awaitable, Callable
 from types import TracebackType
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, Literal, TypeVar, overload
 
 from ...durations import Duration
+from ...errors import AcquireTimeout
 from ...resources import Name
 from ...runtime.with_statement import CallSite, WithStatement
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
 from ...shared.connection import to_deadline
 from ...shared.lease import was_released
-from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl
+from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl, parse_blocking
 from ..base_lock import BaseLock
 from ..lease import Lease
 from ..lease_client import LeaseClient
 from ..lock import decorate
 from ..task_id import current_task_id
 
-P = ParamSpec("P")
-R = TypeVar("R")
+F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
 
 
 class ReentrantLock(BaseLock):
@@ -26,6 +26,9 @@ class ReentrantLock(BaseLock):
 
     Nested acquisitions return the same lease immediately, and only the outermost release ends it. Reentrancy applies
     only to acquisitions made through the same object.
+
+    `timeout` limits the wait of an `async with` statement or a decorated call, which then raises AcquireTimeout. It is
+    also the default for `acquire`.
 
     >>> async def example(client):
     ...     lock = client.reentrant_lock("ledger")
@@ -37,22 +40,37 @@ class ReentrantLock(BaseLock):
     False
     """
 
-    def __init__(self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0) -> None:
+    _timeout: Duration | None = None  # for locks that an older release pickled
+
+    def __init__(
+        self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0, timeout: Duration | None = None
+    ) -> None:
         check_name_and_ttl(name, ttl)
+        parse_acquire_options(name, ttl, timeout, allow_async=True)  # so that an invalid timeout fails here
         self._client = client._ref()  # noqa: SLF001 - package-private
-        self._name, self._ttl = name, ttl
+        self._name, self._ttl, self._timeout = name, ttl, timeout
         self._stack: LeaseStack[Lease] = LeaseStack(is_released=was_released)
 
     def __getstate__(self) -> dict[str, Any]:
         """Leave the leases behind. Dask and Ray pickle a decorated function together with its lock."""
         return vars(self) | {"_stack": LeaseStack(is_released=was_released)}
 
-    def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
+    def __call__(self, function: F) -> F:
         """Decorate a function so that every call holds this lock. Decorated functions can call each other."""
         return decorate(function, self)
 
-    async def acquire(self, *, timeout: Duration | None = None) -> Lease:
+    @overload
+    async def acquire(self, blocking: Literal[True] = ..., timeout: Duration | None = ...) -> Lease: ...
+
+    @overload
+    async def acquire(self, blocking: bool, timeout: Duration | None = ...) -> Lease | Literal[False]: ...  # noqa: FBT001
+
+    async def acquire(self, blocking: bool = True, timeout: Duration | None = -1) -> Lease | Literal[False]:  # noqa: FBT001, FBT002
         """Return the lease if this task already holds it. Otherwise wait for it in the queue.
+
+        As in `threading`, `acquire(False)` returns False instead of waiting.
+        A `timeout` of None waits forever, and -1 uses the lock's. Unlike in `threading`, one that expires raises
+        AcquireTimeout.
 
         Call `release` once for each `acquire`. Releasing the lease itself, directly or with `async with`, ends it
         immediately regardless of the nesting depth.
@@ -60,7 +78,13 @@ class ReentrantLock(BaseLock):
         Raises:
             LeaseLost: this task acquired the lease earlier and has lost it, so the outer block is unprotected too.
         """
-        return await self._enter(timeout)
+        timeout = parse_blocking(blocking=blocking, timeout=self._timeout if blocking and timeout == -1 else timeout)
+        try:
+            return await self._enter(timeout if blocking else 0)
+        except AcquireTimeout as error:
+            if blocking or error.indefinite:
+                raise
+            return False
 
     async def release(self, *, timeout: Duration | None = None) -> bool:
         """Undo one `acquire`. Return True if this released the lease.
@@ -79,7 +103,7 @@ class ReentrantLock(BaseLock):
             raise
 
     async def _enter_statement(self, statement: WithStatement, _call_site: CallSite) -> Lease:
-        return await self._enter(None, statement)
+        return await self._enter(self._timeout, statement)
 
     async def _exit_statement(
         self,

@@ -2,7 +2,7 @@
 
 from collections.abc import Awaitable, Callable
 from types import TracebackType
-from typing import ParamSpec, TypeVar
+from typing import Any, Literal, TypeVar, overload
 
 from ....core.wire.resources import ALL_FREE
 from ...durations import Duration
@@ -13,14 +13,13 @@ from ...runtime.with_statement import CallSite, WithStatement
 from ...shared.acquire_options import parse_acquire_options
 from ...shared.connection import to_deadline
 from ...shared.lease import was_released
-from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl, subpath
+from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl, parse_blocking, subpath
 from ..base_lock import BaseLock
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from ..task_id import current_task_id
 
-P = ParamSpec("P")
-R = TypeVar("R")
+F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
 
 
 class Semaphore(BaseLock):
@@ -55,20 +54,65 @@ class Semaphore(BaseLock):
         limit = "" if self._limit is None else f" limit={self._limit}"
         return f"<Semaphore {'/'.join(subpath(self._name))!r}{limit}>"
 
-    def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R]]:
+    def __call__(self, function: F) -> F:
         """Decorate a function so that every call holds one unit."""
         return self._unit_lock(function)
+
+    @overload
+    async def acquire(  # type: ignore[overload-overlap]  # a bool is an int
+        self,
+        count: bool,  # noqa: FBT001
+        timeout: Duration | None = ...,
+        *,
+        data: bytes = ...,
+        max_hold: Duration | None = ...,
+        on_lost: OnLost | None = ...,
+    ) -> Lease | Literal[False]: ...
+
+    @overload
+    async def acquire(
+        self,
+        count: int = ...,
+        timeout: Duration | None = ...,
+        *,
+        blocking: Literal[True] = ...,
+        data: bytes = ...,
+        max_hold: Duration | None = ...,
+        on_lost: OnLost | None = ...,
+    ) -> Lease: ...
+
+    @overload
+    async def acquire(
+        self,
+        count: int = ...,
+        timeout: Duration | None = ...,
+        *,
+        blocking: bool,
+        data: bytes = ...,
+        max_hold: Duration | None = ...,
+        on_lost: OnLost | None = ...,
+    ) -> Lease | Literal[False]: ...
 
     async def acquire(
         self,
         count: int = 1,
-        *,
         timeout: Duration | None = None,
+        *,
+        blocking: bool = True,
         data: bytes = b"",
         max_hold: Duration | None = None,
         on_lost: OnLost | None = None,
-    ) -> Lease:
-        """Acquire `count` units, waiting in the queue if necessary. See `Client.acquire` for the exceptions."""
+    ) -> Lease | Literal[False]:
+        """Acquire `count` units, waiting in the queue if necessary. See `Client.acquire` for the exceptions.
+
+        As in `threading`, `acquire(False)` and `acquire(blocking=False)` return False instead of waiting.
+        A `timeout` of -1 waits forever. Unlike in `threading`, one that expires raises AcquireTimeout.
+        """
+        if isinstance(count, bool):
+            count, blocking = 1, blocking if count else False
+        timeout = parse_blocking(blocking=blocking, timeout=timeout)
+        if not blocking:
+            return await self.try_acquire(count, data=data, max_hold=max_hold, on_lost=on_lost) or False
         resource = units(self._name, count, self._limit)
         options = parse_acquire_options(
             resource, self._ttl, timeout, data=data, max_hold=max_hold, on_lost=on_lost, allow_async=True

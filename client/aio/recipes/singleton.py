@@ -1,26 +1,25 @@
 """Singleton jobs: functions that are started on many hosts but run on only one at a time."""
 
 import functools
-import os
 import time
-from collections.abc import Awaitable, Callable
-from contextlib import AsyncExitStack
+from collections.abc import Awaitable, Callable, Coroutine
 from contextvars import ContextVar
-from dataclasses import dataclass, replace
-from typing import Final, ParamSpec, TypeVar
+from dataclasses import dataclass
+from typing import Any, Final, Literal, ParamSpec, TypeVar
 
 from ....core.endpoints import DEFAULT_ENDPOINTS
 from ...durations import Duration, to_milliseconds
 from ...errors import AcquireTimeout, LockMisused
 from ...resources import Name
-from ...shared.client import ENDPOINTS_VARIABLE
+from ...shared.acquire_options import parse_acquire_options
 from ...shared.client_ref import ClientRef
 from ...shared.functions import check_decorated, ensure_finished
 from ...shared.name_function import NameFunction
 from ...shared.recipes import SKIPPED, Deadline, Skipped, check_job, cooldown_path, subpath
+from ...shared.settings import resolve
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
-from .markers import make_marker_data, release_overdue_marker
+from .markers import mark_start, wait_for_marker
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -58,7 +57,9 @@ def singleton(
     min_hold: Duration = 0,
     ttl: Duration = 30.0,
     on_lost: OnLost | None = None,
-) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Awaitable[R | Skipped]]]:
+    max_hold: Duration | None = None,
+    keeper: Literal["process"] | None = None,
+) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R | Skipped]]]:
     """Decorate a function so that it runs on only one host at a time, such as a cron job installed on many hosts.
 
     In asyncio, the function is cancelled if the lease is lost.
@@ -67,7 +68,7 @@ def singleton(
         name: the name of the job, and of the lease held while it runs. A second lease, with the suffix ".started",
             records that the job has started. `lessor lock --min-hold` uses the same two leases. The name may be a
             function that takes some or all of the job's arguments.
-        client: the client to use. By default, each call opens its own connection, with the settings of
+        client: the client to use. By default, all jobs share one connection, with the settings of
             `lessor.configure` and the environment. LESSOR_NAMESPACE is ignored.
         timeout: how long to wait if the job is running elsewhere or has just run. After that, the call is skipped and
             returns SKIPPED. If the service is unreachable, the call raises AcquireTimeout or Unavailable instead.
@@ -75,6 +76,8 @@ def singleton(
             than the clock skew between hosts and less than the interval between runs.
         ttl: the TTL of the lease, which is renewed while the function runs.
         on_lost: see `Client.acquire`. If the lease is lost, the call also raises LeaseLost when it ends.
+        max_hold: the maximum total time to hold the lease, so that a run that hangs does not block all later ones.
+        keeper: see `Client.acquire`.
 
     >>> async def example(client):
     ...     @client.singleton("nightly-report", min_hold=60)
@@ -84,10 +87,11 @@ def singleton(
     >>> run(example)
     done SKIPPED
     """
-    check_job("job" if callable(name) else name, ttl, timeout, min_hold, on_lost, allow_async=True)
-    job = _Job(ClientRef(LeaseClient, client), timeout, min_hold, ttl, on_lost)
+    check_job("job" if callable(name) else name, min_hold)  # fail when the job is defined, not when it first runs
+    parse_acquire_options("job", ttl, timeout, max_hold=max_hold, on_lost=on_lost, keeper=keeper, allow_async=True)
+    job = _Job(ClientRef(LeaseClient, client), timeout, min_hold, ttl, on_lost, max_hold, keeper)
 
-    def decorate(function: Callable[P, Awaitable[R]]) -> Callable[P, Awaitable[R | Skipped]]:
+    def decorate(function: Callable[P, Awaitable[R]]) -> Callable[P, Coroutine[Any, Any, R | Skipped]]:
         check_decorated(function, allow_async=True)
         name_of = NameFunction(name, function) if callable(name) else name
 
@@ -110,44 +114,42 @@ class _Job:
     min_hold: Duration
     ttl: Duration
     on_lost: OnLost | None
+    max_hold: Duration | None = None
+    keeper: Literal["process"] | None = None
 
     async def run(self, name: Name, function: Callable[[], Awaitable[R]]) -> R | Skipped:
         if self.client.client is not None:
             return await self._run_locked(self.client.client, name, function)
-        settings = self.client.settings
-        if settings.endpoints is None:
-            settings = replace(settings, endpoints=os.environ.get(ENDPOINTS_VARIABLE, DEFAULT_ENDPOINTS))
-        async with LeaseClient(**settings.to_arguments()) as temporary_client:
-            return await self._run_locked(temporary_client, name, function)
+        settings = resolve(self.client.settings, inherit_namespace=False, default_endpoints=DEFAULT_ENDPOINTS)
+        return await self._run_locked(self.client.get(settings), name, function)
 
     async def _run_locked(self, client: LeaseClient, name: Name, function: Callable[[], Awaitable[R]]) -> R | Skipped:
         deadline = Deadline(time.monotonic, self.timeout)
         cooldown = cooldown_path(name)  # also rejects an empty path, which would lock the whole namespace
-        lock = client.lock(
-            subpath(name),
-            self.ttl,
-            timeout=self.timeout,
-            on_lost=self.on_lost,
-            cancel_on_loss=True,  # asyncio only
-        )
-        async with AsyncExitStack() as stack:
+        started = False
+        while True:
+            lock = client.lock(
+                subpath(name),
+                self.ttl,
+                timeout=deadline.remaining(),
+                on_lost=self.on_lost,
+                max_hold=self.max_hold,
+                keeper=self.keeper,
+                cancel_on_loss=True,  # asyncio only
+            )
             try:
-                lease = await stack.enter_async_context(lock)
-                if to_milliseconds(self.min_hold):
-                    await release_overdue_marker(client, cooldown)
-                    # This lease ends only when its TTL expires, so it outlives the job, the client and the process.
-                    await client.acquire(
-                        cooldown,
-                        self.min_hold,
-                        timeout=deadline.remaining(),
-                        data=make_marker_data(),
-                        detached=True,
-                        auto_renew=False,
-                    )
+                async with lock as lease:  # an exit stack would hide from nested locks that this block is executing
+                    if not to_milliseconds(self.min_hold) or await mark_start(client, cooldown, self.min_hold):
+                        started, previous = True, _job_lease.set(lease)
+                        try:
+                            return await function()
+                        finally:
+                            _job_lease.reset(previous)
             except AcquireTimeout as error:
-                if error.indefinite:  # the service is unreachable, so the job might not be running elsewhere
+                if started or error.indefinite:  # if the service is unreachable, the job might not be running elsewhere
                     raise
                 return SKIPPED
-            stack.callback(_job_lease.reset, _job_lease.set(lease))
-            return await function()
-        raise AssertionError("unreachable: the exit stack never suppresses exceptions")
+            if deadline.expired:
+                return SKIPPED
+            # Waiting under the lock would use up `max_hold`, and deadlock with a waiter for the path above both leases.
+            await wait_for_marker(client, cooldown, deadline)

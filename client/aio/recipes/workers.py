@@ -11,6 +11,7 @@ from ...shared.recipes import TASK_RETRY_INTERVAL_S, Deadline, TaskAllocator, ch
 from ..lease import Lease
 from ..lease_client import LeaseClient
 from .task_batch import TaskBatch
+from .watching import wake_only_for
 
 
 class Workers:
@@ -39,7 +40,7 @@ class Workers:
         check_ttl(ttl)
         self._allocator: TaskAllocator[Lease] = TaskAllocator(names, capacity)
         self._batch = TaskBatch(client, self._allocator, ttl)
-        self._watch = client.watch((), below=True)
+        self._watch = wake_only_for(client.watch((), below=True), is_wanted=self._allocator.may_free_task)
         self._started = False
 
     @property

@@ -7,7 +7,7 @@ from ....core.effects import Role
 from ....core.endpoints import is_valid, parse
 from ....transport.resolver import parse_host
 from ..formatting import pluralize
-from ..status import CLOSED_ERROR, UNREACHABLE_ERROR, NodeStatus
+from ..status import CLOSED_CAUSES, CLOSED_ERROR, CLOSED_REMEDY, UNREACHABLE_ERROR, ClusterStatus, NodeStatus
 from .model import GOOD, Finding, ProbedCluster, format_nodes
 
 
@@ -55,19 +55,25 @@ def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
         remedy = f"allow connections from this machine to port {parse(endpoint)[1]}"
         if node.error == UNREACHABLE_ERROR:
             remedy = f"restart the node if it has just exited; otherwise, {remedy}"
-    elif node.error == UNREACHABLE_ERROR:
-        cause = "connection refused or host unreachable"
-        remedy = f"start the node, open port {parse(endpoint)[1]} to this machine, or correct the endpoint"
-    elif node.error.startswith("no response"):
-        cause = f"{node.error}, so the node is hung, a firewall is dropping packets, or this is not a client port"
-        remedy = f"check the node's log, open port {parse(endpoint)[1]} to this machine, or correct the endpoint"
-    elif node.error == CLOSED_ERROR:
-        cause = f"{node.error}, so this is not a client port"
-        remedy = f"correct the endpoint; if it is a node's event feed, use port {parse(endpoint)[1] - int(Role.FEED)}"
     else:
-        cause, remedy = node.error, "correct the endpoint: another program is listening there"
+        cause, remedy = _explain_error(node)
     symptom = f"node {node_id} is not responding at {endpoint}" if node_id else f"{endpoint} is not responding"
     return Finding(FAULT, "endpoints", f"{symptom}: {cause}", remedy, node_id, endpoint)
+
+
+def _explain_error(node: NodeStatus) -> tuple[str, str]:
+    """Return a cause and a remedy for an endpoint about which nothing is known but its error."""
+    port = parse(node.endpoint)[1]
+    otherwise = f"open port {port} to this machine, or correct the endpoint"
+    if node.error == UNREACHABLE_ERROR:
+        return "connection refused or host unreachable", f"start the node, {otherwise}"
+    if node.error.startswith("no response"):
+        cause = f"{node.error}, so the node is hung, a firewall is dropping packets, or this is not a client port"
+        return cause, f"check the node's log, {otherwise}"
+    if node.error == CLOSED_ERROR:
+        remedy = f"{CLOSED_REMEDY}; if it is a node's event feed, use port {port - int(Role.FEED)}"
+        return f"{node.error}, so this may be {CLOSED_CAUSES}", remedy
+    return node.error, "correct the endpoint: another program is listening there"
 
 
 def _identify_port(cluster: ProbedCluster, endpoint: str) -> tuple[str, str] | None:
@@ -86,8 +92,17 @@ def _diagnose_member(cluster: ProbedCluster, node: NodeStatus) -> Finding:
     if cluster.peers_in_contact(node_id):
         text = f"node {node_id} is running but unreachable from here at {address}, which clients use when it is leader"
         remedy = "add an endpoint that is reachable from here to --endpoints"
+        given = tuple(other for other in cluster.probe.nodes if other.endpoint in cluster.probe.user_endpoints)
+        if ClusterStatus(given).shows_only_leader:
+            text = f"node {node_id} is running but unreachable from here at {address}, so it was not checked"
+            remedy = f"unless {given[0].endpoint} is a load balancer that follows the leader, {remedy}"
+            return Finding(WARNING, "endpoints", text, remedy, node_id, node.endpoint)
     else:
-        text, remedy = f"node {node_id} is not responding at {address}, and no peer has heard from it", "start it"
+        text = f"node {node_id} is not responding at {address}, and no peer has heard from it"
+        remedy = "start it, or check its log and the network"
+        if node.error != UNREACHABLE_ERROR:  # its process may still be running
+            text = f"{text}: {node.error}"
+            remedy = "check its host, its log and the network, and restart it if it is hung"
     return Finding(FAULT, "endpoints", text, remedy, node_id, node.endpoint)
 
 

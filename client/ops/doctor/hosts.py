@@ -19,15 +19,17 @@ SKEW_MS_MAX: Final = 1_000
 
 def check_clocks(cluster: ProbedCluster) -> list[Finding]:
     """Compare each node's clocks with the local ones, as precisely as the round-trip time allows."""
-    earlier_samples = {node.endpoint: node for node in cluster.probe.earlier if node.response is not None}
+    earlier_samples = {
+        (node.endpoint, node.origin): node for node in cluster.probe.earlier if node.response is not None
+    }
     drifts, skews = {}, {}
     for node in cluster.nodes:
         assert node.response is not None
         if wall_ms := node.response.counter("wall_clock_ms"):
             low, high = [wall_ms - (ns + cluster.probe.wall_ns) // 1_000_000 for ns in (node.received_ns, node.sent_ns)]
             skews[node.response.node] = _significant_error(low, high, SKEW_MS_MAX)
-        if node.endpoint in earlier_samples:
-            drifts[node.response.node] = _measure_drift(earlier_samples[node.endpoint], node)
+        if earlier := earlier_samples.get((node.endpoint, node.origin)):
+            drifts[node.response.node] = _measure_drift(earlier, node)
     findings = []
     for node_id, ppm in _find_faulty_clocks(drifts, 2 * DRIFT_PPM_MAX).items():
         text = f"the clock of {_format_machine(node_id)} runs {abs(ppm) / 10_000:.2g}% too {_format_direction(ppm)}"

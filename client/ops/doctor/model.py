@@ -8,7 +8,7 @@ from typing import Final
 from ....core.diagnostics.conditions import FAULT, WARNING
 from ....core.diagnostics.diagnosis import diagnose_cluster, filter_members, newest_status
 from ....core.wire.requests import Condition, StatusResponse
-from ..status import NodeStatus
+from ..status import ClusterStatus, NodeStatus
 
 GOOD: Final = "good"
 LEVELS: Final = (FAULT, WARNING, GOOD)
@@ -73,8 +73,8 @@ class ProbedCluster:
     @cached_property
     def conditions(self) -> tuple[Condition, ...]:
         """The conditions of the cluster and its nodes. Empty if no node responded."""
-        responses = {node.endpoint: node.response for node in self.probe.nodes if node not in self.foreign_nodes}
-        return diagnose_cluster(responses) if self.nodes else ()
+        nodes = tuple(node for node in self.probe.nodes if node not in self.foreign_nodes)
+        return diagnose_cluster(ClusterStatus(nodes).by_endpoint) if self.nodes else ()
 
     @cached_property
     def members(self) -> dict[int, str]:

@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from ....core.effects import Role
@@ -10,7 +11,8 @@ from ....transport import sockets
 from ....transport.clock import awake_ns
 from ....transport.feed import FeedSubscriber
 from ....transport.resolver import find_unresolved_hosts
-from ...shared.credentials import load_credentials
+from ...shared.credentials import KeyFile, load_credentials
+from ...shared.local import to_addresses
 from ..status import NodeStatus, query_status
 from .model import ProbeResult
 
@@ -27,24 +29,35 @@ def probe_cluster(endpoints: Sequence[str], timeout_s: float) -> ProbeResult:
 
     Each of the three steps takes at most `timeout_s`. Everything else takes a few seconds at most.
     """
-    latest = {node.endpoint: node for node in query_status(endpoints, timeout_s).nodes}
-    responsive = [node for node in latest.values() if node.response is not None]
+    endpoints, key = to_addresses(endpoints)
+    latest = _query_by_endpoint(endpoints, timeout_s, key)
+    responsive = [node for nodes in latest.values() for node in nodes if node.response is not None]
     reachable_feeds: list[str] = []
     if responsive:
         start = time.monotonic()
-        reachable_feeds = _probe_feeds([node.endpoint for node in responsive], timeout_s)
+        reachable_feeds = _probe_feeds(list(dict.fromkeys(node.endpoint for node in responsive)), timeout_s, key)
         time.sleep(max(0.0, start + SAMPLE_INTERVAL_S - time.monotonic()))
-        targets = dict.fromkeys([*(node.endpoint for node in responsive), *_discover_members(responsive, latest)])
-        latest |= {node.endpoint: node for node in query_status(list(targets), timeout_s).nodes}
-    unresponsive = [endpoint for endpoint, node in latest.items() if node.response is None]
+        # Separately, so that a silent member does not use up the time for finding the nodes behind a load balancer.
+        groups = [[node.endpoint for node in responsive], _discover_members(responsive, latest)]
+        with ThreadPoolExecutor() as pool:
+            for found in pool.map(lambda group: _query_by_endpoint(group, timeout_s, key), filter(None, groups)):
+                latest |= found
+    unresponsive = [endpoint for endpoint, nodes in latest.items() if nodes[0].response is None]
     return ProbeResult(
         user_endpoints=tuple(endpoints),
-        nodes=tuple(latest.values()),
+        nodes=tuple(node for nodes in latest.values() for node in nodes),
         earlier=tuple(responsive),
         unresolved=tuple(find_unresolved_hosts(unresponsive)) if unresponsive else (),
         feeds=tuple(reachable_feeds),
         wall_ns=time.time_ns() - awake_ns(),
     )
+
+
+def _query_by_endpoint(endpoints: Sequence[str], timeout_s: float, key: KeyFile) -> dict[str, list[NodeStatus]]:
+    found: dict[str, list[NodeStatus]] = {endpoint: [] for endpoint in endpoints}
+    for node in query_status(list(found), timeout_s, key).nodes:
+        found[node.endpoint].append(node)
+    return found
 
 
 def _discover_members(responsive: Sequence[NodeStatus], queried: Iterable[str]) -> list[str]:
@@ -55,9 +68,9 @@ def _discover_members(responsive: Sequence[NodeStatus], queried: Iterable[str]) 
     return [member.endpoint for member in members if member.node not in node_ids and member.endpoint not in queried]
 
 
-def _probe_feeds(endpoints: Sequence[str], timeout_s: float) -> list[str]:
+def _probe_feeds(endpoints: Sequence[str], timeout_s: float, key: KeyFile) -> list[str]:
     """Return the endpoints whose event feed is reachable. The probe subscribes to a namespace that has no events."""
-    context = sockets.make_context(load_credentials())
+    context = sockets.make_context(load_credentials(key))
     subscribers: dict[str, FeedSubscriber] = {}
     reachable: list[str] = []
     try:

@@ -20,6 +20,7 @@ from ...shared.recipes import (
 )
 from ..lease import Lease
 from ..lease_client import LeaseClient
+from .watching import wake_only_for
 
 
 class Barrier:
@@ -68,7 +69,7 @@ class Barrier:
         return index
 
     def _wait_until_open(self, round_id: bytes, presence: Lease, since: int, deadline: Deadline) -> None:
-        with self._client.watch(self._gate, since=since) as watch:
+        with wake_only_for(self._client.watch(self._gate, since=since), is_wanted=may_open_gate) as watch:
             while True:
                 event = watch.next(timeout=deadline.remaining_at_most(LEASE_CHECK_INTERVAL_S))
                 if may_open_gate(event) and self._has_opened(round_id):

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from types import TracebackType
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final, TypeVar
 
 from ....core.wire.commands import FOREVER
 from ...clock import now_ms
@@ -15,17 +15,18 @@ from ...resources import Name, format_resources
 from ...runtime.with_statement import CallSite, WithStatement
 from ...sansio.acquire import WITHDRAW_GRACE_MS
 from ...sansio.lease_cache import LeaseCache, Turn
+from ...shared import task_leases
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
 from ...shared.lease import was_released
 from ...shared.recipes import check_name_and_ttl
+from ...shared.waiting import Wait
 from ..base_lock import BaseLock
 from ..lease import Lease
 from ..lease_client import LeaseClient
 from ..lock import decorate
 from ..task_id import current_task_id
 
-P = ParamSpec("P")
-R = TypeVar("R")
+F = TypeVar("F", bound=Callable[..., Any])
 
 WAIT_SLICE_MS: Final = 1_000
 """How often a caller that waits for its turn checks that the client is still usable."""
@@ -34,7 +35,7 @@ WAIT_SLICE_MS: Final = 1_000
 class _Block(Turn):
     """One execution of a `with` statement."""
 
-    __slots__ = ("cache", "call_site", "lease", "owner", "task_id")
+    __slots__ = ("__weakref__", "cache", "call_site", "lease", "owner", "task_id")
     lease: Lease
 
     def __init__(self, cache: LeaseCache[Lease], call_site: CallSite) -> None:
@@ -48,6 +49,10 @@ class _Block(Turn):
         """Return whether the caller is inside this block. One that it merely entered may be exited from elsewhere."""
         return self.task_id == task_id and WithStatement.is_on_stack(self.call_site)
 
+    def blocking_leases(self) -> list[Lease]:
+        """Return the lease if the current thread is executing this block. Between blocks, it yields to any waiter."""
+        return [self.lease] if self.cache.first is self and WithStatement.is_on_stack(self.call_site) else []
+
     def abort(self, _reference: object = None) -> None:
         self.cache.leave(self, now_ms(), failed=True)
         self.owner = None
@@ -60,8 +65,9 @@ class CachedLock(BaseLock):
     cached locks with the same name, `ttl`, `idle` and `tenure` share the lease. It is not reentrant, and deadlock
     detection ignores it.
 
-    Consecutive blocks share a fencing token. The name stays held between blocks, so `try_acquire` fails for other
-    clients, and a process that dies between blocks keeps the lock until its lease ends.
+    Consecutive blocks share a fencing token, unless one ends with an exception or is cancelled. The name stays held
+    between blocks, so `try_acquire` fails for other clients, and a process that dies between blocks keeps the lock
+    until its lease ends.
 
     >>> lock = client.cached_lock("tenant-7", idle=20, tenure=20)
     >>> with lock as first:
@@ -108,7 +114,7 @@ class CachedLock(BaseLock):
         """Leave the leases behind. Dask and Ray pickle a decorated function together with its lock."""
         return vars(self) | {"_manual_blocks": []}
 
-    def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
+    def __call__(self, function: F) -> F:
         """Decorate a function so that every call holds this lock."""
         return decorate(function, self)
 
@@ -135,6 +141,7 @@ class CachedLock(BaseLock):
             if lease is None or was_released(lease):
                 lease = self._replace_lease(client, cache, start_ms, waited=waited)
             block.lease, statement.entry = lease, block
+            task_leases.register(block.task_id, block)
             if statement.manual:
                 self._manual_blocks.append(block)
         except BaseException:
@@ -166,7 +173,7 @@ class CachedLock(BaseLock):
                 block = self._manual_blocks.pop()
             lease = block.lease
             lost = None if lease.held else lease._error_if_lost_before("the `with` block ended")  # noqa: SLF001 - package-private
-            block.cache.leave(block, now_ms())
+            block.cache.leave(block, now_ms(), failed=error is not None)
             block.owner = None
         except BaseException:  # a signal handler may have raised before the next turn was woken
             if block is not None:
@@ -182,6 +189,8 @@ class CachedLock(BaseLock):
         first = cache.first
         if isinstance(first, _Block) and first is not block and first.is_running_in(block.task_id):
             raise LockMisused(f"{self._name} is already held by the caller; a cached lock cannot be nested")
+        if enclosing := task_leases.find_enclosing(block.task_id, client.namespace, wait_ms):
+            enclosing.check(cache.protocol, self._options.resources)  # the blocks ahead may be waiting for the caller
         latch = connection.make_latch()
         block.wake = latch.open
         while cache.first is not block:
@@ -199,12 +208,13 @@ class CachedLock(BaseLock):
             cache.keep(lease, lease._record, now_ms())  # noqa: SLF001 - package-private
 
         options, deadline_ms = self._options, start_ms + self._options.wait_ms
+        enclosing = task_leases.find_enclosing(current_task_id(), client.namespace, options.wait_ms)
         while True:
             cache.discard()
             if options.wait_ms not in (0, FOREVER):
                 options = replace(options, wait_ms=max(1, deadline_ms - now_ms()))
             try:
-                lease = client._acquire(options, on_acquired=keep)  # noqa: SLF001 - package-private
+                lease = client._acquire(options, on_acquired=keep, wait=Wait(enclosing=enclosing))  # noqa: SLF001 - package-private
             except Unavailable as error:
                 if not waited or now_ms() < deadline_ms:
                     raise

@@ -6,8 +6,9 @@ import time
 from ...durations import Duration
 from ...errors import NoSuchSemaphore, SemaphoreExists
 from ...resources import Name
-from ...shared.recipes import Deadline, check_name_and_ttl, subpath
+from ...shared.recipes import Deadline, check_name_and_ttl, may_open_gate, subpath
 from ..lease_client import LeaseClient
+from .watching import wake_only_for
 
 
 class Gate:
@@ -57,9 +58,9 @@ class Gate:
         since = self._client.revision()
         if not self.is_shut():
             return True
-        with self._client.watch(self._marker, since=since) as watch:
+        with wake_only_for(self._client.watch(self._marker, since=since), is_wanted=may_open_gate) as watch:
             while not deadline.expired:
-                watch.next(timeout=deadline.remaining())
-                if not self.is_shut():
+                event = watch.next(timeout=deadline.remaining())
+                if (deadline.remaining() == 0 or may_open_gate(event)) and not self.is_shut():
                     return True
         return False

@@ -2,45 +2,85 @@
 """Job markers: the leases that keep a job from starting twice within its `min_hold`.
 
 A marker expires by the lease clock, which stops during an outage, so it can outlast `min_hold` and block the next run.
-That run then releases it. Wall clocks can be wrong, so there must have been an election since the grant, and two of
-them must agree that the time has passed: those of the hosts that run the job, and that of the cluster.
+That run then releases it. Wall clocks can be wrong, so two of them must agree that the time has passed: those of the
+hosts that run the job, and that of the cluster. On a single machine, these are one clock. The host that made the marker
+therefore also consults its uptime, unless an election shows that there has been an outage.
 """
 
 import re
+import socket
 import time
+import zlib
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
 
 from ....core.wire.inspection import ReadTimeline, Scope
+from ...clock import now_ms
+from ...durations import Duration
+from ...errors import Unavailable
 from ...sansio.search import ClusterTooOld
+from ...shared.recipes import MARKER_CHECK_INTERVAL_S, Deadline
 from ...views import LeaseView
 from ..inspector import Inspector
 from ..lease_client import LeaseClient
 
+_BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
+_STAMP: Final = re.compile(rb"started_ms=(?P<wall>\d{1,18})(?: host=(?P<host>\w+) uptime_ms=(?P<uptime>\d{1,18}))?")
+
 
 def make_marker_data() -> bytes:
-    """Return the data for a new marker, which records this host's wall clock."""
-    return b"started_ms=%d" % (time.time_ns() // 1_000_000)
+    """Return the data for a new marker, which records this host's clocks."""
+    return b"started_ms=%d host=%s uptime_ms=%d" % (time.time_ns() // 1_000_000, _host_id(), now_ms())
+
+
+def mark_start(client: LeaseClient, path: tuple[str, ...], min_hold: Duration) -> bool:
+    """Record that the job is starting. Return False if another run has started too recently."""
+    release_overdue_marker(client, path)
+    # This lease ends only when its TTL expires, so it outlives the job, the client and the process.
+    marker = client.try_acquire(path, min_hold, data=make_marker_data(), detached=True, auto_renew=False)
+    return marker is not None
+
+
+def wait_for_marker(client: LeaseClient, path: tuple[str, ...], deadline: Deadline) -> None:
+    """Wait until the marker has expired or is overdue, or until the deadline. An outage does not end the wait."""
+    while not deadline.expired:
+        with suppress(Unavailable):
+            if client.wait_free(path, timeout=deadline.remaining_at_most(MARKER_CHECK_INTERVAL_S)):
+                return
+            release_overdue_marker(client, path)
 
 
 def release_overdue_marker(client: LeaseClient, path: tuple[str, ...]) -> None:
     """Release the marker on `path` if it would have expired had the lease clock not stopped."""
     about = client.about(path)
     for view in () if about.pins else about.leases:
-        stamp = re.fullmatch(rb"started_ms=(\d{1,18})", view.data)
+        stamp = _STAMP.fullmatch(view.data)
         if stamp is None or view.waiting or not view.detached or path not in [each.path for each in view.resources]:
             continue
-        duration_ms = 1000 * (view.held_for + view.expires_in)  # longer than the TTL if someone has extended it
-        elapsed_ms = time.time_ns() // 1_000_000 - int(stamp[1])
-        if elapsed_ms >= duration_ms and _read_age_ms(client, view, path, elapsed_ms) >= duration_ms:
+        if _is_overdue(client, view, path, stamp):
             client.release(view.token)
 
 
-def _read_age_ms(client: LeaseClient, marker: LeaseView, path: tuple[str, ...], window_ms: int) -> int:
-    """Return the time since the marker's grant on the cluster's wall clock, or 0 if no outage can have affected it."""
+def _is_overdue(client: LeaseClient, marker: LeaseView, path: tuple[str, ...], stamp: re.Match[bytes]) -> bool:
+    duration_ms = 1000 * (marker.held_for + marker.expires_in)  # longer than the TTL if someone has extended it
+    elapsed_ms = time.time_ns() // 1_000_000 - int(stamp["wall"])
+    if elapsed_ms < duration_ms:
+        return False
     try:
-        timeline = Inspector(client).timeline(ReadTimeline(Scope(client.namespace, path, window_ms), lanes=1))
+        timeline = Inspector(client).timeline(ReadTimeline(Scope(client.namespace, path, elapsed_ms), lanes=1))
     except ClusterTooOld:
-        return 0
+        return False
     holds = [each for lane in timeline.lanes for each in lane.intervals if each.is_hold and each.token == marker.token]
-    if not holds or not any(change.time_ms >= holds[0].start_ms for change in timeline.leader_changes):
-        return 0
-    return timeline.range.now_ms - holds[0].start_ms
+    if not holds or timeline.range.now_ms - holds[0].start_ms < duration_ms:
+        return False
+    clock_jumped = stamp["host"] == _host_id() and 0 <= now_ms() - int(stamp["uptime"]) < duration_ms
+    return not clock_jumped or any(change.time_ms >= holds[0].start_ms for change in timeline.leader_changes)
+
+
+def _host_id() -> bytes:
+    """Identify this host's clocks. Containers share them and the boot ID, but each has its own hostname."""
+    with suppress(OSError):
+        if boot_id := _BOOT_ID.read_bytes():
+            return b"%08x" % zlib.crc32(boot_id)
+    return b"%08x" % zlib.crc32(socket.gethostname().encode(errors="replace"))

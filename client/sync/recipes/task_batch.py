@@ -74,7 +74,7 @@ def _try_each(
 
     def to_lease(result: AcquireResult | LessorError) -> Outcome:
         if isinstance(result, LeaseRecord):
-            return Lease(connection, result)
+            return Lease(connection, result)._traced()  # noqa: SLF001 - package-private
         return None if isinstance(result, Denied) else to_error(result)
 
     def convert(results: list[AcquireResult | LessorError]) -> Sequence[Outcome]:

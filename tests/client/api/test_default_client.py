@@ -17,7 +17,6 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 import pytest
 
 import lessor
-from lessor.client.shared import client as client_module
 from lessor.client.shared import client_ref, settings
 from lessor.client.sync import task_id
 from lessor.recipes import SKIPPED, job_lease, singleton
@@ -33,7 +32,7 @@ def _environment(node, client, monkeypatch):
     monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints)
     monkeypatch.setenv("LESSOR_NAMESPACE", client.namespace)
     monkeypatch.setattr(settings, "_configured", None)
-    client_module._warn_if_ignored.cache_clear()
+    settings._warn_ignored.cache_clear()
     yield
     client_ref._pool.clear()
 
@@ -235,7 +234,7 @@ def test_each_event_loop_gets_a_client_that_ends_with_it(client):
     with ThreadPoolExecutor(2) as pool:
         for _ in range(3):
             assert len(set(pool.map(lambda name: asyncio.run(session(name)), "ab"))) == 2
-    assert len(client_ref._pool) == 2
+    assert client_ref._pool == {}
 
 
 def test_an_explicit_client_survives_the_closing_of_its_loop(node, client):

@@ -252,7 +252,7 @@ def test_a_release_that_does_not_wait_returns_before_the_response(client: lessor
 def test_closing_waits_for_the_releases_of_detached_leases(node, client: lessor.Client, monkeypatch) -> None:
     with lessor.connect(node.endpoints, client.namespace) as leaving:
         leases = [leaving.acquire(f"x{number}", ttl=600, detached=True) for number in range(40)]
-        monkeypatch.setattr("lessor.client.sansio.requests.WINDOW", 2)  # the end of the session overtakes the rest
+        monkeypatch.setattr("lessor.client.sansio.send_window.WINDOW", 2)  # the end of the session overtakes the rest
         for lease in leases:
             lease.release(wait=False)
     assert [lease.name for lease in leases if client.describe(lease.name)] == []

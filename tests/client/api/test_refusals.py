@@ -23,7 +23,7 @@ def test_every_failure_code_has_a_definite_error(code: str) -> None:
     error = failure_to_error(Failed(code, "the detail"))
     assert isinstance(error, Refused | BadRequest)
     assert not error.indefinite
-    assert str(error) == "the detail"
+    assert str(error).partition("; ")[0] == "the detail"  # a remedy may follow
 
 
 @pytest.mark.parametrize("code", [*sorted(BUSY), "one that is not known yet"])

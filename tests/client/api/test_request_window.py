@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from lessor.client.errors import AcquireTimeout, Unavailable
-from lessor.client.sansio.requests import WINDOW
+from lessor.client.sansio.send_window import WINDOW
 from lessor.core import limits
 from lessor.core.wire.commands import Describe, Renew
 from lessor.core.wire.requests import Request, Response
@@ -16,7 +16,7 @@ from ...support.fake_service import FakeClient, Outcome, World
 
 
 def open_requests(client: FakeClient) -> int:
-    return len(client.protocol._requests._in_flight)
+    return len(client.protocol._requests._window.in_flight)
 
 
 def acquire_many(client: FakeClient, count: int) -> list[Outcome]:
@@ -87,7 +87,7 @@ def test_a_response_to_an_unsent_request_is_ignored() -> None:  # P11
     client.protocol.call(Describe("default", ("first",)), on_done=responses.append)  # created, not sent
     (unsent,) = calls.list_pending()
     for number in (unsent.number, 10**6):
-        calls.receive(calls.target, encode_packet([Response(number, 5, NotHeld())]))
+        calls.receive(calls.selector.target, encode_packet([Response(number, 5, NotHeld())]))
     assert not responses
     world.run(1_500)
     assert [type(response) for response in responses] == [ClaimPage]

@@ -19,6 +19,7 @@ from lessor.client.clock import now_ms
 from lessor.client.sansio.session import SessionManager
 from lessor.client.states import LeaseState
 from lessor.client.sync.connection import PendingResult
+from lessor.client.sync.engine import Engine
 from lessor.core.wire.commands import Release
 
 from ...support.children import default_signal_handling, read_program
@@ -291,7 +292,10 @@ def test_many_threads_of_one_client_exclude_each_other_with_growing_tokens(
     assert tokens == sorted(set(tokens))
 
 
-def test_many_threads_hold_different_names_at_once(make: Callable[..., Client]) -> None:
+def test_many_threads_hold_different_names_at_once(make: Callable[..., Client], monkeypatch) -> None:
+    # Threads that race to use a new client may start its engine without `threading`, so it may have no name.
+    serve, served = Engine._serve, []
+    monkeypatch.setattr(Engine, "_serve", lambda engine: (served.append(engine), serve(engine)))
     client = make()
     together = threading.Barrier(40)
 
@@ -302,7 +306,7 @@ def test_many_threads_hold_different_names_at_once(make: Callable[..., Client]) 
 
     with ThreadPoolExecutor(40) as pool:
         assert len(set(pool.map(work, range(40)))) == 40
-    assert sum(thread.name == "lessor-client" for thread in threading.enumerate()) <= 2
+    assert sum(engine is client._connection._engine for engine in served) == 1, "one thread serves them all"
 
 
 # --- closing ---------------------------------------------------------------------------------------------------------
@@ -335,11 +339,16 @@ def test_closing_twice_unused_or_from_many_threads_is_quiet(make: Callable[..., 
         lock.acquire()
 
 
-def test_an_unused_client_starts_no_thread(make: Callable[..., Client]) -> None:
-    before = set(threading.enumerate())
+def test_an_unused_client_starts_no_thread(make: Callable[..., Client], monkeypatch: pytest.MonkeyPatch) -> None:
+    starters, start = [], threading.Thread.start  # the node in this process starts threads too, whenever it stalls
+    monkeypatch.setattr(
+        threading.Thread, "start", lambda thread: starters.append(threading.current_thread()) or start(thread)
+    )
     client = make()
     client.lock("x")
-    assert set(threading.enumerate()) <= before
+    assert threading.current_thread() not in starters
+    client.ping()
+    assert threading.current_thread() in starters
 
 
 @pytest.mark.parametrize("used", [False, True])

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 import lessor
-from lessor.client.sansio.requests import Call
+from lessor.client.sansio.calls import Call
 from lessor.client.shared.progress_log import ProgressLog
 from lessor.core.wire.commands import OpenSession, Operation, Ping
 
@@ -18,13 +18,14 @@ REQUEST = OpenSession(b"", 1, "", "")
 
 
 def client_with(calls: list[Call]) -> Any:
-    requests = SimpleNamespace(list_pending=lambda: calls)
-    return SimpleNamespace(closed=False, endpoints=["tcp://h1:1", "tcp://h2:1"], _requests=requests)
+    return SimpleNamespace(
+        closed=False, endpoints=["tcp://h1:1", "tcp://h2:1"], list_calls=lambda: calls, explain_delay=lambda _: ""
+    )
 
 
 def sent_call(operation: Operation, sent_ms: int) -> Call:
     call = Call(operation, on_done=lambda _: None)
-    call.first_sent_ms = sent_ms
+    call.started_ms = sent_ms
     return call
 
 

@@ -19,6 +19,7 @@ from lessor.core.limits import EVENT_PAGE_MAX, LIST_SEARCH_MAX
 from lessor.core.wire.events import DATA_CHANGED, DELETED, OWNERS_CHANGED, Event
 from lessor.testing import Cluster
 
+from ...support.platforms import needs_linux
 from ...support.sockets import free_port
 from ...support.waiting import until
 from ..loops import Body, run_with_client
@@ -288,7 +289,7 @@ def test_a_watch_closed_before_its_start_yields_nothing(client: lessor.Client) -
     assert list(seen) == []
 
 
-@pytest.mark.skipif(not Path("/proc/self/task").exists(), reason="threads are counted as Linux does")
+@needs_linux("/proc")
 def test_the_watches_of_a_client_share_its_threads(client: lessor.Client) -> None:
     """P10."""
 

@@ -97,12 +97,27 @@ def test_a_timeout_covers_local_and_remote_holders(
     assert count_turns(one) == 0
 
 
-def test_nesting_is_refused_and_an_exception_keeps_the_lease(one: lessor.Client) -> None:
+def test_nesting_is_refused_and_an_exception_retires_the_lease(one: lessor.Client) -> None:
     lock = one.cached_lock("x", **KEEP)
     token = token_of(lock)
     with pytest.raises(LockMisused, match="nested"), lock, one.cached_lock("x", **KEEP):
         pytest.fail("two blocks at once")
-    assert token_of(lock) == token
+    assert token_of(lock) > token
+
+
+def test_the_late_write_of_a_cancelled_block_is_fenced_off(node: Embedded) -> None:  # P5
+    async def body(client: Client) -> None:
+        lock = client.cached_lock("x", **KEEP)
+        with pytest.raises(TimeoutError):  # noqa: PT012
+            async with asyncio.timeout(None) as timeout, lock as cancelled:
+                timeout.reschedule(0)
+                await asyncio.Event().wait()
+        async with lock as lease:
+            assert lease.token > cancelled.token
+            with pytest.raises(lessor.LessorError):
+                await cancelled.write(b"late")
+
+    run_with_client(node, "cached fencing", body)
 
 
 def test_a_lease_lost_between_blocks_is_replaced(one: lessor.Client, other: lessor.Client) -> None:

@@ -8,3 +8,9 @@ def test_recipes_are_imported_on_first_use() -> None:
     code = "import sys, lessor; print('lessor.recipes' in sys.modules, lessor.recipes.job_lease.__name__)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
     assert (done.stdout, done.stderr) == ("False job_lease\n", "")
+
+
+def test_the_asyncio_recipes_can_be_imported_as_a_module() -> None:
+    code = "from lessor.recipes.aio import singleton; import lessor.recipes.aio; print(singleton.__module__)"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    assert (done.stdout, done.stderr) == ("lessor.client.aio.recipes.singleton\n", "")

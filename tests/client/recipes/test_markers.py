@@ -93,6 +93,34 @@ def test_without_an_election_a_jump_of_all_clocks_does_not_repeat_the_job(
     assert not run(client)
 
 
+@pytest.mark.parametrize("same_host", [True, False])
+def test_a_frozen_node_does_not_extend_the_hold(client, wall, monkeypatch, same_host) -> None:
+    """A node that thaws is still the leader, so there is no election."""
+    assert run(client)
+    wall.seconds, uptime_ms = HOUR + 1, markers.now_ms()
+    if same_host:
+        monkeypatch.setattr(markers, "now_ms", lambda: uptime_ms + 1000 * wall.seconds)
+    else:
+        monkeypatch.setattr(markers, "_host_id", lambda: b"other")
+    assert (run(client), run(client)) == (True, False)
+
+
+def test_an_outage_does_not_extend_the_hold_for_a_run_that_is_waiting(service, client, wall, monkeypatch) -> None:
+    wait_free = client.wait_free
+
+    def wait_through_an_outage(*arguments, **options):
+        if not wall.seconds:
+            assert client.describe("job") == [], "the wait does not use up max_hold"
+            wall.seconds = HOUR + 1
+            service.restart(1)
+        return wait_free(*arguments, **options)
+
+    assert run(client)
+    monkeypatch.setattr(client, "wait_free", wait_through_an_outage)
+    assert client.singleton("job", min_hold=HOUR, timeout=None)(lambda: True)()
+    assert wall.seconds
+
+
 def test_a_pinned_or_extended_marker_stays(service: Cluster, client: lessor.Client, wall: WallClock) -> None:
     assert run(client)
     wall.seconds = HOUR + 1
@@ -102,3 +130,15 @@ def test_a_pinned_or_extended_marker_stays(service: Cluster, client: lessor.Clie
     client.unpin("job.started", "operator")
     client.extend("job.started", client.holder, 2 * HOUR)
     assert not run(client)
+
+
+def test_the_boot_id_identifies_a_host_if_there_is_one(monkeypatch, tmp_path) -> None:
+    monkeypatch.setattr(markers, "_BOOT_ID", tmp_path / "boot_id")
+
+    def identify(hostname):
+        monkeypatch.setattr(markers.socket, "gethostname", lambda: hostname)
+        return markers._host_id()
+
+    assert identify("a") != identify("b")
+    markers._BOOT_ID.write_text("one kernel")
+    assert identify("a") == identify("b")

@@ -13,8 +13,8 @@ import pytest
 import lessor
 import lessor.recipes
 from lessor.client.aio import watch as aio_watching
-from lessor.client.aio.recipes import names
 from lessor.client.sync import watch as watching
+from lessor.recipes import aio as names
 
 from ...support.project import ROOT
 
@@ -72,7 +72,6 @@ def parameters(function: Any) -> list[Any]:
 def test_both_clients_offer_the_same_recipes() -> None:
     ours, theirs = lessor.recipes.__all__, names.__all__
     assert [name for name in ours if name != "aio"] == theirs
-    assert lessor.recipes.aio is names
     for name in theirs:
         assert (getattr(lessor.recipes, name) is getattr(names, name)) == (name in SHARED), name
 

@@ -123,7 +123,7 @@ def test_only_one_module_inspects_frames() -> None:
 
 def test_the_decision_record_names_existing_tests() -> None:
     record = (ROOT / "docs/decisions/0016-interpreter-assumptions.md").read_text(encoding="utf-8")
-    sources = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "tests/client").rglob("test_*.py"))
+    sources = "".join(path.read_text(encoding="utf-8") for path in (ROOT / "tests").rglob("test_*.py"))
     names = re.findall(r"`(test_\w+)`", record)
     assert names
     assert [name for name in names if f"def {name}(" not in sources] == []

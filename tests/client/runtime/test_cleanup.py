@@ -174,7 +174,7 @@ for _ in range(4):
     from lessor.client.runtime import process_exit
     for engine in list(process_exit._stopping_engines):
         engine.join(60)
-    open_files.append(len(os.listdir("/proc/self/fd")) if os.path.isdir("/proc/self/fd") else 0)
+    open_files.append(len(os.listdir("/dev/fd")))
 assert open_files[1] == open_files[-1], open_files
 """
 
@@ -313,7 +313,7 @@ def test_a_signal_handler_can_use_the_client_it_interrupted(node: Embedded, obse
 
 GONE = """
 import atexit, time
-calls = client._connection.protocol._requests
+calls = client._connection.protocol._requests.selector
 calls.endpoints, calls.target = [sys.argv[3]], sys.argv[3]
 began = time.monotonic()
 atexit._run_exitfuncs()
@@ -338,7 +338,7 @@ async def main():
         await client.acquire(f"x{number}", ttl=60)
 asyncio.run(main())
 for client in clients:
-    calls = client._connection.protocol._requests
+    calls = client._connection.protocol._requests.selector
     calls.endpoints, calls.target = [sys.argv[3]], sys.argv[3]
 """
 

@@ -8,6 +8,7 @@ import pytest
 
 from lessor.actors.embedded import Embedded
 
+from ...support.platforms import needs_linux
 from ...support.progress import without_progress
 from ...support.timeouts import EXTEND_CLOSE_TIMEOUTS
 
@@ -121,5 +122,6 @@ def test_whatever_a_child_does_first_notices_the_fork(node: Embedded) -> None:
     assert dict(zip(FIRST_USES, results, strict=True)) == FIRST_USES
 
 
+@needs_linux("/proc")
 def test_an_asyncio_client_starts_again_in_the_child_and_never_ends_the_parents_session(node: Embedded) -> None:
     assert printed(ASYNCIO, node) == ["False", "True", "1"]

@@ -120,9 +120,10 @@ def test_a_keeper_works_without_pidfd_and_memfd(service: str) -> None:
     assert result(sys.executable, "-c", program + KEEP, service) == "refused\nrefused\nkept\n"
 
 
+@pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0 or not shutil.which("unshare"), reason="needs root, for a view of its own")
-def test_a_client_and_its_keeper_work_on_a_read_only_file_system(service: str) -> None:
+def test_a_client_and_its_keeper_work_on_a_read_only_file_system(unprivileged_service: str) -> None:
     read_only = 'mount --make-rprivate / && for at in / /tmp /var/tmp /dev/shm; do mount --bind $at $at 2>/dev/null; \
         mount -o remount,bind,ro $at 2>/dev/null; done; ! touch /tmp/x 2>/dev/null && exec "$@"'
-    argv = ("unshare", "--mount", "sh", "-c", read_only, "sh", sys.executable, "-c", KEEP, service)
+    argv = ("unshare", "--mount", "sh", "-c", read_only, "sh", sys.executable, "-c", KEEP, unprivileged_service)
     assert result(*argv, cwd="/") == "kept\n"

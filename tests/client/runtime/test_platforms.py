@@ -1,4 +1,4 @@
-"""Both clients work without the features that macOS and Windows lack, simulated on Linux."""
+"""Both clients work without the features that macOS lacks, simulated on Linux."""
 
 import os
 import select
@@ -15,14 +15,12 @@ from lessor.transport import waker
 from ...support.progress import without_progress
 
 PROGRAM = Path(__file__).parent / "programs" / "platforms.py"
-NO_KEEPER = 'keeper="process" requires a POSIX system; on Windows, choose a longer ttl instead'
 
 
-@pytest.mark.parametrize(("platform", "keeper"), [("darwin", "keeper"), ("win32", NO_KEEPER)], ids=["macOS", "Windows"])
-def test_both_clients_work(node: Embedded, platform: str, keeper: str) -> None:
+def test_both_clients_work(node: Embedded) -> None:
     endpoints = node.endpoints.replace("127.0.0.1", "localhost")
     done = subprocess.run(
-        [sys.executable, "-W", "error", PROGRAM, platform],
+        [sys.executable, "-W", "error", PROGRAM],
         env=os.environ | {"LESSOR_ENDPOINTS": endpoints},
         capture_output=True,
         text=True,
@@ -30,7 +28,7 @@ def test_both_clients_work(node: Embedded, platform: str, keeper: str) -> None:
         check=False,
     )
     assert [line for line in without_progress(done.stderr).splitlines() if "terminating this process" not in line] == []
-    assert done.stdout.splitlines() == ["asyncio", "blocking", keeper, "terminate"]
+    assert done.stdout.splitlines() == ["asyncio", "blocking", "keeper", "terminate"]
     assert done.returncode == -signal.SIGKILL
 
 

@@ -28,7 +28,7 @@ def test_thread_numbers_are_stable_and_never_reused() -> None:
 
 
 def test_successive_processes_of_one_session_do_not_share_numbers() -> None:
-    found = [next(runpy.run_path(task_ids.__file__)["task_id_counter"]) for _ in range(20)]
+    found = [next(runpy.run_path(task_ids.__file__, run_name=task_ids.__name__)["task_id_counter"]) for _ in range(20)]
     assert len({*found}) == 20
 
 

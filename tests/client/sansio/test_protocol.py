@@ -206,10 +206,10 @@ def test_a_request_that_was_never_sent_fails_definitely() -> None:
     for node in (1, 2, 3):
         world.kill(node)
     client = world.client()
-    waiting, tried, read = client.acquire(timeout_ms=900), client.acquire(timeout_ms=0), client.call(Release(1), 500)
+    waiting, tried, read = client.acquire(timeout_ms=1_100), client.acquire(timeout_ms=0), client.call(Release(1), 500)
     world.finish(waiting, tried, read)
     assert error_of(waiting) == error_of(tried) == error_of(read) == (Unavailable, False)
-    assert (waiting.at, tried.at, read.at) == (900, 10_000, 500)
+    assert (waiting.at, tried.at, read.at) == (1_100, 10_000, 500)
 
 
 @pytest.mark.parametrize("reply", ["nobody leads", "busy"])
@@ -222,10 +222,12 @@ def test_a_rejected_request_stays_indefinite_because_of_its_copies(reply: str) -
     else:
         world.depose()
     world.delivery = lambda hop: (1.0, 2_000.0) if hop.up else (1.0,)
-    waiting = client.acquire(timeout_ms=900)
+    waiting = client.acquire(timeout_ms=1_100)
+    world.run(1_000)
+    world.delivery = requests_lost
     world.finish(waiting)
     assert error_of(waiting) == (Unavailable, True)
-    client.die()  # otherwise it would retry in order to withdraw
+    client.die()  # otherwise it would withdraw the claim
     world.heal()
     world.run(5_000)
     assert world.claims(waiting.tag)
@@ -237,11 +239,11 @@ def test_a_request_without_a_response_is_indefinite(delivery: object) -> None:
     client = world.client()
     held_by(client, "warm")
     world.delivery = delivery  # type: ignore[assignment]
-    waiting, tried = client.acquire("x", timeout_ms=900), client.acquire("y", timeout_ms=0)
+    waiting, tried = client.acquire("x", timeout_ms=1_100), client.acquire("y", timeout_ms=0)
     released = client.release(held := client.held_leases()[0], 600)
     world.finish(waiting, tried, released)
     assert error_of(waiting) == error_of(tried) == error_of(released) == (Unavailable, True)
-    assert (waiting.at - 5, tried.at - 5, released.at - 5) == (900, 10_000, 600)
+    assert (waiting.at - 5, tried.at - 5, released.at - 5) == (1_100, 10_000, 600)
     assert held.state is LeaseState.RELEASED
     world.heal()
     world.run(40_000)
@@ -267,8 +269,8 @@ def test_a_grant_that_arrives_after_the_timeout_is_released() -> None:
     world = World()
     client = world.client()
     held_by(client, "warm")
-    world.delivery = lambda hop: (400.0,)
-    waiting = client.acquire(timeout_ms=600)
+    world.delivery = lambda hop: (650.0,)
+    waiting = client.acquire(timeout_ms=1_100)
     world.finish(waiting)
     assert error_of(waiting) == (Unavailable, True)
     world.run(5_000)

@@ -18,7 +18,7 @@ from lessor.client.sansio.records import LeaseRecord
 from lessor.client.sansio.session import SessionTicket, parse_session_ticket
 from lessor.client.states import LeaseState, Loss
 from lessor.core import limits
-from lessor.core.wire.commands import REQUEST_NUMBERS_PER_ATTACH, Claim, Describe
+from lessor.core.wire.commands import REQUEST_NUMBERS_PER_ATTACH, Claim, Describe, Release
 from lessor.core.wire.requests import Busy
 
 from ...support.fake_service import FakeClient, World
@@ -413,6 +413,19 @@ def test_closing_the_new_owner_during_a_takeover_ends_the_session(close_after_ms
     world.finish(closed, outcome)
     assert not new_owner.held_leases()
     world.run(3_000)
+    assert not world.claims()
+
+
+def test_a_takeover_that_completes_after_closing_holds_nothing() -> None:  # P3
+    world = World()
+    dead = world.client()
+    acquired(dead, ttl_ms=0)
+    new_owner = successor(world, ticket_of(dead))
+    dead.die()
+    new_owner.call(Release(999))  # a pending release makes the close wait for the takeover
+    world.until(lambda: any("AttachSession" in str(hop) for hop in world.hops))
+    world.finish(new_owner.close())
+    assert not new_owner.held_leases()
     assert not world.claims()
 
 

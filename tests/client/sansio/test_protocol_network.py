@@ -8,16 +8,17 @@ from typing import Any
 import pytest
 
 from lessor.client.errors import BadRequest, Unavailable
+from lessor.client.sansio.calls import Call
+from lessor.client.sansio.endpoint_selector import CONNECT_TIMEOUT_MS
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.sansio.requests import (
-    CONNECT_TIMEOUT_MS,
     RESPONSE_TIMEOUT_MS,
     RETRY_MS_MAX,
     SUSPECT_TIMEOUT_MS,
-    Call,
     RequestHooks,
     RequestTable,
 )
+from lessor.client.sansio.timers import Timers
 from lessor.core import limits
 from lessor.core.wire.commands import Claim, Describe
 from lessor.core.wire.requests import Busy, Redirect, Rejected, Request, Response
@@ -51,24 +52,24 @@ def test_a_redirect_is_followed_at_once_and_the_leader_is_remembered() -> None:
 
 
 def test_requests_to_a_dead_leader_are_soon_retried_elsewhere() -> None:
-    """P5: a node that has not missed the leader yet sends clients back to it, all of them in one packet."""
+    """P5: a node that has not missed the leader yet sends clients back to it."""
     dead, late, new = endpoints = ["tcp://dead:1", "tcp://late:1", "tcp://new:1"]
     ignored: Any = lambda *_: None  # noqa: E731
     calls = RequestTable(
-        endpoints, random=lambda: 0.5, hooks=RequestHooks(ignored, ignored, lambda: None, ignored, ignored)
+        endpoints, Timers(), random=lambda: 0.5, hooks=RequestHooks(ignored, ignored, lambda: None, ignored, ignored)
     )
     for _ in range(3):
         calls.begin(Call(READ, on_done=ignored))
     assert [packet.endpoint for packet in calls.take_output()] == [dead]
     calls.handle_disconnect(dead)
-    calls.now_ms += RETRY_MS_MAX
+    calls.timers.now_ms += RETRY_MS_MAX
     calls.retry_due()
     (packet,) = calls.take_output()
-    assert (packet.endpoint, packet.numbers) == (late, (1, 2, 3))
+    assert (packet.endpoint, packet.numbers) == (late, (1,))
     calls.receive(late, encode_packet([Redirect(number, 1, dead, indefinite=False) for number in packet.numbers]))
-    calls.now_ms += 2 * RETRY_MS_MAX
+    calls.timers.now_ms += 2 * RETRY_MS_MAX
     calls.retry_due()
-    assert [(packet.endpoint, packet.numbers) for packet in calls.take_output()] == [(new, (1, 2, 3))]
+    assert [(packet.endpoint, packet.numbers) for packet in calls.take_output()] == [(new, (1,))]
 
 
 def test_after_the_death_of_the_leader_addresses_that_only_the_nodes_name_come_last() -> None:
@@ -76,26 +77,26 @@ def test_after_the_death_of_the_leader_addresses_that_only_the_nodes_name_come_l
     endpoints = ["tcp://published:1", "tcp://published:2", "tcp://published:3"]
     ignored: Any = lambda *_: None  # noqa: E731
     calls = RequestTable(
-        [*endpoints], random=lambda: 0.5, hooks=RequestHooks(ignored, ignored, lambda: None, ignored, ignored)
+        [*endpoints], Timers(), random=lambda: 0.5, hooks=RequestHooks(ignored, ignored, lambda: None, ignored, ignored)
     )
     calls.begin(Call(READ, on_done=ignored))
     calls.take_output()
     members = ("tcp://node1:1", "tcp://node2:1", "tcp://node3:1")
     calls.receive(endpoints[0], encode_packet([Redirect(1, 3, members[2], indefinite=False, epoch=1, members=members)]))
-    while calls.target != endpoints[2]:
+    while calls.selector.target != endpoints[2]:
         (packet,) = calls.take_output()
         calls.receive(
             packet.endpoint, encode_packet([Redirect(1, 3, members[2], indefinite=False, epoch=1, members=members)])
         )
-    assert calls.endpoints == [*endpoints, *members]
+    assert calls.selector.endpoints == [*endpoints, *members]
     calls.handle_disconnect(endpoints[2])
-    calls.now_ms += RETRY_MS_MAX
+    calls.timers.now_ms += RETRY_MS_MAX
     calls.retry_due()
     contacted = [packet.endpoint for packet in calls.take_output()]
     assert contacted == [endpoints[0]]
-    while calls.now_ms < 10_000:  # the client's own nodes know no leader any more, as after they were removed
+    while calls.timers.now_ms < 10_000:  # the client's own nodes know no leader any more, as after they were removed
         calls.receive(contacted[-1], encode_packet([Redirect(1, 0, "", indefinite=False)]))
-        calls.now_ms += RETRY_MS_MAX
+        calls.timers.now_ms += RETRY_MS_MAX
         calls.retry_due()
         contacted += [packet.endpoint for packet in calls.take_output()]
     assert set(contacted) >= set(members)

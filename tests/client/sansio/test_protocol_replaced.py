@@ -161,7 +161,7 @@ def test_a_node_that_forgot_the_announcement_gets_it_again_and_no_lease_is_lost(
     lease = client.acquire("x", 3_000)
     world.finish(lease)
     sent = len(announcements(world))
-    world.service.gateways[1]._announced.clear()
+    world.service.gateways[1]._announced._entries.clear()
     started = [client.call(Describe("default", ("x",))), client.call(CreateSemaphore("default", ("s",), 2, b""))]
     world.finish(*started)
     assert isinstance(started[0].value, ClaimPage)

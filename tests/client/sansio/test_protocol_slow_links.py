@@ -58,14 +58,14 @@ def test_a_long_timeout_does_not_keep_a_renewal_from_failing_over() -> None:
     assert client.holds(short.lease)
 
 
-def test_a_query_whose_response_takes_long_is_repeated_with_backoff() -> None:
+def test_a_query_whose_response_takes_long_is_not_repeated() -> None:
     """Each copy would queue another large response behind the first."""
     world = World()
     client = world.client()
     world.finish(client.acquire())
     received = delay_responses(world, 5_000)
     world.finish(client.call(ListClaims("", 0, 10)))
-    assert 1 < sum(isinstance(operation, ListClaims) for operation in received) <= 4
+    assert sum(isinstance(operation, ListClaims) for operation in received) == 1
 
 
 @pytest.mark.parametrize("nodes", [1, 3])

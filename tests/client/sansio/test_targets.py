@@ -6,7 +6,8 @@ import pytest
 
 from lessor.client.errors import Unavailable
 from lessor.client.sansio.cluster import LeaderLocator
-from lessor.client.sansio.requests import CONNECT_TIMEOUT_MS, FAILURE_COOLDOWN_MS, RESPONSE_TIMEOUT_MS, RETRY_MS_MAX
+from lessor.client.sansio.endpoint_selector import CONNECT_TIMEOUT_MS, FAILURE_COOLDOWN_MS
+from lessor.client.sansio.requests import RESPONSE_TIMEOUT_MS, RETRY_MS_MAX
 from lessor.core.gateway import Gateway, NodeSettings
 
 from ...support.fake_clients import contacted
@@ -57,7 +58,7 @@ def test_an_error_names_a_leader_that_is_at_none_of_the_endpoints() -> None:
     world = world_behind_ports(3)
     client = world.client()
     del client.protocol.endpoints[2:]
-    client.protocol._requests._locator = LeaderLocator(client.protocol.endpoints)
+    client.protocol._requests.selector.locator = LeaderLocator(client.protocol.endpoints)
     taken = client.acquire(timeout_ms=0)
     world.finish(taken)
     assert isinstance(taken.value, Unavailable)
@@ -70,7 +71,7 @@ def test_an_unresponsive_endpoint_does_not_hide_a_reachable_leader(connects: boo
     world = World(leader=3)
     client = world.client()
     del client.protocol.endpoints[2:]
-    client.protocol._requests._locator = LeaderLocator(client.protocol.endpoints)
+    client.protocol._requests.selector.locator = LeaderLocator(client.protocol.endpoints)
     if connects:
         world.delivery = lambda hop: () if hop.node == 2 else (LATENCY_MS,)
     else:
@@ -87,7 +88,7 @@ def test_an_endpoint_that_died_does_not_hide_a_leader_that_only_the_nodes_name(d
     world = World(leader=2)
     client = world.client()
     del client.protocol.endpoints[2:]
-    client.protocol._requests._locator = LeaderLocator(client.protocol.endpoints)
+    client.protocol._requests.selector.locator = LeaderLocator(client.protocol.endpoints)
     nodes_contacted(world, client)
     world.kill(1)
     world.run(dead_for_ms)

@@ -1,7 +1,6 @@
 """Recipes for the blocking client, also available as `Client` methods. `aio` holds their asyncio counterparts."""
 
-from .client.aio.recipes import names as aio
-from .client.shared.recipes import (
+from ..client.shared.recipes import (
     SKIPPED,
     GroupNotEmpty,
     Leader,
@@ -11,7 +10,7 @@ from .client.shared.recipes import (
     NoSuchGroup,
     Skipped,
 )
-from .client.sync.recipes.names import (
+from ..client.sync.recipes.names import (
     Barrier,
     CachedLock,
     DoubleBarrier,
@@ -28,6 +27,7 @@ from .client.sync.recipes.names import (
     job_lease,
     singleton,
 )
+from . import aio
 
 __all__ = [
     "SKIPPED",

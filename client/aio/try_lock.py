@@ -1,0 +1,42 @@
+"""A context manager that yields None if its lock is taken."""
+
+from types import TracebackType
+
+from ..errors import AcquireTimeout, LockMisused
+from ..runtime.with_statement import WithStatement
+from ..shared.wrong_api import AsyncOnly
+from .lease import Lease
+from .lock import Lock
+
+
+class TryLock(AsyncOnly):
+    """One attempt to take a lock. It cannot be reused, so a skipped block can never release another block's lease."""
+
+    def __init__(self, lock: Lock) -> None:
+        self._lock = lock
+        self._statement = WithStatement()
+        self._entry_permit = [None]  # only one caller can take it, because `list.pop` is atomic
+
+    def __bool__(self) -> bool:
+        """Reject `if try_lock(...):`, whose body would run without the lock."""
+        raise LockMisused("try_lock acquires nothing by itself; enter it in an `async with` block, and test its lease")
+
+    async def __aenter__(self) -> Lease | None:
+        _, call_site = WithStatement.current()
+        try:
+            self._entry_permit.pop()
+        except IndexError:
+            raise LockMisused("this try_lock has already been used; call try_lock again for each block") from None
+        try:
+            return await self._lock._enter_statement(self._statement, call_site)  # noqa: SLF001 - package-private
+        except AcquireTimeout as error:
+            if error.indefinite:  # the service did not respond, so the lock may be free
+                raise
+            self._statement.entry = None
+            return None
+
+    async def __aexit__(
+        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if self._statement.entry is not None:
+            await self._lock._exit_statement(exc_type, error, traceback, self._statement)  # noqa: SLF001 - package-private

@@ -1,0 +1,73 @@
+"""Stops a process that has lost its lease: it either handles the signal or ends.
+
+Sending the signal is not enough. SIGTERM may be ignored or blocked, and a container's main process (PID 1) receives
+only the signals that it handles, so not even SIGKILL, from inside the container.
+"""
+
+import os
+import signal
+import sys
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Final
+
+from ...transport import native
+
+if sys.platform == "win32":
+    from .windows_signals import interrupt_or_exit
+
+SIGNALS: Final = {"terminate": signal.SIGTERM, "kill": getattr(signal, "SIGKILL", signal.SIGTERM)}
+"""The signal for each string value of `on_lost`. Windows has no SIGKILL, but there `os.kill` cannot be handled."""
+
+OWN_STATUS: Final = Path("/proc/self/status")
+
+
+def stop_this_process(action: str) -> None:
+    """Send the action's signal. Unless a handler takes it, exit with the status that a shell would report for it."""
+    signum, handled = SIGNALS[action], False
+    try:
+        if sys.platform != "win32" or action == "kill":
+            handled = action == "terminate" and _is_handled_here(signum)
+            os.kill(os.getpid(), signum)
+        elif callable(signal.getsignal(signum)):  # `os.kill` would bypass the handler
+            interrupt_or_exit(signum, 128 + signum)
+            handled = True
+    finally:
+        if not handled:
+            os._exit(128 + signum)
+
+
+def is_handled(status: Path, signum: int) -> bool | None:
+    """Return whether a process has a handler for the signal, or None if its status file in /proc does not say."""
+    with suppress(OSError):
+        for line in status.read_bytes().splitlines():
+            if line.startswith(b"SigCgt:"):
+                return bool(int(line.split()[1], 16) >> (signum - 1) & 1)
+    return None
+
+
+def _is_handled_here(signum: int) -> bool:
+    # Python does not know about handlers that C code, such as uWSGI, has installed since it started.
+    return signal.getsignal(signum) not in (signal.SIG_DFL, signal.SIG_IGN) or bool(is_handled(OWN_STATUS, signum))
+
+
+def prepare_fatal_signal() -> int:
+    """Return a signal with which a child can end this process, even while it holds the GIL."""
+    if os.getpid() != 1:
+        return signal.SIGKILL
+    signum = _install_exit_handler()
+    native.get_original("signal", "pthread_sigmask")(signal.SIG_UNBLOCK, [signum])
+    return signum
+
+
+@cache
+def _install_exit_handler() -> int:
+    """Make C's `_exit` the handler of an unused real-time signal, whose number thus becomes the exit status."""
+    import ctypes  # noqa: PLC0415 - slow to import, and rarely needed
+
+    # Emulators and debuggers reserve the highest numbers, and libraries allocate from the lowest.
+    unused = (signum for signum in range(signal.SIGRTMAX - 4, signal.SIGRTMIN, -1) if not _is_handled_here(signum))
+    signum, libc = next(unused, signal.SIGRTMAX), ctypes.CDLL(None)
+    libc.signal(signum, libc["_exit"])
+    return signum

@@ -1,0 +1,208 @@
+"""Numbers requests, and limits how many and how much data are in flight. The others wait in order."""
+
+from collections import OrderedDict, deque
+from itertools import chain, takewhile
+
+from ...core import limits
+from ...core.pacing import Window
+from ...core.wire.commands import (
+    REQUEST_NUMBERS_PER_ATTACH,
+    Operation,
+    Transact,
+)
+from ...core.wire.traits import TRAITS
+from .calls import BUSY, Call
+from .timers import Timers
+
+WINDOW = limits.REPLIES_PER_SESSION_MAX // 4
+"""The maximum number of requests in flight; the rest are queued. The service caches four times as many responses per
+session. Urgent requests, which keep leases and sessions alive, may use twice the window, and releases half as much
+again."""
+
+DATA_WINDOW_BYTES_MIN, DATA_WINDOW_BYTES_MAX = limits.DATA_BYTES_MAX, WINDOW * limits.DATA_BYTES_MAX
+"""The range of the data that may be in flight. It adapts to the link, since a renewal cannot overtake what was sent."""
+
+REQUESTS_PER_PACKET = 256
+
+DATA_BYTES_PER_PACKET = limits.PACKET_BYTES_MAX // 2
+"""A packet is full once its requests carry this much data. This leaves room for the last request and all names."""
+
+
+WINDOW_MIN = 4
+"""The new work that a client keeps in flight however much the leader refuses."""
+
+CAUTIOUS_WINDOW = 32
+"""The new work that a client may always send to a leader that has not refused any, even to a silent or a new one."""
+
+WINDOW_GROWTH = 0.125
+"""How much a window that the leader has shrunk grows with each request that completes. It thus doubles in six round
+trips, and a leader that stays overloaded refuses about one request in nine.
+Below `CAUTIOUS_WINDOW`, it doubles in each round trip."""
+
+_URGENT, _UPKEEP, _NEW_WORK = range(3)
+_PRIORITIES = {
+    kind: _URGENT if traits.urgent else _UPKEEP if traits.upkeep else _NEW_WORK for kind, traits in TRAITS.items()
+}
+
+
+class SendWindow:
+    """Renewals go before releases, and releases before new work. Only new work is slowed down for a busy leader."""
+
+    def __init__(self, timers: Timers) -> None:
+        self.in_flight: dict[int, Call] = {}  # in order of their numbers
+        self.due: deque[Call] = deque()  # to be sent now; some may have finished since
+        self.data_in_flight = 0
+        self.data_window = Window(DATA_WINDOW_BYTES_MIN, DATA_WINDOW_BYTES_MAX)
+        self._timers = timers
+        self._last_number = 0
+        self._queues: tuple[OrderedDict[Call, None], ...] = OrderedDict(), OrderedDict(), OrderedDict()  # by priority
+        self._deferred: dict[int, Call] = {}  # new work that has a number, but must wait for its turn again
+        self._latency_ms = 0  # of new work, while the leader is shedding load
+        self._work_count = 0  # of the new work in flight, including the deferred
+        self._work_limit: float = WINDOW
+        self._paused_until_ms = 0
+        self._progress_ms = 0  # when new work was last completed, or none was in flight
+
+    def add(self, call: Call) -> None:
+        """Number a call and make it due, or queue it."""
+        call.data_bytes = _count_data_bytes(call.operation)
+        priority = _PRIORITIES[type(call.operation)]
+        sent_count = self._work_count - len(self.due)
+        if sent_count <= 0:
+            self._progress_ms = self._timers.now_ms
+        elif sent_count >= CAUTIOUS_WINDOW and self._timers.now_ms - self._progress_ms > limits.SHED_WAIT_MS:
+            self._work_limit = min(self._work_limit, self._work_count)  # the leader may be too busy even to refuse
+        if not self._queues[priority] and self._has_room(call, priority):
+            self._admit(call, priority)
+            return
+        if len(self.in_flight) >= WINDOW:
+            call.delay_reason = "too many requests are in flight"
+        else:
+            call.delay_reason = BUSY if self._work_limit < WINDOW else "earlier data is still being sent"
+        self._queues[priority][call] = None
+
+    def remove(self, call: Call) -> bool:
+        """Take a call out of the window or its queue. Return False if it was in neither."""
+        priority = _PRIORITIES[type(call.operation)]
+        if not call.number:
+            return self._queues[priority].pop(call, True) is None
+        if self.in_flight.pop(call.number, None) is None:
+            return False
+        self.data_in_flight -= call.data_bytes
+        assert self.data_in_flight >= 0 if self.in_flight else self.data_in_flight == 0
+        if priority == _NEW_WORK:
+            self._work_count -= 1
+            self._progress_ms = self._timers.now_ms
+            if self._deferred.pop(call.number, None) is None and self._work_limit < WINDOW:
+                self._work_limit += WINDOW_GROWTH if self._work_limit >= CAUTIOUS_WINDOW else 1
+                if call.attempts:
+                    self._latency_ms = max(self._timers.now_ms - call.sent_ms, self._latency_ms * 63 // 64)
+        return True
+
+    def record_backoff(self) -> None:
+        """Make room beside a call that was refused for reasons of its own, and may be for a long time."""
+        self._work_limit = min(self._work_limit + WINDOW_GROWTH, WINDOW)
+
+    def start_slowly(self) -> None:
+        """Keep a backlog from hitting a leader that has just been found, along with those of all other clients."""
+        if self._work_count > CAUTIOUS_WINDOW:
+            self._work_limit = min(self._work_limit, CAUTIOUS_WINDOW)
+
+    def resend(self, call: Call) -> None:
+        """Make a call in flight due again, as soon as the leader's load allows."""
+        if (self._deferred or self._work_limit < WINDOW) and _PRIORITIES[type(call.operation)] == _NEW_WORK:
+            self._deferred[call.number], call.awaited_from = call, ""
+        else:
+            self.due.append(call)
+
+    def defer(self, call: Call, for_ms: int) -> bool:
+        """Handle new work that the leader has shed: pause, and then keep no more in flight than it has accepted."""
+        if _PRIORITIES[type(call.operation)] != _NEW_WORK:
+            return False
+        self._deferred[call.number] = call
+        self._work_limit = max(min(WINDOW_MIN, WINDOW), self._work_count - len(self._deferred))
+        if self._timers.now_ms >= self._paused_until_ms:
+            self._paused_until_ms = self._timers.now_ms + for_ms
+        return True
+
+    def list_calls(self) -> list[Call]:
+        return [*self.in_flight.values(), *chain(*self._queues)]
+
+    def clear(self) -> None:
+        self.in_flight, self.due, self._deferred = {}, deque(), {}
+        for queue in self._queues:
+            queue.clear()
+        self.data_in_flight = self._work_count = 0
+
+    def take_number(self) -> int:
+        self._last_number += 1
+        return self._last_number
+
+    def use_attachment(self, attach: int) -> None:
+        """Continue with numbers that distinguish this attachment of a session from earlier ones."""
+        self._last_number = attach * REQUEST_NUMBERS_PER_ATTACH + self._last_number % REQUEST_NUMBERS_PER_ATTACH
+
+    def fill(self, *, has_leader: bool = True) -> None:
+        """Make the deferred and queued calls due that there is room for, each in their order (P7)."""
+        if has_leader and self._work_limit < WINDOW and self._queues[_NEW_WORK]:
+            self._give_up_hopeless()
+        if self._timers.now_ms < self._paused_until_ms:
+            self._timers.wake_by(self._paused_until_ms)
+        elif self._deferred and (room := int(self._work_limit) - self._work_count + len(self._deferred)) > 0:
+            self.due.extend([self._deferred.pop(number) for number in sorted(self._deferred)[:room]])
+        for priority, queue in enumerate(self._queues):
+            while queue and self._has_room(call := next(iter(queue)), priority):
+                del queue[call]
+                self._admit(call, priority)
+
+    def _give_up_hopeless(self) -> None:
+        """Fail the claims that have queued for most of their time, if a younger one can take their turn.
+
+        Under overload, the head of the queue is always about to time out, and sending it would waste all capacity.
+        """
+        queue = self._queues[_NEW_WORK]
+        if self._work_count - len(self._deferred) + 1 > self._work_limit or self._is_hopeless(next(reversed(queue))):
+            return
+        for call in [*filter(self._is_hopeless, self._deferred.values()), *takewhile(self._is_hopeless, queue)]:
+            if call.give_up is not None:
+                call.give_up()
+
+    def _is_hopeless(self, call: Call) -> bool:
+        now_ms, margin_ms = self._timers.now_ms, 4 * max(self._latency_ms, limits.SHED_WAIT_MS)
+        return call.give_up is not None and call.useful_until_ms - now_ms < min(now_ms - call.started_ms, margin_ms)
+
+    def take_due(self) -> dict[int, Call]:
+        """Remove and return as many due calls as fit into one packet."""
+        calls: dict[int, Call] = {}
+        due, data_bytes = self.due, 0
+        while due and len(calls) < REQUESTS_PER_PACKET and data_bytes < DATA_BYTES_PER_PACKET:
+            call = due.popleft()
+            if call.number in self.in_flight and call.number not in calls:
+                calls[call.number] = call
+                data_bytes += call.data_bytes
+        return calls
+
+    def _has_room(self, call: Call, priority: int) -> bool:
+        if priority != _NEW_WORK:
+            return len(self.in_flight) < (2 * WINDOW if priority == _URGENT else WINDOW + WINDOW // 2)
+        if self._deferred or self._work_count + 1 > self._work_limit or self._timers.now_ms < self._paused_until_ms:
+            return False
+        fits = (
+            not call.data_bytes
+            or not self.data_in_flight
+            or self.data_in_flight + call.data_bytes <= self.data_window.size
+        )
+        return fits and len(self.in_flight) < WINDOW
+
+    def _admit(self, call: Call, priority: int) -> None:
+        call.number = self.take_number()
+        self.in_flight[call.number] = call
+        call.data_in_flight = self.data_in_flight = self.data_in_flight + call.data_bytes
+        self._work_count += priority == _NEW_WORK
+        self.due.append(call)
+
+
+def _count_data_bytes(operation: Operation) -> int:
+    if type(operation) is Transact:
+        return sum(len(getattr(step, "data", b"")) for step in operation.steps)
+    return len(getattr(operation, "data", b""))

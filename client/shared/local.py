@@ -1,0 +1,72 @@
+"""Turns a `local:DIR` endpoint into an address and a key: directly for tools, and in the background for engines."""
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from ...core.errors import LessorError
+from ...transport import native
+from ...transport.local.endpoint import find_directory
+from ...transport.security.keys import Credentials
+from ..clock import now_ms
+from ..errors import KeyRefused
+from .credentials import KeyFile
+
+POLL_MS: Final = 5
+"""How often an engine checks whether its lookup has finished."""
+
+RETRY_MS: Final = 1000
+"""How long a failure is remembered, so that a busy client does not start one doomed node after another."""
+
+
+def locate(directory: Path, known: Credentials | None = None) -> tuple[str, Credentials]:
+    """Return the address of the directory's node and the key to it, starting the node if necessary."""
+    from ..runtime.local_node import ensure_node  # noqa: PLC0415 - most clients never need it
+
+    try:
+        return ensure_node(directory, known)
+    except LessorError as error:  # as with a refused key, waiting will not help, and the message says what will
+        raise KeyRefused(str(error), indefinite=False) from None
+
+
+def to_addresses(endpoints: Sequence[str], key: KeyFile = None) -> tuple[Sequence[str], KeyFile]:
+    """Return the address to dial for each endpoint, and the key to use. This blocks while a local node starts."""
+    if (directory := find_directory(endpoints)) is None:
+        return endpoints, key
+    address, credentials = locate(directory)
+    return [address] * len(endpoints), credentials.path
+
+
+class Lookup:
+    """Runs `locate` on a thread, because an engine must keep reporting expired leases, and may share an event loop."""
+
+    def __init__(self, directory: Path) -> None:
+        from ..runtime import local_node  # noqa: F401, PLC0415 - a fork during an import on the thread could deadlock
+
+        self.is_pending = False
+        self._directory = directory
+        self._result: tuple[str, Credentials] | str | None = None
+        self._retry_at_ms = 0
+
+    def start(self, known: Credentials | None) -> None:
+        if not self.is_pending and now_ms() >= self._retry_at_ms:
+            self._result = None
+            try:
+                native.start_thread(lambda: self._run(known), "lessor-local")
+            except RuntimeError:  # out of threads, or exiting; the next packet tries again
+                return
+        self.is_pending = True
+
+    def poll(self) -> tuple[str, Credentials] | str | None:
+        """Return the address and the key, or the reason for a failure, once for each lookup."""
+        if not self.is_pending or self._result is None:
+            return None
+        self.is_pending = False
+        return self._result
+
+    def _run(self, known: Credentials | None) -> None:
+        try:
+            self._result = locate(self._directory, known)
+        except Exception as error:  # noqa: BLE001 - reported to the callers that are waiting
+            self._retry_at_ms = now_ms() + RETRY_MS
+            self._result = str(error) or repr(error)

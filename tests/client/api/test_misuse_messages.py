@@ -1,0 +1,47 @@
+"""Common mistakes are reported with their cause."""
+
+import celery
+import pytest
+
+import lessor
+from lessor.adapters.django import locked_transaction
+from lessor.client.shared import notify
+
+from ...support.waiting import until
+
+
+def job():
+    pass
+
+
+@pytest.mark.parametrize("name", ["x", lambda: "x"])
+@pytest.mark.parametrize("decorator", [lessor.lock, lessor.recipes.singleton, locked_transaction])
+def test_decorators_in_the_wrong_order(decorator, name):
+    with pytest.warns(RuntimeWarning, match="without the lock"):
+        decorator(name)(celery.Celery(set_as_current=False).task(job, shared=False))
+    with pytest.warns(RuntimeWarning, match="below @staticmethod"):
+        decorator(name)(staticmethod(job))
+    with pytest.raises(lessor.BadRequest, match="below @classmethod"):
+        decorator(name)(classmethod(job))
+
+
+def test_writing_after_a_takeover(node, client):
+    lease = client.acquire("x", detached=True)
+    with lessor.connect(node.endpoints, client.namespace) as other, other.resume(lease.ticket()):
+        with pytest.raises(lessor.NotHeldError, match="taken over"):
+            lease.write(b"late")
+        assert not lease.held
+
+
+def test_writing_under_a_shared_lease(client):
+    with client.lock(lessor.read("x")) as lease, pytest.raises(lessor.NotCovered, match="requires an exclusive"):
+        lease.write(b"data")
+
+
+@pytest.mark.parametrize("action", notify.SIGNALS)
+def test_on_lost_names_its_signal(client, monkeypatch, caplog, action):
+    stopped = []
+    monkeypatch.setattr(notify, "stop_this_process", stopped.append)
+    lease = client.acquire("x", detached=True, on_lost=action)
+    with client.resume(lease.ticket()):
+        until(lambda: stopped and notify.SIGNALS[action].name in caplog.text, "the signal is logged")

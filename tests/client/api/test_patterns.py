@@ -1,0 +1,120 @@
+"""`try_lock`, `default_client` and the timeout of a reentrant lock, in both APIs."""
+
+import asyncio
+from contextlib import ExitStack
+
+import pytest
+
+import lessor
+
+
+@pytest.fixture(autouse=True)
+def _environment(node, client, monkeypatch):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints)
+    monkeypatch.setenv("LESSOR_NAMESPACE", client.namespace)
+    monkeypatch.setattr("lessor.client.shared.settings._configured", None)
+    monkeypatch.setattr("lessor.client.shared.client_ref._pool", {})
+
+
+@pytest.mark.parametrize("timeout", [0, 0.05])
+def test_try_lock_yields_none_only_while_the_lock_is_taken(client, timeout):
+    lessor.default_client().ping()
+    with lessor.try_lock("x") as lease:
+        with lessor.try_lock("x", timeout=timeout) as second:
+            assert second is None
+        assert client.validate(lease.token)
+    assert client.leases() == []
+
+
+def test_try_lock_hides_no_error_of_its_block(client):
+    with client.lock("inner"):
+        for outer in ("free", "inner"):
+            with pytest.raises(lessor.AcquireTimeout), lessor.try_lock(outer), lessor.lock("inner", timeout=0):
+                pytest.fail("the inner lock is taken")
+    assert client.leases() == []
+
+
+@pytest.mark.parametrize("timeout", [0, 0.05])
+@pytest.mark.parametrize("connected", [False, True])
+def test_try_lock_does_not_report_an_outage_as_taken(timeout, connected):
+    with lessor.embedded() as stopped:
+        lessor.configure(stopped.endpoints, request_timeout=0.2)
+        if connected:
+            lessor.default_client().ping(60)
+    with pytest.raises((lessor.Unavailable, lessor.AcquireTimeout)), lessor.try_lock("x", timeout=timeout):
+        pytest.fail("the service is down")
+
+
+def test_try_lock_reports_a_loss(client):
+    stack = ExitStack()
+    lease = stack.enter_context(lessor.try_lock("x"))
+    client.release(lease.token)
+    assert lease.lost.wait(60)
+    with pytest.raises(lessor.LeaseLost):
+        stack.close()
+
+
+def test_misuse_of_try_lock_raises_and_keeps_the_lease(client):
+    attempt = lessor.try_lock("x")
+    with pytest.raises(lessor.LockMisused, match="test its lease"):
+        bool(attempt)
+    with pytest.raises(lessor.BadRequest, match="not a decorator"):
+        lessor.try_lock(lambda: "x")
+    with attempt as lease:
+        with pytest.raises(lessor.LockMisused, match="already been used"), attempt:
+            pass
+        with pytest.raises(lessor.LockMisused, match="would wait forever"), lessor.lock("x"):
+            pass
+        assert client.validate(lease.token)
+
+
+def test_the_default_client_shares_the_session_and_cannot_close_it(client):
+    with lessor.lock("x") as lease:
+        with lessor.default_client() as default, default.acquire("y"):
+            assert default.describe("x")[0].session == default.describe("y")[0].session
+        assert client.validate(lease.token)
+
+
+@pytest.mark.parametrize("kind", ["lock", "reentrant_lock", "cached_lock"])
+def test_locks_of_the_default_client_follow_later_settings(kind):
+    lock = getattr(lessor.default_client(), kind)("x")
+    lessor.configure(namespace=kind)
+    with lock as lease:
+        assert lease.namespace == lessor.default_client().namespace == kind
+
+
+def test_the_lease_of_a_lost_ticket_expires(client):
+    lease = lessor.default_client().try_acquire("x", ttl=1, detached=True, auto_renew=False)
+    assert client.acquire("x", timeout=60).token > lease.token
+
+
+def test_a_reentrant_lock_times_out(client):
+    lock = lessor.default_client().reentrant_lock("x", timeout=0)
+    with client.lock("x"):
+        for call in (lock.__enter__, lock.acquire, lock(lambda: None)):
+            with pytest.raises(lessor.AcquireTimeout):
+                call()
+        assert client.reentrant_lock("x", timeout=600).acquire(False) is False
+    with lock as outer, lock as inner:
+        assert inner is outer
+    with pytest.raises(lessor.BadRequest, match="timeout"):
+        client.reentrant_lock("x", timeout="soon")
+
+
+def test_the_patterns_in_asyncio(client):
+    async def request():
+        async with lessor.aio.try_lock("x", cancel_on_loss=True) as lease:
+            async with lessor.aio.try_lock("x") as second, lessor.aio.default_client() as default:
+                assert second is None
+            assert await default.validate(lease.token)
+            with pytest.raises(lessor.AcquireTimeout):
+                async with default.reentrant_lock("x", timeout=0):
+                    pass
+        return (await default.try_acquire("x", ttl=600, detached=True, auto_renew=False)).ticket()
+
+    async def task(ticket):
+        async with await lessor.aio.default_client().resume(ticket) as lease:
+            assert lease.held
+
+    asyncio.run(task(asyncio.run(request())))
+    assert client.leases() == []

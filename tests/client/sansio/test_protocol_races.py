@@ -1,0 +1,78 @@
+"""Rare orders of events that the simulator has found, scripted so that they do not depend on a seed."""
+
+from lessor.client.errors import AcquireTimeout, ClientClosed, Unavailable
+from lessor.core import limits
+from lessor.core.wire.commands import Break, Describe, Release
+from lessor.core.wire.requests import Busy
+from lessor.core.wire.results import ClaimPage, SessionClosed
+
+from ...support.fake_clients import disconnect, finished
+from ...support.fake_nodes import IDENTITY
+from ...support.fake_service import World, delivered
+
+DESCRIBE = Describe("default", ("x",))
+
+
+def test_a_timeout_is_indefinite_while_the_release_of_a_late_grant_is_pending():  # P9
+    world = World()
+    client, other = world.client(), world.client()
+    finished(world, client.acquire("warm"))
+    world.delivery = lambda hop: delivered(hop) if hop.up else (500.0,)
+    late = client.acquire(ttl_ms=100, timeout_ms=2_000)
+    world.run(200)
+    world.delivery = delivered
+    world.service.reply = lambda _, request: Busy(request.number) if isinstance(request.operation, Release) else None
+    world.finish(other.acquire(), client.call(DESCRIBE))  # the client learns the time before it learns of its grant
+    world.finish(late)
+    assert isinstance(late.value, AcquireTimeout)
+    assert late.value.indefinite
+
+
+def test_a_withdrawal_refused_as_busy_is_retried(monkeypatch):
+    world = World()
+    finished(world, world.client().acquire())
+    client = world.client()
+    waiting = client.acquire()
+    world.run(100)
+    with monkeypatch.context() as patch:
+        patch.setattr(limits, "REPLIES_PER_SESSION_MAX", 0)
+        client.abandon(waiting)
+        world.run(100)
+        assert world.claims(waiting.tag)
+    world.run(500)
+    assert not world.claims(waiting.tag)
+
+
+def test_a_duplicate_redirect_does_not_hide_that_a_request_is_unanswered():
+    world = World()
+    client = world.client()
+    finished(world, client.acquire())
+    world.elect(2)
+    world.delivery = lambda hop: () if hop.node == 2 else delivered(hop) if hop.up else (1.0, 200.0)
+    outcome = client.call(DESCRIBE)
+    world.run(150)
+    world.heal()
+    assert isinstance(finished(world, outcome).value, ClaimPage)
+
+
+def test_a_call_ends_once_if_closing_reveals_that_the_session_has_expired():  # P6
+    world = World()
+    client = world.client(session_timeout_ms=1_000, auto_ping=False)
+    lease = finished(world, client.acquire()).lease
+    disconnect(world, client)
+    world.delivery = lambda hop: () if "Break(" in str(hop) else delivered(hop)
+    pending = client.call(Break(lease.token, "stuck"))
+    assert finished(world, client.close()).value == SessionClosed(0)
+    assert isinstance(pending.value, Unavailable | ClientClosed)
+    assert pending.value.indefinite
+
+
+def test_a_session_that_expires_while_the_cluster_gets_its_identity_costs_no_lease():  # P9
+    world = World()
+    world.service.state.header.cluster = 0
+    client = world.client(session_timeout_ms=1_000)
+    lease = finished(world, client.acquire()).lease
+    disconnect(world, client)
+    world.service.state.header.cluster = IDENTITY
+    world.run(5_000)
+    assert client.held_leases() == [lease]

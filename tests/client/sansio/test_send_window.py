@@ -1,0 +1,50 @@
+"""A leader that sheds load slows down a client's new work, but nothing else."""
+
+from lessor.client.sansio.calls import Call, ignore_result
+from lessor.client.sansio.send_window import SendWindow
+from lessor.client.sansio.timers import Timers
+from lessor.core.wire.commands import Release
+
+from ...support.operations import CLAIM, RENEW
+
+
+def test_refused_work_pauses_and_then_resumes_in_order():  # P7
+    timers = Timers()
+    window = SendWindow(timers)
+
+    def send(*operations):
+        for operation in operations:
+            window.add(Call(operation, ignore_result))
+        window.fill()
+        return list(window.take_due().values())
+
+    claims = send(*[CLAIM] * 100)
+    for call in reversed(claims[4:]):
+        window.defer(call, 50)
+    for call in claims[:4]:
+        window.remove(call)
+    assert [call.operation for call in send(CLAIM, RENEW, Release(1))] == [RENEW, Release(1)]
+    assert timers.wake_ms == 50
+    timers.now_ms, rounds = 50, []
+    while calls := send():
+        rounds.append([call.number for call in calls])
+        for call in calls:
+            window.remove(call)
+    assert len(rounds[0]) == 8 < len(rounds[-2])
+    assert [number for numbers in rounds for number in numbers] == [*range(5, 101), 103]
+
+
+def test_a_claim_that_is_about_to_time_out_yields_to_one_that_is_not():
+    timers = Timers()
+    window = SendWindow(timers)
+    refused, old, young = calls = [Call(CLAIM, ignore_result, useful_until_ms=ms) for ms in (0, 2_000, 3_900)]
+    window.add(refused)
+    window.defer(refused, 50)
+    for call in calls[1:]:
+        call.give_up = lambda call=call: window.remove(call)
+        window.add(call)
+    timers.now_ms = 1_900
+    window.remove(refused)
+    window.fill()
+    assert list(window.take_due().values()) == [young]
+    assert not window.remove(old)
