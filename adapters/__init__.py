@@ -1,1 +1,12 @@
 """Adapters that expose lessor through other libraries' interfaces. Each one requires its library to be installed."""
+
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if not TYPE_CHECKING:  # type checkers would accept any attribute of a module that defines `__getattr__`
+
+    def __getattr__(name: str) -> object:
+        """Import an adapter, and thus its library, on first use."""
+        if name in ("adoption", "django", "sqlalchemy", "tooz"):
+            return import_module(f".{name}", __name__)
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -1,8 +1,11 @@
 """Locks that last as long as a SQLAlchemy transaction. Requires SQLAlchemy 2."""
 
+import re
+import warnings
 import weakref
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
+from contextlib import ExitStack, suppress
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast, overload
 
 from sqlalchemy import (
@@ -11,9 +14,11 @@ from sqlalchemy import (
     Column,
     Connection,
     Engine,
+    Index,
     MetaData,
     Table,
     Text,
+    __version__,
     event,
     literal_column,
     text,
@@ -24,19 +29,27 @@ from sqlalchemy.util import await_only
 
 from ..client.aio import default_client as aio_default_client
 from ..client.aio.lease import Lease as AsyncLease
+from ..client.aio.task_id import current_task_id
 from ..client.durations import Duration
 from ..client.errors import BadRequest, LockMisused
 from ..client.resources import ResourceSpec
-from ..client.shared.lease import was_released
+from ..client.runtime.with_statement import Caller
+from ..client.shared import task_leases
+from ..client.shared.lease import BaseLease, was_released
 from ..client.sync import default_client
 from ..client.sync.lease import Lease
+from ..client.sync.task_id import current_task_id as current_thread_id
 from ..core import limits
 from ..core.wire.resources import Resource
-from ..fencing import NoTransaction, SqlGuard
-from ..fencing.connections import find_sessions
+from ..fencing import NoTransaction
+from ..fencing.connections import connections_of, find_sessions, unsupported_sqlalchemy
 from ..fencing.gate import NAME_BYTES_MAX
+from ..fencing.paths import INDEX, PathGuard
 from ..fencing.sql import TABLE
-from .transactions import Fences, TransactionLeases, exclusive_resources, make_guard
+from .fences import Fences, make_guard
+from .sqlalchemy_pooler import detect_pooler, reserve_server
+from .sqlalchemy_tables import declared_schemas, find_tables
+from .transactions import TransactionLeases, exclusive_resources
 
 if TYPE_CHECKING:  # importing these requires greenlet
     from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession, async_scoped_session
@@ -46,23 +59,36 @@ __all__ = ["fence_table", "lock_transaction", "prune"]
 L = TypeVar("L", bound=Lease | AsyncLease)
 
 _SETUP: Final = "add lessor.adapters.sqlalchemy.fence_table(metadata) to your schema, and create or migrate it"
+_IS_VERSION_2_0: Final = __version__.startswith("2.0.")
+_WRAPPED: Final = ("_commit_impl", "_rollback_impl")
+_WRITE: Final = re.compile(r"\s*(INSERT|UPDATE|DELETE|MERGE|REPLACE)\b", re.IGNORECASE)
 
 
 def fence_table(metadata: MetaData) -> Table:
     """Add the fence table to `metadata`, so that `create_all` and Alembic create it along with your own tables."""
     name_type = Text().with_variant(VARBINARY(NAME_BYTES_MAX), "mysql", "mariadb")
-    if TABLE in metadata.tables:
-        return metadata.tables[TABLE]
-    table = Table(
+    declared_schemas.add(metadata.schema)
+    # A migration builds a Table object of its own, which only a listener on the class can see.
+    if not event.contains(Table, "after_create", _complete_table):
+        event.listen(Table, "after_create", _complete_table)
+    key = f"{metadata.schema}.{TABLE}" if metadata.schema else TABLE
+    if key in metadata.tables:
+        return metadata.tables[key]
+    return Table(
         TABLE,
         metadata,
         Column("name", name_type, primary_key=True),
         Column("token", BigInteger, nullable=False),
+        Index(INDEX, "name", postgresql_ops={"name": "text_pattern_ops"}),
     )
+
+
+def _complete_table(table: Table, connection: Connection, **_: object) -> None:
+    """Add what Alembic cannot express in a generated migration."""
+    if table.name != TABLE:
+        return
     # The floor row, which the first transactions would otherwise compete to add.
-    add_floor = table.insert().values(name=literal_column("''"), token=0)
-    event.listen(table, "after_create", lambda _, connection, **__: connection.execute(add_floor))
-    return table
+    connection.execute(table.insert().inline().values(name=literal_column("''"), token=literal_column("0")))
 
 
 @overload
@@ -108,6 +134,9 @@ def lock_transaction(
         GuardBusy, StaleSnapshot, StaleToken, LeaseLost: roll the transaction back, and retry it from the start.
         NoTransaction: the connection is in autocommit mode.
         BadRequest: an argument is invalid, or the fence table does not exist.
+
+    Warns:
+        RuntimeWarning: later, if the session writes through an engine whose transaction is not protected.
     """
     resources = exclusive_resources(name)
     if hasattr(session, "registry"):  # a scoped_session or an async_scoped_session
@@ -118,32 +147,68 @@ def lock_transaction(
     if _get_bind(session, bind).dialect.is_async:
         raise BadRequest("this call would block the event loop; await it with the AsyncSession or AsyncConnection")
     missing = leases.find_missing(resources)
+    _reserve_connection(session, bind)
     acquired = default_client.acquire(missing, ttl, timeout) if missing else None
-    lease: Lease = _protect(session, bind, leases, resources, acquired, Lease.release)
+    lease: Lease = _protect(session, bind, leases, resources, acquired, Lease.release, Caller())
     return lease
 
 
 def _start_async(
     session: Any, resources: tuple[Resource, ...], ttl: Duration | None, wait: Duration | None, bind: Engine | None
 ) -> Coroutine[Any, Any, AsyncLease]:
-    """Return the coroutine that takes the lock. Until it starts, the session refuses to commit."""
+    """Return the coroutine that takes the lock. Until it has finished, nothing else can use the session."""
+    locking_task: object = None
 
     def refuse(*_: object) -> None:
-        raise LockMisused("lock_transaction was not awaited, so nothing is locked; write `await lock_transaction(...)`")
+        if locking_task is None or locking_task != current_task_id():
+            raise LockMisused(
+                "lock_transaction was not awaited, so nothing is locked; write `await lock_transaction(...)`"
+            )
 
-    is_session = hasattr(session, "sync_session")
-    hook = (session.sync_session, "before_commit") if is_session else (session.sync_connection, "before_execute")
-    event.listen(*hook, refuse)
+    listeners = ExitStack()
+    if hasattr(session, "sync_session"):
+        for name in ("do_orm_execute", "before_commit"):
+            _listen(listeners, session.sync_session, name, refuse)
+        _listen_to_statements(listeners, session.sync_session, refuse)
+    else:
+        _listen(listeners, session.sync_connection, "before_cursor_execute", refuse)
 
     async def lock_transaction() -> AsyncLease:
-        event.remove(*hook, refuse)
-        leases = await session.run_sync(_get_leases)
-        missing = leases.find_missing(resources)
-        acquired = await aio_default_client.acquire(missing, ttl, wait) if missing else None
-        lease: AsyncLease = await session.run_sync(_protect, bind, leases, resources, acquired, _release_async)
-        return lease
+        nonlocal locking_task
+        locking_task = current_task_id()
+        with listeners:
+            leases = await session.run_sync(_get_leases)
+            missing = leases.find_missing(resources)
+            await session.run_sync(_reserve_connection, bind)
+            acquired = await aio_default_client.acquire(missing, ttl, wait) if missing else None
+            lease = await session.run_sync(_protect, bind, leases, resources, acquired, _release_async)
+            return cast(AsyncLease, lease)
 
     return lock_transaction()
+
+
+def _listen(listeners: ExitStack, target: object, name: str, callback: Callable[..., None]) -> None:
+    """Listen to an event until `listeners` is closed."""
+    if _IS_VERSION_2_0 and isinstance(target, Connection):
+        # Some 2.0 releases reject listeners on the connections of an engine that came from `execution_options`.
+        stand_in = SimpleNamespace(dispatch=cast(Any, target.dispatch).local)
+        vars(target)["_has_events"] = True
+        target = vars(target).setdefault("_lessor_events", stand_in)
+    if not event.contains(target, name, callback):
+        event.listen(target, name, callback)
+        listeners.callback(event.remove, target, name, callback)
+
+
+def _listen_to_statements(listeners: ExitStack, session: Session, callback: Callable[..., None]) -> None:
+    """Call back before each statement on the session's present and future connections, except for locked ones."""
+
+    def watch(connection: Connection) -> None:
+        if not _is_locked(connection):
+            _listen(listeners, connection, "before_cursor_execute", callback)
+
+    for connection in connections_of(session):
+        watch(connection)
+    _listen(listeners, session, "after_begin", lambda _session, _transaction, connection: watch(connection))
 
 
 def _release_async(lease: AsyncLease) -> None:
@@ -157,11 +222,38 @@ def prune(connection: Connection, keep: int = limits.FENCE_ROWS_KEPT) -> int:
     """
     if not isinstance(cast(object, connection), Connection) or connection.in_transaction():
         raise BadRequest("prune commits in batches; pass a new connection, or use `await connection.run_sync(prune)`")
-    return _make_guard(connection).prune(_DbApiConnection(connection), keep)
+    return sum(guard.prune(_DbApiConnection(connection), keep) for guard in _make_guards(connection))
 
 
 def _get_bind(session: Session | Connection, bind: Engine | None) -> Engine | Connection:
-    return session if isinstance(session, Connection) else session.get_bind(bind=bind)
+    return session if isinstance(session, Connection) else bind or session.get_bind()
+
+
+def _reserve_connection(session: Session | Connection, bind: Engine | None) -> None:
+    """Take the connection before the lease, or else waiters could fill the pool and starve the holder."""
+    engine = _get_bind(session, bind)
+    if engine.dialect.name == "sqlite" and engine.dispatch.begin:
+        return  # a session cannot connect without beginning, and BEGIN IMMEDIATE would block the holder's writes
+    connection = _connect(session, bind)
+    if not _is_locked(connection):
+        reserve_server(connection)
+
+
+def _connect(session: Session | Connection, bind: Engine | None) -> Connection:
+    """Return the connection, after checking that its transaction can be locked."""
+    connection = session if isinstance(session, Connection) else session.connection({"bind": bind})
+    if isinstance(connection.get_transaction(), TwoPhaseTransaction):
+        raise BadRequest("lock_transaction does not support two-phase transactions")
+    for name in _WRAPPED:
+        if not hasattr(connection, name):
+            raise unsupported_sqlalchemy(f"Connection has no {name}")
+    if isinstance(session, Session) and connection not in connections_of(session):
+        raise unsupported_sqlalchemy("a session does not list its connections")
+    return connection
+
+
+def _is_locked(connection: Connection) -> bool:
+    return "_lessor_transaction" in vars(connection)
 
 
 def _get_leases(session: object) -> TransactionLeases[Any]:
@@ -186,20 +278,64 @@ def _protect(
     resources: tuple[Resource, ...],
     acquired: L | None,
     release: Callable[[L], object],
+    caller: Caller | None = None,
 ) -> L:
-    """Fence the transaction, and tie the leases to it."""
+    """Fence the transaction, and tie the leases to it. `caller` is None in asyncio."""
     key = object()
     with leases.sharing(key, resources, acquired) as pairs:
-        connection = session if isinstance(session, Connection) else session.connection({"bind": bind})
-        if isinstance(connection.get_transaction(), TwoPhaseTransaction):
-            raise BadRequest("lock_transaction does not support two-phase transactions")
+        connection = _connect(session, bind)
         transaction = vars(connection).get("_lessor_transaction") or _LockedTransaction(connection, release)
-        transaction.fences.add(pairs)
+        for fences in transaction.fences:
+            fences.add(pairs)
+        detect_pooler(connection)
         transaction.users.append((leases, key))
+        if acquired is not None:
+            transaction.holders.append(_Holder(acquired, caller))
     for each in _sessions_of(session):
         each.flush()
         each.expire_all()  # these objects were read without the lock
+        _listen_to_statements(transaction.listeners, each, _warn_if_unprotected)
     return pairs[0][1] if acquired is None else acquired
+
+
+def _warn_if_unprotected(
+    connection: Connection, _cursor: object, statement: str, _parameters: object, context: Any, _many: object
+) -> None:
+    """Warn about a write that may commit after the release, as a session commits its connections in any order."""
+    is_write = _WRITE.match(statement) or (context and (context.isinsert or context.isupdate or context.isdelete))
+    if not is_write or _is_locked(connection) or _autocommits(connection):
+        return
+    warnings.warn(
+        f"this session writes to the database {connection.engine.url.database!r}, which its lock does not protect, so "
+        "updates can be lost; also call lock_transaction(session, name, bind=engine) with that database's engine",
+        RuntimeWarning,
+        stacklevel=1,  # the write usually comes from a flush, far from the code that made the change
+    )
+
+
+def _autocommits(connection: Connection) -> bool:
+    pooled: Any = connection.connection
+    driver = pooled.driver_connection
+    if connection.dialect.name == "sqlite":
+        is_enabled = driver.isolation_level is None or getattr(driver, "autocommit", None) is True
+        return is_enabled and not driver.in_transaction
+    if hasattr(driver, "get_autocommit"):  # MySQL's drivers
+        return bool(driver.get_autocommit())
+    return getattr(pooled.dbapi_connection, "autocommit", None) is True
+
+
+class _Holder:
+    """Attributes a lease to the current task, or to the current thread until `caller` returns.
+
+    After that, a pool's thread may serve other requests while another thread commits, as in FastAPI.
+    """
+
+    def __init__(self, lease: BaseLease, caller: Caller | None) -> None:
+        self._lease, self._caller = lease, caller
+        task_leases.register(current_task_id() if caller is None else current_thread_id(), self)
+
+    def blocking_leases(self) -> list[BaseLease]:
+        return [self._lease] if self._caller is None or self._caller.is_on_stack() else []
 
 
 class _LockedTransaction(Generic[L]):
@@ -213,12 +349,21 @@ class _LockedTransaction(Generic[L]):
         self._connection = connection
         self._release = release
         self._commit, self._rollback = connection._commit_impl, connection._rollback_impl  # noqa: SLF001 - see above
-        self.fences: Fences[L] = Fences(_make_guard(connection), _DbApiConnection(connection), setup=_SETUP)
+        wait: Callable[[Any], bool] = await_only if connection.dialect.is_async else bool
+        self.fences: list[Fences[L]] = [
+            Fences(guard, _DbApiConnection(connection), setup=_SETUP, wait=wait) for guard in _make_guards(connection)
+        ]
         self.users: list[tuple[TransactionLeases[L], object]] = []
+        self.holders: list[_Holder] = []
+        self.listeners = ExitStack()
+        self.is_ending = False
+        for name in ("commit", "rollback"):
+            _listen(self.listeners, connection, name, _check_wrapped)
         self._finalizer = weakref.finalize(self, _end, self.users, _release_in_background)  # for an abandoned session
         vars(connection).update(_lessor_transaction=self, _commit_impl=self.commit, _rollback_impl=self.rollback)
 
     def commit(self) -> None:
+        self.is_ending = True
         try:
             self._check()
             self._commit()
@@ -232,26 +377,39 @@ class _LockedTransaction(Generic[L]):
     def _check(self) -> None:
         if not getattr(self._connection.connection.driver_connection, "in_transaction", True):
             return  # releasing a savepoint has committed, as it does if sqlite3 had not issued BEGIN before it
-        for lease in self.fences.leases:
+        for lease in self.fences[0].leases:
             if was_released(lease):
                 raise LockMisused(
                     f"{lease.name!r} was released before the commit; call lock_transaction without `with`, and let the "
                     "transaction release the lease"
                 )
             lease.check()
-        self.fences.verify()
+        for fences in self.fences:
+            fences.verify()
 
     def rollback(self) -> None:
+        self.is_ending = True
         try:
             self._rollback()
         finally:
             self._finish()
 
     def _finish(self) -> None:
-        for name in ("_lessor_transaction", "_commit_impl", "_rollback_impl"):
+        for name in ("_lessor_transaction", *_WRAPPED):
             vars(self._connection).pop(name, None)
+        self.holders.clear()
+        self.listeners.close()
         _end(self.users, self._release)
         self._finalizer.detach()
+
+
+def _check_wrapped(connection: Connection) -> None:
+    """Fail if a locked transaction is about to end without passing through `_LockedTransaction`."""
+    transaction = vars(connection)["_lessor_transaction"]
+    if not transaction.is_ending:
+        connection.invalidate()  # rolls back without relying on the same private methods
+        _end(transaction.users, _release_in_background)
+        raise unsupported_sqlalchemy(f"a transaction ended without {' or '.join(_WRAPPED)}")
 
 
 def _end(users: list[tuple[TransactionLeases[L], object]], release: Callable[[L], object]) -> None:
@@ -263,8 +421,8 @@ def _release_in_background(lease: Lease | AsyncLease) -> None:
     lease._release_in_background()  # noqa: SLF001 - package-private
 
 
-def _make_guard(connection: Connection) -> SqlGuard:
-    return make_guard(connection.dialect.name, "named", is_mariadb=getattr(connection.dialect, "is_mariadb", False))
+def _make_guards(connection: Connection) -> list[PathGuard]:
+    return [make_guard(connection.dialect.name, "named", table=table) for table in find_tables(connection)]
 
 
 class _DbApiConnection:
@@ -276,6 +434,14 @@ class _DbApiConnection:
         self._connection = connection
         self._result: Any = None
         self.commit, self.rollback = connection.commit, connection.rollback
+
+    @property
+    def may_autocommit(self) -> bool:
+        return bool(getattr(self._connection.connection.dbapi_connection, "autocommit", True))
+
+    @property
+    def rowcount(self) -> int:
+        return int(self._result.rowcount)
 
     def cursor(self) -> "_DbApiConnection":
         return self
@@ -292,7 +458,7 @@ class _DbApiConnection:
         driver: Any = self._connection.connection.driver_connection
         if driver.in_transaction:
             return
-        if driver.isolation_level is None or getattr(driver, "autocommit", None) is True:
+        if _autocommits(self._connection):
             raise NoTransaction('the connection is in autocommit mode; remove isolation_level="AUTOCOMMIT"')
         self._connection.exec_driver_sql("BEGIN IMMEDIATE")
 

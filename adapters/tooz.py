@@ -20,6 +20,7 @@ from tooz import coordination, locking, utils
 from ..client.durations import parse_seconds, to_milliseconds
 from ..client.errors import AcquireTimeout, LessorError, NotHeldError, Unavailable
 from ..client.resources import read, write
+from ..client.shared.client import IMPLICIT_NAMESPACE
 from ..client.shared.recipes import GroupNotEmpty, Member, MemberExists, NoSuchGroup
 from ..client.states import Loss
 from ..client.sync.client import Client, Lease, Lock
@@ -186,7 +187,7 @@ class LessorDriver(coordination.CoordinationDriverCachedRunWatchers):
         self._member_name = _decode_name(member_id)
         self._endpoints = [f"tcp://{address}" for address in parsed_url.netloc.split(",")]
         path_namespace = parsed_url.path.strip("/")
-        self._namespace = _decode_name(settings.get("namespace", path_namespace or "default"))
+        self._namespace = _decode_name(settings.get("namespace", path_namespace or IMPLICIT_NAMESPACE))
         if path_namespace not in ("", self._namespace):
             raise tooz.ToozError(f"the URL specifies two namespaces: {path_namespace!r} and {self._namespace!r}")
         self._client = self._create_client()  # created early so that invalid arguments fail here

@@ -1,13 +1,8 @@
-"""What the Django and SQLAlchemy adapters share: leases that last as long as transactions, and fencing them.
-
-The fence, not the lease, protects the data. A transaction locks the fence row before it reads, and the database keeps
-that row locked until the transaction ends. A successor therefore either waits for this transaction, or has recorded a
-newer token, which stops this one before its first read.
-"""
+"""What the Django and SQLAlchemy adapters share: leases that last as long as transactions."""
 
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Final, Generic, TypeVar
+from typing import Generic, TypeVar
 
 from ..client.aio.lease import Lease as AsyncLease
 from ..client.errors import BadRequest, LessorError, LockMisused
@@ -15,33 +10,8 @@ from ..client.resources import ResourceSpec, format_resources, to_resources
 from ..client.shared.lease import BaseLease
 from ..client.sync.lease import Lease
 from ..core.wire.resources import WRITE, Resource, covers
-from ..fencing import SqlGuard, StaleSnapshot, StaleToken
-from ..fencing.connections import DbApiConnection
-from ..fencing.dialects import Dialect
-from ..fencing.driver_errors import is_missing_table, translate_contention
-from ..fencing.gate import namespace_prefix
-from ..fencing.sql import TABLE, Paramstyle
 
 L = TypeVar("L", bound=Lease | AsyncLease)
-
-_DIALECTS: Final[dict[str, Dialect]] = {
-    "sqlite": "sqlite",
-    "postgresql": "postgresql",
-    "mysql": "mariadb",
-    "mariadb": "mariadb",
-}
-
-_OTHER_CLUSTER: Final = (
-    "If new leases keep failing like this, the database was used with another cluster, such as an earlier development "
-    "server. Stop the programs that use that cluster, then run: DELETE FROM lessor_fencing"
-)
-
-
-def make_guard(database: str, paramstyle: Paramstyle, *, is_mariadb: bool) -> SqlGuard:
-    """Return a guard, given a framework's name for the kind of database."""
-    if database not in _DIALECTS or (database == "mysql" and not is_mariadb):
-        raise BadRequest(f"locked transactions support PostgreSQL, SQLite and MariaDB, but the database is {database}")
-    return SqlGuard(_DIALECTS[database], paramstyle)
 
 
 def exclusive_resources(name: ResourceSpec) -> tuple[Resource, ...]:
@@ -111,11 +81,12 @@ class TransactionLeases(Generic[L]):
 
     def end(self, transaction: Hashable, release: Callable[[L], object], *, committed: bool = False) -> None:
         """Release the leases that only this transaction depended on."""
+        # A finalizer may call this at any time, even while another transaction's new lease has no user yet.
+        unused = [lease for lease, users in self._users.items() if users == {transaction}]
         for lease, users in self._users.items():
             if committed and transaction in users:
                 self._committed.add((lease, transaction))
             users.discard(transaction)
-        unused = [lease for lease, users in self._users.items() if not users]
         self._committed = {entry for entry in self._committed if entry[0] not in unused}
         try:
             for lease in unused:
@@ -129,50 +100,3 @@ class TransactionLeases(Generic[L]):
 
     def _find(self, resource: Resource) -> L | None:
         return next((lease for lease in self._users if any(covers(held, resource) for held in lease.resources)), None)
-
-
-class Fences(Generic[L]):
-    """The fence rows that one transaction has locked."""
-
-    def __init__(self, guard: SqlGuard, connection: DbApiConnection, *, setup: str) -> None:
-        """`setup` tells the user how to create the fence table."""
-        self._guard = guard
-        self._connection = connection
-        self._setup = setup
-        self._replaced: dict[tuple[Resource, L], int] = {}  # the newest token before each fence
-
-    @property
-    def leases(self) -> set[L]:
-        return {lease for _, lease in self._replaced}
-
-    def add(self, pairs: list[tuple[Resource, L]]) -> None:
-        """Lock each resource's row, and record its lease's token."""
-        for _, lease in pairs:
-            lease.check()
-        self._replaced |= {pair: self._lock(*pair) for pair in pairs}
-
-    def verify(self) -> None:
-        """Lock the rows again before a commit, and fail if another holder has committed in the meantime.
-
-        They may have been unlocked by a rollback to a savepoint, by a deadlock, or by a statement that commits.
-        """
-        for resource, lease in self._replaced:
-            self._lock(resource, lease)
-
-    def _lock(self, resource: Resource, lease: L) -> int:
-        name = namespace_prefix(lease.namespace) + "/".join(resource.path)  # as in `resource_of`
-        try:
-            with translate_contention(name):
-                newest = self._guard._admit_compared(self._connection, name, lease.token)  # noqa: SLF001 - package-private
-        except StaleToken as error:
-            if lease.held:  # it has just been broken, its row was pruned, or the tokens are another cluster's
-                error.add_note(_OTHER_CLUSTER)
-            raise
-        except Exception as error:
-            if is_missing_table(error):
-                raise BadRequest(f"the table {TABLE} does not exist; {self._setup}") from error
-            raise
-        replaced = self._replaced.get((resource, lease), newest)
-        if newest not in (lease.token, replaced):
-            raise StaleSnapshot(name)
-        return replaced

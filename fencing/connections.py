@@ -59,8 +59,10 @@ def check_connection(connection: Any, dialect: Dialect, *, for_fencing: bool = T
     raise BadRequest(f"this guard needs a connection to {_DATABASES[dialect]}, got {got}; {remedy}")
 
 
-def execute(connection: DbApiConnection, statement: str, parameters: Any = None) -> None:
-    _open_cursor(connection, statement, parameters).close()
+def execute(connection: DbApiConnection, statement: str, parameters: Any = None) -> int:
+    """Return the number of affected rows, or -1 if the driver does not say."""
+    with closing(_open_cursor(connection, statement, parameters)) as cursor:
+        return getattr(cursor, "rowcount", -1)
 
 
 def query(connection: DbApiConnection, statement: str, parameters: Any = None) -> list[tuple[Any, ...]]:
@@ -166,14 +168,32 @@ def including_orm_changes(connection: DbApiConnection) -> Iterator[None]:
 def find_sessions(connection: object) -> list[Any]:
     """Return the sessions that are using the connection. SQLAlchemy has no public API for this."""
     orm = sys.modules.get("sqlalchemy.orm.session")
-    sessions = [] if orm is None else [reference() for reference in orm._sessions.valuerefs()]  # noqa: SLF001
-    found = []
-    for session in sessions:
-        transaction = session and session.get_transaction()
-        entries = list(transaction._connections.values()) if transaction else []  # noqa: SLF001
-        if any(_unwrap(entry[0]._dbapi_connection) is _unwrap(connection) for entry in entries):  # noqa: SLF001
-            found.append(session)
-    return found
+    if orm is None:
+        return []
+    try:
+        sessions = [reference() for reference in orm._sessions.valuerefs()]  # noqa: SLF001
+        return [
+            session
+            for session in filter(None, sessions)
+            if any(_unwrap(each._dbapi_connection) is _unwrap(connection) for each in connections_of(session))  # noqa: SLF001
+        ]
+    except AttributeError as error:
+        raise unsupported_sqlalchemy(str(error)) from error
+
+
+def connections_of(session: Any) -> list[Any]:
+    """Return the SQLAlchemy connections in a session's transaction, some of them more than once."""
+    transaction = session.get_transaction()
+    try:
+        return [entry[0] for entry in list(transaction._connections.values())] if transaction else []  # noqa: SLF001
+    except (AttributeError, TypeError) as error:
+        raise unsupported_sqlalchemy(str(error)) from error
+
+
+def unsupported_sqlalchemy(cause: str) -> BadRequest:
+    """Return the error for a private part of SQLAlchemy that has changed."""
+    version = sys.modules["sqlalchemy"].__version__
+    return BadRequest(f"lessor does not support SQLAlchemy {version} ({cause}); upgrade lessor or downgrade SQLAlchemy")
 
 
 def _unwrap(connection: Any) -> Any:

@@ -13,17 +13,24 @@ Dialect = Literal["sqlite", "postgresql", "mariadb"]
 
 FLOOR: Final = ""
 
+MARKER: Final = "/\U0010ffff".encode()
+"""The suffix of a marker row (see `paths`). It ends in the last code point, which Unicode reserves for such uses."""
+_IS_MARKER: Final = f"token = 0 AND RIGHT(name, {len(MARKER)}) = X'{MARKER.hex()}'"
+
 READ: Final = "SELECT token FROM {table} WHERE name = {name}"
 DELETE: Final = "DELETE FROM {table} WHERE name = {name} AND token = {token}"
 PRUNE_CUTOFF: Final = "SELECT token FROM {table} WHERE name <> '' ORDER BY token DESC LIMIT 1 OFFSET {keep}"
 PRUNE_BATCH: Final = (
-    "SELECT name, token FROM {table} WHERE name <> '' AND token <= {cutoff} ORDER BY token LIMIT {size}"
+    "SELECT name, token FROM {table} AS fence WHERE name <> '' AND token <= {cutoff}{keep} ORDER BY token LIMIT {size}"
 )
+LIST_MARKERS: Final = f"SELECT name FROM {{table}} WHERE {_IS_MARKER}"
+ANY_BELOW: Final = "SELECT 1 FROM {table} WHERE name >= {low} AND name < UNHEX({high}) LIMIT 1"
+DELETE_MARKER: Final = "DELETE FROM {table} WHERE name = UNHEX({name})"
 
 
 @value
 class Statements:
-    """Templates for one dialect. The parameters are `name` and `token`, in that order."""
+    """Templates for one dialect. The parameters are `name` and `token`."""
 
     schema: str
     create: tuple[str, ...]
@@ -40,6 +47,8 @@ class Statements:
     store: str
     limit_lock_waits: tuple[str, str]
     """Runs at the start and end of a transaction, so that it waits at most a second for each lock."""
+    keep: str = ""
+    """Exempts rows from `PRUNE_BATCH`: the markers of `paths`, and the rows that they mark."""
 
 
 _SCHEMA: Final = "CREATE TABLE IF NOT EXISTS {table} (name TEXT NOT NULL PRIMARY KEY, token BIGINT NOT NULL)"
@@ -74,7 +83,7 @@ STATEMENTS: Final[dict[Dialect, Statements]] = {
         # IF NOT EXISTS does not see a table that another transaction is still creating.
         create=(
             (
-                "DO $$ BEGIN IF to_regclass('{table}') IS NULL THEN "  # noqa: S608 - the table's name is validated
+                "DO $$ BEGIN IF to_regclass('{table}') IS NULL THEN "
                 f"{_SCHEMA}; INSERT INTO {{table}} VALUES ('', 0); END IF; "
                 "EXCEPTION WHEN unique_violation OR duplicate_table OR duplicate_object THEN END $$"
             ),
@@ -98,7 +107,11 @@ STATEMENTS: Final[dict[Dialect, Statements]] = {
         schema=_MARIADB_SCHEMA,
         create=(_MARIADB_SCHEMA, _MARIADB_ADD_FLOOR),
         lock="INSERT INTO {table} (name, token) VALUES ({name}, 0) ON DUPLICATE KEY UPDATE token = token",
-        read_locked="SELECT token, @@in_transaction FROM {table} WHERE name = {name} FOR UPDATE",
+        # MySQL ignores the comment. It cannot report a transaction that was begun explicitly in autocommit mode.
+        read_locked="SELECT token, /*M! @@in_transaction OR */ NOT @@autocommit "
+        "FROM {table} WHERE name = {name} FOR UPDATE",
+        keep=f" AND NOT ({_IS_MARKER}) "
+        f"AND NOT EXISTS (SELECT 1 FROM {{table}} AS marker WHERE marker.name = CONCAT(fence.name, X'{MARKER.hex()}'))",
         # Without the row, the SELECT would lock a gap, and block names that sort before all others.
         read_floor=(_MARIADB_ADD_FLOOR, f"{_READ_FLOOR} LOCK IN SHARE MODE"),
         store="INSERT INTO {table} (name, token) VALUES ({name}, {token}) "

@@ -3,20 +3,18 @@
 import hashlib
 import os
 import secrets
-import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from ..core import limits
-from ..core.errors import BadRequest, Corrupt, LessorError
-from ..storage.fsync import sync_directory, sync_file
+from ..core.errors import BadRequest, Corrupt
+from ..platforms.file_locks import lock, try_lock
+from ..platforms.fsync import sync_directory, sync_file
+from ..platforms.posix import register_at_fork, require_posix
 from .gate import GuardBusy, reject_if_stale, validate
-
-if sys.platform != "win32":
-    import fcntl
 
 _POLL_INTERVAL_S: Final = 0.005  # much longer than a token check takes, but too short for a user to notice
 _TOKEN_FILE_BYTES_MAX: Final = 20  # 19 digits and a newline
@@ -38,8 +36,7 @@ def _after_fork_in_child() -> None:
     _locked_fds.clear()
 
 
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork_in_child)
+register_at_fork(after_in_child=_after_fork_in_child)
 
 
 class FileGate:
@@ -49,10 +46,9 @@ class FileGate:
         """Store tokens in `directory`, creating it on demand. Wait at most `timeout` seconds for other processes.
 
         Raises:
-            LessorError: the platform is Windows, which has no `flock`.
+            BadRequest: the platform is Windows, which cannot replace a file that is open.
         """
-        if sys.platform == "win32":
-            raise LessorError("the file guard needs POSIX file locks; on Windows, use SqlGuard with SQLite")
+        require_posix("the file guard", "SqlGuard with SQLite")
         self._directory = Path(directory)
         self._timeout = timeout
 
@@ -115,17 +111,12 @@ class FileGate:
     def _acquire(self, lock_fd: int) -> None:
         # Poll, because a blocking flock has no timeout and would hang forever if the holder is suspended.
         deadline = time.monotonic() + self._timeout
-        while True:
-            try:
-                fcntl.flock(lock_fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                if time.monotonic() >= deadline:
-                    raise GuardBusy(
-                        f"timed out after {self._timeout:g} s waiting for another process to unlock {self._directory}"
-                    ) from None
-                time.sleep(_POLL_INTERVAL_S)
-            else:
-                return
+        while not try_lock(lock_fd):
+            if time.monotonic() >= deadline:
+                raise GuardBusy(
+                    f"timed out after {self._timeout:g} s waiting for another process to unlock {self._directory}"
+                )
+            time.sleep(_POLL_INTERVAL_S)
 
     def _path(self, name: str) -> Path:
         # Hash the name: it can contain any character and can exceed the maximum file name length.
@@ -199,7 +190,7 @@ class FileGuard:
         file = draft.open("xb")
         try:
             # The lock is released when its process exits, so an unlocked draft must have been left behind by a crash.
-            fcntl.flock(file, fcntl.LOCK_EX)
+            lock(file.fileno())
             if self._path.exists():
                 os.fchmod(file.fileno(), self._path.stat().st_mode & 0o7777)
         except BaseException:
@@ -210,12 +201,9 @@ class FileGuard:
 
     def _remove_abandoned_drafts(self) -> None:
         for draft in self._fence_dir.glob("*.draft"):
-            try:
-                with draft.open("rb") as file:
-                    fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                    draft.unlink(missing_ok=True)
-            except (BlockingIOError, FileNotFoundError):
-                pass  # its writer is still running, or has just removed it
+            with suppress(FileNotFoundError), draft.open("rb") as file:  # its writer may have just removed it
+                if try_lock(file.fileno()):
+                    draft.unlink()
 
 
 def guarded_write(path: str | Path, data: bytes, token: int) -> None:

@@ -3,6 +3,7 @@
 import re
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
+from functools import lru_cache
 from typing import Any, Final, Literal
 
 from ..core import limits
@@ -10,7 +11,19 @@ from ..core.errors import BadRequest
 from . import connections
 from .confirm import LeaseValidator, Name, PoisonedFence, check_validator, confirm, to_row_name
 from .connections import DbApiConnection, NoTransaction, check_connection, commit_or_roll_back
-from .dialects import DELETE, FLOOR, PRUNE_BATCH, PRUNE_CUTOFF, READ, STATEMENTS, Dialect
+from .dialects import (
+    ANY_BELOW,
+    DELETE,
+    DELETE_MARKER,
+    FLOOR,
+    LIST_MARKERS,
+    MARKER,
+    PRUNE_BATCH,
+    PRUNE_CUTOFF,
+    READ,
+    STATEMENTS,
+    Dialect,
+)
 from .driver_errors import StaleSnapshot, translate_contention
 from .gate import reject_if_stale, validate
 
@@ -61,11 +74,8 @@ class SqlGuard:
             check_validator(confirm_with)
         self._client = confirm_with
         self._dialect: Dialect = dialect
-        self._uses_named_parameters = paramstyle in ("pyformat", "named")
-        self._fields = {"table": table} | {
-            key: _PLACEHOLDERS[paramstyle].format(name=key, position=position)
-            for position, key in enumerate(("name", "token"), start=1)
-        }
+        self._paramstyle = paramstyle
+        self._table = table
         self._statements = STATEMENTS[dialect]
         self.schema = self._statements.schema.format(table=table)
         """The CREATE TABLE statement, for use in a migration."""
@@ -96,7 +106,7 @@ class SqlGuard:
     def mariadb(
         cls, paramstyle: Paramstyle = "format", table: str = TABLE, *, confirm_with: LeaseValidator | None = None
     ) -> "SqlGuard":
-        """Return a guard for MariaDB. The defaults suit mysqlclient and PyMySQL."""
+        """Return a guard for MariaDB or MySQL. The defaults suit mysqlclient and PyMySQL."""
         return cls("mariadb", paramstyle, table, confirm_with=confirm_with)
 
     def create_table(self, connection: DbApiConnection) -> None:
@@ -181,15 +191,22 @@ class SqlGuard:
             raise BadRequest(f"keep must be a number of rows, got {keep!r}")
         check_connection(connection, self._dialect)
         with commit_or_roll_back(connection):
-            cutoff = connections.query(connection, PRUNE_CUTOFF.format(keep=keep, **self._fields))
+            cutoff = connections.query(connection, PRUNE_CUTOFF.format(keep=keep, table=self._table))
         total = 0
         while cutoff and (count := self._prune_batch(connection, int(cutoff[0][0]))):
             total += count
+        if cutoff and self._dialect == "mariadb":
+            self._prune_markers(connection)
         return total
 
     def _prune_batch(self, connection: DbApiConnection, cutoff: int) -> int:
         with commit_or_roll_back(connection):
-            select = PRUNE_BATCH.format(cutoff=cutoff, size=limits.FENCE_PRUNE_BATCH, **self._fields)
+            select = PRUNE_BATCH.format(
+                cutoff=cutoff,
+                size=limits.FENCE_PRUNE_BATCH,
+                keep=self._statements.keep.format(table=self._table),
+                table=self._table,
+            )
             rows = connections.query(connection, select)
         if rows:
             # The rows and the floor change together, so that any snapshot that lacks a row's last token is outdated.
@@ -200,6 +217,21 @@ class SqlGuard:
                 floor = max(self._lock_row(connection, FLOOR), rows[-1][1])
                 self._execute(connection, self._statements.store, name=FLOOR, token=floor)
         return len(rows)
+
+    def _prune_markers(self, connection: DbApiConnection) -> None:
+        """Delete the markers (see `paths`) that have no rows below them. The next run can then prune their paths."""
+        with commit_or_roll_back(connection):
+            markers = connections.query(connection, *self._bind(LIST_MARKERS))
+        for (marker,) in markers:
+            path = bytes(marker).removesuffix(MARKER).decode()
+            any_below = self._bind(ANY_BELOW, low=f"{path}/", high=marker.hex())
+            with commit_or_roll_back(connection):
+                if connections.query(connection, *any_below):
+                    continue
+            with commit_or_roll_back(connection), translate_contention(path), self._brief_waits(connection):
+                self._lock_row(connection, path)  # keeps out the paths below while they are checked again
+                if not connections.query(connection, *any_below):
+                    self._execute(connection, DELETE_MARKER, name=marker.hex())
 
     @contextmanager
     def _brief_waits(self, connection: DbApiConnection) -> Iterator[None]:
@@ -274,8 +306,23 @@ class SqlGuard:
         connections.execute(connection, *self._bind(template, **values))
 
     def _bind(self, template: str, **values: str | int) -> tuple[str, Any]:
-        parameters = values if self._uses_named_parameters else tuple(values.values())
-        return template.format(**self._fields), parameters or None
+        statement, keys = _compile(template, self._paramstyle, self._table)
+        parameters = values if self._paramstyle in ("pyformat", "named") else tuple([values[key] for key in keys])
+        return statement, parameters or None
+
+
+@lru_cache(maxsize=256)
+def _compile(template: str, paramstyle: Paramstyle, table: str) -> tuple[str, tuple[str, ...]]:
+    """Return a statement with the driver's placeholders, and the names of its parameters in order."""
+    keys: list[str] = []
+
+    def replace(field: re.Match[str]) -> str:
+        if field[1] == "table":
+            return table
+        keys.append(field[1])
+        return _PLACEHOLDERS[paramstyle].format(name=field[1], position=len(keys))
+
+    return re.sub(r"\{(\w+)\}", replace, template), tuple(keys)
 
 
 class SqlGate:

@@ -1,15 +1,20 @@
-"""Configures the default client from the LESSOR setting."""
+"""Configures the default client from the LESSOR setting, and checks the databases."""
 
 import inspect
 from collections.abc import Mapping
+from typing import Any
 
 from django.apps import AppConfig
 from django.conf import settings
+from django.core import checks
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
+from django.db import connections, router
 
 from ...client.errors import BadRequest
-from ...client.shared.settings import configure
+from ...client.shared.configuration import configure
+from .connection import guard_for
+from .internals import check_internals
 
 
 class LessorConfig(AppConfig):
@@ -20,6 +25,25 @@ class LessorConfig(AppConfig):
         if hasattr(settings, "LESSOR"):  # otherwise the project may have called `configure` itself
             _configure(settings.LESSOR)
         setting_changed.connect(_on_setting_changed)
+        checks.register(_check_databases)  # not with the database tag, which a plain `check` may skip
+
+
+def _check_databases(**_: object) -> list[Any]:
+    """Check each database that gets a fence table, without connecting to it."""
+    errors = []
+    for alias in connections:
+        is_placeholder = connections.settings[alias]["ENGINE"] == "django.db.backends.dummy"
+        if is_placeholder or not router.allow_migrate(alias, LessorConfig.label):
+            continue
+        try:
+            guard_for(connections[alias])
+            check_internals(connections[alias])
+        except (BadRequest, ImproperlyConfigured) as error:
+            hint = (
+                "If it needs no locked transactions, have a router's allow_migrate return False for the app 'lessor'."
+            )
+            errors.append(checks.Error(f"DATABASES[{alias!r}]: {error}", hint=hint, id="lessor.E001"))
+    return errors
 
 
 def _on_setting_changed(*, setting: str, value: object, **_: object) -> None:

@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from ...fencing import SqlGuard
-from ..transactions import make_guard
+from ...fencing.paths import PathGuard
+from ..fences import make_guard
 
 
 class DbApiConnection:
@@ -19,5 +19,5 @@ class DbApiConnection:
         return bool(self._connection.connection.in_transaction)
 
 
-def guard_for(connection: Any) -> SqlGuard:
-    return make_guard(connection.vendor, "format", is_mariadb=getattr(connection, "mysql_is_mariadb", False))
+def guard_for(connection: Any) -> PathGuard:
+    return make_guard(connection.vendor, "format")

@@ -3,6 +3,7 @@
 from typing import Any
 
 from django.db import models
+from django.db.models.signals import pre_save
 
 from ...fencing.gate import NAME_BYTES_MAX
 from ...fencing.sql import TABLE
@@ -18,9 +19,22 @@ class NameField(models.TextField):
         return f"varbinary({NAME_BYTES_MAX})" if connection.vendor == "mysql" else "text"
 
 
+class _TokenField(models.BigIntegerField):
+    """Left out of fixtures, since a token means nothing to another cluster. Migrations see a plain integer."""
+
+    def __init__(self) -> None:
+        super().__init__(serialize=False)
+
+    def deconstruct(self) -> tuple[str, str, list[Any], dict[str, Any]]:
+        return self.name, "django.db.models.BigIntegerField", [], {}
+
+    def clone(self) -> Any:
+        return models.BigIntegerField()
+
+
 class Fence(models.Model):
     name = NameField(primary_key=True)
-    token = models.BigIntegerField()
+    token = _TokenField()
 
     class Meta:  # noqa: D106
         db_table = TABLE
@@ -28,3 +42,16 @@ class Fence(models.Model):
 
     def __str__(self) -> str:
         return f"{self.name}: {self.token}"
+
+
+def _ignore_fixture_row(*, instance: Any, raw: bool, using: str, **_: object) -> None:
+    """Keep `loaddata` from raising or lowering a fence.
+
+    A signal cannot cancel the save, so this turns it into one that leaves the floor row as it is.
+    """
+    if raw:
+        has_floor = Fence.objects.using(using).filter(name="").exists()
+        instance.name, instance.token = "", models.F("token") if has_floor else 0
+
+
+pre_save.connect(_ignore_fixture_row, sender=Fence)

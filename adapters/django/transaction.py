@@ -6,7 +6,7 @@ import weakref
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from types import TracebackType
-from typing import Any, ParamSpec, TypeVar
+from typing import Any, NamedTuple, TypeVar, cast
 
 from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
@@ -22,11 +22,14 @@ from ...client.shared.name_function import NameFunction
 from ...client.sync import default_client
 from ...client.sync.lease import Lease
 from ...client.sync.task_id import current_task_id
-from ..transactions import Fences, TransactionLeases, exclusive_resources
+from ..fences import Fences
+from ..transactions import TransactionLeases, exclusive_resources
 from .connection import DbApiConnection, guard_for
+from .detours import bypassing_query_cache, watching_other_databases
+from .internals import WRAPPED_METHODS, check_internals, in_transaction, incompatible, only_test_case_is_open
+from .pooler import detect_pooler, reserve_server
 
-P = ParamSpec("P")
-R = TypeVar("R")
+F = TypeVar("F", bound=Callable[..., Any])
 
 
 def locked_transaction(
@@ -35,6 +38,8 @@ def locked_transaction(
     using: str | None = None,
     ttl: Duration | None = 30.0,
     timeout: Duration | None = None,
+    savepoint: bool = True,
+    durable: bool = False,
 ) -> "LockedTransaction":
     """Like `django.db.transaction.atomic`, but also hold a lock until the outermost transaction has ended.
 
@@ -47,6 +52,8 @@ def locked_transaction(
         using: the alias of the database that the lock protects. For several databases, nest one block for each.
         ttl: see `Client.acquire`.
         timeout: how long to wait for the lock. None waits forever.
+        savepoint: as in `atomic`.
+        durable: as in `atomic`. It ensures that the block commits when it ends.
 
     Raises:
         AcquireTimeout, Unavailable: see `Client.acquire`.
@@ -55,20 +62,42 @@ def locked_transaction(
     """
     resources = "x" if callable(name) else exclusive_resources(name)
     parse_acquire_options(resources, ttl, timeout, allow_async=False)  # so that invalid arguments fail here
-    return LockedTransaction(name if callable(name) else resources, using or DEFAULT_DB_ALIAS, ttl, timeout)
+    return LockedTransaction(
+        name if callable(name) else resources,
+        using or DEFAULT_DB_ALIAS,
+        ttl,
+        timeout,
+        savepoint=savepoint,
+        durable=durable,
+    )
+
+
+class _Options(NamedTuple):
+    using: str
+    ttl: Duration | None
+    wait: Duration | None
+    savepoint: bool
+    durable: bool
 
 
 class LockedTransaction:
     """The result of `locked_transaction`. Like `atomic`, it can be reused, nested and shared between threads."""
 
     def __init__(
-        self, name: ResourceSpec | Callable[..., ResourceSpec], using: str, ttl: Duration | None, wait: Duration | None
+        self,
+        name: ResourceSpec | Callable[..., ResourceSpec],
+        using: str,
+        ttl: Duration | None,
+        wait: Duration | None,
+        *,
+        savepoint: bool = True,
+        durable: bool = False,
     ) -> None:
         self._name = name
-        self._options = (using, ttl, wait)
+        self._options = _Options(using, ttl, wait, savepoint, durable)
         self._blocks: dict[int, list[AbstractContextManager[Lease]]] = {}
 
-    def __call__(self, function: Callable[P, R]) -> Callable[P, R]:
+    def __call__(self, function: F) -> F:
         if inspect.iscoroutinefunction(function):
             raise BadRequest(
                 "Django's transactions are not asynchronous; decorate a plain function, and call it with sync_to_async"
@@ -78,16 +107,16 @@ class LockedTransaction:
         options = self._options
 
         @functools.wraps(function)
-        def wrapper(*args: P.args, **kwargs: P.kwargs) -> R:
-            with _block(name_of(args, kwargs) if callable(name_of) else name_of, *options):
+        def wrapper(*args: Any, **kwargs: Any) -> Any:
+            with _block(name_of(args, kwargs) if callable(name_of) else name_of, options):
                 return ensure_finished(function, function(*args, **kwargs))
 
-        return wrapper
+        return cast("F", wrapper)
 
     def __enter__(self) -> Lease:
         if callable(self._name):
             raise BadRequest("a lock whose name is a function can only be used as a decorator; pass the name itself")
-        block = _block(self._name, *self._options)
+        block = _block(self._name, self._options)
         lease = block.__enter__()
         self._blocks.setdefault(current_task_id(), []).append(block)
         return lease
@@ -103,19 +132,45 @@ class LockedTransaction:
 
 
 @contextmanager
-def _block(name: ResourceSpec, using: str, ttl: Duration | None, wait: Duration | None) -> Iterator[Lease]:
-    resources, connection = exclusive_resources(name), connections[using]
+def _block(name: ResourceSpec, options: _Options) -> Iterator[Lease]:
+    resources, connection = exclusive_resources(name), connections[options.using]
+    hooks = _find_hooks(connection) or _ConnectionHooks(connection)
     connection.ensure_connection()  # in an event loop, this raises before the wait for the lock can block it
-    hooks: _ConnectionHooks = vars(connection).get("_lessor_hooks") or _ConnectionHooks(connection)
-    missing = hooks.leases.find_missing(resources)
-    acquired = default_client.acquire(missing, ttl, wait) if missing else None
+    # The connection comes before the lease, or waiters could take all connections from the holder. SQLite has no pool,
+    # and beginning a transaction there may lock the whole database, which a waiter must not do.
+    begins_first = connection.vendor != "sqlite" or in_transaction(connection)
     with ExitStack() as stack:
+        if begins_first:
+            stack.enter_context(hooks.atomic(options))
+        acquired = None
+        if missing := hooks.leases.find_missing(resources):
+            reserve_server(connection)
+            acquired = default_client.acquire(missing, options.ttl, options.wait)
         with hooks.leases.sharing(id(connection), resources, acquired) as pairs:
-            stack.enter_context(transaction.atomic(using))
+            if not begins_first:
+                stack.enter_context(hooks.atomic(options))
             hooks.fences.add(pairs)
-        yield pairs[0][1] if acquired is None else acquired
-        for _, lease in pairs:
+        detect_pooler(connection)
+        leases = {lease for _, lease in pairs}
+        with bypassing_query_cache(), watching_other_databases(options.using, _make_is_locked(leases)):
+            yield pairs[0][1] if acquired is None else acquired
+        for lease in leases:
             lease.check()
+
+
+def _find_hooks(connection: Any) -> "_ConnectionHooks | None":
+    return cast("_ConnectionHooks | None", vars(connection).get("_lessor_hooks"))
+
+
+def _make_is_locked(leases: set[Lease]) -> Callable[[Any], bool]:
+    """Return a test of whether a connection is fenced by these leases, or is in a block that was entered later."""
+    depths = {hooks: hooks.depth for hooks in map(_find_hooks, connections.all(initialized_only=True)) if hooks}
+
+    def is_locked(connection: Any) -> bool:
+        hooks = _find_hooks(connection)
+        return hooks is not None and (hooks.depth > depths.get(hooks, 0) or hooks.is_fenced_by(leases))
+
+    return is_locked
 
 
 class _ConnectionHooks:
@@ -127,23 +182,49 @@ class _ConnectionHooks:
     def __init__(self, connection: Any) -> None:
         if not apps.is_installed(__package__):  # the LESSOR setting would be ignored
             raise ImproperlyConfigured(f'add "{__package__}" to INSTALLED_APPS, and run: manage.py migrate')
+        check_internals(connection)
         self._connection = connection
         self._guard = guard_for(connection)
         # Each thread has its own connection objects. The default one keeps the leases for all its databases.
         shared = vars(connections[DEFAULT_DB_ALIAS])
         self.leases: TransactionLeases[Lease] = shared.setdefault("_lessor_leases", TransactionLeases())
-        self._registration = task_leases.register(current_task_id(), self.leases)
-        self.fences = self._make_fences()
-        names = ("commit", "rollback", "close", "savepoint_commit", "savepoint_rollback")
-        wrappers = {name: functools.partial(getattr(self, name), getattr(connection, name)) for name in names}
+        task_leases.register(current_task_id(), self.leases)
+        self._fences: Fences[Lease] | None = None
+        self.depth = 0  # how many locked blocks are open
+        wrappers = {name: functools.partial(getattr(self, name), getattr(connection, name)) for name in WRAPPED_METHODS}
         vars(connection).update(wrappers, _lessor_hooks=self)
         # A thread can exit in the middle of a transaction if autocommit is off.
         weakref.finalize(connection, self.leases.end, id(connection), functools.partial(Lease.release, wait=False))
 
+    @property
+    def fences(self) -> Fences[Lease]:
+        """The fences of the current transaction. They are not made earlier, as test cases patch idle connections."""
+        if self._fences is None:
+            self._fences = self._make_fences()
+        return self._fences
+
+    def is_fenced_by(self, leases: set[Lease]) -> bool:
+        return self._fences is not None and not leases.isdisjoint(self._fences.leases)
+
+    @contextmanager
+    def atomic(self, options: _Options) -> Iterator[None]:
+        self.depth += 1
+        try:
+            with transaction.atomic(options.using, options.savepoint, options.durable):
+                yield
+        finally:
+            self.depth -= 1
+            if only_test_case_is_open(self._connection):  # no hook has run if there was no savepoint
+                self._end()
+        if self._fences is not None and not in_transaction(self._connection):
+            self._end()
+            raise incompatible(self._connection, "the transaction has ended without a call to commit() or rollback()")
+
     def commit(self, original: Callable[[], None]) -> None:
         self._connection.validate_no_atomic_block()
         try:
-            self.fences.verify()
+            if self._fences is not None:
+                self._fences.verify()
         except BaseException:
             self._connection.rollback()  # `atomic` does that only after a DatabaseError
             raise
@@ -162,15 +243,13 @@ class _ConnectionHooks:
 
     def savepoint_commit(self, original: Callable[[str], None], sid: str) -> None:
         original(sid)
-        # A TestCase runs inside atomic blocks that never commit, so there the outermost block is a savepoint.
-        blocks = self._connection.atomic_blocks
-        if blocks and all(block._from_testcase for block in blocks):  # noqa: SLF001 - as in `atomic(durable=True)`
+        if only_test_case_is_open(self._connection):  # in production, this block would have been the outermost
             self._end()
 
     savepoint_rollback = savepoint_commit
 
     def _end(self, *, committed: bool = False) -> None:
-        self.fences = self._make_fences()
+        self._fences = None
         self.leases.end(id(self._connection), Lease.release, committed=committed)
 
     def _make_fences(self) -> Fences[Lease]:

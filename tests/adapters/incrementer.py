@@ -10,7 +10,7 @@ from contextlib import closing, nullcontext
 from pathlib import Path
 
 import lessor
-from lessor.fencing import SqlGuard
+from lessor.adapters.fences import Fences
 
 from ..support.databases import Database
 from .stacks import open_stack
@@ -28,20 +28,20 @@ def reach(step):
     os.kill(os.getpid(), signal.SIGSTOP)
 
 
-def admit_or_pause(guard, connection, name, token, admit=SqlGuard._admit_compared):
-    if token not in fenced_tokens:
-        fenced_tokens.add(token)
+def lock_or_pause(fences, resource, lease, lock=Fences._lock):
+    if lease.token not in fenced_tokens:
+        fenced_tokens.add(lease.token)
         reach("fence")
-    return admit(guard, connection, name, token) if mode == "fenced" else 0
+    return lock(fences, resource, lease) if mode == "fenced" else None
 
 
 def increment(transaction):
     if stack == "django":
         from lessor.adapters.django import locked_transaction
 
-        block = locked_transaction("account", using=transaction.alias, ttl=TTL_S)
+        block = locked_transaction(tuple(name.split("/")), using=transaction.alias, ttl=TTL_S)
     else:
-        block = nullcontext(transaction.lock("account", ttl=TTL_S))
+        block = nullcontext(transaction.lock(tuple(name.split("/")), ttl=TTL_S))
     with block:
         balance = transaction.read()
         reach("read")
@@ -51,9 +51,9 @@ def increment(transaction):
 
 
 if __name__ == "__main__":
-    folder, mode, stack, isolation, *database = sys.argv[1:]
+    folder, mode, stack, isolation, *database, name = sys.argv[1:]
     fenced_tokens = set()
-    SqlGuard._admit_compared = admit_or_pause
+    Fences._lock = lock_or_pause
     with closing(open_stack(stack, Database(*database), isolation or None)) as transaction:
         transaction.before_commit(lambda: reach("commit"))
         while not Path(folder, "stop").exists():

@@ -43,7 +43,9 @@ def make_engine(database, driver, isolation=None):
         "sqlite": f"sqlite+{driver}:///{database.name}?timeout=60",
         "postgresql": f"postgresql+{driver}://{postgres.USER}@/{database.name}?host={database.socket}",
         "mariadb": f"mariadb+{driver}://{mariadb.USER}@/{database.name}?unix_socket={database.socket}",
+        "mysql": f"mysql+{driver}://{mariadb.USER}@/{database.name}?unix_socket={database.socket}",
     }[database.kind]
+    url += "&ssl_disabled=true" * (driver == "pymysql")
     create = create_async_engine if driver in ASYNC_DRIVERS else sqlalchemy.create_engine
     return create(url, isolation_level=isolation, poolclass=sqlalchemy.NullPool)
 
@@ -127,7 +129,11 @@ def add_django_database(database, isolation=None, **extra):
         entry = {"ENGINE": "django.db.backends.postgresql", "USER": postgres.USER, "OPTIONS": options}
     else:
         options = {"isolation_level": isolation} if isolation else {}
-        entry = {"ENGINE": "django.db.backends.mysql", "USER": mariadb.USER, "OPTIONS": options}
+        entry = {
+            "ENGINE": "django.db.backends.mysql",
+            "USER": mariadb.USER,
+            "OPTIONS": options | {"ssl_disabled": True},
+        }
     entry |= {"NAME": database.name, "HOST": database.socket, **extra}
     connections.settings[database.name] = connections.configure_settings({"default": entry})["default"]
     return database.name

@@ -1,7 +1,11 @@
 """The parts of `locked_transaction` that are specific to Django."""
 
 import io
+import json
+import subprocess
+import sys
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, nullcontext
 from types import SimpleNamespace
 
@@ -9,6 +13,7 @@ import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.core.handlers.base import BaseHandler
 from django.core.management import call_command
+from django.core.management.base import SystemCheckError
 from django.db import connections, transaction
 from django.test import TestCase, override_settings
 from django.utils.decorators import method_decorator
@@ -18,11 +23,14 @@ import lessor
 from lessor.adapters.django import locked_transaction
 from lessor.fencing import SqlGuard
 
-from ..support import databases
+from ..support import databases, postgres
+from ..support.children import read_program
+from ..support.waiting import until
 from .stacks import add_django_database
 
 ON_SERVERS = [pytest.param(kind, marks=pytest.mark.deep) for kind in ("postgresql", "mariadb")]
 on_all = pytest.mark.parametrize("database", ["sqlite", *ON_SERVERS], indirect=True)
+on_postgresql = pytest.mark.parametrize("database", ON_SERVERS[:1], indirect=True)
 
 pytestmark = pytest.mark.usefixtures("observer")
 
@@ -117,7 +125,7 @@ def test_closing_the_connection_releases_the_lock(alias, observer):
         assert observer.leases() == []
 
 
-def test_in_a_test_case_the_lock_ends_where_it_would_in_production(alias, observer):
+def test_in_a_test_case_the_lock_ends_where_it_would_in_production_in_any_test_order(alias, observer):
     class Case(TestCase):
         databases = frozenset([alias])
 
@@ -127,9 +135,17 @@ def test_in_a_test_case_the_lock_ends_where_it_would_in_production(alias, observ
                     pass
                 assert lease.held
             assert observer.leases() == []
+            with locked_transaction("x", using=alias, savepoint=False, durable=True):
+                pass
+            assert observer.leases() == []
 
-    result = unittest.TestSuite([Case()]).run(unittest.TestResult())
-    assert (result.testsRun, result.errors, result.failures) == (1, [], [])
+    class Unrelated(TestCase):
+        def runTest(self):  # noqa: N802
+            with pytest.raises(AssertionError, match="not allowed"):
+                deposit(alias)
+
+    result = unittest.TestSuite([Case(), Unrelated(), Case()]).run(unittest.TestResult())
+    assert (result.testsRun, result.errors, result.failures) == (3, [], [])
 
 
 @on_all
@@ -202,3 +218,141 @@ def test_misuse_is_refused():
         pass
     with pytest.raises(lessor.BadRequest, match="timeout"):
         locked_transaction("x", timeout=-1)
+
+
+@on_all
+def test_durable_and_savepoint_work_as_in_atomic(database, alias, observer):
+    with observer.lock("taken"), transaction.atomic(alias):
+        with (
+            pytest.raises(RuntimeError, match="durable"),
+            locked_transaction("taken", using=alias, timeout=0, durable=True),
+        ):
+            pass
+        with pytest.raises(lessor.AcquireTimeout), locked_transaction("taken", using=alias, timeout=0):
+            pass
+        deposit(alias)
+        with pytest.raises(ZeroDivisionError), locked_transaction("x", using=alias, savepoint=False):
+            raise ZeroDivisionError
+    assert (observer.leases(), database.balance()) == ([], 0)
+
+
+def test_only_a_write_to_an_unlocked_enclosing_transaction_warns(request, alias):
+    other = migrate(databases.create("sqlite", request))
+    with locked_transaction("x", using=alias), transaction.atomic(other):
+        deposit(other)
+    with locked_transaction("x", using=other), locked_transaction("x", using=alias):
+        deposit(other)
+    with transaction.atomic(other), locked_transaction("x", using=alias):
+        with locked_transaction("y", using=other):
+            deposit(other)
+        with pytest.warns(RuntimeWarning, match="pass using=") as caught:
+            deposit(other)
+    assert ([warning.filename for warning in caught], connections[other].execute_wrappers) == ([__file__], [])
+
+
+def deposit_in_thread(alias, *, reads_first=False):
+    with closing(connections[alias]), transaction.atomic(alias) if reads_first else nullcontext():
+        if reads_first:
+            with connections[alias].cursor() as cursor:
+                cursor.execute("SELECT 1")
+        with locked_transaction("x", using=alias, timeout=60):
+            deposit(alias)
+
+
+def wait_for_waiters(observer, count):
+    until(lambda: sum(bool(view.waiting) for view in observer.leases()) >= count, "the claims to be queued")
+
+
+@on_postgresql
+@pytest.mark.parametrize("pool", ["django", "pgbouncer"])
+def test_waiters_cannot_take_the_holders_connection(request, database, observer, pool):
+    if pool == "pgbouncer" and postgres.POOLER is None:
+        pytest.skip("PgBouncer is not installed")
+    with postgres.pooler(database.socket, "transaction") if pool == "pgbouncer" else nullcontext() as host:
+        alias = migrate(database, **({"HOST": host} if host else {"OPTIONS": {"pool": {"min_size": 2, "timeout": 60}}}))
+        request.addfinalizer(connections[alias].close_pool)
+        deposit_in_thread(alias)  # detects the pooler
+        with ThreadPoolExecutor(4) as threads, observer.lock("x"):
+            calls = [threads.submit(deposit_in_thread, alias)]
+            wait_for_waiters(observer, 1)
+            idle = database.run("SELECT query FROM pg_stat_activity WHERE state = 'idle in transaction'")
+            assert idle == ([("BEGIN",)] if host else [])
+            calls += [threads.submit(deposit_in_thread, alias, reads_first=True) for _ in range(3)]
+            wait_for_waiters(observer, 2)
+    assert ([call.exception() for call in calls], database.balance()) == ([None] * 4, 5)
+
+
+@on_all
+def test_a_waiter_has_no_snapshot_and_blocks_no_writer(database, observer):
+    immediate = {"OPTIONS": {"transaction_mode": "IMMEDIATE"}}
+    alias = migrate(database, **(immediate if database.kind == "sqlite" else {"isolation": "REPEATABLE READ"}))
+    with ThreadPoolExecutor(1) as threads, observer.lock("x"):
+        call = threads.submit(deposit_in_thread, alias)
+        wait_for_waiters(observer, 1)
+        deposit(alias)
+    assert (call.exception(), database.balance()) == (None, 2)
+
+
+@on_all
+def test_fixtures_neither_carry_nor_change_tokens(database, alias, tmp_path):
+    with locked_transaction("x", using=alias):
+        pass
+    before, path = sorted(database.run("SELECT * FROM lessor_fencing")), tmp_path / "all.json"
+    call_command("dumpdata", database=alias, output=str(path), verbosity=0)
+    rows = json.loads(path.read_text())
+    assert not any(row["fields"] for row in rows)
+    older = [row | {"fields": {"token": 10**9}} for row in [*rows, {"model": "lessor.fence", "pk": "new"}]]
+    for fixture in (rows, older):
+        path.write_text(json.dumps(fixture))
+        call_command("loaddata", path, database=alias, verbosity=0)
+        assert sorted(database.run("SELECT * FROM lessor_fencing")) == before
+
+
+def test_an_unsupported_database_fails_the_check_unless_a_router_excludes_it(database):
+    alias = add_django_database(database)
+    connections[alias].vendor = "oracle"
+    with pytest.raises(SystemCheckError, match=r"lessor\.E001.*oracle"):
+        call_command("check")
+    with override_settings(DATABASE_ROUTERS=[SimpleNamespace(allow_migrate=lambda db, *_, **__: db != alias)]):
+        call_command("check", stdout=io.StringIO())
+    assert connections[alias].connection is None
+
+
+def test_changed_internals_fail_loudly(alias, observer, monkeypatch):
+    block = locked_transaction("x", using=alias)
+    with monkeypatch.context() as patched:
+        patched.delattr(connections[alias], "atomic_blocks")
+        with pytest.raises(ImproperlyConfigured, match="lacks atomic_blocks"), block:
+            pass
+    with pytest.raises(ImproperlyConfigured, match="without a call to commit"), block:
+        del connections[alias].commit
+    assert observer.leases() == []
+
+
+def run_program(name, folder, *arguments):
+    (folder / name).write_text(read_program(__file__, name))
+    command = [sys.executable, name, *arguments]
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=240, check=False)
+    assert done.returncode == 0, done.stderr
+    return done
+
+
+@on_postgresql
+@pytest.mark.parametrize("variant", ["psycopg", "psycopg2", "cachalot"])
+def test_it_is_right_or_says_why_not_wherever_select_for_update_is(database, default_node, tmp_path, variant):
+    server = {"HOST": database.socket, "NAME": database.name, "USER": postgres.USER}
+    done = run_program("django_setups.py", tmp_path, json.dumps([server, default_node.endpoints, variant]))
+    assert json.loads(done.stdout) == {  # with select_for_update, with a locked transaction, and with neither
+        "plain": ["right", "right", "lost"],
+        "atomic requests": ["right", "right", "lost"],
+        "repeatable read": ["raises", "right", "raises"],
+        "routed": ["right", "right", "lost"],
+        "routed, without using": ["raises", "right", "lost"],
+        "routed atomic requests, without using": ["right", "warns", "lost"],
+        "replica": ["right", "warns", "lost"],
+    }
+
+
+@pytest.mark.deep
+def test_parallel_test_workers_do_not_share_locks(tmp_path):
+    assert "Ran 2 tests" in run_program("django_parallel.py", tmp_path).stderr

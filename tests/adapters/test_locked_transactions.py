@@ -7,7 +7,10 @@ from contextlib import closing
 import pytest
 
 import lessor
-from lessor.fencing import GuardBusy, SqlGuard, StaleSnapshot, StaleToken
+from lessor.adapters.fences import Fences, make_guard
+from lessor.adapters.transactions import TransactionLeases
+from lessor.fencing import GuardBusy, SqlGuard, StaleSnapshot, StaleToken, resource_of
+from lessor.fencing.paths import Fence
 
 from ..support import databases
 from ..support.waiting import until
@@ -22,13 +25,14 @@ STACKS = [
     ("mariadb", None, "django session+pymysql connection+aiomysql"),
     ("mariadb", "REPEATABLE READ", "django"),
     ("mariadb", "SERIALIZABLE", "django session+pymysql"),
+    ("mysql", None, "django session+pymysql"),
 ]
 
 
 class Site:
     def __init__(self, database, stack, isolation):
         self.database, self.stack, self.isolation = database, stack, isolation
-        self.guard = getattr(SqlGuard, database.kind)()
+        self.guard = getattr(SqlGuard, database.kind.replace("mysql", "mariadb"))()
 
     def open(self):
         return closing(open_stack(self.stack, self.database, self.isolation))
@@ -110,18 +114,22 @@ def test_a_superseded_commit_comes_before_the_successors_read(site, transaction,
     assert site.database.balance() == 11
 
 
+def supersede_before_the_fence(site, observer, monkeypatch, name, *, pruned=False):
+    lock, thread = Fences._lock, threading.current_thread()
+
+    def lock_late(fences, resource, lease):
+        if threading.current_thread() is thread:
+            observer.break_lease(lease.token, "stands for a pause")
+            site.deposit(name).result(60)
+            assert not pruned or site.prune() == 1
+        return lock(fences, resource, lease)
+
+    monkeypatch.setattr(Fences, "_lock", lock_late)
+
+
 @pytest.mark.parametrize("pruned", [False, True])
 def test_a_holder_that_is_superseded_before_its_fence_reads_nothing(site, transaction, observer, monkeypatch, pruned):
-    admit, thread = SqlGuard._admit_compared, threading.current_thread()
-
-    def admit_late(guard, connection, name, token):
-        if threading.current_thread() is thread:
-            observer.break_lease(token, "stands for a pause")
-            site.deposit().result(60)
-            assert not pruned or site.prune() == 1
-        return admit(guard, connection, name, token)
-
-    monkeypatch.setattr(SqlGuard, "_admit_compared", admit_late)
+    supersede_before_the_fence(site, observer, monkeypatch, NAME, pruned=pruned)
     with pytest.raises(StaleToken):
         transaction.lock(NAME, ttl=600)
 
@@ -199,7 +207,7 @@ def test_failures_name_their_remedy_and_hold_no_lock(site, transaction, observer
         transaction.lock(lessor.read("x"))
     transaction.rollback()
     site.database.run(f"INSERT INTO lessor_fencing VALUES ('{observer.namespace}/account/1', 1000000)")
-    with pytest.raises(StaleToken, match="DELETE FROM lessor_fencing"):
+    with pytest.raises(StaleToken, match="adopt_fences"):
         transaction.lock(NAME, ttl=600)
     transaction.rollback()
     site.database.run("DROP TABLE lessor_fencing")
@@ -209,3 +217,128 @@ def test_failures_name_their_remedy_and_hold_no_lock(site, transaction, observer
     with observer.lock("other"), pytest.raises(lessor.AcquireTimeout):
         transaction.lock("other", timeout=0)  # lets an asyncio client send its release
     assert observer.wait_free(NAME, timeout=60)
+
+
+# --- parents and children --------------------------------------------------------------------------------------------
+
+RELATIVES = pytest.mark.parametrize(("name", "other"), [("account", NAME), (NAME, "account")], ids=["parent", "child"])
+
+
+@RELATIVES
+def test_a_holder_that_a_relative_has_superseded_reads_nothing(site, transaction, observer, monkeypatch, name, other):
+    supersede_before_the_fence(site, observer, monkeypatch, other)
+    with pytest.raises(StaleToken):
+        transaction.lock(name, ttl=600)
+
+
+@RELATIVES
+@pytest.mark.parametrize("is_known", [False, True])
+def test_an_older_snapshot_never_overwrites_a_relative(site, transaction, name, other, is_known):
+    if (site.database.kind, site.isolation) == ("mariadb", "SERIALIZABLE"):
+        pytest.skip("there are no snapshots: the first read would block the other writer")
+    if is_known:
+        site.deposit(other).result(60)
+    before = transaction.read()
+    site.deposit(other).result(60)
+    try:
+        transaction.lock(name, ttl=600)
+    except StaleSnapshot:
+        return
+    if (balance := transaction.read()) != before + 1:  # the documented exception
+        assert (site.database.kind, name) == ("postgresql", "account")
+        assert site.isolation == "SERIALIZABLE" or (site.isolation and not is_known)
+        with pytest.raises(Exception, match="serialize"):  # noqa: PT012
+            transaction.write(balance + 1)
+            transaction.commit()
+
+
+def test_siblings_neither_wait_for_nor_abort_each_other(site, transaction):
+    if site.database.kind == "sqlite":
+        pytest.skip("it has only one writer")
+    if site.database.kind == "postgresql":
+        site.database.run("ANALYZE lessor_fencing")  # so that any read scans the whole table
+    else:
+        site.deposit(("account", 0)).result(60)  # the first child creates the parent's row
+    for _ in ("new names", "known names"):
+        transaction.lock(("account", 2), ttl=600)
+        for sibling in (1, 20, 3):
+            site.deposit(("account", sibling)).result(60)
+        transaction.commit()
+
+
+def test_a_name_with_a_slash_does_not_supersede_its_prefix(site, transaction, monkeypatch):
+    def lock_late(*arguments):
+        patch.undo()
+        site.deposit("account/1").result(60)
+        return Fences._lock(*arguments)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Fences, "_lock", lock_late)
+        transaction.lock("account", ttl=600)
+    transaction.write(transaction.read() + 1)
+    transaction.commit()
+    assert site.database.balance() == 2
+
+
+def test_pruning_leaves_nothing_of_unused_parents(site):
+    site.deposit(("user", 1, "cart")).result(60)
+    for _ in range(3):
+        site.prune()
+    assert site.database.run("SELECT count(*) FROM lessor_fencing") == [(1,)]
+
+
+def test_a_table_of_the_previous_release_fences_old_and_new_writers(site, transaction, observer):
+    """That release had the table and the rows that `SqlGuard` still uses."""
+    site.database.run("DROP TABLE lessor_fencing")
+    with closing(site.database.connect()) as connection:
+        site.guard.create_table(connection)
+        with observer.lock(NAME) as old, site.guard.transaction(connection, resource_of(old), old.token):
+            pass
+        site.deposit().result(60)
+        with pytest.raises(StaleToken):
+            site.guard.admit(connection, resource_of(old), old.token)
+
+
+def test_a_parent_does_not_block_the_next_sibling_and_a_child_does_not_block_pruning(site, transaction):
+    if site.database.kind == "sqlite":
+        pytest.skip("it has only one writer")
+    for name in ("old", ("t", 1, "x"), ("t", 2)):
+        site.deposit(name).result(60)
+    for held, other in (("t", 1), ("t", 15)), (("t", 1), ("t", 2)), (("t", 2), ("t", 1)):
+        transaction.lock(held, ttl=600)
+        site.deposit(other).result(60)
+        transaction.commit()
+    if site.isolation != "SERIALIZABLE":  # where InnoDB locks whatever it reads
+        transaction.lock(("t", 2), ttl=600)
+        with closing(site.database.connect()) as connection:
+            assert site.guard.prune(connection, keep=4) == 1
+
+
+def test_a_child_can_be_locked_after_its_parents_savepoint_was_rolled_back(site, transaction):
+    transaction.read()
+    transaction.roll_back_savepoint(lambda: transaction.lock("account", ttl=600))
+    transaction.lock(NAME)
+    transaction.write(transaction.read() + 1)
+    transaction.commit()
+    assert site.database.balance() == 1
+
+
+@pytest.mark.deep
+def test_a_fence_is_locked_again_after_a_statement_has_committed(request):
+    database, guard = databases.create("postgresql", request), make_guard("postgresql", "format")
+    old, new = (Fence("shop", ("account",), token, lambda: True) for token in (1, 2))
+    with closing(database.connect()) as holder, closing(database.connect()) as successor:
+        guard.create_table(holder)
+        found = guard.lock(holder, old, None)
+        holder.commit()
+        guard.lock(successor, new, None)
+        holder.execute("SET lock_timeout = 1")
+        with pytest.raises(Exception, match="lock timeout"):
+            guard.lock(holder, old, found)
+
+
+def test_the_end_of_another_transaction_does_not_release_a_lease_that_is_being_fenced(observer):
+    leases, lease = TransactionLeases(), observer.acquire("x", ttl=600)
+    with leases.sharing("new", lease.resources, lease):
+        leases.end("garbage collected", lessor.Lease.release)
+    assert lease.held

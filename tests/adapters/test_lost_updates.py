@@ -5,13 +5,13 @@ import signal
 import subprocess
 import sys
 from contextlib import ExitStack, closing
-from pathlib import Path
 
 import pytest
 
 from lessor.testing import Cluster
 
 from ..support import databases
+from ..support.processes import process_state
 from ..support.project import ROOT
 from ..support.waiting import until
 from .stacks import open_stack
@@ -19,6 +19,7 @@ from .stacks import open_stack
 pytestmark = pytest.mark.deep
 
 WORKERS = 3
+SAME, RELATED = ("account",) * WORKERS, ("account", "account/1", "account/1/balance")
 LOCK_WAITS = {
     "postgresql": "SELECT 1 FROM pg_locks WHERE NOT granted",
     "mariadb": "SHOW GLOBAL STATUS WHERE variable_name = 'Innodb_row_lock_current_waits' AND value > 0",
@@ -26,7 +27,7 @@ LOCK_WAITS = {
 }
 
 
-def count_lost_increments(request, folder, mode, kind, stack, isolation):
+def count_lost_increments(request, folder, mode, kind, stack, isolation, names=SAME):
     database, log = databases.create(kind, request), folder / "log"
     with closing(open_stack(stack, database)) as transaction:
         transaction.migrate()
@@ -39,13 +40,15 @@ def count_lost_increments(request, folder, mode, kind, stack, isolation):
         start = len(log.read_text().splitlines())
         (folder / step).touch()
         [pid] = until(lambda: steps("paused", start), f"a holder pauses at the {step}")
-        until(lambda: Path(f"/proc/{pid}/stat").read_text().rpartition(") ")[2][0] == "T", "it has stopped")
+        until(lambda: process_state(pid) == "T", "it has stopped")
         start = log.read_text().splitlines().index(f"paused {pid}", start)
         if step == "read":
             cluster.kill_leader()
         until(lambda: steps("fence", start), "a successor has the lock")
         until(
-            lambda: steps("read", start) or (step != "fence" and database.run(LOCK_WAITS[kind])),
+            lambda: (
+                steps("read", start) or (step != "fence" and database.run(LOCK_WAITS[kind.replace("mysql", "mariadb")]))
+            ),
             "the successor reads or is blocked",
         )
         os.kill(pid, signal.SIGCONT)
@@ -54,7 +57,7 @@ def count_lost_increments(request, folder, mode, kind, stack, isolation):
     with Cluster(3) as cluster, log.open("a") as output, ExitStack() as stack_of_workers:
         command = [sys.executable, "-m", "tests.adapters.incrementer", folder, mode, stack, isolation, *database]
         environment = os.environ | {"LESSOR_ENDPOINTS": cluster.endpoints}
-        workers = [subprocess.Popen(command, cwd=ROOT, env=environment, stdout=output) for _ in range(WORKERS)]
+        workers = [subprocess.Popen([*command, name], cwd=ROOT, env=environment, stdout=output) for name in names]
         for worker in workers:
             stack_of_workers.enter_context(worker)
             stack_of_workers.callback(worker.kill)
@@ -68,18 +71,21 @@ def count_lost_increments(request, folder, mode, kind, stack, isolation):
 
 @pytest.mark.usefixtures("observer")
 @pytest.mark.parametrize(
-    ("kind", "stack", "isolation"),
+    ("kind", "stack", "isolation", "names"),
     [
-        ("postgresql", "django", ""),
-        ("postgresql", "session+psycopg", ""),
-        ("postgresql", "session+asyncpg", ""),
-        ("postgresql", "session+psycopg2", "SERIALIZABLE"),
-        ("mariadb", "session+pymysql", ""),
-        ("sqlite", "django", ""),
+        ("postgresql", "django", "", SAME),
+        ("postgresql", "session+psycopg", "", SAME),
+        ("postgresql", "session+asyncpg", "", SAME),
+        ("postgresql", "session+psycopg2", "SERIALIZABLE", SAME),
+        ("mariadb", "session+pymysql", "", SAME),
+        ("sqlite", "django", "", SAME),
+        ("postgresql", "django", "", RELATED),
+        ("mariadb", "django", "", RELATED),
+        ("mysql", "session+pymysql", "", RELATED),
     ],
 )
-def test_no_acknowledged_increment_is_lost(request, tmp_path, kind, stack, isolation):
-    assert count_lost_increments(request, tmp_path, "fenced", kind, stack, isolation) == 0
+def test_no_acknowledged_increment_is_lost(request, tmp_path, kind, stack, isolation, names):
+    assert count_lost_increments(request, tmp_path, "fenced", kind, stack, isolation, names) == 0
 
 
 @pytest.mark.usefixtures("observer")

@@ -221,4 +221,56 @@ def test_prune_keeps_the_newest_rows(database, engine):
             lock_transaction(connection, ("row", number))
     with engine.connect() as connection:
         assert prune(connection, keep=1) == 2
-    assert len(database.run("SELECT * FROM lessor_fencing WHERE name <> ''")) == 1
+    assert len(database.run("SELECT * FROM lessor_fencing WHERE name <> '' AND token > 0")) == 1
+
+
+@pytest.mark.parametrize("reads_first", [False, True])
+@pytest.mark.parametrize("other_is", ["unprotected", "locked", "in autocommit mode"])
+def test_a_write_that_may_commit_after_the_release_warns(request, engine, recwarn, other_is, reads_first):
+    other = make_engine(create("sqlite", request), "pysqlite", "AUTOCOMMIT" if "autocommit" in other_is else None)
+    with orm.Session(engine, binds={Account: other}) as session:
+        if reads_first:
+            session.get(Account, 1)
+        lock_transaction(session, "x")
+        if other_is == "locked":
+            lock_transaction(session, "x", bind=other)
+        for balance in (1, 2):  # the second transaction has no lock
+            session.get(Account, 1).balance = balance
+            session.commit()
+            assert ["bind=engine" in str(each.message) for each in recwarn] == [True] * (other_is == "unprotected")
+
+
+@pytest.mark.parametrize("use_session", [False, True])
+def test_nothing_runs_while_another_task_is_still_locking(database, observer, use_session):
+    async def main():
+        async with make_engine(database, "aiosqlite").begin() as connection, AsyncSession(connection) as session:
+            with await asyncio.to_thread(observer.acquire, "x"):
+                task = asyncio.create_task(lock_transaction(session if use_session else connection, "x"))
+                await asyncio.sleep(0)
+                with pytest.raises(lessor.LockMisused, match="not awaited"):
+                    await connection.exec_driver_sql("UPDATE account SET balance = 1")
+            await task
+
+    asyncio.run(main())
+    assert database.balance() == 0
+
+
+@pytest.mark.parametrize("name", ["_commit_impl", "_rollback_impl", "_sessions", "_connections"])
+def test_a_missing_private_name_fails_before_locking(session, observer, name):
+    connection = session.connection()
+    owner = {"_sessions": orm.session, "_connections": session.get_transaction()}.get(name, type(connection))
+    with pytest.MonkeyPatch.context() as patched:
+        patched.delattr(owner, name)
+        with pytest.raises(lessor.BadRequest, match=f"does not support SQLAlchemy .*{name}"):
+            lock_transaction(connection, "x")
+    assert observer.leases() == []
+
+
+def test_a_commit_that_bypasses_the_checks_fails(database, session, observer):
+    lock_transaction(session, "x", ttl=600)
+    session.get(Account, 1).balance = 1
+    del session.connection()._commit_impl  # as if SQLAlchemy no longer called it
+    with pytest.raises(lessor.BadRequest, match="does not support SQLAlchemy"):
+        session.commit()
+    assert observer.wait_free("x", timeout=60)
+    assert database.balance() == 0

@@ -330,3 +330,11 @@ def test_a_url_may_omit_the_port_and_use_units() -> None:
     coordinator: Any = coordination.get_coordinator("lessor://127.0.0.1?timeout=1m30s", b"member")
     assert "tcp://127.0.0.1:7411" in repr(coordinator._client)
     assert coordinator._lock_ttl == 90
+
+
+def test_a_url_without_a_namespace_warns_about_the_configured_one(lessor_node, monkeypatch, caplog):
+    monkeypatch.setenv("LESSOR_NAMESPACE", "ignored-by-tooz")
+    driver = coordination.get_coordinator(lessor_node.endpoints.replace("tcp:", "lessor:"), b"member")
+    driver.start()
+    driver.stop()
+    assert "selects the namespace 'ignored-by-tooz'" in caplog.text

@@ -11,6 +11,7 @@ import pytest
 from lessor.fencing import FileGuard, StaleToken, guarded_write
 
 from ..support.children import read_program
+from ..support.platforms import needs_linux
 
 pytestmark = pytest.mark.deep
 
@@ -48,6 +49,7 @@ def test_a_kill_at_any_line_leaves_old_or_new_content(tmp_path: Path) -> None:
     assert outcomes == {(b"old", 7), (b"old", 8), (b"new", 8)}
 
 
+@needs_linux("/proc")
 def test_each_step_is_synced_before_the_next_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """After a kill, unsynced writes still exist, but not after a power failure."""
     steps = []

@@ -1,0 +1,49 @@
+"""The undocumented names of Django that the adapter needs. They are checked at first use."""
+
+from typing import Any, Final
+
+import django
+from django.core.exceptions import ImproperlyConfigured
+from django.db import transaction
+
+# Django has no public hook that runs before a commit or after a rollback.
+WRAPPED_METHODS: Final = ("commit", "rollback", "close", "savepoint_commit", "savepoint_rollback")
+
+_OTHER_NAMES: Final = (
+    "atomic_blocks",
+    "autocommit",
+    "connection",
+    "ensure_connection",
+    "execute_wrappers",
+    "validate_no_atomic_block",
+    "wrap_database_errors",
+)
+
+
+def check_internals(connection: Any) -> None:
+    missing = [name for name in (*WRAPPED_METHODS, *_OTHER_NAMES) if not hasattr(connection, name)]
+    if not hasattr(transaction.atomic(), "_from_testcase"):
+        missing.append("Atomic._from_testcase")
+    if missing:
+        raise incompatible(connection, f"it lacks {', '.join(missing)}")
+
+
+def incompatible(connection: Any, reason: str) -> Exception:
+    error: Exception = ImproperlyConfigured(
+        f"locked transactions do not work with {type(connection).__module__} in Django {django.__version__}, because "
+        f"{reason}; upgrade lessor, or use a built-in backend of Django 5.2"
+    )
+    return error
+
+
+def only_test_case_is_open(connection: Any) -> bool:
+    """Return whether the only open blocks are those around a TestCase, which never commit."""
+    blocks = connection.atomic_blocks
+    return bool(blocks) and all(block._from_testcase for block in blocks)  # noqa: SLF001 - as in `atomic(durable=True)`
+
+
+def in_transaction(connection: Any) -> bool:
+    """Return whether the application has a transaction open. Unlike `get_autocommit`, this never connects."""
+    if connection.atomic_blocks:
+        return not only_test_case_is_open(connection)
+    return connection.connection is not None and not connection.autocommit

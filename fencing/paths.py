@@ -1,0 +1,237 @@
+"""Fences a path against its *relatives*: the paths above and below it, which conflict with it as locks.
+
+A transaction writes only its own fence row, so that siblings never wait for each other. In the database, it locks its
+path exclusively and the paths above it in shared mode, and then reads its relatives' rows.
+
+A relative's newer token does not prove that a lease has ended, because row names are ambiguous: "a/b" may be a name
+that has nothing to do with "a". The service decides. If the lease is still held once the database has granted the
+locks, any successor must wait for this transaction.
+"""
+
+import hashlib
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple
+
+from . import connections
+from .confirm import TokenNotHeld
+from .connections import DbApiConnection, NoTransaction
+from .dialects import DELETE_MARKER, FLOOR, MARKER, READ, Dialect
+from .driver_errors import StaleSnapshot
+from .gate import StaleToken, namespace_prefix, reject_if_stale, validate
+from .sql import Paramstyle, SqlGuard
+
+INDEX: Final = "lessor_fencing_paths"
+"""PostgreSQL's index on the names in byte order. Without it, each transaction scans the table."""
+
+
+class Fence(NamedTuple):
+    """A path to fence, and the lease to do it with."""
+
+    namespace: str
+    path: tuple[str, ...]
+    token: int
+    is_held: Callable[[], bool]
+    """Asks the service."""
+
+    @property
+    def name(self) -> str:
+        return namespace_prefix(self.namespace) + "/".join(self.path)  # as in `resource_of`
+
+    @property
+    def ancestors(self) -> dict[str, str]:
+        """The row names of the paths above, from the top, keyed by parameter names."""
+        return {f"above{depth}": self._replace(path=self.path[:depth]).name for depth in range(1, len(self.path))}
+
+    @property
+    def bounds(self) -> dict[str, str]:
+        """The range of the row names below, in byte order."""
+        return {"low": f"{self.name}/", "high": f"{self.name}0"}
+
+
+class Tokens(NamedTuple):
+    """What a transaction found when it locked a path."""
+
+    own: int
+    newest_related: int
+    related_sum: int
+    """Changes with every commit of a relative."""
+    transaction: int = 0
+    """PostgreSQL's ID of the transaction, which changes if a statement commits."""
+
+
+class PathGuard(SqlGuard):
+    """The rules for all databases, and the statements for SQLite, whose single write lock covers every path."""
+
+    def __init__(self, dialect: Dialect, paramstyle: Paramstyle, table: str) -> None:
+        """`table` must be quoted as necessary."""
+        super().__init__(dialect, paramstyle)
+        self._table = table
+
+    def lock(self, connection: DbApiConnection, fence: Fence, earlier: Tokens | None) -> Tokens:
+        """Lock a path, and record its token. `earlier` is what the first call in this transaction returned.
+
+        Raises:
+            StaleToken, StaleSnapshot, NoTransaction: as for `admit`.
+        """
+        validate(fence.name, fence.token)
+        found = self._lock_path(connection, fence, earlier)
+        if found.newest_related > fence.token and not fence.is_held():
+            raise StaleToken(fence.name, fence.token, found.newest_related)
+        if earlier and found.own != fence.token and found != earlier:  # the locks were lost, and someone took them
+            raise StaleSnapshot(fence.name)
+        return earlier or found
+
+    def _lock_path(self, connection: DbApiConnection, fence: Fence, _earlier: Tokens | None) -> Tokens:
+        own = self._admit_compared(connection, fence.name, fence.token)
+        select = _select_related(fence, "name >= {low} AND name < {high}")
+        return Tokens(own, *self._query_row(connection, select, **fence.ancestors, **fence.bounds))
+
+    def _query_row(self, connection: DbApiConnection, template: str, **values: str | int) -> tuple[Any, ...]:
+        [row] = connections.query(connection, *self._bind(template, **values))
+        return row
+
+
+_AGGREGATES: Final = "coalesce(max(token), 0), coalesce(sum(token & 4294967295), 0)"  # SQLite's sums can overflow
+
+
+def _select_related(fence: Fence, is_below: str, columns: str = _AGGREGATES) -> str:
+    """Select from the rows of the relatives, and from the floor, which stands in for those that were pruned."""
+    names = "".join([f", {{{key}}}" for key in fence.ancestors])
+    return f"SELECT {columns} FROM {{table}} WHERE name IN (''{names}) OR ({is_below})"
+
+
+class PostgreSqlPathGuard(PathGuard):
+    """Locks paths with advisory locks. Under READ COMMITTED, locking and verifying take one statement each."""
+
+    _IS_BELOW: Final = "name ~>=~ {low} AND name ~<~ {high}"
+    _UNREAD: Final = Tokens(-1, -1, -1)
+
+    def lock(self, connection: DbApiConnection, fence: Fence, earlier: Tokens | None) -> Tokens:
+        try:
+            return super().lock(connection, fence, earlier)
+        except StaleToken as error:  # the row was written before the check, and the caller might commit regardless
+            self._execute(connection, self._statements.store, name=fence.name, token=error.newest)
+            raise
+
+    def _lock_path(self, connection: DbApiConnection, fence: Fence, earlier: Tokens | None) -> Tokens:
+        if earlier is None or earlier is self._UNREAD:
+            return self._write(connection, fence, is_first=earlier is None)
+        # A statement does not see what was committed while it waited for its locks, so only this read is conclusive.
+        found = self._read(connection, fence)
+        if found.own == fence.token and found.transaction == earlier.transaction:  # so the locks are still held
+            return found
+        own = self._write(connection, fence, is_first=False).own
+        return self._read(connection, fence)._replace(own=own)
+
+    def _read(self, connection: DbApiConnection, fence: Fence) -> Tokens:
+        values = {"name": fence.name, **fence.ancestors, **fence.bounds}
+        return Tokens(*map(int, self._query_row(connection, self._select_tokens(fence), **values)[0]))
+
+    def _select_tokens(self, fence: Fence) -> str:
+        own = f"coalesce(({READ} AND token > 0), (SELECT token FROM {{table}} WHERE name = ''), 0)"
+        return _select_related(fence, self._IS_BELOW, f"ARRAY[{own}, {_AGGREGATES}, txid_current()]")
+
+    def _write(self, connection: DbApiConnection, fence: Fence, *, is_first: bool) -> Tokens:
+        if getattr(connection, "may_autocommit", False):
+            first, second = (self._query_row(connection, "SELECT txid_current()") for _ in range(2))
+            if first != second:
+                raise NoTransaction("the connection is in autocommit mode; begin a transaction first")
+        names = fence.ancestors | {"name": fence.name}
+        keys = {f"{key}_lock": _hash(name) for key, name in names.items()}
+        locks = [f"pg_advisory_xact_lock{'_shared' * (key != 'name_lock')}(CAST({{{key}}} AS bigint))" for key in keys]
+        # Under SERIALIZABLE, any read of this table would make transactions on unrelated names abort each other.
+        statement = (
+            f"WITH locks AS (SELECT {', '.join(locks)}) "
+            "INSERT INTO {table} AS fence (name, token) "
+            "SELECT CAST({name} AS text), CAST({token} AS bigint) FROM locks "
+            "ON CONFLICT (name) DO UPDATE SET token = greatest(fence.token, excluded.token) "
+            "RETURNING token, current_setting('transaction_isolation'), "
+            "CASE WHEN current_setting('transaction_isolation') NOT IN ('repeatable read', 'serializable') "
+            f"THEN ({self._select_tokens(fence)}) END"
+        )
+        newest, isolation, tokens = self._query_row(
+            connection, statement, token=fence.token, **names, **keys, **fence.bounds
+        )
+        reject_if_stale(fence.name, fence.token, newest)
+        if tokens is not None:
+            found = Tokens(*map(int, tokens))
+            reject_if_stale(fence.name, fence.token, found.own)
+            return found
+        if not fence.is_held():
+            raise TokenNotHeld(
+                fence.name,
+                fence.token,
+                max(fence.token, self._read(connection, fence).newest_related),
+                "is no longer held",
+            )
+        if is_first:
+            self._check_snapshot(connection, fence, may_read=isolation != "serializable")
+        return self._UNREAD
+
+    def _check_snapshot(self, connection: DbApiConnection, fence: Fence, *, may_read: bool) -> None:
+        """Provoke a serialization failure if the row of a relative is newer than the snapshot."""
+        rows = "".join([f", ({{{key}}}, 0)" for key in fence.ancestors])
+        self._execute(connection, "SAVEPOINT lessor_probe")
+        probe = f"INSERT INTO {{table}} (name, token) VALUES ('', 0){rows} ON CONFLICT (name) DO NOTHING"
+        self._execute(connection, probe, **fence.ancestors)
+        if may_read:
+            below = (
+                f"SELECT count(*) FROM (SELECT 1 FROM {{table}} WHERE {self._IS_BELOW} FOR SHARE SKIP LOCKED) AS below"
+            )
+            self._query_row(connection, below, **fence.bounds)
+        self._execute(connection, "ROLLBACK TO SAVEPOINT lessor_probe")  # siblings would wait for a new row
+        self._execute(connection, "RELEASE SAVEPOINT lessor_probe")
+
+
+def _hash(name: str) -> int:
+    """Return a path's advisory lock. Every release must compute the same one."""
+    return int.from_bytes(hashlib.blake2b(name.encode(), digest_size=8, person=b"lessor").digest(), signed=True)
+
+
+class InnoDbPathGuard(PathGuard):
+    """Locks paths through their rows, on MariaDB and MySQL.
+
+    Locking a missing row or a range would also lock the gap around it, where siblings insert their rows. A transaction
+    therefore creates its ancestors' rows, each with a *marker* row at the end of the range below it. Only a path that
+    has a marker reads that range, and the marker keeps the range's lock from reaching the next sibling.
+    """
+
+    # Markers are sent in hexadecimal, which every driver and character set can carry.
+    _INSERT: Final = "INSERT IGNORE INTO {table} (name, token) VALUES (UNHEX({name}), 0)"
+    _BELOW: Final = (
+        f"SELECT {_AGGREGATES} FROM {{table}} FORCE INDEX (PRIMARY) WHERE name >= {{low}} AND name < UNHEX({{high}})"
+    )
+    _LATEST: Final = " LOCK IN SHARE MODE"
+
+    def _lock_path(self, connection: DbApiConnection, fence: Fence, _earlier: Tokens | None) -> Tokens:
+        above = {}
+        for name in fence.ancestors.values():
+            self._insert(connection, name.encode())
+            above[name] = self._read_token(connection, READ + self._LATEST, name=name)
+            self._insert(connection, name.encode() + MARKER)
+        own = self._admit_compared(connection, fence.name, fence.token)
+        # The first plain read takes the snapshot, so none may precede the locks.
+        is_current = all(self._read_token(connection, READ, name=name) == token for name, token in above.items())
+        above[FLOOR] = self._read_token(connection, READ, name=FLOOR)  # a lock would block pruning
+        low, marker = f"{fence.name}/", fence.name.encode() + MARKER
+        below: tuple[Any, ...] = (0, 0)
+        if self._insert(connection, marker):  # the only test for a row that neither is outdated nor locks a gap
+            self._execute(connection, DELETE_MARKER, name=marker.hex())
+        else:
+            below = self._query_row(connection, self._BELOW + self._LATEST, low=low, high=marker.hex())
+            is_current &= below == self._query_row(connection, self._BELOW, low=low, high=marker.hex())
+            is_current &= above[FLOOR] == self._read_token(connection, READ + self._LATEST, name=FLOOR)
+        if not is_current:
+            raise StaleSnapshot(fence.name)
+        return Tokens(own, max(below[0], *above.values()), int(below[1]) + sum(above.values()))
+
+    def _insert(self, connection: DbApiConnection, name: bytes) -> bool:
+        """Add a row unless it exists, in which case it is locked in shared mode. Return whether it was added."""
+        return connections.execute(connection, *self._bind(self._INSERT, name=name.hex())) > 0
+
+
+PATH_GUARDS: Final[dict[Dialect, type[PathGuard]]] = {
+    "sqlite": PathGuard,
+    "postgresql": PostgreSqlPathGuard,
+    "mariadb": InnoDbPathGuard,
+}
