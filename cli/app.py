@@ -7,7 +7,7 @@ from importlib import import_module
 from typing import Final
 
 from ..client.errors import AcquireTimeout, ServiceBusy, Unavailable
-from ..client.shared.credentials import KEY_VARIABLE
+from ..client.shared.settings import KEY_VARIABLE
 from ..core.errors import BadRequest, LessorError
 from ..transport.fd_limits import translate_exhaustion_error
 from . import exit_codes
@@ -19,6 +19,7 @@ from .options import get_command_name
 from .output import print_error
 from .overview import format_overview
 from .parser import Parser, split_command
+from .process import is_broken_pipe
 
 SUMMARY = "A distributed lock and lease service: three or five small servers agree on who holds which lease."
 NOTES = """
@@ -35,6 +36,7 @@ lessor status                                      show the leader and the progr
 
 COMMAND_MODULES: Final = {
     "serve": "serve",
+    "local": "local",
     "init": "init",
     "demo": "demo.command",
     "lock": "lock.command",
@@ -108,13 +110,12 @@ def main(argv: Sequence[str] | None = None, on_loaded: Callable[[], object] = la
             return _run(argv, on_loaded)
         finally:  # --help exits by raising SystemExit
             sys.stdout.flush()
-    except BrokenPipeError:
-        _discard_output()
-        return exit_codes.BROKEN_PIPE
     except OSError as error:
         if error.filename is not None:
             raise
         _discard_output()
+        if is_broken_pipe(error):
+            return exit_codes.BROKEN_PIPE
         print(f"lessor: cannot write to stdout: {error.strerror}", file=sys.stderr)
         return exit_codes.OUTPUT_ERROR
 

@@ -57,7 +57,9 @@ def _read_file(path: str, commands: frozenset[str]) -> ConfigFile:
     try:
         tables = tomllib.loads(BOOLEAN_SETTING.sub(lambda match: match[1] + match[2].lower(), text))
     except tomllib.TOMLDecodeError as error:
-        raise BadRequest(f"{path} is not valid TOML: {error}") from None
+        is_path = re.search(r'=\s*"[^"\n]*\\', text)
+        hint = "; put a path with backslashes in single quotes" if is_path else ""
+        raise BadRequest(f"{path} is not valid TOML: {error}{hint}") from None
     line_numbers = {(command, key): number for number, command, key in _locate_keys(text)}
     sections: dict[str, dict[str, Setting]] = {}
     for command, key, value in _flatten(tables, commands):

@@ -2,10 +2,13 @@
 
 import os
 import re
+import sys
 from pathlib import Path
 from typing import Final
 
-_VARIABLE: Final = re.compile(r"\$(?:([A-Za-z_]\w*)|\{([A-Za-z_]\w*)\})", re.ASCII)
+_VARIABLE: Final = re.compile(
+    r"\$(?:([A-Za-z_]\w*)|\{([A-Za-z_]\w*)\})" + (r"|%([A-Za-z_]\w*)%" if sys.platform == "win32" else ""), re.ASCII
+)
 
 
 def expand_path(text: str) -> tuple[str, str]:
@@ -27,7 +30,7 @@ def expand_path(text: str) -> tuple[str, str]:
 
 
 def _read_variable(match: re.Match[str]) -> str:
-    name = match[1] or match[2]
+    name = next(filter(None, match.groups()))
     if not os.environ.get(name):  # a shell would drop it, and so put the data in the root directory
         raise ValueError(f"the environment variable {name} is not set; set it, or write the full path")
     return os.environ[name]

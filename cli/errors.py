@@ -10,7 +10,6 @@ from ..client.errors import (
     NamespaceExists,
     NoSuchNamespace,
     NoSuchSemaphore,
-    NotCovered,
     SemaphoreExists,
     Unavailable,
 )
@@ -20,6 +19,7 @@ from ..core.diagnostics.diagnosis import RECOVERY_HINT
 from ..core.endpoints import DEFAULT_ENDPOINTS
 from ..core.extras import is_server_extra_missing
 from ..transport.fd_limits import NoDescriptors
+from ..transport.local.endpoint import find_directory
 from ..transport.resolver import describe_unresolved_hosts
 from .output import printable
 
@@ -33,7 +33,6 @@ HINTS: Final[dict[type[Exception], str]] = {
     NamespaceExists: "`lessor namespace alter` changes its settings",
     SemaphoreExists: "`lessor semaphore update` changes its data, and `lessor semaphore resize` its limit",
     LimitDiffers: "omit the limit for a semaphore that was created explicitly",
-    NotCovered: "writing a register requires a write lease on its name or on a path above it",
 }
 
 
@@ -72,7 +71,7 @@ def diagnose_outage(endpoints: Sequence[str], *, suggest_recovery: bool = True) 
     """
     try:
         cluster = query_status(endpoints, STATUS_TIMEOUT_S)
-    except NoDescriptors as error:
+    except (NoDescriptors, KeyRefused) as error:
         return str(error)
     if cluster.responses and cluster.leader:
         return ""
@@ -87,7 +86,9 @@ def diagnose_outage(endpoints: Sequence[str], *, suggest_recovery: bool = True) 
     if refusal := find_key_refusal(cluster):
         return refusal
     text = f"no response from {', '.join(endpoints)}"
-    if dns_error := describe_unresolved_hosts(endpoints):
+    if directory := find_directory(endpoints):
+        text += f"; see the log in {directory}"
+    elif dns_error := describe_unresolved_hosts(endpoints):
         text += f"; {dns_error}"
     elif list(endpoints) == [DEFAULT_ENDPOINTS]:
         text += f" (the default); set --endpoints or LESSOR_ENDPOINTS to the addresses of your nodes, or {DEV_HINT}"

@@ -8,15 +8,11 @@ TYPE_CHECKING = False  # importing this from `typing` would delay installing the
 if TYPE_CHECKING:
     from typing import NoReturn
 
-USAGE = 2
 INTERRUPTED = 130
 
 
 def main() -> int:
     """Run the command given in `sys.argv` and return its exit code."""
-    if sys.platform == "win32":
-        print("lessor: the CLI requires POSIX; run it in WSL or a container, or use the Python client", file=sys.stderr)
-        return USAGE
     try:
         import signal
 

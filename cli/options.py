@@ -4,9 +4,10 @@ import argparse
 from collections.abc import Callable
 
 from ..client.durations import parse_seconds
-from ..core.endpoints import DEFAULT_ENDPOINTS, DEFAULT_PORT, parse_list
+from ..core.endpoints import DEFAULT_ENDPOINTS, DEFAULT_PORT
 from ..core.errors import BadRequest
 from ..core.wire.commands import DEFAULT_NAMESPACE
+from ..transport.local.endpoint import parse_endpoints
 from ..transport.ports import parse_host
 from .parser import Commands, Parser
 from .process import decode_argument
@@ -79,7 +80,7 @@ def non_empty_str(text: str) -> str:
 
 def endpoint_list(text: str) -> list[str]:
     try:
-        return parse_list(text)
+        return parse_endpoints(text)
     except BadRequest as error:
         raise argparse.ArgumentTypeError(str(error)) from None
 
@@ -107,7 +108,8 @@ def add_endpoints(parser: Parser) -> None:
         parse=endpoint_list,
         default=[DEFAULT_ENDPOINTS],
         default_text=DEFAULT_ENDPOINTS,
-        help=f"comma-separated client endpoints of the nodes, as HOST:PORT, or HOST for port {DEFAULT_PORT}",
+        help=f"comma-separated client endpoints of the nodes, as HOST:PORT, or HOST for port {DEFAULT_PORT}; "
+        "or local:DIR for a node on this host that starts on demand",
     )
     parser.option(
         "--key",

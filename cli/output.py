@@ -100,6 +100,8 @@ def print_list(
 
 def supports_colour(stream: TextIO) -> bool:
     """Return whether to use colours on this stream (https://no-color.org)."""
+    if sys.platform == "win32" and not {"WT_SESSION", "TERM_PROGRAM", "TERM"} & os.environ.keys():
+        return False  # the classic console would print the escape codes
     return stream.isatty() and not os.environ.get("NO_COLOR") and os.environ.get("TERM") != "dumb"
 
 

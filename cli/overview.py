@@ -1,11 +1,12 @@
 """The text of `lessor --help`: the commands, grouped by who uses them."""
 
+import sys
 from collections.abc import Mapping
 from typing import Final
 
 GROUPS: Final = {
     "in scripts and cron jobs": ("lock", "hold"),
-    "for developers": ("demo", "ls", "show", "watch", "semaphore", "register", "completion", "manual"),
+    "for developers": ("demo", "local", "ls", "show", "watch", "semaphore", "register", "completion", "manual"),
     "on call": ("status", "doctor", "top", "web", "ping", "sessions", "break", "pin"),
     "for operators": ("serve", "init", "keys", "member", "leader", "namespace", "backup", "restore", "config"),
     "for testing lessor": ("bench", "chaos", "sim"),
@@ -18,11 +19,17 @@ SHARED_ROWS: Final = {
 }
 """Related commands that share a row, with its label and text."""
 
+FIRST_STEPS: Final = (
+    "`lessor serve --dev` and `lessor hold NAME`"
+    if sys.platform == "win32"
+    else "`lessor demo`, or `lessor serve --dev` and `lessor lock NAME -- COMMAND`"
+)
+
 HEADER: Final = """\
 usage: lessor COMMAND ...
 
 {summary}
-Start with `lessor demo`, or `lessor serve --dev` and `lessor lock NAME -- COMMAND`.
+Start with {first_steps}.
 """
 
 FOOTER: Final = """\
@@ -33,7 +40,7 @@ FOOTER: Final = """\
 
 def format_overview(summary: str, help_texts: Mapping[str, str]) -> str:
     """Return the overview, given the one-line help of each command."""
-    sections = [HEADER.format(summary=summary)]
+    sections = [HEADER.format(summary=summary, first_steps=FIRST_STEPS)]
     for title, commands in GROUPS.items():
         rows = [SHARED_ROWS.get(command, (command, help_texts[command])) for command in commands]
         sections.append("".join([f"{title}:\n", *(f"  {label:24}{text}\n" for label, text in rows)]))

@@ -218,6 +218,10 @@ class Parser(argparse.ArgumentParser):
         self.help_by_flag["-h"] = format_short_help
         self._option_string_actions["-h"].help = "show the common options (-h) or all of them (--help), and exit"
 
+    def default_options(self) -> argparse.Namespace:
+        """Return the default of every option, ignoring the environment and the configuration file."""
+        return argparse.Namespace(**{option.action.dest: option.default for option in self._options})
+
     def add_check(self, check: Callable[[argparse.Namespace], None]) -> None:
         """Call `check` with the resolved options. An error that it reports takes precedence over missing options."""
         self._checks.append(check)

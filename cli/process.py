@@ -1,5 +1,6 @@
 """Normalizes inherited process state: closed standard streams, blocked signals and non-UTF-8 locales."""
 
+import errno
 import io
 import os
 import signal
@@ -22,7 +23,7 @@ def normalize_state() -> None:
         sys.stdout.reconfigure(errors="backslashreplace")
     # Make stderr unbuffered. Otherwise, the final flush would retry a failed write and change the exit code.
     sys.stderr = io.TextIOWrapper(
-        io.FileIO(STDERR, "w", closefd=False),  # `python -u` does the same
+        open(STDERR, "wb", buffering=0, closefd=False),  # noqa: SIM115 - `python -u` does the same
         encoding=sys.stderr.encoding if sys.stderr else "utf-8",
         errors="backslashreplace",
         write_through=True,
@@ -49,9 +50,16 @@ def _reset_signals() -> None:
     While SIGCHLD is ignored, the kernel discards the exit status of child processes. Other ignored signals are left
     alone, because `nohup` and shells ignore them on purpose.
     """
+    if sys.platform == "win32":
+        return
     if signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
+
+
+def is_broken_pipe(error: OSError) -> bool:
+    """Return whether a write failed because its reader has gone. Windows reports that as an invalid argument."""
+    return isinstance(error, BrokenPipeError) or (sys.platform == "win32" and error.errno == errno.EINVAL)
 
 
 def decode_argument(argument: str) -> str:

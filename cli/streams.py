@@ -88,11 +88,9 @@ class NonBlockingWriter(io.TextIOBase):
         data = memoryview(text.encode("utf-8", "backslashreplace"))
         while data:
             try:
-                data = data[os.write(self._fd, data) :]
+                data = data[_write_bytes(self._fd, data) :]
             except BlockingIOError:  # another process sharing this file has set O_NONBLOCK
-                poller = select.poll()
-                poller.register(self._fd, select.POLLOUT)
-                poller.poll()
+                select.select([], [self._fd], [])  # on macOS, `poll` does not wait for terminals
             except BrokenPipeError:
                 self._pipe_broken = True
                 return
@@ -101,6 +99,13 @@ class NonBlockingWriter(io.TextIOBase):
                 self._write_failed = True
                 return
         self._write_failed = False
+
+
+def _write_bytes(fd: int, data: memoryview) -> int:
+    if sys.platform == "win32":  # `os.write` would let a console decode UTF-8 with its own code page
+        with open(fd, "wb", buffering=0, closefd=False) as stream:
+            return stream.write(data)
+    return os.write(fd, data)
 
 
 @contextmanager

@@ -7,12 +7,16 @@ from typing import Final, Self, Unpack
 
 from ..actors.node import NodeConfig
 from ..client.ops.status import ClusterStatus
-from ..client.shared.client import Options
+from ..client.shared.client import IMPLICIT_NAMESPACE, Options
 from ..client.shared.lease import BaseLease
+from ..client.shared.settings import Settings, resolve
 from ..client.sync.client import Client, connect
 from ..client.views import LeaseView
 from ..core import limits
 from ..core.errors import BadRequest
+from ..platforms.posix import require_posix
+from ..storage.token_mark import TokenMark
+from ..transport.fd_limits import ensure_fd_limit, estimate_node_fds
 from ..transport.ports import AddressInUse, reserve_base_port
 from .admin import end_session
 from .launcher import HOST, STATUS_TIMEOUT_S, ClusterFailed, Launcher
@@ -25,6 +29,9 @@ TIMEOUT_S: Final = 60.0
 POLL_INTERVAL_S: Final = 0.05
 """Each poll queries all nodes, which costs a few milliseconds of CPU."""
 
+FDS_PER_ROUTE: Final = 19
+"""The proxy's descriptors for the traffic to one node from another, or from a client."""
+
 
 class Cluster:
     """A running cluster of nodes numbered 1 to `nodes`. Closing it leaves no threads, sockets, processes or files.
@@ -32,8 +39,10 @@ class Cluster:
     Its methods are not thread-safe, but its clients can be shared between threads.
     """
 
+    _token_mark: TokenMark | None = None
+
     def __init__(self, nodes: int = 3, *, processes: bool = False, secure: bool = False) -> None:
-        """Start the nodes and wait for a leader.
+        """Start the nodes and wait for a leader. Raise this process's soft limit on open files to make room for them.
 
         Args:
             nodes: the number of nodes.
@@ -41,11 +50,17 @@ class Cluster:
             secure: encrypt all connections, and accept only clients that use the key file in `self.key`.
 
         Raises:
-            BadRequest: the number of nodes is out of range.
+            BadRequest: the number of nodes is out of range, or Windows does not support these arguments.
             ClusterFailed: a node failed to start, or no leader was elected.
+            LessorError: the hard limit on open files is too low.
         """
         if not 1 <= nodes <= limits.NODES_MAX:
             raise BadRequest(f"nodes must be between 1 and {limits.NODES_MAX}, got {nodes}")
+        if nodes > 1 or processes:
+            require_posix("a test cluster with several nodes or processes=True", "the fixture lessor_node")
+        proxy_fds, node_fds = FDS_PER_ROUTE * nodes * nodes, estimate_node_fds(nodes)
+        fds = max(proxy_fds, node_fds) if processes else proxy_fds + nodes * node_fds
+        ensure_fd_limit(fds, f"a {nodes}-node test cluster")
         self.nodes = list(range(1, nodes + 1))
         self._use_processes = processes
         self._clients: list[Client] = []
@@ -72,8 +87,13 @@ class Cluster:
         """Return the client endpoint of a node."""
         return self._network.endpoint(CLIENTS, node)
 
-    def client(self, namespace: str = "default", **options: Unpack[Options]) -> Client:
-        """Return a new client, which is closed with the cluster. Takes the same options as `lessor.connect`."""
+    def client(self, namespace: str = IMPLICIT_NAMESPACE, **options: Unpack[Options]) -> Client:
+        """Return a new client, which is closed with the cluster. Takes the same options as `lessor.connect`.
+
+        The namespace defaults to that of `lessor.lock`, so that the client contends with the code under test.
+        """
+        if namespace is IMPLICIT_NAMESPACE:
+            namespace = resolve(Settings()).namespace or namespace
         options.setdefault("key", self.key)  # ignore LESSOR_KEY
         client = connect(self.endpoints, namespace, **options)
         self._clients.append(client)
@@ -246,7 +266,14 @@ class Cluster:
         for attempt in range(1, BIND_ATTEMPTS + 1):
             port = reservations.enter_context(reserve_base_port(HOST))
             config = NodeConfig(
-                node, endpoints, launcher.data_dir(node), bind=HOST, bind_port=port, peers=peers, keys=launcher.key_dir
+                node,
+                endpoints,
+                launcher.data_dir(node),
+                bind=HOST,
+                bind_port=port,
+                peers=peers,
+                keys=launcher.key_dir,
+                token_mark=self._token_mark,
             )
             try:
                 handle = ProcessNode(config, launcher.log_path(node)) if self._use_processes else ThreadNode(config)

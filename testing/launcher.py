@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Final, Generic, Protocol, Self, TypeVar
 
-from ..client.ops.status import ClusterStatus, query_status
+from ..client.ops.status import ClusterStatus, query_endpoints
 from ..client.runtime.interpreter import build_environment
 from ..core.ballot import quorum
 from ..core.errors import LessorError
@@ -201,7 +201,7 @@ class Launcher(Generic[Handle]):
     def status(self, *nodes: int) -> ClusterStatus:
         """Query the given nodes, or by default all running nodes that are not paused."""
         endpoints = [self.handles[node].endpoint for node in nodes or sorted(self.handles.keys() - self.paused)]
-        return query_status(endpoints, STATUS_TIMEOUT_S, key=self.client_key)
+        return query_endpoints(endpoints, STATUS_TIMEOUT_S, key=self.client_key)
 
     @property
     def leader(self) -> int:

@@ -8,7 +8,8 @@ from pathlib import Path
 from typing import Final
 
 from ..client.runtime.interpreter import build_command, build_environment
-from ..client.shared.credentials import KEY_VARIABLE
+from ..client.shared.settings import KEY_VARIABLE
+from ..transport.fd_limits import ensure_fd_limit, estimate_node_fds
 from ..transport.ports import ReservedPorts
 from .launcher import HOST, ClusterFailed, Launcher, ProcessHandle, spawn
 
@@ -26,6 +27,7 @@ class LocalCluster(Launcher[ProcessHandle]):
     def __init__(
         self, size: int = 3, directory: Path | None = None, name: str = "lessor", *, secure: bool = False
     ) -> None:
+        ensure_fd_limit(estimate_node_fds(size), f"a {size}-node cluster")  # each node inherits the limit
         self.name = name
         self._ports = ReservedPorts(size, HOST)
         self.endpoint_of = {node: f"tcp://{HOST}:{base}" for node, base in enumerate(self._ports.bases, start=1)}

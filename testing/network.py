@@ -6,12 +6,15 @@ data nor closes connections, and as with packet loss, neither side is notified. 
 is unblocked, unless one side has closed the connection by then.
 """
 
+import errno
+import logging
 import selectors
 import socket
+import sys
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -19,6 +22,8 @@ from ..core.effects import Role
 from ..core.errors import LessorError
 from ..transport.ports import AddressInUse, reserve_base_port
 from .launcher import HOST
+
+log = logging.getLogger(__name__)
 
 CLIENTS: Final = 0
 """The pseudo node ID that represents all clients."""
@@ -38,6 +43,15 @@ Direction = tuple[int, int]
 """A source and a target, each a node ID or CLIENTS."""
 
 
+def _can_stop_listening() -> bool:
+    """Return whether a listener can refuse connections without giving up its port.
+
+    macOS rejects `shutdown` on a listener, and lets connections to a socket that is merely bound time out. There, the
+    proxy closes the listener instead, and keeps the port reserved so that no other cluster takes it.
+    """
+    return sys.platform == "linux"
+
+
 class Network:
     """The proxy ports of a cluster and the thread that serves them."""
 
@@ -52,6 +66,7 @@ class Network:
         nodes = list(nodes)
         self._base_ports: dict[Direction, int] = {}
         self._ports: list[ProxyPort] = []
+        self._reservations = ExitStack()
         self._wake_sender, self._wake_receiver = socket.socketpair()
         try:
             for target in nodes:
@@ -165,14 +180,19 @@ class Network:
         roles = CLIENT_ROLES if direction[0] == CLIENTS else PEER_ROLES
         for _ in range(BIND_ATTEMPTS):
             ports: list[ProxyPort] = []
-            with reserve_base_port(HOST) as base:
+            with ExitStack() as reservation:
+                base = reservation.enter_context(reserve_base_port(HOST))
                 try:
                     for role in roles:
                         ports.append(ProxyPort(self._selector, direction, base + role, role, self._accept))  # noqa: PERF401 - closed below
-                except OSError:  # another process took one of the ports
+                except OSError as error:
                     for port in ports:
                         port.close()
-                    continue
+                    if error.errno != errno.EADDRINUSE:
+                        raise
+                    continue  # another process took one of the ports
+                if not _can_stop_listening():
+                    self._reservations.push(reservation.pop_all())
             self._ports += ports
             self._base_ports[direction] = base
             return
@@ -190,6 +210,7 @@ class Network:
             connection.close()
         for port in self._ports:
             port.close()
+        self._reservations.close()
         self._selector.close()
         self._wake_receiver.close()
         self._wake_sender.close()
@@ -213,7 +234,7 @@ class _Task:
 
 
 class ProxyPort:
-    """A port that forwards to a node. While the node is down, the port stays bound but refuses connections."""
+    """A port that forwards to a node. While the node is down, the port refuses connections."""
 
     def __init__(
         self,
@@ -229,12 +250,10 @@ class ProxyPort:
         self._selector = selector
         self._on_accept = on_accept
         self._is_open = False
-        self._socket = socket.socket()
+        self._port = port
+        self._accept_failed = False
+        self._socket = self._listen()
         try:
-            self._socket.setblocking(False)
-            self._set_reuse(True)
-            self._socket.bind((HOST, port))
-            self._socket.listen()
             self._stop_listening()
         except BaseException:
             self._socket.close()
@@ -244,8 +263,11 @@ class ProxyPort:
         """Accept connections on behalf of the node whose base port is `target_base`."""
         self.target_base = target_base
         if not self._is_open:
-            self._set_reuse(True)
-            self._socket.listen()
+            if _can_stop_listening():
+                self._set_reuse(True)
+                self._socket.listen()
+            else:
+                self._socket = self._listen()
             self._selector.register(self._socket, selectors.EVENT_READ, self._accept)
             self._is_open = True
 
@@ -263,10 +285,18 @@ class ProxyPort:
         self._selector.unregister(self._socket)
         self._is_open = False
 
+    def _listen(self) -> socket.socket:
+        listener = socket.create_server((HOST, self._port))
+        listener.setblocking(False)
+        return listener
+
     def _stop_listening(self) -> None:
-        # On Linux the socket stays bound after shutdown, and without SO_REUSEADDR no other socket can take its port.
-        self._socket.shutdown(socket.SHUT_RDWR)
-        self._set_reuse(False)
+        if _can_stop_listening():
+            # The socket stays bound after shutdown, and without SO_REUSEADDR no other socket can take its port.
+            self._socket.shutdown(socket.SHUT_RDWR)
+            self._set_reuse(False)
+        else:
+            self._socket.close()
 
     def _set_reuse(self, reuse: bool) -> None:  # noqa: FBT001 - private
         # Without SO_REUSEADDR, connections in TIME_WAIT would make `listen` fail.
@@ -274,13 +304,17 @@ class ProxyPort:
 
     def _accept(self, _: int) -> None:
         try:
-            accepted, _address = self._socket.accept()
-        except OSError:
-            return  # the peer has already disconnected
-        try:
-            self._on_accept(self, accepted)
-        except OSError:
-            accepted.close()  # out of file descriptors for the upstream connection
+            with ExitStack() as on_error:
+                self._on_accept(self, on_error.enter_context(self._socket.accept()[0]))
+                on_error.pop_all()
+        except (BlockingIOError, ConnectionError):
+            pass  # the peer has already disconnected
+        except OSError as error:  # such as a lack of descriptors, which would otherwise look like a partition
+            if not self._accept_failed:
+                log.warning("the test cluster cannot forward connections to node %d: %s", self.direction[1], error)
+            self._accept_failed = True
+        else:
+            self._accept_failed = False
 
 
 @dataclass(slots=True, eq=False)
@@ -316,10 +350,11 @@ class ProxyConnection:
         self.upstream = Side(direction[1], socket.socket(), connecting=True)
         for side in (self.downstream, self.upstream):
             side.socket.setblocking(False)
-            side.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
 
     def connect(self, address: tuple[str, int]) -> None:
         with self._closing_on_error():  # also ignores the BlockingIOError of a pending connect
+            for side in (self.downstream, self.upstream):
+                side.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)  # fails on macOS after a reset
             self.upstream.socket.connect(address)
 
     def update(self) -> None:
@@ -339,7 +374,7 @@ class ProxyConnection:
             for side in (self.downstream, self.upstream):
                 self._set_events(side, 0)
                 if reset:
-                    with suppress(OSError):
+                    with suppress(OSError):  # macOS, if the connection has already been reset
                         side.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
                 side.socket.close()
             self._on_close(self)

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from ..actors.node import Node, NodeConfig
+from ..storage.token_mark import TokenMark
 from ..transport.ports import AddressInUse
 
 
@@ -18,6 +19,8 @@ def main(config_literal: str) -> int:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})  # for `sigwait`; the node's threads inherit the mask
     fields = ast.literal_eval(config_literal)
+    if mark := fields.get("token_mark"):
+        fields["token_mark"] = TokenMark(*mark)
     config = NodeConfig(**fields | {"data": Path(fields["data"]), "keys": fields["keys"] and Path(fields["keys"])})
     try:
         with Node(config, on_fatal=_exit_on_failure) as node:

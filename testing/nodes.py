@@ -72,9 +72,9 @@ class StoppableNode(Node):
         self.state = RunState()
         super().__init__(config)
 
-    def _launch(self, role: Role, shell: type[Shell], *arguments: Any) -> Any:
+    def _launch(self, role: Role, shell: Any, *args: Any, **kwargs: Any) -> Any:
         stoppable = type(shell.__name__, (_Stoppable, shell), {"state": self.state})
-        return super()._launch(role, stoppable, *arguments)
+        return super()._launch(role, stoppable, *args, **kwargs)
 
 
 class ThreadNode:
@@ -118,6 +118,7 @@ class ProcessNode(ProcessHandle):
     def __init__(self, config: NodeConfig, log_path: Path) -> None:
         self._config = config
         fields = asdict(config) | {"data": str(config.data), "keys": config.keys and str(config.keys)}
+        fields["token_mark"] = config.token_mark and tuple(config.token_mark)
         process = spawn(build_command("lessor.testing.node_process", repr(fields)), log_path, stdout=subprocess.PIPE)
         super().__init__(f"tcp://{HOST}:{config.bind_port}", process)
 

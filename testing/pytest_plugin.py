@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -18,14 +18,20 @@ def pytest_configure(config: pytest.Config) -> None:
     )
 
 
+@pytest.fixture(autouse=True)
+def _lessor_first(request: pytest.FixtureRequest) -> None:
+    """Start a test's cluster before its other fixtures, so that it still runs when they release their locks."""
+    for name in request.fixturenames:
+        if name in ("lessor_cluster", "lessor_node"):
+            request.getfixturevalue(name)
+
+
 @pytest.fixture
 def lessor_cluster(request: pytest.FixtureRequest) -> "Iterator[Cluster]":
     """A three-node cluster with an elected leader. Configure it with `@pytest.mark.lessor(nodes=5, processes=True)`."""
-    from . import Cluster  # noqa: PLC0415 - loaded only by tests that use it
-
     marker = request.node.get_closest_marker("lessor")
     with (
-        Cluster(*(marker.args if marker else ()), **(marker.kwargs if marker else {})) as cluster,
+        _start_cluster(*(marker.args if marker else ()), **(marker.kwargs if marker else {})) as cluster,
         _as_default(cluster),
     ):
         yield cluster
@@ -34,10 +40,15 @@ def lessor_cluster(request: pytest.FixtureRequest) -> "Iterator[Cluster]":
 @pytest.fixture
 def lessor_node() -> "Iterator[Cluster]":
     """A single-node cluster. It starts faster, and killing its node simulates a total outage."""
-    from . import Cluster  # noqa: PLC0415 - loaded only by tests that use it
-
-    with Cluster(1) as cluster, _as_default(cluster):
+    with _start_cluster(1) as cluster, _as_default(cluster):
         yield cluster
+
+
+def _start_cluster(*args: Any, **kwargs: Any) -> "Cluster":
+    from . import Cluster  # noqa: F401, PLC0415 - explains a missing server extra
+    from .continued import ContinuedCluster  # noqa: PLC0415 - loaded only by tests that use it
+
+    return ContinuedCluster(*args, **kwargs)
 
 
 @contextmanager

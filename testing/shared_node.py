@@ -5,14 +5,14 @@ import signal
 import threading
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final
+from typing import Any
 
 import pytest
 
 from ..actors.embedded import Embedded
-
-ENDPOINTS_VARIABLE: Final = "LESSOR_ENDPOINTS"
-KEY_VARIABLE: Final = "LESSOR_KEY"
+from ..client.shared.settings import ENDPOINTS_VARIABLE, KEY_VARIABLE
+from ..transport.fd_limits import raise_fd_limit
+from .continued import ContinuedNode
 
 
 def share_node(config: pytest.Config) -> None:
@@ -29,7 +29,8 @@ def share_node(config: pytest.Config) -> None:
         previous = signal.signal(signal.SIGTERM, handler.interrupt)
         config.add_cleanup(partial(_restore_handler, previous))
     if not os.environ.get(ENDPOINTS_VARIABLE):  # the workers inherit it
-        node = Embedded()
+        raise_fd_limit()
+        node = ContinuedNode()
         os.environ.pop(KEY_VARIABLE, None)  # this node uses no keys
         os.environ[ENDPOINTS_VARIABLE] = node.endpoints
         config.add_cleanup(partial(_stop_node, node))

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Final, NoReturn
 
 from ..core.errors import BadRequest
+from ..platforms.posix import require_posix
 from ..storage.store_connection import require_store
 from ..storage.store_spec import CustomStore, resolve_store
 from ..store import KEY_BYTES_MAX, VALUE_BYTES_MAX, KeyValueStore, StoreConfig, StoreFactory
@@ -282,6 +283,7 @@ class _Child:
     """A forked process, which sends the parent numbers, or the traceback of an error."""
 
     def __init__(self, run: Callable[[Connection], None]) -> None:
+        require_posix("testing a store with killed processes")
         self._pipe, child_end = multiprocessing.Pipe(duplex=False)
         # Fork, so that the factory need not be importable. The parent never has the store open at this point.
         with warnings.catch_warnings(action="ignore", category=DeprecationWarning):  # warns if there are threads

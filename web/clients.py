@@ -1,16 +1,15 @@
 """A pool of lessor clients, one per namespace, shared by all requests."""
 
 import logging
-import os
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 from ..client.aio.client import Client, connect
 from ..client.errors import ServiceBusy
-from ..client.shared.client import ENDPOINTS_VARIABLE
+from ..client.shared.client import join_endpoints
 from ..core import limits
-from ..core.endpoints import parse_list
+from ..transport.local.endpoint import parse_endpoints
 
 log = logging.getLogger("lessor.web.errors")
 
@@ -31,9 +30,7 @@ class ClientPool:
 
     def __init__(self, endpoints: str | Sequence[str] | None) -> None:
         connect(endpoints, "default")  # only validates the endpoints: no socket is opened until the first request
-        if endpoints is None:
-            endpoints = os.environ[ENDPOINTS_VARIABLE]
-        self.endpoints = parse_list(endpoints if isinstance(endpoints, str) else ",".join(endpoints))
+        self.endpoints = parse_endpoints(join_endpoints(endpoints))
         self._entries: dict[str, _PoolEntry] = {}
 
     @asynccontextmanager

@@ -10,6 +10,7 @@ from typing import Any, Final
 from ...core.endpoints import DEFAULT_ENDPOINTS
 from ...core.errors import BadRequest
 from ...core.wire.commands import DEFAULT_NAMESPACE
+from ...platforms.posix import require_posix
 from ...testing.chaos.checkers.verdict import Verdict
 from ...testing.chaos.nodes import ExternalNodes, LocalNodes
 from ...testing.chaos.outages import latencies_by_request, longest_outages, outages_by_fault, percentile
@@ -115,6 +116,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run_command(options: argparse.Namespace) -> int:
+    require_posix("this command")
     try:
         return _run_and_report(options)
     except OSError as error:

@@ -120,7 +120,7 @@ def _request_init(cluster: ClusterStatus, tokens_above: int) -> tuple[str, bool]
     )
     if endpoint is None:
         return f"node {coordinator.node} is not responding at {coordinator.endpoint}; start it with --join", False
-    result = init_cluster(endpoint, tokens_above, POLL_TIMEOUT_S)
+    result = init_cluster(endpoint, tokens_above, POLL_TIMEOUT_S, node=coordinator.node)
     if result.response is None:
         if result.rejection:
             raise _InitFailed(result.rejection)

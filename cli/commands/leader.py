@@ -54,7 +54,7 @@ def run(options: argparse.Namespace) -> int:
     leader = before.leader
     if leader != options.to:
         endpoint = next(node.endpoint for node in before.nodes if node.response and node.response.node == leader)
-        result = transfer_leadership(endpoint, options.to or 0, options.request_timeout)
+        result = transfer_leadership(endpoint, options.to or 0, options.request_timeout, node=leader)
         if result.response is None:
             print_error("leader transfer", f"the request to the leader, node {leader}, failed: {result.error}")
             return exit_codes.FAILED
@@ -80,6 +80,8 @@ def _find_transfer_problem(cluster: ClusterStatus, successor: int | None) -> str
     responsive = {status.node for status in cluster.responses}
     if cluster.leader not in responsive:
         return f"cannot reach the leader: {_describe_unreachable(cluster, cluster.leader)}"
+    if cluster.shows_only_leader:
+        responsive |= {member.node for member in cluster.responses[0].members if member.heard}
     if successor and successor not in responsive:
         return _describe_unreachable(cluster, successor)
     if not successor and all(len(status.members) == 1 for status in cluster.responses):

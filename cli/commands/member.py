@@ -141,7 +141,7 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
     endpoints = [*dict.fromkeys([*options.endpoints, leader_endpoint, *filter(None, [request.endpoint])])]
     download = ""
     while True:  # the request is idempotent, so it is safe to resend
-        result = change_member(leader_endpoint, request, POLL_TIMEOUT_S)
+        result = change_member(leader_endpoint, request, POLL_TIMEOUT_S, node=leader.node)
         status = result.response
         if result.rejection:
             raise _MemberError(result.rejection)

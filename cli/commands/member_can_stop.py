@@ -45,8 +45,7 @@ def run(options: argparse.Namespace) -> int:
         if not cluster.responses and (refusal := find_key_refusal(cluster)):
             raise LessorError(refusal)
         applied_upto = applied_upto or max((status.applied_upto for status in cluster.responses), default=0)
-        responses = {node.endpoint: node.response for node in cluster.nodes}
-        if not (blocker := printable(find_stop_blocker(options.node, responses, applied_upto))):
+        if not (blocker := printable(find_stop_blocker(options.node, cluster.by_endpoint, applied_upto))):
             break
         if time.monotonic() >= deadline:
             raise LessorError(f"node {options.node} must keep running: {blocker}")

@@ -2,7 +2,7 @@
 
 import argparse
 
-from ...client.ops.status import query_status
+from ...client.ops.status import query_endpoints
 from .. import exit_codes
 from ..options import add_endpoints, add_request_timeout
 from ..output import print_error
@@ -33,7 +33,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
-    cluster = query_status(options.endpoints, options.request_timeout)
+    cluster = query_endpoints(options.endpoints, options.request_timeout)
     failed = [node for node in cluster.nodes if node.response is None]
     for node in failed:
         print_error("ping", f"the node at {node.endpoint} did not respond: {node.error}")

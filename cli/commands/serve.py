@@ -9,10 +9,11 @@ import sys
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from ...core.endpoints import LOOPBACK, parse_cluster
 from ...core.errors import BadRequest, LessorError
+from ...platforms.posix import HANGUP
 from ...transport.fd_limits import raise_fd_limit
 from ...transport.prctl import exit_with_parent
 from .. import exit_codes
@@ -23,6 +24,9 @@ from ..options import Choice, host, port, positive_int
 from ..parser import Commands, Parser
 from ..streams import drain_output, non_blocking_output
 from . import serve_dev
+
+if TYPE_CHECKING:
+    from ...actors.local import LocalHost
 
 SUMMARY = "Run one node of a cluster in the foreground until SIGTERM or Ctrl-C."
 NOTES = """
@@ -193,15 +197,15 @@ def parse_store_url(text: str) -> Any:
         raise argparse.ArgumentTypeError(str(error)) from None
 
 
-def run(options: argparse.Namespace) -> int:
+def run(options: argparse.Namespace, local: "LocalHost | None" = None) -> int:
     with serve_dev.configure(options):
         use_single_arena()
-        command_log = CommandLog("serve", options.log_format, options.node_id)
+        command_log = CommandLog("local serve" if local else "serve", options.log_format, options.node_id)
         with non_blocking_output(command_log.format_drop_notice):
-            return _run_node(options, command_log)
+            return _run_node(options, command_log, local)
 
 
-def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
+def _run_node(options: argparse.Namespace, command_log: CommandLog, local: "LocalHost | None") -> int:
     if options.parent:
         exit_with_parent(options.parent)
     if not __debug__:
@@ -212,6 +216,7 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
         from ...actors.node import NodeConfig
         from ...actors.service import run_service
         from ...storage.postgresql_url import PostgresqlUrl
+        from ...storage.token_mark import TokenMark, mark_path
         from .serve_exit import choose_exit_code
     if isinstance(options.store, PostgresqlUrl):
         try:
@@ -234,20 +239,37 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog) -> int:
         joins=options.join,
         keys=options.keys,
         store=options.store,
+        token_mark=TokenMark.load(mark_path("dev-token")) if options.dev and options.is_temporary else None,
     )
     http_address = None if options.http_port is None else (options.http_host or LOOPBACK, options.http_port)
     notify_socket = os.environ.get("NOTIFY_SOCKET", "")
+
+    def on_fatal(role: str, error: BaseException) -> None:
+        try:
+            if local:
+                local.exit_if_deleted()
+        finally:
+            _abort(role, error)
+
     try:
-        with run_service(config, _abort, http_address=http_address, notify_socket=notify_socket) as service:
+        with run_service(config, on_fatal, http_address=http_address, notify_socket=notify_socket) as service:
             if options.dev:
                 serve_dev.print_instructions(options)
+            if local:
+                local.announce(service.node)
             # Messages contain no reference cycles, and a full collection would pause all threads to scan the state.
             gc.freeze()
-            signal_name = stop_signal.wait(on_poll=HeapTrimmer(service.node.counters.counts).poll)
+            trimmer = HeapTrimmer(service.node.counters.counts)
+
+            def poll() -> str:
+                trimmer.poll()
+                return local.poll(service.node) if local else ""
+
+            reason = stop_signal.wait(on_poll=poll)
     except LessorError as error:
         command_log.report(serve_dev.explain_error(error, options))
         return choose_exit_code(error, started=False)
-    log.info("node %d stopped on %s", options.node_id, signal_name)
+    log.info("node %d stopped on %s", options.node_id, reason)
     return exit_codes.OK
 
 
@@ -259,14 +281,15 @@ class StopSignal:
         self._name = ""
         signal.signal(signal.SIGTERM, self._handle)
         signal.signal(signal.SIGINT, self._handle)
-        if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # respect nohup
-            signal.signal(signal.SIGHUP, self._handle)
+        if signal.getsignal(HANGUP) is not signal.SIG_IGN:  # respect nohup
+            signal.signal(HANGUP, self._handle)
 
-    def wait(self, *, on_poll: Callable[[], None]) -> str:
-        """Wait for the first signal and return its name. Call `on_poll` every `SIGNAL_POLL_S` until then."""
+    def wait(self, *, on_poll: Callable[[], str]) -> str:
+        """Return the name of the first signal, or the first reason to stop that a periodic `on_poll` returns."""
         # Use a timeout, because a signal that arrives just before the wait starts would not wake it up.
         while not self._received.wait(SIGNAL_POLL_S):
-            on_poll()
+            if reason := on_poll():
+                return reason
         return self._name
 
     def _handle(self, signum: int, _frame: Any) -> None:

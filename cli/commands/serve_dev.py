@@ -78,13 +78,16 @@ def print_instructions(options: argparse.Namespace) -> None:
     endpoint = options.cluster[NODE_ID]
     lifetime = " (deleted on exit; pass --data DIR to keep it)" if options.is_temporary else ""
     flag = "" if endpoint == endpoints.DEFAULT_ENDPOINTS else f" --endpoints {endpoint}"
+    command, setting = f"lock my-job{flag} -- echo hello", f"export LESSOR_ENDPOINTS={endpoint}"
+    if sys.platform == "win32":
+        command, setting = f"hold my-job{flag}", f'$env:LESSOR_ENDPOINTS = "{endpoint}"'
     sys.stdout.write(  # in a single write, so that log lines cannot end up in the middle
         f"lessor is running in development mode at {endpoint}. Press Ctrl-C to stop it.\n"
         "Do not use this mode in production: it has no replicas and no authentication.\n\n"
         f"  Data:    {options.data.absolute()}{lifetime}\n"
-        f"  Shell:   lessor lock my-job{flag} -- echo hello\n"
+        f"  Shell:   lessor {command}\n"
         f'  Python:  client = lessor.connect("{endpoint}")\n'
-        f"  Or set:  export LESSOR_ENDPOINTS={endpoint}\n\n"
+        f"  Or set:  {setting}\n\n"
     )
     sys.stdout.flush()
 

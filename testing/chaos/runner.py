@@ -12,6 +12,7 @@ from typing import Final
 
 from ...client.sync.client import Client, connect
 from ...core.errors import LessorError
+from ...transport.fd_limits import raise_fd_limit
 from .checkers.suite import check_history
 from .checkers.verdict import Verdict
 from .clients import ClientProcesses
@@ -74,6 +75,7 @@ def run_chaos(config: RunConfig, nodes: Nodes, progress: ProgressPrinter) -> Run
         LessorError: the service fails to grant a lease at the start of the run.
         OSError: a history file cannot be written.
     """
+    raise_fd_limit()
     with closing(Recorder(config.directory / "run.jsonl")) as recorder:
         started_at, healed_at = _run_workload(config, nodes, progress, recorder)
         finished_at = now()

@@ -136,10 +136,14 @@ def use_semaphore(worker: Worker) -> None:
     """Acquire one or two units of a semaphore."""
     rng, path = worker.make_rng("semaphores"), worker.config.path("pool")
     semaphore = worker.client.semaphore(path, SEMAPHORE_LIMIT, ttl=TTL_S)
+
+    def acquire(count: int) -> Lease:
+        return semaphore.acquire(count, timeout=TIMEOUT_S)
+
     while not worker.stopping.is_set():
         count = rng.choice((1, 1, 2))
         resource = ClaimedResource(path, UNITS, count, SEMAPHORE_LIMIT)
-        if grant := worker.acquire((resource,), partial(semaphore.acquire, count, timeout=TIMEOUT_S)):
+        if grant := worker.acquire((resource,), partial(acquire, count)):
             worker.hold(grant, rng.uniform(0.01, 0.2))
             grant.release()
         worker.sleep(rng, 0.1, 0.4)

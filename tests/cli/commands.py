@@ -1,8 +1,8 @@
 """Runs `lessor` commands in the test process or in a subprocess."""
 
+import atexit
 import json
 import os
-import socket
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
@@ -14,15 +14,17 @@ from typing import Any
 import pytest
 
 from lessor.cli.app import main
+from lessor.transport.ports import ReservedPorts
 
 from ..support.children import default_signal_handling
+from ..support.platforms import require_linux
 from ..support.processes import has_process_exited
 from ..support.waiting import until
 
-_bound_socket = socket.socket()
-_bound_socket.bind(("127.0.0.1", 0))
-DEAD_ENDPOINT = f"tcp://127.0.0.1:{_bound_socket.getsockname()[1]}"
-"""An endpoint without a node: the port is bound but does not listen, so it refuses every connection."""
+_dead_ports = ReservedPorts(1)
+atexit.register(_dead_ports.close)
+DEAD_ENDPOINT = f"tcp://127.0.0.1:{_dead_ports.bases[0]}"
+"""An endpoint that refuses every connection. Its port is not bound, or connections would time out on macOS."""
 
 UNKNOWN_HOST = "nosuch" * 11
 """Too long to be a DNS label, so resolving it fails without querying a name server."""
@@ -101,6 +103,7 @@ def wait_for_file(path: Path) -> str:
 
 def find_processes(pattern: str) -> list[int]:
     """Return the PIDs of other running processes whose command line contains `pattern`."""
+    require_linux("/proc")
     pids = []
     for entry in Path("/proc").glob("[0-9]*/cmdline"):
         try:

@@ -7,6 +7,7 @@ import sys
 import pytest
 
 from ..support.children import read_program
+from ..support.platforms import needs_linux
 from ..support.sockets import free_endpoints
 
 PROGRAM = read_program(__file__, "measure_allocator.py")
@@ -41,6 +42,7 @@ poll_and_print()
 
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other allocators release memory differently")
+@needs_linux("/proc")
 def test_freed_memory_below_a_live_allocation_is_returned_after_a_flood() -> None:
     before, after = map(int, subprocess.check_output([sys.executable, "-c", TRIMMING], timeout=120).split())
     assert before > 100

@@ -169,6 +169,7 @@ def test_a_full_disk_leaves_no_part_of_a_file_or_directory(
 
     before = sorted(tmp_path.iterdir())
     with monkeypatch.context() as patch:
+        patch.delattr("fcntl.F_FULLFSYNC", raising=False)
         patch.setattr(os, "fsync", no_space)
         result = run("backup", str(tmp_path / "b.backup"), "--endpoints", service)
     assert result.code == exit_codes.OUTPUT_ERROR
@@ -193,6 +194,7 @@ def test_an_interrupt_leaves_nothing_behind(
         os.kill(os.getpid(), signal.SIGTERM)
         sync(descriptor)
 
+    monkeypatch.delattr("fcntl.F_FULLFSYNC", raising=False)
     monkeypatch.setattr(os, "fsync", interrupted)
     result = run("backup", str(tmp_path / "b.backup"), "--endpoints", service)
     assert result.code == exit_codes.SIGNALLED + signal.SIGTERM

@@ -17,7 +17,7 @@ from ..support.parsers import commands
 from .commands import Run
 
 TYPED = [
-    ("lo\t x --timeo\t 0", ["lock", "x", "--timeout", "0"]),
+    ("ho\t x --timeo\t 0", ["hold", "x", "--timeout", "0"]),
     ("namespace cr\t x --lock-d\t 5", ["namespace", "create", "x", "--lock-delay", "5"]),
     ("serve --log-level deb\t", ["serve", "--log-level", "debug"]),
     ("serve --data ./some-f\t", ["serve", "--data", "./some-file"]),

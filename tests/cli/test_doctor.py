@@ -171,6 +171,22 @@ def test_a_feed_port_is_not_mistaken_for_another_program() -> None:
     expect_problem(result, FAULT, "endpoints", "the feed port of node 1", ENDPOINTS[1])
 
 
+def test_a_closed_connection_may_be_a_balancer_without_a_leader() -> None:
+    result, hints = probe(CLOSED_ERROR), ("load balancer", "file descriptors", "the nodes' own addresses")
+    expect_problem(result, FAULT, "endpoints", *hints)
+    message = explain_unhealthy(ClusterStatus(result.nodes))
+    assert [hint for hint in hints if hint not in message] == []
+
+
+@pytest.mark.parametrize(
+    ("error", "remedy"), [(UNREACHABLE_ERROR, "start it"), ("no response in 2 s", "check"), (CLOSED_ERROR, "check")]
+)
+def test_a_discovered_member_that_may_be_running_is_not_to_be_started(error: str, remedy: str) -> None:
+    result = probe(status(1, unseen=[3]), status(2, unseen=[3]), error, user_endpoints=(ENDPOINTS[1],))
+    member, _ = problems(result)
+    assert member.remedy.startswith(remedy)
+
+
 def test_two_wrong_data_directories_get_consistent_advice() -> None:
     empty: dict[str, Any] = {"joined_as": 9, "incarnation": 9, "applied_upto": 0, "identity": 0, "leader": 0}
     findings = str(run_checks(probe(status(1, leader=0, unseen=(2, 3)), status(2, **empty), status(3, **empty))))

@@ -9,6 +9,7 @@ import pytest
 import lessor
 from lessor.cli import exit_codes
 
+from ..support.platforms import needs_linux
 from ..support.progress import without_progress
 from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, read_until, run_process
 
@@ -70,6 +71,7 @@ def test_hold_ends_after_max_hold(service: str) -> None:
     assert "it reached its maximum hold time (max_hold)" in result.err
 
 
+@needs_linux("/dev/full")
 def test_hold_releases_if_its_output_cannot_be_written(service: str, client: lessor.Client) -> None:
     with Path("/dev/full").open("w") as full:
         result = run_process(*hold(service, "x"), stdout=full)

@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -14,7 +13,7 @@ import lessor
 from lessor.cli import exit_codes
 from lessor.cli.process import decode_argument, encode_for_environment
 
-from ..support.waiting import until
+from ..support.platforms import needs_linux
 from .commands import CliResult, finish, lessor_process, read_until, run_process
 
 pytestmark = pytest.mark.system
@@ -46,6 +45,7 @@ def test_an_ignored_sigchld_does_not_lose_the_exit_code(service: str) -> None:
 
 
 @pytest.mark.deep
+@needs_linux("/proc")
 def test_the_command_starts_without_blocked_signals(service: str) -> None:
     """SIGTERM must be able to stop the command when the lease ends."""
     blocked = "signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM, signal.SIGINT, signal.SIGCHLD})"
@@ -82,13 +82,14 @@ def test_an_inherited_alarm_ends_the_command_and_releases_the_lock(service: str,
 
 @pytest.mark.deep
 @pytest.mark.parametrize("closed", [0, 2])
+@needs_linux("/proc")
 def test_a_closed_standard_stream_is_replaced_by_dev_null(closed: int, service: str) -> None:
     result = run_after(f"os.close({closed})", *lock(service), "sh", "-c", f"readlink /proc/self/fd/{closed}; exit 3")
     assert (result.code, result.out) == (3, "/dev/null\n")
 
 
 @pytest.mark.deep
-@pytest.mark.skipif(not Path("/proc/self/fd").exists(), reason="needs /proc")
+@needs_linux("/proc")
 def test_the_command_inherits_exactly_the_files_open_before(service: str) -> None:
     """`lessor lock x -- diff <(a) <(b)` in a shell needs this, and so does the job server of `make -j`."""
     opened = "into, out = os.pipe(); os.write(out, b'told'); os.close(out); os.dup2(into, 63); os.close(into)"
@@ -124,6 +125,7 @@ def test_no_confirmation_is_requested_if_stdin_is_closed(service: str, client: l
 
 
 @pytest.mark.deep
+@needs_linux("/dev/full")
 def test_an_unwritable_stderr_does_not_change_the_exit_code(service: str, client: lessor.Client) -> None:
     """Python itself would exit with 120, which means that the lock was not granted."""
     with Path("/dev/full").open("w") as full, client.lock("x"):
@@ -180,83 +182,3 @@ def test_undecodable_text_stays_unchanged() -> None:
     assert decode_argument("plain") == "plain"
     assert decode_argument("\udcff") == "\udcff"
     assert encode_for_environment("Grüße") == "Grüße"
-
-
-# --- processes -------------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.deep
-@pytest.mark.parametrize("proc", ["umount -l /proc", "mount -t tmpfs none /proc", "true"])
-def test_the_command_is_killed_even_if_proc_does_not_show_it(service: str, proc: str) -> None:
-    """P8: as in a chroot, or with another PID namespace's /proc, where the PIDs refer to other processes."""
-    unshare = ("unshare", "--mount", "--pid", "--fork", "--kill-child", "sh", "-c", f'{proc} && exec "$@"', "sh")
-    if os.geteuid() != 0 or not shutil.which("unshare") or subprocess.run([*unshare, "true"], check=False).returncode:
-        pytest.skip("needs root, for its own mounts")
-    stubborn = "import signal; signal.signal(signal.SIGTERM, signal.SIG_IGN); signal.pause()"
-    limits = ("--ttl", "60", "--max-hold", "3", "--grace", "1")
-    args = ("lock", "x", "--endpoints", service, *limits, "--", sys.executable, "-c", stubborn)
-    result = subprocess.run(
-        [*unshare, sys.executable, "-m", "lessor", *args], capture_output=True, text=True, timeout=120, check=False
-    )
-    assert result.returncode == exit_codes.LEASE_LOST
-    assert "its child processes may still be running: /proc does not list them" in result.stderr
-
-
-# --- users -----------------------------------------------------------------------------------------------------------
-
-
-@pytest.fixture
-def without_cap_kill() -> tuple[str, ...]:
-    """A command prefix that runs as root but without CAP_KILL."""
-    if os.geteuid() != 0 or not shutil.which("setpriv"):
-        pytest.skip("needs root and setpriv, to make processes of two users")
-    return ("setpriv", "--bounding-set", "-kill", "--inh-caps", "-kill")
-
-
-OTHER_USER = ("setpriv", "--reuid", "65534", "--clear-groups")
-
-
-@pytest.mark.deep
-def test_the_lock_is_held_while_a_command_of_another_user_runs(
-    service: str, client: lessor.Client, without_cap_kill: tuple[str, ...], tmp_path: Path
-) -> None:
-    gate = tmp_path / "gate"
-    os.mkfifo(gate)
-    # The shell opens the pipe before switching to a user who cannot.
-    command = ("sh", "-c", 'echo go; exec "$@" <"$0"', str(gate), *OTHER_USER, "cat")
-    args = (*without_cap_kill, sys.executable, "-m", "lessor", *lock(service), *command)
-    process = subprocess.Popen(args, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-    with gate.open("w"):
-        child = until(lambda: find_non_root_child(process.pid), "the command to switch users")
-        process.terminate()
-        assert "cannot signal sh: it runs as another user" in read_until(process, "cannot signal")
-        assert client.try_acquire("x") is None
-        assert find_non_root_child(process.pid) == child
-    assert finish(process).code == 0
-    with client.lock("x", timeout=60):
-        pass
-
-
-@pytest.mark.deep
-def test_a_command_that_cannot_be_stopped_is_reported(
-    service: str, client: lessor.Client, without_cap_kill: tuple[str, ...], tmp_path: Path
-) -> None:
-    gate = tmp_path / "gate"
-    os.mkfifo(gate)
-    command = ("sh", "-c", 'exec "$@" <"$0"', str(gate), *OTHER_USER, "cat")
-    args = (*without_cap_kill, sys.executable, "-m", "lessor", *lock(service, "--grace", "100ms"), *command)
-    process = subprocess.Popen(args, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-    with gate.open("w"):
-        until(lambda: find_non_root_child(process.pid), "the command to switch users")
-        client.break_lease(client.describe("x")[0].token, "gone")
-        assert "is still running WITHOUT the lease" in read_until(process, "WITHOUT")
-        assert process.poll() is None
-    assert finish(process).code == exit_codes.LEASE_LOST
-
-
-def find_non_root_child(parent: int) -> int:
-    """Return the PID of a child that does not run as root, or 0 if there is none."""
-    for pid in Path(f"/proc/{parent}/task/{parent}/children").read_text().split():
-        if Path(f"/proc/{pid}").stat().st_uid:
-            return int(pid)
-    return 0

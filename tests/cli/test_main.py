@@ -17,6 +17,7 @@ from lessor.client.errors import AcquireTimeout, ServiceBusy, Unavailable
 from lessor.core.errors import BadRequest, Corrupt, ForeignDatabase
 from lessor.transport.ports import AddressInUse
 
+from ..support.platforms import needs_linux
 from .commands import DEAD_ENDPOINT, UNKNOWN_HOST, Run, finish, lessor_process, read_until, run_process
 
 
@@ -124,7 +125,7 @@ def test_a_closed_output_pipe_ends_the_command_quietly(service: str) -> None:
 
 @pytest.mark.deep
 @pytest.mark.parametrize("command", ["ls", "status --json", "--help"])
-@pytest.mark.parametrize("redirected", [">/dev/full", ">&-"])
+@pytest.mark.parametrize("redirected", [pytest.param(">/dev/full", marks=needs_linux("/dev/full")), ">&-"])
 def test_unwritable_output_gives_one_line_and_exit_code_74(command: str, redirected: str, service: str) -> None:
     line = f'unset PYTHONUNBUFFERED; exec "$0" -m lessor {command} {redirected}'
     with lessor.connect(service) as holder, holder.acquire("x"):

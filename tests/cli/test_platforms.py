@@ -1,4 +1,4 @@
-"""The `lessor` command on simulated macOS, and its error message on Windows."""
+"""The `lessor` command on simulated macOS."""
 
 import errno
 import fcntl
@@ -18,13 +18,14 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.storage.fsync import sync_directory
+from lessor.platforms.fsync import sync_directory
 from lessor.storage.journal import SCHEMA
 from lessor.storage.sqlite import SqliteDatabase
 
 from ..support.children import default_signal_handling
+from ..support.platforms import needs_linux
 from ..support.processes import has_process_exited
-from ..support.project import MACOS
+from ..support.project import MACOS, ROOT
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until, run_process, wait_for_file
 
@@ -79,6 +80,7 @@ def test_bench_measures_without_proc(start: Start) -> None:
 
 
 @pytest.mark.deep
+@needs_linux("the simulation's log of syncs")
 def test_a_backup_is_synced_fully(start: Start, service: str, tmp_path: Path) -> None:
     environment = os.environ | {"SYNC_LOG": str(tmp_path / "syncs")}
     assert finish(start("backup", str(tmp_path / "backup"), "--endpoints", service, env=environment)).code == 0
@@ -147,6 +149,7 @@ def test_hold_releases_on_a_signal(start: Start, service: str, client: lessor.Cl
     until(lambda: not client.describe("x"), "it is released")
 
 
+@needs_linux("the simulation's log of syncs")
 def test_commit_marks_are_synced_fully(tmp_path: Path) -> None:
     program = (
         "import pathlib, lessor.storage.commit_marks as m; m.CommitMarks(pathlib.Path('marks'), 1).create('journal')"
@@ -154,6 +157,94 @@ def test_commit_marks_are_synced_fully(tmp_path: Path) -> None:
     environment = os.environ | {"PYTHONPATH": str(MACOS), "SYNC_LOG": "syncs"}
     subprocess.run([sys.executable, "-c", program], env=environment, cwd=tmp_path, check=True)
     assert (tmp_path / "syncs").read_text() == f"F_FULLFSYNC {tmp_path / 'marks'}\n"
+
+
+def run_on_macos(*arguments: str) -> None:
+    environment = os.environ | {"PYTHONPATH": str(MACOS)}
+    subprocess.run([sys.executable, *arguments], env=environment, cwd=ROOT, check=True, timeout=280)
+
+
+def test_a_test_cluster_restarts_a_node() -> None:
+    program = """
+from lessor.testing import Cluster
+with Cluster(1) as cluster:
+    cluster.kill(1)
+    cluster.restart(1)
+    assert cluster.client().acquire("x", timeout=60).held
+"""
+    run_on_macos("-c", program)
+
+
+@pytest.mark.deep
+def test_the_proxy_and_the_port_reservations_pass_their_tests() -> None:
+    run_on_macos("-m", "pytest", "-q", "tests/testing/test_network.py", "tests/transport/test_ports.py")
+
+
+@pytest.mark.deep
+def test_a_revoked_key_is_disconnected() -> None:
+    test = "tests/actors/test_rights.py::test_revoking_a_right_or_a_key_takes_effect_immediately"
+    run_on_macos("-m", "pytest", "-q", test)
+
+
+@pytest.mark.deep
+def test_every_test_module_can_be_imported(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PRELOAD", "psutil trio")
+    run_on_macos("-m", "pytest", "-qq", "--collect-only")
+
+
+def test_a_child_exits_with_its_parent() -> None:
+    program = """
+import os, time
+from lessor.transport.prctl import exit_with_parent
+parent = os.getpid()
+if os.fork() == 0:
+    exit_with_parent(parent)
+    os.kill(parent, 9)
+    time.sleep(60)
+    print("survived")
+else:
+    os.wait()
+"""
+    environment = os.environ | {"PYTHONPATH": str(MACOS)}
+    result = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, check=False)
+    assert (result.returncode, result.stdout, result.stderr) == (-signal.SIGKILL, b"", b"")
+
+
+def test_output_waits_for_a_stopped_terminal_without_spinning() -> None:
+    program = """
+import os, termios
+from unittest.mock import Mock
+from lessor.cli.streams import NonBlockingWriter
+screen, terminal = os.openpty()
+os.set_blocking(terminal, False)
+termios.tcflow(terminal, termios.TCOOFF)
+os.write = Mock(wraps=os.write)
+stream = NonBlockingWriter(terminal, str)
+stream.write("x\\n")
+stream.drain(0.1)
+termios.tcflow(terminal, termios.TCOON)
+assert os.read(screen, 1) == b"x"
+assert os.write.call_count <= 2
+"""
+    run_on_macos("-c", program)
+
+
+def test_lock_warns_if_it_cannot_find_the_children_of_a_stopped_command(
+    service: str, client: lessor.Client, tmp_path: Path
+) -> None:
+    program = """
+import sys
+from lessor.cli.commands.lock import processes
+from lessor.cli.main import main
+processes._LINUX, processes.PS_COMMAND = False, ("./missing",)
+sys.exit(main())
+"""
+    arguments = ["lock", "x", "--endpoints", service, "--", "sh", "-c", "echo > running; exec sleep 120"]
+    command = [sys.executable, "-c", program, *arguments]
+    with subprocess.Popen(command, cwd=tmp_path, stderr=subprocess.PIPE, text=True) as process:
+        wait_for_file(tmp_path / "running")
+        client.break_lease(client.describe("x")[0].token, "the test is over")
+        assert "its child processes may still be running: ./missing does not list them" in finish(process).err
 
 
 def test_sqlite_syncs_fully(tmp_path: Path) -> None:
@@ -175,17 +266,3 @@ def test_a_full_sync_falls_back_only_where_it_is_unsupported(tmp_path: Path, mon
     with pytest.raises(OSError, match="the sync failed"):
         sync_directory(tmp_path)
     assert len(plain_syncs) == 1
-
-
-def test_on_windows_the_command_says_that_it_needs_posix() -> None:
-    program = """
-import signal, sys
-from lessor.cli.main import main
-del signal.SIGCHLD, signal.SIGKILL, signal.pthread_sigmask
-sys.platform = "win32"
-sys.exit(main())
-"""
-    result = subprocess.run([sys.executable, "-c", program, "status"], capture_output=True, text=True, check=False)
-    assert result.returncode == exit_codes.USAGE
-    (line,) = result.stderr.splitlines()
-    assert line.startswith("lessor: the CLI requires POSIX")

@@ -100,3 +100,26 @@ def test_a_development_node_listens_where_clients_connect_by_default() -> None:
 def test_the_settings_of_a_production_node_are_not_ignored(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_CLUSTER", "1=127.0.0.1")
     assert "(--cluster is set by environment variable LESSOR_CLUSTER)" in run("serve", "--dev").err
+
+
+@pytest.mark.deep
+def test_tokens_continue_after_a_crash_and_after_a_restart(
+    endpoint: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    monkeypatch.setenv("TMPDIR", str(tmp_path))  # a killed node leaves its data behind
+
+    def take_token() -> int:
+        with lessor.connect(endpoint, request_timeout=60) as client:
+            return client.acquire("x").token
+
+    process = lessor_process("serve", "--dev", "--port", str(parse(endpoint)[1]))
+    try:
+        tokens = [take_token()]
+    finally:
+        process.kill()
+        finish(process)
+    for _ in range(2):
+        with serving(endpoint):
+            tokens.append(take_token())
+    assert tokens == [1, 2, 3]  # a jump could lock a production cluster out of its database

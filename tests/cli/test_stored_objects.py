@@ -118,7 +118,7 @@ def test_a_register_is_written_under_a_token_and_read_without_one(client: lessor
         check_refused(
             cli("register", "put", "other", "x", *token),
             "does not cover 'other'",
-            "requires a write lease on its name or on a path",
+            "requires an exclusive (write) lease on its name or on a path",
         )
         assert "erased" in cli("register", "erase", "state", *token).out
         assert cli("register", "erase", "state", *token, "--json").json["changed"] is False

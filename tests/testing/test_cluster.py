@@ -26,7 +26,7 @@ from lessor.testing import Cluster, ClusterFailed
 from lessor.testing.nodes import ProcessNode, ThreadNode
 from lessor.transport.ports import reserve_base_port
 
-from ..support.processes import process_state
+from ..support.processes import has_process_exited, process_state
 from ..support.waiting import until
 
 
@@ -424,7 +424,7 @@ def _takes_part(cluster: Cluster, node: int) -> bool:
 
 def _left() -> tuple[int, int]:
     """Return the number of threads and of open files."""
-    return threading.active_count(), len(list(Path("/proc/self/fd").iterdir()))
+    return threading.active_count(), len(list(Path("/dev/fd").iterdir()))
 
 
 @pytest.fixture
@@ -493,7 +493,7 @@ def test_node_processes_end_with_the_process_that_started_them() -> None:
     *pids, directory = done.stdout.split()
     assert len(pids) == 2, done.stderr
     shutil.rmtree(directory)  # the killed process could not do it
-    until(lambda: not any(Path("/proc", pid, "exe").exists() for pid in pids), "the processes to end")
+    until(lambda: all(has_process_exited(int(pid)) for pid in pids), "the processes to end")
 
 
 def test_status_keeps_its_released_attributes() -> None:

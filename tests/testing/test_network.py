@@ -1,6 +1,8 @@
 """The proxy network of a test cluster, between plain TCP sockets: what passes, what waits, what breaks."""
 
+import errno
 import socket
+import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 
@@ -8,7 +10,8 @@ import pytest
 
 from lessor.core.effects import Role
 from lessor.core.endpoints import for_role, parse
-from lessor.testing.network import CLIENTS, Network
+from lessor.testing.network import CLIENTS, LINGER_RESET, Network
+from lessor.transport import ports
 
 from ..support.sockets import free_port
 
@@ -93,10 +96,13 @@ def test_a_node_that_is_down_keeps_its_ports_and_refuses_connections(two: Two, s
             two.call(source)
         assert near.recv(1) == b"", "its connections have ended"
         assert far.recv(1) == b""
-    with socket.socket() as other:
-        other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        with pytest.raises(OSError, match="in use"):
-            other.bind(two.address(source))
+    if sys.platform == "linux":
+        with socket.socket() as other:
+            other.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            with pytest.raises(OSError, match="in use"):
+                other.bind(two.address(source))
+    else:
+        assert ports._reserve(base) is None
     two.network.up(2, two.server.getsockname()[1] - (Role.GATEWAY if source == CLIENTS else Role.ACCEPTOR))
     assert parse(two.network.endpoint(source, 2)) == (HOST, base), "under the same address"
     near, far = two.call(source)
@@ -206,3 +212,25 @@ def test_a_closed_network_releases_its_ports(two: Two, source: int) -> None:
             probe.listen()
         with pytest.raises(Exception, match="the cluster is closed"):
             two.network.heal()
+
+
+def test_a_connection_that_is_reset_before_it_is_accepted_leaks_nothing(two: Two, source: int, caplog) -> None:
+    def connect_and_reset() -> None:
+        with socket.create_connection(two.address(source), timeout=60) as near:
+            near.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, LINGER_RESET)
+
+    two.network._run_task(connect_and_reset)  # the proxy cannot accept meanwhile
+    for end in two.call(source):
+        end.close()
+    assert not caplog.records
+
+
+def test_a_failure_to_forward_is_logged_once(two: Two, source: int, monkeypatch: pytest.MonkeyPatch, caplog) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    monkeypatch.setattr("lessor.testing.network.ProxyConnection", fail)
+    for _ in range(3):
+        with socket.create_connection(two.address(source), timeout=60) as near:
+            assert near.recv(1) == b""
+    assert caplog.text.count("cannot forward connections to node 2: [Errno 24] Too many open files") == 1

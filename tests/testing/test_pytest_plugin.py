@@ -127,3 +127,67 @@ def test_of_a_node_that_fails(lessor_node, monkeypatch):
     assert "nodes must be between 1 and 9, got 0" in output
     assert "node 1 died: its acceptor failed: the disk is gone" in output
     assert list(project.temporary.iterdir()) == []
+
+
+def test_a_database_outlives_fixtures_and_runs(project: Project) -> None:
+    source = """
+import sqlite3
+from contextlib import closing
+import pytest
+import lessor
+from lessor.fencing import SqlGuard
+
+def write_twice():
+    guard = SqlGuard.sqlite()
+    with closing(sqlite3.connect("kept.db")) as database:
+        guard.create_table(database)
+        for _ in range(2):
+            with lessor.lock("x") as lease, guard.transaction(database, "x", lease.token):
+                pass
+
+def test_shared_node():
+    write_twice()
+
+def test_node(lessor_node):
+    write_twice()
+
+def test_failover(lessor_cluster):
+    write_twice()
+    lessor_cluster.restart(lessor_cluster.kill_leader())
+    write_twice()
+
+@pytest.mark.lessor(nodes=1, processes=True)
+def test_crash(lessor_cluster):
+    write_twice()
+    lessor_cluster.restart(lessor_cluster.kill_leader())
+    write_twice()
+"""
+    conftest = "from lessor.testing.shared_node import share_node as pytest_configure"
+    (project.tests / "conftest.py").write_text(conftest, encoding="utf-8")
+    for selection, passed in (("test_", 4), ("shared", 1)):
+        counts, output = project.run(source, "-k", selection)
+        assert counts == {"passed": passed}, output
+
+
+def test_the_cluster_outlasts_fixtures_that_are_listed_before_it(project: Project) -> None:
+    counts, output = project.run(
+        """
+import pytest
+import lessor
+
+@pytest.fixture
+def clusters():
+    clusters = []
+    with lessor.lock("x"):
+        yield clusters
+        assert clusters[0].running
+
+def test_node(clusters, lessor_node):
+    clusters.append(lessor_node)
+
+@pytest.mark.lessor(nodes=1)
+def test_cluster(clusters, lessor_cluster):
+    clusters.append(lessor_cluster)
+"""
+    )
+    assert counts == {"passed": 2}, output

@@ -11,7 +11,7 @@ import pytest
 
 import lessor
 from lessor.core import gateway, limits
-from lessor.core.wire import versions
+from lessor.core.wire import traits, versions
 from lessor.web.api import inspection
 
 from ..support.waiting import until
@@ -43,6 +43,8 @@ def cluster_age(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
 def pretend_not_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
     future = versions.LATEST + 1
     monkeypatch.setattr(versions, "INSPECTION", future)
+    for kind in traits.INSPECTIONS:
+        monkeypatch.setitem(traits.TRAITS, kind, traits.TRAITS[kind]._replace(since=future))
     monkeypatch.setattr(gateway, "versions", type("Versions", (), {**vars(versions), "LATEST": future}))
 
 

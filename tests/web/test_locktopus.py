@@ -274,8 +274,11 @@ def test_locks_outlive_the_web_server_for_their_abandon_timeout(
     indirect=["loop"],
     scope="module",
 )
-def test_many_connections_get_a_lock_in_the_order_of_their_ids(web: WebClient, connections: int) -> None:
+def test_many_connections_get_a_lock_in_the_order_of_their_ids(serve, service, monkeypatch, connections: int) -> None:
+    # The node shares this process's GIL with two threads per connection, so it can be silent for a long time.
+    monkeypatch.setattr("lessor.web.clients.connect", partial(lessor.aio.connect, request_timeout=60))
     with ExitStack() as stack:
+        web = stack.enter_context(serve(service))
         clients = [stack.enter_context(web.websocket(ZERO_TIMEOUT)) for _ in range(connections)]
         for client in clients:
             send_action(client, "lock", ("write", ["one"]))

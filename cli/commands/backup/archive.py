@@ -11,13 +11,14 @@ import os
 import re
 import stat
 from collections.abc import Iterable
-from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from ....core.errors import BadRequest, LessorError
 from ....core.wire.requests import BackupChunk
+from ....platforms.fsync import sync_directory, sync_file
+from ...output import print_error
 from ...tempdir import temporary_directory
 
 FORMAT_VERSION: Final = 1
@@ -54,8 +55,6 @@ def write_backup(path: Path, header: BackupHeader, chunks: Iterable[BackupChunk]
 
     If `path` is a symlink, write to its target. Raise BadRequest if the file exists and `overwrite` is False.
     """
-    from ....storage.fsync import sync_directory, sync_file
-
     if not overwrite:
         require_absent(path)
     target = Path(os.path.realpath(path))
@@ -68,8 +67,13 @@ def write_backup(path: Path, header: BackupHeader, chunks: Iterable[BackupChunk]
         if not overwrite:
             require_absent(path)
         temp_path.replace(target)
-    with suppress(OSError):  # some file systems cannot sync a directory
+    try:
         sync_directory(target.parent)
+    except OSError as error:  # some file systems cannot sync a directory
+        print_error(
+            "backup",
+            f"cannot sync {target.parent} ({error.strerror}), so a power failure may lose the backup; run `sync`",
+        )
     return header
 
 
@@ -84,8 +88,6 @@ def stream_backup(fd: int, header: BackupHeader, chunks: Iterable[BackupChunk]) 
         stream.write(buffer.getbuffer())
     mode = os.fstat(fd).st_mode
     if stat.S_ISREG(mode) or stat.S_ISBLK(mode):
-        from ....storage.fsync import sync_file
-
         sync_file(fd)
     return header
 

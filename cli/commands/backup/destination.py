@@ -10,6 +10,7 @@ from pathlib import Path
 
 from ....core.errors import BadRequest
 from ....core.wire.requests import BackupChunk
+from ....platforms.files import O_NOCTTY
 from .archive import STANDARD_STREAM, BackupHeader, require_absent, stream_backup, write_backup
 
 
@@ -62,7 +63,7 @@ def open_destination(name: str, *, overwrite: bool) -> Iterator[Destination]:
             raise BadRequest(f"no such directory: {destination.directory}")
         yield destination
         return
-    fd = os.open(path, os.O_WRONLY | os.O_NOCTTY)
+    fd = os.open(path, os.O_WRONLY | O_NOCTTY)
     try:
         yield Destination(path, fd=_reject_terminal(fd, name))
     finally:

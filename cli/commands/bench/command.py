@@ -15,7 +15,9 @@ from ....client.ops.status import query_status
 from ....client.runtime.interpreter import build_command, build_environment
 from ....core import limits
 from ....core.errors import LessorError
+from ....platforms.posix import require_posix
 from ....testing.local_cluster import LocalCluster
+from ....transport.fd_limits import ensure_fd_limit
 from ... import exit_codes
 from ...errors import require_server
 from ...options import add_json, endpoint_list, positive_duration, positive_int, positive_int_list
@@ -45,8 +47,8 @@ lessor bench --workers 1,16,64,256 --processes 2 --directory /var/tmp
 lessor bench --endpoints tcp://h1:7411,tcp://h2:7411,tcp://h3:7411 --json
 """
 
-TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 EXIT_TIMEOUT_S: Final = 30.0
+PIPES_PER_CLIENT: Final = 3
 
 
 class BenchFailed(LessorError):
@@ -117,6 +119,8 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
+    require_posix("this command")
+    ensure_fd_limit(PIPES_PER_CLIENT * min(options.processes, max(options.workers)), "the client processes")
     with _open_service(options) as (endpoints, node_pids, directory):
         filesystem = _filesystem_type(directory) if directory else None
         if not options.json:
@@ -272,7 +276,7 @@ def _cpu_seconds(pid: int) -> float:
     except FileNotFoundError:  # macOS, where `ps` prints MINUTES:SECONDS.HUNDREDTHS
         text = subprocess.check_output(["/bin/ps", "-o", "time=", "-p", str(pid)], text=True)  # noqa: S603
         return sum(float(part) * 60.0**power for power, part in enumerate(reversed(text.split(":"))))
-    return (int(fields[11]) + int(fields[12])) / TICKS_PER_S  # utime + stime
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")  # utime + stime
 
 
 def _quantile_ms(sorted_us: list[int], fraction: float) -> float:

@@ -12,6 +12,7 @@ from typing import Any, Final, NoReturn
 from ....client.runtime.interpreter import build_command
 from ....client.sync.client import Client, Lease, connect
 from ....core.errors import LessorError
+from ....platforms.posix import require_posix
 from ....testing.launcher import ClusterFailed, spawn
 from ....testing.local_cluster import LocalCluster
 from ... import exit_codes
@@ -118,6 +119,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
+    require_posix("this command", "try `lessor serve --dev` and `lessor web`")
     if options.web:
         return _run_with_dashboard(options)
     if "web-port" in options.on_command_line:

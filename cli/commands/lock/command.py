@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from ....core import limits
+from ....platforms.posix import require_posix
 from ... import exit_codes
 from ...names import PATH_HELP, add_name_argument
 from ...options import duration
@@ -118,6 +119,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
+    require_posix("running a command under a lease", "`lessor hold`")
     if not options.command_line:
         options.parser.error("put the command after --, as in: lessor lock NAME -- COMMAND")
     options.grace = min(options.ttl / 6, GRACE_S_MAX) if options.grace is None else options.grace

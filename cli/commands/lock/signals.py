@@ -2,8 +2,8 @@
 
 import ctypes
 import os
-import select
 import signal
+import socket
 import threading
 import time
 from collections.abc import Iterable
@@ -11,17 +11,25 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-TERMINATING: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGQUIT, signal.SIGALRM)
+from ....platforms.posix import TERMINATION_SIGNALS
+from ....transport.descriptors import BorrowedSocket
+
+
+def _find_signals(*names: str) -> tuple[signal.Signals, ...]:
+    """Return those of the signals that this platform has."""
+    return tuple(getattr(signal, name) for name in names if hasattr(signal, name))
+
+
+TERMINATING: Final = (*TERMINATION_SIGNALS, *_find_signals("SIGQUIT", "SIGALRM"))
 """Signals that abort the wait for a lease. SIGALRM is included because wrappers like `perl -e 'alarm 10; exec @ARGV'`
 enforce a timeout by setting an alarm, which then fires in this process."""
 
-FORWARDED: Final = (*TERMINATING, signal.SIGUSR1, signal.SIGUSR2)
+FORWARDED: Final = (*TERMINATING, *_find_signals("SIGUSR1", "SIGUSR2"))
 """Signals that are forwarded to the command."""
 
-KEYBOARD_SIGNALS: Final = (signal.SIGINT, signal.SIGQUIT)
+KEYBOARD_SIGNALS: Final = _find_signals("SIGINT", "SIGQUIT")
 SI_KERNEL: Final = 0x80  # the si_code of a signal that the terminal sent to the foreground process group
 
-_libc = ctypes.CDLL(None)
 _SignalSet = ctypes.c_uint64 * 16  # sigset_t
 _SignalInfo = ctypes.c_int * 32  # siginfo_t, which begins with si_signo, si_errno and si_code
 _Timespec = ctypes.c_long * 2  # struct timespec
@@ -42,7 +50,8 @@ class SignalReceiver:
 
     def __init__(self, numbers: Iterable[signal.Signals]) -> None:
         """Start receiving these signals. Ignored signals stay ignored, because nohup ignores SIGHUP on purpose."""
-        mask = {number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN} | {signal.SIGCHLD}
+        mask = {number for number in numbers if signal.getsignal(number) is not signal.SIG_IGN}
+        mask.update(_find_signals("SIGCHLD"))
         self._source = _BlockedSignals(mask) if hasattr(signal, "sigtimedwait") else _PipedSignals(mask)
 
     def next(self, timeout: float) -> ReceivedSignal | None:
@@ -66,6 +75,7 @@ class _BlockedSignals:
     """Blocks the signals and dequeues them with `sigtimedwait`, which also reports whether a terminal sent them."""
 
     def __init__(self, numbers: set[signal.Signals]) -> None:
+        self._libc = ctypes.CDLL(None)
         self._numbers = {*numbers, signal.SIGRTMIN}
         self._main_thread = threading.get_ident()
         # A `wake` that arrives after `restore` must not kill the process.
@@ -80,8 +90,8 @@ class _BlockedSignals:
         """
         mask, info = _SignalSet(), _SignalInfo()
         for signum in self._numbers:
-            _libc.sigaddset(mask, signum)
-        if _libc.sigtimedwait(mask, info, _Timespec(*divmod(int(timeout * 10**9), 10**9))) < 0:
+            self._libc.sigaddset(mask, signum)
+        if self._libc.sigtimedwait(mask, info, _Timespec(*divmod(int(timeout * 10**9), 10**9))) < 0:
             return None
         number, _, code = info[:3]
         return ReceivedSignal(number, code == SI_KERNEL)
@@ -94,28 +104,28 @@ class _BlockedSignals:
 
 
 class _PipedSignals:
-    """The fallback for macOS, which lacks `sigtimedwait`: reads signal numbers from Python's wakeup pipe."""
+    """The fallback for macOS and Windows, which lack `sigtimedwait`: reads signal numbers from a wakeup socket."""
 
     def __init__(self, numbers: set[signal.Signals]) -> None:
-        # Never close the pipe, or a late `wake` could write to an unrelated file that has reused the descriptor.
-        self._read_fd, self._write_fd = os.pipe()
-        os.set_blocking(self._write_fd, False)
-        self._previous_wakeup_fd = signal.set_wakeup_fd(self._write_fd, warn_on_full_buffer=False)
+        # Never close the sockets, or a late `wake` could write to an unrelated file that has reused the descriptor.
+        self._reader, self._writer = (BorrowedSocket(end.detach()) for end in socket.socketpair())
+        self._writer.setblocking(False)
+        self._previous_wakeup_fd = signal.set_wakeup_fd(self._writer.fileno(), warn_on_full_buffer=False)
         self._previous_handlers = {number: signal.signal(number, lambda *_: None) for number in numbers}
 
     def receive(self, timeout: float) -> ReceivedSignal | None:
-        poll = select.poll()
-        poll.register(self._read_fd, select.POLLIN)
-        if not poll.poll(timeout * 1000):
+        self._reader.settimeout(timeout)
+        try:
+            (number,) = self._reader.recv(1)
+        except (TimeoutError, BlockingIOError):
             return None
-        (number,) = os.read(self._read_fd, 1)
         # The sender is unknown. When in doubt, assume it was the terminal, so that the signal is not forwarded: many
         # programs abort if they receive Ctrl-C twice.
         return ReceivedSignal(number, number in KEYBOARD_SIGNALS and _is_foreground())
 
     def wake(self) -> None:
-        with suppress(BlockingIOError):  # if the pipe is full, the reader will wake up anyway
-            os.write(self._write_fd, b"\0")
+        with suppress(BlockingIOError):  # if the buffer is full, the reader will wake up anyway
+            self._writer.send(b"\0")
 
     def restore(self) -> None:
         for number, handler in self._previous_handlers.items():
@@ -128,5 +138,5 @@ def _is_foreground() -> bool:
     try:
         with Path("/dev/tty").open("rb", buffering=0) as terminal:
             return os.tcgetpgrp(terminal.fileno()) == os.getpgrp()
-    except OSError:
+    except (OSError, AttributeError):  # there is no terminal, or no job control
         return False

@@ -76,7 +76,9 @@ def _supervise(command: ProcessTree, lease: Lease, options: argparse.Namespace, 
             report("lock", f"cannot signal {name}: {OTHER_USER_HINT}; holding the lease until it exits")
     if not stopping:
         return code
-    command.kill()  # its descendants may still be running
+    permitted = command.kill()  # its descendants may still be running
+    if not killed and (reason := diagnose_process_listing() if permitted else "they run as another user"):
+        report("lock", f"{name} has exited; its child processes may still be running: {reason}")
     return exit_codes.LEASE_LOST
 
 

@@ -17,8 +17,11 @@ def cbreak_mode() -> Iterator[KeyWaiter]:
 
     If stdin is not a terminal, that function always times out.
     """
-    if sys.platform == "win32" or not sys.stdin.isatty():
+    if not sys.stdin.isatty():
         yield _sleep
+        return
+    if sys.platform == "win32":
+        yield _poll_console
         return
     import termios
     import tty
@@ -34,6 +37,19 @@ def cbreak_mode() -> Iterator[KeyWaiter]:
 def _sleep(_key: bytes, timeout_s: float) -> bool:
     time.sleep(timeout_s)
     return False
+
+
+if sys.platform == "win32":
+    import msvcrt
+
+    def _poll_console(key: bytes, timeout_s: float) -> bool:
+        deadline = time.monotonic() + timeout_s
+        while time.monotonic() < deadline:
+            if not msvcrt.kbhit():
+                time.sleep(0.05)
+            elif msvcrt.getch() == key:
+                return True
+        return False
 
 
 def _wait_for_key(key: bytes, timeout_s: float) -> bool:

@@ -35,7 +35,7 @@ export function clusterPage() {
     ? `${formatCount(doctor.data.faults, "fault")}, ${formatCount(doctor.data.warnings, "warning")}`
     : "";
   const nodesTable = ({ nodes }) =>
-    table({ columns: COLUMNS, rows: nodes, key: (node) => node.endpoint, empty: "No nodes." });
+    table({ columns: COLUMNS, rows: nodes, key: (node) => `${node.endpoint} ${node.node}`, empty: "No nodes." });
   const content = html`
     <header class="page-header">
       <h1>Cluster</h1>

@@ -1,0 +1,82 @@
+"""`lessor local`: run or stop the node behind a `local:DIR` endpoint."""
+
+import argparse
+from pathlib import Path
+
+from ...core.endpoints import LOOPBACK
+from ...transport.local.directory import LocalDirectory
+from ...transport.local.endpoint import PREFIX, pin_directory
+from ...transport.ports import reserve_base_port
+from .. import exit_codes
+from ..errors import guard_server_import
+from ..options import add_group, duration
+from ..parser import Commands, Parser
+from . import serve
+
+SUMMARY = "Run or stop the node that serves the endpoint local:DIR. Clients start it when they need it."
+SERVE_EXAMPLE = "lessor local serve /var/lib/shop/locks --idle-timeout 0"
+STOP_EXAMPLE = "lessor local stop /var/lib/shop/locks"
+
+
+def register(commands: "Commands[Parser]") -> None:
+    group = add_group(commands, "local", "run or stop the node of a local:DIR endpoint", SUMMARY, STOP_EXAMPLE)
+    parser = group.add_parser(
+        "serve",
+        help="run the node in the foreground",
+        summary="Run the node of a local directory in the foreground, as clients do in the background.",
+        examples=SERVE_EXAMPLE,
+        codes=serve.CODES,
+        failure="the directory already has a node, or cannot be used",
+    )
+    parser.positional("the directory", metavar="DIR")
+    parser.option(
+        "--idle-timeout",
+        metavar="TIME",
+        parse=duration,
+        default=600.0,
+        default_text="10m",
+        help="exit after this long without sessions or leases; 0 for never",
+    )
+    parser.set_defaults(run=run_serve, parser=parser)
+    parser = group.add_parser(
+        "stop",
+        help="stop the node",
+        summary="Stop the node of a local directory. Its leases are kept, and the next client starts it again.",
+        examples=STOP_EXAMPLE,
+        codes="0 1 2",
+        failure="no node has ever run in the directory, or it did not stop",
+    )
+    parser.positional("the directory", metavar="DIR")
+    parser.switch("--retire", help="never start a node here again, because a cluster is taking over")
+    parser.set_defaults(run=run_stop, parser=parser)
+
+
+def _parse_directory(text: str) -> LocalDirectory:
+    path = text.removeprefix(PREFIX)
+    endpoint = pin_directory(PREFIX + (f"./{path}" if path[:1].isdigit() else path))
+    return LocalDirectory(Path(endpoint.removeprefix(PREFIX)))
+
+
+def run_serve(options: argparse.Namespace) -> int:
+    with guard_server_import("lessor local serve"):
+        from ...actors.local import NODE_ID, LocalHost
+    directory = _parse_directory(options.dir)
+    with directory.explain_errors():
+        host = LocalHost(directory, options.idle_timeout)
+    with reserve_base_port() as port:
+        # Only the defaults: the environment and the configuration file may describe a node of a cluster.
+        node = options.build_parser("serve").commands["serve"].default_options()
+        node.node_id, node.cluster = NODE_ID, {NODE_ID: f"tcp://{LOOPBACK}:{port}"}
+        node.data, node.keys = directory.data, directory.keys
+        code = serve.run(node, host)
+    host.withdraw()
+    return code
+
+
+def run_stop(options: argparse.Namespace) -> int:
+    directory = _parse_directory(options.dir)
+    with directory.explain_errors():
+        was_running = directory.stop(retire=options.retire)
+    outcome = "stopped the node" if was_running else "no node is running"
+    print(f"{outcome} in {directory.path}{', which is now retired' if options.retire else ''}")
+    return exit_codes.OK

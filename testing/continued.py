@@ -1,0 +1,29 @@
+"""Test clusters whose tokens continue above those of earlier tests and runs, because a test database may be kept."""
+
+from contextlib import ExitStack
+from dataclasses import replace
+from typing import Any, Final
+
+from ..actors.embedded import Embedded
+from ..actors.node import NodeConfig
+from ..actors.service import Service
+from ..storage.token_mark import TokenMark, mark_path
+from .cluster import Cluster
+
+_MARK_PATH: Final = mark_path("test-token")
+"""Resolved once, because tests may change HOME."""
+
+
+class ContinuedCluster(Cluster):
+    """The cluster of a fixture."""
+
+    def __init__(self, *args: Any, **kwargs: Any) -> None:
+        self._token_mark = TokenMark.load(_MARK_PATH)
+        super().__init__(*args, **kwargs)
+
+
+class ContinuedNode(Embedded):
+    """The node that the workers of a test run share."""
+
+    def _start_service(self, stack: ExitStack, config: NodeConfig, port: int | None) -> Service:
+        return super()._start_service(stack, replace(config, token_mark=TokenMark.load(_MARK_PATH)), port)

@@ -1,0 +1,166 @@
+"""A local node starts on demand from every entry point, restarts, and stops."""
+
+import asyncio
+import os
+import select
+import shutil
+import signal
+import subprocess
+import sys
+import sysconfig
+import threading
+from pathlib import Path
+
+import pytest
+
+import lessor
+from lessor.cli.app import main
+from lessor.client.runtime import local_node
+from lessor.transport.local.endpoint import parse_endpoints
+
+from ..support.waiting import until
+
+TAKE = """
+import lessor
+lessor.configure(request_timeout=60)
+with lessor.lock('job') as lease: print(lease.token, flush=True)
+"""
+
+
+def run(program, endpoint, **options):
+    environment = os.environ | {"LESSOR_ENDPOINTS": endpoint}
+    return subprocess.check_output([sys.executable, "-c", program], env=environment, text=True, timeout=90, **options)
+
+
+def test_parsing(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assert parse_endpoints("local:a/../b") == [f"local:{tmp_path.resolve()}/b"]
+    assert parse_endpoints("local:7411,h2") == ["tcp://local:7411", "tcp://h2:7411"]
+    for text in ("local:", "local:a,h1", "h1,local:a", "local:a\0", "/var/locks", "./locks", r"C:\locks"):
+        with pytest.raises(lessor.BadRequest, match="local:"):
+            lessor.connect(text)
+    lessor.connect("local:b").close()
+    assert not list(tmp_path.iterdir())
+
+
+def test_twenty_processes_start_one_node_which_keeps_none_of_their_pipes(directory, endpoint):
+    program = """
+import multiprocessing, os, lessor
+lessor.configure(request_timeout=60)
+lock = lessor.lock
+def take():
+    with lock("job") as lease:
+        os.write(1, b"%d " % lease.token)
+for _ in range(20):
+    multiprocessing.get_context("fork").Process(target=take).start()
+"""
+    read_end, write_end = os.pipe()
+    tokens = run(program, endpoint, pass_fds=[write_end])
+    os.close(write_end)
+    assert select.select([read_end], [], [], 30)[0]
+    os.close(read_end)
+    assert sorted(map(int, tokens.split())) == list(range(1, 21))
+    assert directory.is_serving()
+    assert directory.log_file.read_text().count("listens at") == 1
+
+
+def test_leases_keepers_and_watches_survive_a_kill(directory, endpoint):
+    with lessor.connect(endpoint, request_timeout=60) as client, client.watch("other") as watch:
+        lease = client.acquire("job", ttl=60, keeper="process", on_lost=lambda _: None)
+        os.kill(directory.read_record().pid, signal.SIGKILL)
+        assert client.acquire("other").token > lease.token
+        assert client.validate(lease.token)
+        assert watch.next(60).kind == "granted"
+        watch.next(0.1)
+        assert watch._source.feed._subscriber.wait_connected(30_000)
+        assert client._connection.protocol.endpoints == [endpoint]
+
+
+def test_the_event_loop_runs_while_the_node_starts(endpoint, monkeypatch):
+    entered, resumed, start = threading.Event(), threading.Event(), local_node._start
+
+    def slow_start(*arguments):
+        entered.set()
+        assert resumed.wait(60)
+        start(*arguments)
+
+    async def use():
+        async with lessor.aio.connect(endpoint, request_timeout=60) as client:
+            task = asyncio.ensure_future(client.acquire("job", timeout=0))
+            await asyncio.to_thread(entered.wait, 60)
+            resumed.set()
+            return (await task).token
+
+    monkeypatch.setattr(local_node, "_start", slow_start)
+    assert asyncio.run(use()) == 1
+
+
+def test_a_relative_path_is_resolved_once_and_gevent_can_start_the_node(directory):
+    pytest.importorskip("gevent")
+    program = f"from gevent import monkey; monkey.patch_all()\n{TAKE}import os; os.chdir('my locks')\n{TAKE}"
+    assert run(program, "local:my locks", cwd=directory.path.parent).split() == ["1", "2"]
+
+
+def test_a_pickled_function_takes_its_directory_along(directory):
+    pytest.importorskip("cloudpickle")
+    program = """
+import cloudpickle, subprocess, sys, lessor
+lessor.configure("local:my locks", request_timeout=60)
+sent = cloudpickle.dumps(lessor.lock("job")(lambda: None))
+subprocess.run([sys.executable, "-c", f"import pickle; pickle.loads({sent})()"], cwd="elsewhere", check=True)
+"""
+    (directory.path.parent / "elsewhere").mkdir()
+    run(program, "", cwd=directory.path.parent)
+    assert directory.is_serving()
+
+
+@pytest.mark.deep
+def test_uwsgi_can_start_the_node(directory, endpoint, tmp_path):
+    if not shutil.which("uwsgi") or not Path(f"/usr/lib/uwsgi/plugins/python3{sys.version_info[1]}_plugin.so").exists():
+        pytest.skip("uWSGI is not installed for this Python")
+    (tmp_path / "take.py").write_text(f"{TAKE}with open('token', 'w') as file: file.write(str(lease.token))")
+    command = ["uwsgi", "--plugin", "python3", "--enable-threads", "--pyrun", tmp_path / "take.py"]
+    command += ["--pythonpath", sysconfig.get_path("purelib"), "--pythonpath", Path(lessor.__file__).parents[1]]
+    subprocess.check_call(command, cwd=tmp_path, env=os.environ | {"LESSOR_ENDPOINTS": endpoint}, timeout=90)
+    assert (tmp_path / "token").read_text() == "1"
+
+
+@pytest.mark.deep
+def test_the_node_exits_when_idle_but_not_while_a_lease_is_held(directory, endpoint, monkeypatch):
+    monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "1")
+    with lessor.connect(endpoint, request_timeout=60) as client:
+        lease = client.acquire("job", ttl=4, detached=True)
+    until(lambda: not directory.is_running(), "the node exits")
+    assert "idle timeout" in directory.log_file.read_text()
+    with lessor.connect(endpoint, request_timeout=60) as client:
+        assert not client.validate(lease.token)
+
+
+def test_commands(directory, endpoint, tmp_path, monkeypatch, capsys):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", endpoint)
+    monkeypatch.setenv("LESSOR_JOIN", "1")  # meant for another node
+    assert main(["local", "stop", endpoint]) == 1
+    for command in (["status"], ["ls"], ["ping"], ["member", "list"], ["backup", str(tmp_path / "backup")]):
+        assert main(command) == 0, command
+    main(["doctor"])  # its verdict depends on this machine's disk
+    assert "cannot be reached" not in capsys.readouterr().out
+    assert main(["local", "stop", str(directory.path), "--retire"]) == 0
+    for command in ("ls", "status", "doctor"):
+        assert main([command]) != 0
+        assert "was retired" in capsys.readouterr().err
+    assert not directory.is_running()
+
+
+def test_a_missing_extra_is_named(endpoint, monkeypatch):
+    monkeypatch.setitem(sys.modules, "pykka", None)
+    with lessor.connect(endpoint) as client, pytest.raises(lessor.Unavailable, match="server extra"):
+        client.acquire("job")
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads the node's environment from /proc")
+def test_the_node_keeps_none_of_the_applications_secrets(directory, endpoint, monkeypatch):
+    for name in ("DATABASE_URL", "LESSOR_ACCESS_TOKEN", "TEMPORAL_API_KEY", "TMPDIR_TOKEN"):
+        monkeypatch.setenv(name, "top secret")
+    with lessor.connect(endpoint, request_timeout=60) as client:
+        client.ping()
+    assert b"top secret" not in Path(f"/proc/{directory.read_record().pid}/environ").read_bytes()
