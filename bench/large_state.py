@@ -1,11 +1,11 @@
-"""Measures how long clients stall while an empty node fetches a large snapshot.
+"""Measures how long clients stall while an empty node fetches a large snapshot, and while many leases expire.
 
     python bench/large_state.py [--claims 60000] [--seconds 300]
 
 First it measures a learner in isolation: its longest step while it serves the snapshot and applies commands, and its
 longest single write after all claims change at once. Then it starts two nodes that already have the claims, runs a
 client against them, and adds a third node with an empty directory. It prints the client's worst latency before the
-third node starts and while that node catches up.
+third node starts and while that node catches up. Last, all the leases of a new cluster expire at the same moment.
 """
 
 import argparse
@@ -38,7 +38,7 @@ CLAIMS_PER_SESSION = 100
 QUIET_S = 5.0
 
 
-def make_state(claims: int) -> StateMachine:
+def make_state(claims: int, ends_at_ms: int = HOUR_MS) -> StateMachine:
     """Return a state in which `claims` names are held."""
     sessions = -(-claims // CLAIMS_PER_SESSION)
     header = StateHeader(SLOT, 1, 0, TERM, claims, claims, sessions)
@@ -57,7 +57,7 @@ def make_state(claims: int) -> StateMachine:
                 ttl_ms=HOUR_MS,
                 since_ms=1,
                 token=n,
-                ends_at_ms=HOUR_MS,
+                ends_at_ms=ends_at_ms,
             )
             for n in range(1, claims + 1)
         ],
@@ -136,15 +136,19 @@ class BusyClient:
         self._thread.join()
 
 
+def start_with(state: StateMachine, cluster: LocalCluster, nodes: tuple[int, ...], seconds: float) -> None:
+    for node in nodes:
+        identity = Identity(cluster.name, node, (1, 2, 3))
+        with DataDirectory(cluster.data_dir(node), identity) as data, data.open_lease_tables() as tables:
+            tables.replace(state)
+    cluster.start(*nodes)
+    cluster.wait_for_leader(seconds)
+
+
 def measure_cluster(state: StateMachine, directory: Path, seconds: float) -> None:
     """Start an empty node alongside two nodes that have this state."""
     with LocalCluster(3, directory) as cluster:
-        for node in (1, 2):
-            identity = Identity(cluster.name, node, (1, 2, 3))
-            with DataDirectory(cluster.data_dir(node), identity) as data, data.open_lease_tables() as tables:
-                tables.replace(state)
-        cluster.start(1, 2)
-        cluster.wait_for_leader(seconds)
+        start_with(state, cluster, (1, 2), seconds)
         client = BusyClient(",".join(cluster.endpoint_of[node] for node in (1, 2)))
         try:
             time.sleep(QUIET_S)
@@ -153,6 +157,23 @@ def measure_cluster(state: StateMachine, directory: Path, seconds: float) -> Non
             cluster.start(3)
             cluster.wait_until_caught_up(3, seconds)
             print(f"the third node caught up in {time.monotonic() - started:.1f} s: {client.report()}", flush=True)
+        finally:
+            client.stop()
+
+
+def measure_expiry(claims: int, directory: Path, seconds: float) -> None:
+    """Let all leases expire at once, shortly after the cluster has started."""
+    with LocalCluster(3, directory) as cluster:
+        start_with(make_state(claims, ends_at_ms=round(QUIET_S * 1000)), cluster, (1, 2, 3), seconds)
+        for node in cluster.nodes:
+            cluster.wait_until_caught_up(node, seconds)
+        client = BusyClient(cluster.endpoints)
+        try:
+            # The client's own lease may be left.
+            cluster.wait_until(
+                lambda: any(status.held <= 1 for status in cluster.status().responses), "the leases to expire", seconds
+            )
+            print(f"all leases expired at once: {client.report()}", flush=True)
         finally:
             client.stop()
 
@@ -174,6 +195,7 @@ def main() -> int:
         )
         try:
             measure_cluster(state, Path(directory), options.seconds)
+            measure_expiry(options.claims, Path(directory, "expiry"), options.seconds)
         except ClusterFailed as error:
             print(error, file=sys.stderr)
             return 1

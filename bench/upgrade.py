@@ -38,7 +38,8 @@ def unpack(commit: str, into: Path) -> dict[str, str]:
     """Extract a commit into a directory, and return the environment that makes Python import it."""
     tarball = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=True).stdout
     with tarfile.open(fileobj=BytesIO(tarball)) as archive:
-        archive.extractall(into, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has no filters
+        archive.extractall(into)
     return {"PYTHONPATH": str(into / "src")}
 
 

@@ -1,12 +1,19 @@
 """Fixtures for all tests: seeded random numbers and database servers."""
 
 import gc
+import os
 import random
+import tempfile
 from collections.abc import Iterator
+from zlib import crc32
 
 import pytest
 
+from lessor.client.shared import client_ref
+from lessor.transport.fd_limits import raise_fd_limit
+
 from .support import mariadb, postgres
+from .support.privileges import unprivileged_node
 from .support.seeds import derive_seed
 
 
@@ -42,12 +49,48 @@ def mariadb_socket() -> Iterator[str]:
         yield socket
 
 
+@pytest.fixture(scope="session")
+def mysql_socket() -> Iterator[str]:
+    """The socket of a MySQL server."""
+    program = mariadb.mysql_program()
+    if program is None:
+        pytest.skip("no MySQL server is installed")
+    with mariadb.server(program) as socket:
+        yield socket
+
+
+@pytest.fixture
+def unprivileged_service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """The endpoint of a node for a test that is marked `root`."""
+    with unprivileged_node(tmp_path_factory.mktemp("node")) as endpoint:
+        yield endpoint
+
+
+@pytest.fixture(autouse=True, scope="module")
+def drop_default_clients() -> Iterator[None]:
+    """A default client that outlived its node would keep calling that port, which a later test may get."""
+    yield
+    client_ref._pool.clear()
+
+
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """With LESSOR_DEEP_EVERY=N, keep a fixed sample of about one in N deep tests."""
+    every = int(os.environ.get("LESSOR_DEEP_EVERY", "1"))
+    items[:] = [
+        item for item in items if not item.get_closest_marker("deep") or crc32(item.nodeid.encode()) % every == 0
+    ]
+
+
 def pytest_collection_finish() -> None:
     """Exempt the collected tests from garbage collection, so that full collections do not scan them."""
     gc.freeze()
 
 
 def pytest_configure(config: pytest.Config) -> None:
+    state = tempfile.TemporaryDirectory(prefix="state-")  # keeps token marks out of the developer's home
+    config.add_cleanup(state.cleanup)
+    os.environ["XDG_STATE_HOME"] = state.name
+    raise_fd_limit()  # many tests run several nodes and clients in this process
     gc.set_threshold(20_000)  # the simulator and the codec tests allocate a lot, and rarely create cycles
     # Run a test that is given by name, deep or not, so that the command printed for a failure works.
     given = config.invocation_params.args

@@ -1,4 +1,4 @@
-"""bench/large_state.py measures waits while an empty node fetches a large state."""
+"""bench/large_state.py measures waits while an empty node fetches a large state, and while it expires."""
 
 import subprocess
 import sys
@@ -19,12 +19,13 @@ def run(*argv: str) -> subprocess.CompletedProcess[str]:
 def test_the_longest_waits_are_printed() -> None:
     done = run("--claims", "300")
     assert done.returncode == 0, done.stderr
-    alone, saved, before, during = done.stdout.splitlines()
+    alone, saved, before, during, expired = done.stdout.splitlines()
     assert alone.startswith("300 claims: the learner's longest step took ")
     assert saved.startswith("all claims changed: saved in ")
     assert before.startswith("two nodes, for 5 s: ")
     assert during.startswith("the third node caught up in ")
-    assert all(line.endswith(" ms") for line in (alone, before, during))
+    assert expired.startswith("all leases expired at once: ")
+    assert all(line.endswith(" ms") for line in (alone, before, during, expired))
 
 
 def test_a_cluster_that_does_not_start_in_time_is_reported() -> None:

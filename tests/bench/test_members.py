@@ -11,6 +11,7 @@ import pytest
 from lessor.testing.local_cluster import LocalCluster
 
 from ..cli.commands import finish, lessor_process, run_process
+from ..support.clusters import running_cluster
 from ..support.waiting import until
 from .conftest import Program
 
@@ -20,9 +21,7 @@ pytestmark = pytest.mark.deep
 @contextmanager
 def working_cluster(program: Program) -> Iterator[tuple[LocalCluster, Any]]:
     """Yield three nodes, and the load that two workers cause meanwhile."""
-    with LocalCluster(3) as cluster:
-        cluster.start()
-        cluster.wait_for_leader()
+    with running_cluster() as cluster:
         load = program("upgrade").Load(cluster.endpoints, ttl=60, session_timeout=120)
         with load.running(workers=2):
             yield cluster, load

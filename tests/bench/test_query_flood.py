@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from lessor.core.wire.commands import QUERIES
+from lessor.core.wire.traits import QUERIES
 
 from ..support.project import ROOT
 from .conftest import Program

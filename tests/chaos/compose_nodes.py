@@ -19,12 +19,13 @@ from lessor.testing.chaos.nemesis import FaultType, Victim
 from lessor.testing.chaos.nodes import stop_and_digest
 
 from ..support.waiting import until
+from .burst import Bursts
 from .compose import IMAGE, ROOT, compose_command, port_prefix, run
 from .loop_disks import LoopDisks
 
 HOUR_NS = 3_600 * 10**9
 IN_NODE = ROOT / "tests/chaos/in_node"
-FAULT_FLAGS = struct.Struct("qq")
+FAULT_FLAGS = struct.Struct("qqq")
 """The layout of the file that tells a node which faults to inject into itself. See in_node/sitecustomize.py."""
 GRANT_TIMEOUT_S = 3.0
 """How long to wait for a grant before killing the node anyway, since another fault may be keeping it from leading."""
@@ -32,6 +33,7 @@ GRANT_TIMEOUT_S = 3.0
 MEMBERS_5 = ",4=tcp://node4:7411,5=tcp://node5:7411"
 CPU_THROTTLE = ("--cpu-period", "100000", "--cpu-quota", "3000")  # 3 % of a core
 PACKET_LOSS = "0.2"
+SLOW_COMMIT_MS = 500
 
 
 def skip_without_tools() -> None:
@@ -124,7 +126,11 @@ class ComposeNodes:
         if self._bug:
             return []
         leader, follower = Victim.LEADER, Victim.FOLLOWER
+        bursts = Bursts(self.endpoint_of.values())
         return [
+            FaultType("a burst of load", leader, bursts.start, bursts.stop, (5.0, 9.0)),
+            FaultType("the leader's disk is slow", leader, self._slow_disk, self._set_node_faults, (4.0, 8.0)),
+            FaultType("all disks are slow", Victim.ALL, self._slow_disk, self._set_node_faults, (4.0, 8.0)),
             FaultType("set the leader's wall clock", leader, self._set_clock, self._set_node_faults),
             FaultType("the leader's disk hangs", leader, self._freeze, self._thaw, (2.0, 4.0)),
             FaultType("the leader's disk is full", leader, self._fill, self._free_space, (2.0, 4.0)),
@@ -195,6 +201,9 @@ class ComposeNodes:
     def _thaw(self, node: int) -> None:
         self._disks.thaw(node, self._mountpoint(node))
 
+    def _slow_disk(self, node: int) -> None:
+        self._set_node_faults(node, delay_ms=SLOW_COMMIT_MS)
+
     def _fill(self, node: int) -> None:
         self._disks.fill(self._mountpoint(node))
 
@@ -244,10 +253,10 @@ class ComposeNodes:
         self._docker("start")(node)
         self._docker("update", "--restart", "unless-stopped")(node)
 
-    def _set_node_faults(self, node: int, *, shift_hours: int = 0, death: bool = False) -> None:
+    def _set_node_faults(self, node: int, *, shift_hours: int = 0, death: bool = False, delay_ms: int = 0) -> None:
         """Tell a node which faults to inject into itself. The defaults clear all faults."""
         with self._fault_files[node].open("r+b") as file:  # the node has mmapped it, so write in place
-            file.write(FAULT_FLAGS.pack(shift_hours * HOUR_NS, death))
+            file.write(FAULT_FLAGS.pack(shift_hours * HOUR_NS, death, delay_ms))
 
     def _disconnect(self, node: int) -> None:
         run(["docker", "network", "disconnect", f"{self.project}_default", self._containers[node]])

@@ -34,6 +34,8 @@ from lessor.testing.chaos.history import (
     read_history,
 )
 
+from ..support.platforms import needs_linux
+
 DOOR = ClaimedResource(("run", "door"))
 POOL = ClaimedResource(("run", "pool"), UNITS, 1, 1)
 
@@ -407,6 +409,7 @@ def test_a_history_is_read_back_as_written(tmp_path: Path) -> None:
     assert read_history([tmp_path / "history.jsonl"]) == written
 
 
+@needs_linux("/dev/full")
 def test_a_history_that_cannot_be_written_is_named() -> None:
     recorder = Recorder(Path("/dev/full"))
     for write in (lambda: recorder.add(ProcessExit("a")), recorder.close):

@@ -11,7 +11,7 @@ from lessor.testing.chaos.history import Acquire, Fault, select
 from ..support.waiting import until
 from .compose_run import chaos, main
 
-pytestmark = [pytest.mark.chaos, pytest.mark.timeout(600)]  # the image may need to be built first
+pytestmark = [pytest.mark.chaos, pytest.mark.root, pytest.mark.timeout(600)]  # the image may need to be built first
 
 
 @pytest.mark.deep

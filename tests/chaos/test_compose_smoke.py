@@ -10,6 +10,7 @@ from .compose import Cluster, run
 
 pytestmark = [
     pytest.mark.chaos,
+    pytest.mark.root,
     pytest.mark.deep,
     pytest.mark.timeout(600),  # building the image can exceed the default timeout
 ]

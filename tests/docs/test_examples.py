@@ -24,6 +24,7 @@ from .manual import Example, example
 RUN_ELSEWHERE = (
     "import psycopg",  # below
     "    export()",  # test_migrating.py
+    '"local:',  # starts a node in the background; see test_first_lock.py
     "sys.argv",  # tests/transport/test_feed_docs.py
     "def test_",  # tests/testing/test_pytest_plugin.py
     "from tooz ",  # tests/adapters/test_tooz.py
@@ -51,8 +52,10 @@ def wsgi_app(environ: dict[str, Any], start_response: Callable[..., Any]) -> lis
 def names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, Any]]:
     """The names that examples take for granted. The default client and the working directory are the test's own."""
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("signal.signal", lambda *_: None)  # an example must not replace the handlers of pytest
     monkeypatch.setattr("lessor.client.shared.client_ref._pool", {})
     monkeypatch.setattr("lessor.client.shared.settings._configured", None)
+    monkeypatch.setattr("lessor.client.shared.telemetry.instruments", None)
     with (
         lessor.embedded() as node,
         lessor.connect(node.endpoints, holder="me") as client,
@@ -92,6 +95,16 @@ def test_examples_run_and_release_their_locks(page: str, names: dict[str, Any]) 
 def test_example_prints_the_documented_output(snippet: str, expected: str, names: dict[str, Any]) -> None:
     block = example(snippet, language="python")
     assert expected in run_page_of(block, names)[block]
+
+
+def test_outage_examples_fail_skip_and_carry_on(names: dict[str, Any]) -> None:
+    fail, skip, carry_on = example("skipping the cleanup").siblings()
+    with lessor.embedded() as stopped:
+        lessor.configure(stopped.endpoints, request_timeout=0.2)
+        lessor.default_client().ping(60)
+    assert manual.run([skip, carry_on], names, "") == {skip: "", carry_on: "rendering\n"}
+    with pytest.raises((lessor.Unavailable, lessor.AcquireTimeout)):
+        manual.run([fail], names, "")
 
 
 def test_sqlite_example_records_the_token(names: dict[str, Any]) -> None:

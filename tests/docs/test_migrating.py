@@ -76,7 +76,7 @@ def check_switch(snippet: str, address: tuple[str, str], busy: type[Exception], 
         connect = re.split(r"^(?:with |if |.*advisory_lock)", before.text, flags=re.MULTILINE)[0]
         text = (block.text if block is before else connect + block.text).replace(*address)
         text = WAIT.sub(str(wait), LESSOR_WAIT.sub(rf"\g<1>{int(wait)}", text))
-        names: dict[str, Any] = {"lessor": lessor, "suppress": suppress, "export": work}
+        names: dict[str, Any] = {"lessor": lessor, "export": work}
         try:
             manual.run([replace(block, text=text)], names, "")
         finally:

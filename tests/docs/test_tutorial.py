@@ -35,6 +35,7 @@ class Terminal:
         environment = {name: value for name, value in os.environ.items() if not name.startswith("LESSOR_")}
         environment["PATH"] = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
         environment["TMPDIR"] = str(directory)
+        environment["XDG_STATE_HOME"] = str(directory / "state")
         with self._transcript.open("w") as output, default_signal_handling():
             self._shell = subprocess.Popen(
                 ["bash"],

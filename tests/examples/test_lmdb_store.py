@@ -20,6 +20,7 @@ from lessor.testing.local_cluster import LocalCluster
 
 from ..cli.commands import Run, run_main, run_process
 from ..storage.stores import LMDB_EXAMPLE, lmdb_store
+from ..support.clusters import running_cluster
 from ..support.directories import snapshot_directory
 from ..support.sockets import free_endpoints
 
@@ -46,9 +47,7 @@ def run(capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> R
 
 @pytest.fixture
 def cluster(run: Run) -> Iterator[LocalCluster]:
-    with LocalCluster(3) as cluster:
-        cluster.start(options=STORE)
-        cluster.wait_for_leader()
+    with running_cluster(*STORE) as cluster:
         yield cluster
 
 

@@ -15,6 +15,7 @@ import lessor
 
 from ..docs.manual import example
 from ..support.children import default_signal_handling
+from ..support.processes import has_process_exited
 from ..support.project import ROOT
 from ..support.waiting import until
 
@@ -134,7 +135,7 @@ def check_turns(recipe: Recipe, command: str, stopped: int, *, queued: bool = Tr
     first.send_signal(signal.SIGTERM)
     second = recipe.find_process(recipe.wait_for_start(2))
     assert recipe.end_reasons() == ["released"], "the lock is handed over at once"
-    assert recipe.notes("ended") or not Path(f"/proc/{work.pid}").exists(), "two have worked at the same time"
+    assert recipe.notes("ended") or has_process_exited(work.pid), "two have worked at the same time"
     assert first.wait(SOON_S) == stopped
     os.killpg(second.pid, signal.SIGKILL)
     third = recipe.find_process(recipe.wait_for_start(3))

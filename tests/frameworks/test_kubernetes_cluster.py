@@ -18,7 +18,7 @@ from ..support.kubernetes import NODES, SOON_S, Kubernetes, Process, kubernetes,
 from ..support.project import ROOT
 from ..support.waiting import until
 
-pytestmark = [pytest.mark.timeout(600), pytest.mark.deep]  # building images takes longer than any other test may
+pytestmark = [pytest.mark.timeout(600), pytest.mark.deep, pytest.mark.root]  # building images takes long
 
 JOBS = [example(f"# {name}.yaml\n").text for name in ("import-orders", "no-imports")]
 MANIFEST = (ROOT / "deploy/kubernetes/lessor.yaml").read_text(encoding="utf-8")
@@ -182,7 +182,7 @@ def test_neither_a_repair_nor_an_upgrade_takes_the_majority_down(cluster: Kubern
     healthy = uids("lessor-1", "lessor-2")
     cluster.offer_disk(first["lessor-0"].node)
     run(*lose)
-    manifest.write_text(MANIFEST.replace("memory: 256Mi", "memory: 257Mi"))
+    manifest.write_text(MANIFEST.replace("memory: 768Mi", "memory: 769Mi"))
     stuck = run(apply, f"TIMEOUT=5 {rollout}", check=False)
     assert (stuck.returncode, "only 2 of 3 pods are ready" in stuck.stderr) == (1, True), stuck
     assert uids("lessor-1", "lessor-2") == healthy
@@ -200,7 +200,7 @@ def test_neither_a_repair_nor_an_upgrade_takes_the_majority_down(cluster: Kubern
     assert uids("lessor-0", "lessor-1") == healthy
     tokens.append(token("lessor-0"))  # so the replaced node votes
 
-    manifest.write_text(MANIFEST.replace("memory: 256Mi", "memory: 258Mi"))
+    manifest.write_text(MANIFEST.replace("memory: 768Mi", "memory: 770Mi"))
     restarted = re.findall(r"restarting (.*)", run(apply, rollout).stdout)
     assert restarted == ["lessor-2", "lessor-1", "lessor-0"]
     assert len({pod.revision for pod in ready_pods(cluster).values()}) == 1

@@ -18,7 +18,7 @@ from shop.accounts import Account, deposit
 
 call_command("migrate", run_syncdb=True, verbosity=0)
 Account.objects.create(pk=1)
-list(ThreadPoolExecutor(4).map(deposit, [1] * 20, [5] * 20))
+list(ThreadPoolExecutor(4).map(deposit, [1] * 20, [5] * 20, range(20)))
 print("balance", Account.objects.get().balance)
 """
 SQLALCHEMY_RUN = read_program(__file__, "run_sqlalchemy.py")
@@ -48,6 +48,7 @@ def test_the_django_example_loses_no_deposit(recipe):
     with (site.folder / "site_of_the_shop/settings.py").open("a") as settings:
         settings.write(f'INSTALLED_APPS = ["shop"]\n{(site.folder / "settings.py").read_text()}')
     site.write("shop/models.py", DJANGO_MODELS)
+    site.write("shop/payments.py", "def charge(account_id, amount, *, idempotency_key): ...")
     site.write("run.py", DJANGO_RUN)
     assert "balance 100\n" in run(site, "python manage.py shell -c 'import run'")
     assert {event.namespace for event in site.client.events(since=0).events if event.kind == "granted"} == {"shop"}
@@ -58,3 +59,12 @@ def test_the_sqlalchemy_example_loses_no_deposit(recipe):
     site.write("models.py", SQLALCHEMY_MODELS)
     site.write("run.py", SQLALCHEMY_RUN)
     assert run(site, "python run.py") == "balance 100\n"
+
+
+def test_the_fastapi_example_commits_before_it_responds(recipe):
+    site = recipe("bank_api.py")
+    site.write("models.py", SQLALCHEMY_MODELS)
+    engine = "create_async_engine('sqlite+aiosqlite:///bank.sqlite3')"
+    site.write("database.py", f"from sqlalchemy.ext.asyncio import create_async_engine\nengine = {engine}")
+    site.write("run.py", read_program(__file__, "run_fastapi_transaction.py"))
+    assert run(site, "python run.py") == "200 balance 5\n"

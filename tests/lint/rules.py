@@ -8,7 +8,7 @@ from pathlib import Path
 from ..support.project import PACKAGES
 
 # The contents of src/lessor besides the links: modules that users import, `python -m lessor`, and the type marker.
-ROOT_FILES = ("__init__.py", "__main__.py", "aio.py", "recipes.py", "store.py", "py.typed")
+ROOT_FILES = ("__init__.py", "__main__.py", "aio.py", "recipes", "store.py", "py.typed")
 
 # The side-effect-free modules that core may import.
 PURE = frozenset(
@@ -93,6 +93,6 @@ def link_problems(package_root: Path) -> list[str]:
             problems.append(f"{name} is no link")
         elif link.readlink() != Path("../..", name):
             problems.append(f"{name} links to {link.readlink()}")
-    present = {name for name in ROOT_FILES if name in entries and entries.pop(name).is_file()}
+    present = {name for name in ROOT_FILES if name in entries and entries.pop(name).exists()}
     problems += [f"{name} is missing" for name in ROOT_FILES if name not in present]
     return problems + [f"{name} does not belong here" for name in sorted(entries)]

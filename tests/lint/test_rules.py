@@ -21,7 +21,7 @@ import importlib, pkgutil, sys
 for absent in ("pykka", "rich", "sqlite_utils", "starlette", "uvicorn", "websockets", "tooz", "psycopg"):
     sys.modules[absent] = None
 import lessor
-for package in ("core", "transport", "client", "fencing"):
+for package in ("core", "platforms", "transport", "client", "fencing"):
     module = importlib.import_module(f"lessor.{package}")
     for found in pkgutil.walk_packages(module.__path__, f"lessor.{package}."):
         importlib.import_module(found.name)

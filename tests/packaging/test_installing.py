@@ -128,7 +128,8 @@ def check_files(python: Path, checkout: Path) -> None:
     installed = {str(path.relative_to(site / "lessor")) for path in (site / "lessor").rglob("*.py")}
     files = [path for package in PACKAGES for path in (checkout / package).rglob("*.py")]
     sources = {str(path.relative_to(checkout)) for path in files}
-    assert installed - {"__init__.py", "__main__.py", "aio.py", "recipes.py", "store.py"} == sources
+    facades = {"__init__.py", "__main__.py", "aio.py", "recipes/__init__.py", "recipes/aio.py", "store.py"}
+    assert installed == sources | facades
     assert (site / "lessor" / "py.typed").exists()
 
 

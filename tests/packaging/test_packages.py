@@ -10,7 +10,7 @@ def test_every_package_is_listed_with_its_folder() -> None:
         for package in PACKAGES
         for folder in (file.parent for file in (ROOT / package).rglob("*.py"))
     }
-    assert SETUPTOOLS["packages"] == sorted({"lessor", *found})
+    assert SETUPTOOLS["packages"] == sorted({"lessor", "lessor.recipes", *found})
     folders = {f"lessor.{package}": package for package in PACKAGES}
     assert SETUPTOOLS["package-dir"] == {"lessor": "src/lessor"} | folders
 

@@ -173,6 +173,7 @@ def test_restored_directories_need_no_init(hosts: list[Host], endpoints: dict[in
 
 
 @pytest.mark.deep
+@pytest.mark.root
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
 def test_libpq_uses_tls_and_finds_its_password_in_the_units_home() -> None:
     """If libpq cannot access the home directory, it silently falls back to plaintext."""

@@ -15,6 +15,7 @@ from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.progress import FollowerTracker, VersionUpgrade
 from lessor.core.paxos.proposer import Candidacy, PhaseOne, Proposer, Stage
 from lessor.core.paxos.step_down import ProgressTimeout, RoleLiveness
+from lessor.core.paxos.term_clock import TermClock
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import StateHeader
 from lessor.core.wire.codec import encode
@@ -102,6 +103,7 @@ PACING_FIELDS = (
     "_part_bytes",
     "_requested_at_ms",
     "_responded_at_ms",
+    "_waits_ms",
     "resend_ms",
 )
 """These only decide how long a timer takes, and here any timer may fire at any moment."""
@@ -130,6 +132,7 @@ PARTS = (
     Candidacy,
     PhaseOne,
     LeaderTerm,
+    TermClock,
     FollowerTracker,
     VersionUpgrade,
     ProgressTimeout,

@@ -64,6 +64,7 @@ SLICE_LIMITS: dict[str, tuple[int, ...]] = {
     "BLOCK_RECORDS": (1, 3),
     "REQUESTS_PER_PACKET": (1, 2),
     "WINDOW": (1, 3),
+    "SHED_WINDOW_IDLE": (1, 2),
 }
 """Limits that cut work into parts. Some belong to a module of their own; see `override_limits`."""
 
@@ -91,12 +92,14 @@ NOT_WITH_CARELESS = (
     "majority",
     "transfer",
     "flood",
+    "slowdown",
 )
 """Options that are off in the worlds of a careless operator."""
 
 BOUNDS: dict[str, tuple[int, int]] = {
     "founding": (0, 2),
     "transfer": (0, 6),
+    "slowdown": (0, 2),
     "nodes": (1, 5),
     "clients": (1, 50),
     "names": (1, 3),
@@ -176,6 +179,7 @@ class Options:
     majority: int = 0  # 1: at the end, only a majority heals at first
     transfer: int = 0  # not 0: at the end, bulk data crosses a slow link; see transfer.py for the kinds
     flood: int = 0  # 1: at the end, clients flood the leader with queries
+    slowdown: int = 0  # at the end, a holder dies: 1 while the disks stay slow, 2 under sustained overload
     siblings: int = 0  # leases on a client's own names that accompany each acquire, so that renewals are shared
     cached: int = 0  # 1: applications mostly use a cached lock
     work_us: int = 0  # duration of one unit of a query's work
@@ -306,6 +310,8 @@ class Options:
             later |= {"hold_ms": max(self.hold_ms, 800), "ttls_ms": (rng.choice((300, 800)),)}
             later["limits"] = tuple(sorted((*later["limits"], ("LEASES_PER_RENEWAL_MAX", rng.choice((2, 3, 500))))))
         later["cached"] = int("siblings" not in later and rng.random() < 0.3)
+        if (later.get("transfer") and self.nodes >= 3) or later.get("flood"):
+            later["slowdown"] = rng.choice((0, 1, 2))
         return self.replace(**later).consistent()
 
     def _draw_later_limits(self, rng: random.Random, small: dict[str, int]) -> tuple[tuple[str, int], ...]:
@@ -342,8 +348,9 @@ class Options:
         has_other_phase = replaced or slewed or any_order or majority or members
         transfer = self.transfer * (eligible and not has_other_phase and self.nodes >= 3)
         flood = self.flood * (eligible and not has_other_phase and not transfer)
+        phases["slowdown"] = slowdown = self.slowdown * (eligible and not has_other_phase)
         calm: dict[str, Any] = {"held_up": 0, "hurried": 0} if self.one_faulty else {}
-        if transfer or flood:  # the real limits and timeouts apply, and at most one link is slow
+        if transfer or flood or slowdown:  # the real limits and timeouts apply, and at most one link is slow
             calm = {"limits": (), "hurried": 0, "uneven": 0, "bandwidth_kbit": 0, "snapshot_every": 32}
         phases["cached"] = self.cached * (not (self.wide or self.one_faulty or replaced or transfer or flood))
         return self.replace(

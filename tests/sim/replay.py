@@ -15,8 +15,8 @@ from lessor.core import limits
 from lessor.core.state.claims import Claims
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import decode, dumps, to_list
-from lessor.core.wire.commands import QUERIES
 from lessor.core.wire.entries import Batch
+from lessor.core.wire.traits import QUERIES
 
 PER_NODE_PREFIXES = (
     "CONNECTIONS_ ELECTION_ EVENTS_RETAINED FETCH_ GATEWAY_ HEARTBEAT_ DEFERRED_MESSAGES_ JOURNAL_ LEADER_ "

@@ -11,13 +11,14 @@ import pytest
 
 from lessor.core.effects import Role
 
+from ..support.platforms import needs_linux
 from .actors import swarm
 from .actors.mutants import CHANGING_MEMBERS, MUTANTS
 from .actors.world import ShellWorld
 from .single_fault import HANGS, MachineFault
 from .swarm import Stats, run_world
 
-pytestmark = pytest.mark.deep
+pytestmark = [pytest.mark.deep, needs_linux("epoll")]
 
 ROOT = Path(__file__).resolve().parents[2]
 SECONDS = float(os.environ.get("LESSOR_SHELLS_SECONDS", "4"))
@@ -40,7 +41,7 @@ FEW_FAULTS = {
     "fault_every_ms": 700,
     "loss": 0.01,
     "commit_us": 300,
-    **dict.fromkeys(("any_order", "bandwidth_kbit", "careless", "crash_at_commit", "flood", "majority"), 0),
+    **dict.fromkeys(("any_order", "bandwidth_kbit", "careless", "crash_at_commit", "flood", "majority", "slowdown"), 0),
     **dict.fromkeys(("slewed", "slow", "transfer"), 0),
 }
 """In about one of five such worlds, a node is replaced at its own endpoint. In others, that is too rare to rely on."""

@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from heapq import heappop, heappush
 from typing import Any
 
-from lessor.client.sansio import requests
+from lessor.client.sansio import send_window
 from lessor.core import limits
 from lessor.core.ballot import Ballot, quorum
 from lessor.core.effects import ClientConnection, Role, Send
@@ -48,6 +48,7 @@ from .repair import Repair
 from .replacement import ANOTHER, Replacement
 from .single_fault import TIMEOUT_MS, MachineFault, SingleFaultPhase
 from .slewing import run_with_slewed_clocks
+from .slowdown import SlowdownPhase
 from .sometimes import Coverage
 from .transfer import TransferPhase, transfer_limits
 
@@ -200,6 +201,8 @@ class World:
                 TransferPhase(self).run()
             if self.options.flood:
                 FloodPhase(self).run()
+            if self.options.slowdown:
+                SlowdownPhase(self).run()
             if self.options.replaced:
                 self.replacement.run()
             if self.options.slewed:
@@ -485,7 +488,7 @@ def _format_message(message: Any) -> str:
 @contextmanager
 def override_limits(overrides: dict[str, int]) -> Iterator[None]:
     """Set limits for the duration of a world."""
-    modules = {name: next(m for m in (limits, snapshots, requests) if hasattr(m, name)) for name in overrides}
+    modules = {name: next(m for m in (limits, snapshots, send_window) if hasattr(m, name)) for name in overrides}
     before = {name: getattr(modules[name], name) for name in overrides}
     try:
         for name, value in overrides.items():

@@ -32,6 +32,10 @@ def default_signal_handling() -> Iterator[None]:
             signal.signal(signum, signal.SIG_IGN)
 
 
+ALLOW_FORK = ("-W", "ignore:This process:DeprecationWarning")
+"""Interpreter options for a program that forks with threads running, which Python 3.12 and later warn about."""
+
+
 def read_program(test_file: str, name: str) -> str:
     """Return the source of a program in the `programs` folder beside a test module."""
     return (Path(test_file).with_name("programs") / name).read_text(encoding="utf-8")

@@ -1,4 +1,4 @@
-"""Empty SQLite, PostgreSQL and MariaDB databases, each with one account whose balance is 0."""
+"""Empty SQLite, PostgreSQL, MariaDB and MySQL databases, each with one account whose balance is 0."""
 
 import sqlite3
 import uuid
@@ -23,7 +23,8 @@ class Database(NamedTuple):
             return psycopg.connect(host=self.socket, user=postgres.USER, dbname=self.name)
         import pymysql
 
-        return pymysql.connect(unix_socket=self.socket, user=mariadb.USER, database=self.name)
+        # Preparing for TLS would take most of a test's time.
+        return pymysql.connect(ssl_disabled=True, unix_socket=self.socket, user=mariadb.USER, database=self.name)
 
     def run(self, *statements):
         """Run statements in a transaction of their own, and return the rows of the last one."""
@@ -47,7 +48,7 @@ def create(kind, request):
         database = Database(kind, request.getfixturevalue("postgres_host"), postgres.DATABASE)
         database.run("DROP SCHEMA public CASCADE", "CREATE SCHEMA public")  # much faster than a new database
     else:
-        database = Database(kind, request.getfixturevalue("mariadb_socket"), f"test_{uuid.uuid4().hex}")
+        database = Database(kind, request.getfixturevalue(f"{kind}_socket"), f"test_{uuid.uuid4().hex}")
         database._replace(name="mysql").run(f"CREATE DATABASE {database.name}")
     database.run("CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER)", "INSERT INTO account VALUES (1, 0)")
     return database

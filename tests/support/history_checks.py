@@ -22,9 +22,10 @@ from lessor.core.wire.commands import (
     Transact,
     Unpin,
     Upgrade,
+    Withdraw,
 )
 from lessor.core.wire.entries import Batch, Entry
-from lessor.core.wire.inspection import INSPECTIONS, Search
+from lessor.core.wire.inspection import Search
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import (
     ClaimPage,
@@ -37,7 +38,9 @@ from lessor.core.wire.results import (
     SessionOpened,
     Transacted,
 )
+from lessor.core.wire.traits import INSPECTIONS
 
+from .backlogs import has_backlog
 from .lease_model import failed
 from .lease_model_full import LeaseModel, decode_command
 from .leases import check_consistent, check_nothing_overdue
@@ -158,7 +161,7 @@ class GuaranteeChecker:
         client_actions = [
             operation
             for operation in operations
-            if isinstance(operation, Release | Cancel | CloseSession | EndSession | Transact)
+            if isinstance(operation, Release | Cancel | Withdraw | CloseSession | EndSession | Transact)
         ]
         operator_actions = [
             operation
@@ -244,7 +247,11 @@ def check_exclusion(state: StateMachine, resized_at: dict[tuple[str, tuple[str, 
 
 
 def run_with_restored_nodes(
-    entries: list[Entry], cls: type[StateMachine] = StateMachine, counts: Counter[str] | None = None
+    entries: list[Entry],
+    cls: type[StateMachine] = StateMachine,
+    counts: Counter[str] | None = None,
+    *,
+    postpones: bool = False,
 ) -> None:
     """Apply a history on four nodes: normal, non-responding, restored halfway, and restored before every entry."""
     normal, follower, once, often = cls(), cls(), cls(), cls()
@@ -265,7 +272,8 @@ def run_with_restored_nodes(
         assert often.snapshot() == state, "so does a node restored before every entry (P1)"
         assert cls.restore(state).snapshot() == state, "a restored state has the same bytes (P1)"
         check_consistent(normal)
-        check_nothing_overdue(normal)
+        if not (postpones and has_backlog(normal)):
+            check_nothing_overdue(normal)
         resizes = [operation for operation in decode_operations(entry) if isinstance(operation, ResizeSemaphore)]
         resized_at |= {(resize.namespace, resize.path): normal.header.last_token for resize in resizes}
         check_exclusion(normal, resized_at)

@@ -56,6 +56,7 @@ from lessor.core.wire.commands import (
     UpdateSemaphore,
     Upgrade,
     Validate,
+    Withdraw,
     derive_proof,
 )
 from lessor.core.wire.entries import Batch, Entry, Lead, NoOp
@@ -162,6 +163,8 @@ class HistoryGenerator:
 
     def any_operation(self) -> Operation:
         roll = self.rng.random()
+        if roll < 0.01 and self.state.header.version >= versions.WITHDRAWALS:  # of past requests, and of future ones
+            return Withdraw(tuple(self.number + self.rng.randrange(-6, 4) for _ in range(4)))
         if roll < 0.36:
             return self.claim()
         if roll < 0.7:

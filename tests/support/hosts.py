@@ -11,6 +11,7 @@ import sys
 from pathlib import Path
 from typing import Any, Self
 
+from .privileges import WITHOUT_PRIVILEGES
 from .project import ROOT
 from .waiting import until
 
@@ -44,9 +45,9 @@ ip -n {host} address add {address}/24 dev eth0
 
 # The image is a layer over this machine's files, and is discarded. Only the journal starts at boot.
 IMAGE = """
-mkdir -p /run/image/upper /run/image/work /run/image/root
-mount -t overlay -o lowerdir=/,upperdir=/run/image/upper,workdir=/run/image/work overlay /run/image/root
-cd /run/image/root
+mkdir -p /run/image/upper /run/image/work /run/image/fs
+mount -t overlay -o lowerdir=/,upperdir=/run/image/upper,workdir=/run/image/work overlay /run/image/fs
+cd /run/image/fs
 rm -rf etc/systemd/system etc/systemd/system-generators usr/lib/systemd/system-generators usr/lib/systemd/system/*.wants
 mkdir -p etc/systemd/system/sysinit.target.wants srv/clone
 ln -s /usr/lib/systemd/system/systemd-journald.service etc/systemd/system/sysinit.target.wants/
@@ -55,13 +56,13 @@ tar --create --directory {clone} --exclude './.*' --exclude ./build --exclude ./
 touch dev/null dev/urandom && mount --bind /dev/null dev/null && mount --bind /dev/urandom dev/urandom
 chroot . env --chdir /srv/clone PATH={path} sh -ec {script}
 cd /
-umount --recursive /run/image/root
+umount --recursive /run/image/fs
 """
 
 # The kernel's settings are read-only, and only harmless devices exist.
 BOOT = """
 read -r process _ </proc/self/stat
-cd /run/{host}/root
+cd /run/{host}/fs
 mount -t proc proc proc
 mount --bind -o ro proc/sys proc/sys
 mount -t sysfs -o ro sysfs sys
@@ -85,7 +86,7 @@ ssh() { host=$1; shift; nsenter --target "$(cat /run/$host/pid)" --mount --pid -
 scp() {
   for arg; do
     shift
-    case $arg in h?:*) arg=/run/${arg%%:*}/root${arg#*:} ;; esac
+    case $arg in h?:*) arg=/run/${arg%%:*}/fs${arg#*:} ;; esac
     set -- "$@" "$arg"
   done
   cp "$@"
@@ -156,8 +157,8 @@ class Hosts:
         return self._run(self._enter_host(host), script)
 
     def start(self, host: str, command: str) -> "subprocess.Popen[str]":
-        """Start a command in the background. It replaces the host's log."""
-        return self._start(host, self._enter_host(host), f"exec {command}")
+        """Start a command in the background, without privileges. It replaces the host's log."""
+        return self._start(host, self._enter_host(host), f"exec {shlex.join(WITHOUT_PRIVILEGES)} {command}")
 
     def log(self, host: str) -> str:
         return (self.directory / f"{host}.log").read_text()
@@ -201,9 +202,9 @@ class SystemdHosts(Hosts):
         home, group = f"/run/{host}", f"{_find_cgroups()}/lessor-hosts-{self._space.pid}/{host}-{len(self._processes)}"
         layers = f"lowerdir=/run/image/upper:/,upperdir={home}/upper,workdir={home}/work"
         prepare = f"""
-        [ -d {home} ] || (mkdir {home} {home}/upper {home}/work {home}/root; mount -t overlay -o {layers} - {home}/root)
-        cp {shlex.quote(str(self.directory))}/{host}.hosts {home}/root/etc/hosts
-        echo {host} >{home}/root/etc/hostname
+        [ -d {home} ] || (mkdir {home} {home}/upper {home}/work {home}/fs; mount -t overlay -o {layers} - {home}/fs)
+        cp {shlex.quote(str(self.directory))}/{host}.hosts {home}/fs/etc/hosts
+        echo {host} >{home}/fs/etc/hostname
         mkdir -p {group}
         """
         self._run(self._enter, prepare)

@@ -10,7 +10,6 @@ from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import (
     ANY_VERSION,
     KEEP,
-    QUERIES,
     REQUEST_NUMBERS_PER_ATTACH,
     Adopt,
     AlterNamespace,
@@ -51,6 +50,7 @@ from lessor.core.wire.commands import (
     UpdateSemaphore,
     Upgrade,
     Validate,
+    Withdraw,
 )
 from lessor.core.wire.entries import Batch, Entry, Lead
 from lessor.core.wire.resources import Mode
@@ -75,6 +75,7 @@ from lessor.core.wire.results import (
     Valid,
     VersionMismatch,
 )
+from lessor.core.wire.traits import QUERIES
 
 from .lease_model import GONE, HELD, WAITING, ClaimsModel, ModelClaim, ModelOutcome, ModelSession, failed
 from .naive_queues import Path, overlap
@@ -235,17 +236,25 @@ class LeaseModel(ClaimsModel):
                 )
             case CloseSession():
                 return SessionClosed(self.end_session(session, "session_closed"))
+            case Withdraw(numbers):
+                for number in sorted(numbers, reverse=True):
+                    response = self.respond_once(session, number, lambda: failed("stale_number"))
+                    if isinstance(response, ClaimStatus):
+                        self.execute(Cancel(response.claim), session)
+                return Done(True)
             case _:
-                pass
-        if command.number < session.acked_below:
+                self.strict = command.strict
+                return self.respond_once(session, command.number, lambda: self.execute(operation, session))
+
+    def respond_once(self, session: ModelSession, number: int, respond) -> Result:
+        if number < session.acked_below:
             return failed("stale_number")
-        if command.number not in session.responses:
-            if command.number < session.refused_below or len(session.responses) >= limits.REPLIES_PER_SESSION_MAX:
-                session.refused_below = max(session.refused_below, command.number + 1)
+        if number not in session.responses:
+            if number < session.refused_below or len(session.responses) >= limits.REPLIES_PER_SESSION_MAX:
+                session.refused_below = max(session.refused_below, number + 1)
                 return failed("too_many")
-            self.strict = command.strict
-            session.responses[command.number] = self.execute(operation, session)
-        return session.responses[command.number]
+            session.responses[number] = respond()
+        return session.responses[number]
 
     def execute(self, operation: Operation, session: ModelSession) -> Result:
         match operation:

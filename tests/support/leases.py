@@ -338,13 +338,18 @@ def _frozen_queues(state: StateMachine) -> Any:
 
 
 def check_deadlines(state: StateMachine) -> None:
-    """Check that every future deadline is in the heap."""
+    """Check that every deadline that has yet to fire is in the heap."""
     heap: dict[tuple[int, int], int] = {}
     for deadline_ms, kind, number in state._deadlines._heap:
         heap[kind, number] = min(deadline_ms, heap.get((kind, number), deadline_ms))
-    due = {(SESSION_ENDS, record.session): record.expires_at_ms for record in state.open_sessions.records()}
+    due = {
+        (SESSION_ENDS, record.session): record.expires_at_ms
+        for record in state.open_sessions.records()
+        if record.session not in state.claims.sweeps
+    }
     for record in state.claims.records():
-        if record.ends_at_ms > state.clock_ms:  # overdue claims are pinned
+        is_exempt = (record.token and state.pins.is_pinned(record)) or state.claims.sweeps.find_deletion(record)
+        if record.ends_at_ms > state.clock_ms or (record.ends_at_ms and not is_exempt):
             due[LEASE_ENDS if record.token else WAIT_ENDS, record.claim] = record.ends_at_ms
     for tombstone in state.tombstones.records():
         if tombstone.closed_until_ms:
@@ -352,6 +357,9 @@ def check_deadlines(state: StateMachine) -> None:
     for entry, deadline_ms in due.items():
         assert heap[entry] <= deadline_ms, f"{entry} is due at {deadline_ms} but the heap has a later entry"
     next_ms = state.next_deadline_ms()
+    if state.header.sweeps or state.header.grant_from:
+        assert next_ms == max(state.clock_ms, 1), "unfinished work is due at once"
+        return
     first_ms = min(due.values(), default=0)
     assert next_ms <= first_ms
     assert bool(next_ms) == bool(first_ms)

@@ -1,10 +1,11 @@
-"""Runs a MariaDB server on a Unix socket in a temporary directory, if MariaDB is installed."""
+"""Runs a MariaDB or MySQL server on a Unix socket in a temporary directory, if it is installed."""
 
 import getpass
+import os
 import shutil
 import subprocess
 import tempfile
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from .waiting import until
@@ -27,20 +28,34 @@ def program():
     return shutil.which("mariadbd") or shutil.which("mariadbd", path="/usr/sbin")
 
 
+def mysql_program():
+    """Return the path of MySQL's `mysqld`, or None. MariaDB installs a link by that name."""
+    found = filter(None, [shutil.which("mysqld", path=folder) for folder in (*os.get_exec_path(), "/usr/sbin")])
+    return next((path for path in found if Path(path).resolve().name == "mysqld"), None)
+
+
+def _is_ready(socket):
+    import pymysql
+
+    with suppress(pymysql.OperationalError), pymysql.connect(unix_socket=socket, user=USER):
+        return True
+    return False
+
+
 @contextmanager
 def server(mariadbd):
     """Run a server and yield the path of its socket."""
     home = Path(tempfile.mkdtemp(prefix="lessor-mariadb-"))
     options = ["--no-defaults", f"--datadir={home}/data", f"--user={getpass.getuser()}", f"--tmpdir={home}"]
-    options += ["--innodb-log-file-size=8M", "--innodb-flush-log-at-trx-commit=0"]
+    options += ["--loose-innodb-log-file-size=8M", "--innodb-flush-log-at-trx-commit=0"]
     try:
         install = ["mariadb-install-db", *options, "--auth-root-authentication-method=normal", "--skip-test-db"]
+        if Path(mariadbd).name == "mysqld":
+            options += ["--skip-log-bin", "--loose-mysqlx=OFF", "--performance-schema=OFF"]
+            install = [mariadbd, *options, "--initialize-insecure"]
         subprocess.run(install, check=True, capture_output=True)
-        ready = ["mariadb-admin", "--no-defaults", f"--socket={home}/socket", f"--user={USER}", "ping"]
         with subprocess.Popen(["sh", "-c", SERVE, mariadbd, home, *options], stdin=subprocess.PIPE):
-            until(
-                lambda: subprocess.run(ready, check=False, capture_output=True).returncode == 0, "the server is ready"
-            )
+            until(lambda: (home / "socket").exists() and _is_ready(f"{home}/socket"), "the server is ready")
             yield f"{home}/socket"
     finally:
         shutil.rmtree(home, ignore_errors=True)

@@ -46,6 +46,7 @@ from lessor.core.wire.commands import (
     Unpin,
     UpdateSemaphore,
     Validate,
+    Withdraw,
 )
 from lessor.core.wire.inspection import ListBlockers, ReadActivity, ReadTimeline, Scope, Search
 from lessor.core.wire.resources import Mode, Resource
@@ -61,7 +62,7 @@ LOCATION = ("default", ("nightly", "report"))
 CONFIG = NamespaceConfig(default_ttl_ms=1000, lock_delay_ms=KEEP)
 ALL_OPERATIONS = [
     *(OPEN, CloseSession(), EndSession(1), Ping((1,)), CLAIM, DETACHED, Cancel(1), RENEW, Release(1)),
-    *(DESCRIBE, LISTING, RenewMany((1, 2), 30_000, 1, 0)),
+    *(DESCRIBE, LISTING, RenewMany((1, 2), 30_000, 1, 0), Withdraw((1, 2))),
     *(AttachSession(1, KEY, 1, 10_000, "again"), Amend(1, 2), Break(1, "it hangs"), Adopt(1), Validate(1)),
     *(CreateSemaphore(*LOCATION, 3, b""), UpdateSemaphore(*LOCATION, b"x"), DeleteSemaphore(*LOCATION, force=True)),
     *(ResizeSemaphore(*LOCATION, 5), PurgeRegisters(*LOCATION, below=True)),

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[2]
-PACKAGES = ("core", "actors", "transport", "storage", "client", "cli", "fencing", "testing", "web", "adapters")
+PACKAGES = tuple("core platforms actors transport storage client cli fencing testing web adapters".split())
 MACOS = ROOT / "tests" / "cli" / "macos"
 """On PYTHONPATH, this makes a Python process on Linux behave as it does on macOS."""
 BUILD_OUTPUT = frozenset({"build", "dist", "htmlcov", "__pycache__"})

@@ -17,6 +17,7 @@ from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.feed import FeedSubscriber
 from lessor.transport.sockets import Context
 
+from .platforms import require_linux
 from .seeds import seeded_rng
 from .sockets import (
     RawPeer,
@@ -157,6 +158,7 @@ class Target:
 @contextmanager
 def working_target() -> Iterator[Target]:
     """Start a node that has served its client."""
+    require_linux("/proc")
     with LocalCluster(1) as cluster, make_context() as context:
         cluster.start()
         cluster.wait_for_leader()

@@ -7,13 +7,13 @@ import pytest
 import lessor
 from lessor.testing.local_cluster import LocalCluster
 
+from ..support.clusters import running_cluster
+
 
 @pytest.fixture
 def cluster() -> Iterator[LocalCluster]:
     """Three nodes on the loopback interface, with a leader."""
-    with LocalCluster(3) as nodes:
-        nodes.start()
-        nodes.wait_for_leader()
+    with running_cluster() as nodes:
         yield nodes
 
 

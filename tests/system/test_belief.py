@@ -22,6 +22,7 @@ from lessor.testing.local_cluster import LocalCluster
 from lessor.testing.network import CLIENTS, Direction, Network
 
 from ..support import lease_poller
+from ..support.clusters import running_cluster
 from ..support.lease_poller import QUERIES, Probe, now_ns, read_probes, spans
 from ..support.processes import process_state
 from ..support.waiting import until
@@ -218,9 +219,7 @@ class Stage:
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[LocalCluster]:
     """Three nodes for all tests of this file, because no test disturbs a node."""
-    with LocalCluster(3) as nodes:
-        nodes.start()
-        nodes.wait_for_leader()
+    with running_cluster() as nodes:
         yield nodes
 
 

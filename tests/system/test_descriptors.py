@@ -16,6 +16,7 @@ from lessor.transport.fd_limits import raise_fd_limit
 from lessor.transport.sockets import Dealer, connect_dealer
 
 from ..cli.commands import CliResult, finish, read_until, run_process
+from ..support.platforms import needs_linux
 from ..support.sockets import free_port, make_context
 from ..support.waiting import until
 
@@ -23,7 +24,7 @@ DESCRIPTORS, CLIENTS = 256, 400
 POLLS = 500
 """The shortage is watched at least so often, so that the arrival of all clients at once is a small part of it."""
 
-pytestmark = [pytest.mark.deep, pytest.mark.system, pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")]
+pytestmark = [pytest.mark.deep, pytest.mark.system, needs_linux("/proc")]
 
 
 @pytest.fixture

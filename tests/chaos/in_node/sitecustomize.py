@@ -1,16 +1,19 @@
-"""Runs at startup in each node of a chaos run, and injects the faults selected by the two integers in /faults.
+"""Runs at startup in each node of a chaos run, and injects the faults selected by the three integers in /faults.
 
 The first is a wall clock offset in nanoseconds. libfaketime can do this for any program, but it also intercepts every
 read of the monotonic clock, which slowed the nodes so much that a few clients saturated them.
 
 If the second is non-zero, the node kills itself once its next grant has been chosen, before responding to the client.
 An external signal would hit that window only by chance.
+
+The third delays every database commit by that many milliseconds, as a throttled volume does.
 """
 
 import mmap
 import os
 import signal
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -25,6 +28,7 @@ if "serve" in sys.orig_argv:  # not a health check
     from lessor.core.gateway import Gateway
     from lessor.core.wire.messages import Applied
     from lessor.core.wire.results import ClaimStatus
+    from lessor.storage.sqlite import SqliteDatabase
 
     handle_applied = Gateway._handle_applied
 
@@ -36,3 +40,12 @@ if "serve" in sys.orig_argv:  # not a health check
         handle_applied(gateway, applied, effects)
 
     Gateway._handle_applied = respond_or_crash
+
+    commit = SqliteDatabase.commit
+
+    def commit_slowly(database: SqliteDatabase) -> None:
+        if delay_ms := requested_faults[2]:
+            threading.Event().wait(delay_ms / 1000)  # the injected fault
+        commit(database)
+
+    SqliteDatabase.commit = commit_slowly

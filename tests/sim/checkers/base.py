@@ -113,6 +113,9 @@ class Checker:
     def flooded(self, waited_us: int, lost_leases: int) -> None:
         """A grant took `waited_us` while another client flooded the leader with queries."""
 
+    def outlived(self, led_us: int, ttl_ms: int, leaderless_us: int) -> None:
+        """A lease has outlived its holder for `led_us` under a leader, and `leaderless_us` without one."""
+
     def finished(self) -> None:
         """The world has converged, and every client has closed."""
 
@@ -147,6 +150,7 @@ class Hooks:
     majority_waits: list[Checker]
     transferred: list[Checker]
     flooded: list[Checker]
+    outlived: list[Checker]
     finished: list[Checker]
 
     def __init__(self, checkers: Sequence[Checker]) -> None:

@@ -28,12 +28,14 @@ from .p5_monotonic_tokens import MonotonicTokens
 from .p6_exactly_once import ExactlyOnce
 from .p7_departed_waiters import DepartedWaiters
 from .p7_fairness import Fairness
+from .p8_kept_alive import KeptAlive
 from .p8_loss_reported import LossReported
 from .p8_shared_renewals import SharedRenewals
 from .p9_definite import DefiniteOutcomes
 from .p10_bounds import ResourceBounds
 from .p11_hostile_input import HostileInput
 from .p12_progress import MajorityProgress
+from .p13_expiry import BoundedExpiry
 from .transfers import TransferCost
 
 FULL_MODEL: tuple[type[Checker], ...] = (
@@ -70,10 +72,12 @@ ALL: tuple[type[Checker], ...] = (
     CachedTenure,
     LossReported,
     SharedRenewals,
+    KeptAlive,
     DefiniteOutcomes,
     ResourceBounds,
     HostileInput,
     MajorityProgress,
+    BoundedExpiry,
     Linearizable,
     NoInternalErrors,
     Availability,

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class OperatorSafety(Checker):
-    """Checks the rules of bootstrap, admission, membership changes and upgrades, which P1 to P12 do not cover."""
+    """Checks the rules of bootstrap, admission, membership changes and upgrades, which P1 to P13 do not cover."""
 
     guarantee = "operated"
 

@@ -86,7 +86,7 @@ class ResourceBounds(Checker):
         if not node.up:
             return
         acceptor, learner = node.acceptor, node.learner
-        pending = node.gateway._pending.values()
+        pending = node.gateway._term.pending.values()
         copies = Counter((request.connection.identity, request.number) for request in pending)
         self._check_limit("pending copies of a request", max(copies.values(), default=0), COPIES_MAX)
         unsaved = limits.SAVE_EVERY_SLOTS * limits.SAVE_LAG_FACTOR

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any
 from lessor.core.effects import Send
 from lessor.core.state.machine import Outcome
 from lessor.core.wire.commands import (
-    IDEMPOTENT,
     Cancel,
     Claim,
     CloseSession,
@@ -15,10 +14,12 @@ from lessor.core.wire.commands import (
     Renew,
     RenewMany,
     Transact,
+    Withdraw,
 )
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.messages import Applied
 from lessor.core.wire.results import ClaimStatus, Failed, Result
+from lessor.core.wire.traits import IDEMPOTENT
 
 from .base import Checker
 
@@ -50,8 +51,16 @@ class ExactlyOnce(Checker):
         self._last_claim = max([self._last_claim, *claim_ids])
         if started > claimed:
             raise self.fail(f"slot {slot} began {started} claims for {claimed} requests")
+        withdrawn = [
+            getattr(self.first_results.get((command.session, number)), "claim", 0)
+            for command in commands
+            if isinstance(command.operation, Withdraw)
+            for number in command.operation.numbers
+        ]
         for event in outcome.events:
-            if event.kind == "released" and not any(_releases(command, event) for command in commands):
+            if event.kind == "released" and not (
+                event.claim in withdrawn or any(_releases(command, event) for command in commands)
+            ):
                 raise self.fail(f"token {event.token} was released although no command named it")
             if event.kind == "renewed" and not any(
                 _renews(step, event.token) for command in commands for step in _steps(command)

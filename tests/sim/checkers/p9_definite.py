@@ -38,7 +38,11 @@ class DefiniteOutcomes(Checker):
             self.refused[op.token] = op
         if isinstance(op.result, NotHeld):
             held = ledger.grants.get(op.token)
-            if held is not None and held.ended_us is None and not (op.kind == "release" and held.taken_over):
+            if (
+                held is not None
+                and held.ended_us is None
+                and not (op.kind in ("release", "as holder") and held.taken_over)
+            ):
                 raise self.fail(f"{op} was notified that token {op.token} is not held, but it is")
         elif op.verdict is Verdict.UNKNOWN:
             self.world.mark("an outcome not known")

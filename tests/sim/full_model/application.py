@@ -150,7 +150,11 @@ class FullModelApplication(Application):
             if on_success is not None and not isinstance(outcome, BaseException):
                 on_success(outcome)
 
-        self.client.protocol.dispatch(operation, on_done=done, deadline_ms=self._deadline())
+        if kind in ("amend", "register") and (grant := self.grants.get(token)):  # as the methods of a `Lease` do
+            op.kind = "as holder"
+            self.client.protocol.call_as_holder(grant.record, operation, on_done=done, deadline_ms=self._deadline())
+        else:
+            self.client.protocol.dispatch(operation, on_done=done, deadline_ms=self._deadline())
 
     def _end(self, op: Op, outcome: Any, verdict: Verdict | None = None) -> None:
         super()._end(op, outcome, verdict)
@@ -307,9 +311,11 @@ class FullModelApplication(Application):
             data = rng.random() < 0.3
             counts = any(resource.mode == Mode.COUNT for resource in resources)
             if counts and rng.random() < 0.7:
-                self._request("amend", Amend(claim, count=rng.randint(1, 3)))
+                amend = Amend(claim, count=rng.randint(1, 3))
             else:
-                self._request("amend", Amend(claim, to_read=True, replace_data=data, data=b"d" * data))
+                amend = Amend(claim, to_read=True, replace_data=data, data=b"d" * data)
+            token = next((token for token, grant in self.grants.items() if grant.record.claim == claim), 0)
+            self._request("amend", amend, token=token)
 
     def _do_observe(self) -> None:
         """Wait until a held name is free."""

@@ -37,13 +37,12 @@ def _text_in_the_state() -> Iterator[None]:
 @_mutant("ending a session by an operator skips the lock delay", EndedSessions, 200, FullModelExclusion)
 def _ended_session_skips_the_delay() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def end(self: Claims, session: Any, kind: str, **_: bool) -> int:
-            ended: int = original(self, session, kind)
-            return ended
+        def end(self: Claims, claim: Any, cause: str) -> None:
+            original(self, claim, cause if cause == "session_expired" else "")
 
         return end
 
-    with _replacing(Claims, "end_session_claims", wrap):
+    with _replacing(Claims, "end_with_session", wrap):
         yield
 
 

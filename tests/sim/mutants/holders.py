@@ -1,13 +1,15 @@
 """Mutants of takeovers and of the confirmation of grants."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 from unittest import mock
 
 from lessor.client.sansio.acquire import AcquireTable
 from lessor.client.sansio.records import LeaseRecord
 from lessor.core.state.claims import Claims
-from lessor.core.wire.commands import Renew
+from lessor.core.state.records import ClaimRecord
+from lessor.core.wire.commands import Amend, Renew
 
 from ..checkers.p3_exclusion import Exclusion
 from ..checkers.p7_departed_waiters import DepartedWaiters
@@ -48,8 +50,8 @@ def _anonymous_renewals() -> Iterator[None]:
 def _holder_forgotten() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def find(self: Claims, operation: Any) -> Any:
-            claim = self.find_grant(operation.token)
-            return claim if claim is not None and not claim.session else original(self, operation)
+            claim = original(self, replace(operation, session=0))
+            return claim if isinstance(claim, ClaimRecord) and not claim.session else original(self, operation)
 
         return find
 
@@ -57,16 +59,30 @@ def _holder_forgotten() -> Iterator[None]:
         yield
 
 
+@full_model._mutant(
+    "a former holder amends its successor's lease", SupersededHolders, 200, changes=TAKEOVERS | {"detached_share": 1}
+)
+def _former_holder_amends() -> Iterator[None]:
+    def wrap(original: Any) -> Any:
+        def amend(self: Claims, operation: Amend, session: Any) -> Any:
+            return original(self, replace(operation, session=0, attach=0), session)
+
+        return amend
+
+    with _replacing(Claims, "amend", wrap):
+        yield
+
+
 @_mutant("a grant outlives the session of a waiter that has gone", DepartedWaiters, 50, changes=WAITERS)
 def _departed_waiter_blocks() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def end(self: Claims, session: Any, *args: Any, **kwargs: Any) -> Any:
-            self.confirm_all(session)
-            return original(self, session, *args, **kwargs)
+        def end(self: Claims, claim: Any, cause: str) -> None:
+            self._confirm(claim)
+            original(self, claim, cause)
 
         return end
 
-    with _replacing(Claims, "end_session_claims", wrap):
+    with _replacing(Claims, "end_with_session", wrap):
         yield
 
 

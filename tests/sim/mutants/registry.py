@@ -180,6 +180,8 @@ def _no_phase_1() -> Iterator[None]:
         def count(self: Proposer, candidacy: Candidacy, effects: Effects) -> None:
             original(self, candidacy, effects)
             if candidacy.phase_one is not None:
+                # Pretend that everyone has promised, so that the checkers see the effect before an assertion does.
+                candidacy.phase_one.promised.update(dict.fromkeys(self.members))
                 self._become_leader(candidacy.ballot, candidacy.phase_one, effects)
 
         return count
@@ -334,10 +336,11 @@ def _lead_does_not_wait() -> Iterator[None]:
 @_mutant("a leader's time counts from its phase 1, and its stalls count twice", MinimumDuration, 200)
 def _clock_runs_fast() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def tick(self: LeaderTerm, now_ms: int, gap_ms: int) -> None:
-            if gap_ms > limits.LEADER_STALL_MS and self.clock_started:
-                self.elapsed_ms += 2 * gap_ms
-            original(self, now_ms, gap_ms)
+        def tick(self: LeaderTerm, gap_ms: int) -> None:
+            original(self, gap_ms)
+            if gap_ms > limits.LEADER_STALL_MS:
+                self.clock.elapsed_ms += 2 * gap_ms
+                self.clock.record_progress()
 
         return tick
 
@@ -482,15 +485,13 @@ def _granted_out_of_turn() -> Iterator[None]:
 @_mutant("a dead waiter is left in the queue", ResourceBounds, 100)
 def _dead_waiter() -> Iterator[None]:
     def wrap(original: Any) -> Any:
-        def end(self: Claims, session: Any, kind: str, **kwargs: bool) -> int:
-            for number in [number for number in session.claims if not self.by_number[number].token]:
-                del session.claims[number]
-            released: int = original(self, session, kind, **kwargs)
-            return released
+        def end(self: Claims, claim: Any, cause: str) -> None:
+            if claim.token:
+                original(self, claim, cause)
 
         return end
 
-    with _replacing(Claims, "end_session_claims", wrap):
+    with _replacing(Claims, "end_with_session", wrap):
         yield
 
 
@@ -556,7 +557,7 @@ def _loss_not_reported() -> Iterator[None]:
 
 @_mutant("an acquire with an unknown outcome is reported as definite", DefiniteOutcomes, 100)
 def _doubt_forgotten() -> Iterator[None]:
-    from lessor.client.sansio.requests import Call
+    from lessor.client.sansio.calls import Call
 
     with mock.patch.object(Call, "indefinite", property(lambda call: False)):
         yield
@@ -581,9 +582,9 @@ REPEATING: Final[dict[str, Any]] = {
 
 @_mutant("a request rejected as often as it was sent is reported as definite", DefiniteOutcomes, 100, changes=REPEATING)
 def _refusals_counted() -> Iterator[None]:
-    from lessor.client.sansio.requests import Call
+    from lessor.client.sansio.calls import Call
 
-    with mock.patch.object(Call, "indefinite", property(lambda call: call.outcome_unknown or call.unanswered > 0)):
+    with mock.patch.object(Call, "indefinite", property(lambda call: call.outcome_unknown or bool(call.awaited_from))):
         yield
 
 

@@ -1,4 +1,4 @@
-"""Mutants of the renewals that leases share."""
+"""Mutants of background renewals."""
 
 from collections.abc import Iterator
 from dataclasses import replace
@@ -10,6 +10,7 @@ from lessor.core.state.claims import Claims
 from lessor.core.wire.events import RenewalRun
 
 from ..checkers.p1_agreement import Agreement
+from ..checkers.p8_kept_alive import KeptAlive
 from ..checkers.p8_shared_renewals import SharedRenewals
 from .registry import _mutant, _replacing
 
@@ -61,4 +62,18 @@ def _run_starts_late() -> Iterator[None]:
         return lambda self, after=0: original(self, max(after, self.revision - self.count + 1))
 
     with _replacing(RenewalRun, "expand", wrap):
+        yield
+
+
+@_mutant("the first renewal is timed from when the client got the lease", KeptAlive, 100, changes=SHARED | {"wide": 31})
+def _renewal_ignores_deadline() -> Iterator[None]:
+    def wrap(original: Any) -> Any:
+        def plan(self: held_leases.HeldLeases, leases: list[Any], **bounds: int) -> None:
+            original(self, leases, **bounds)
+            if not bounds:
+                leases[0].renew_at_ms = self._timers.now_ms + leases[0].ttl_ms // 3
+
+        return plan
+
+    with _replacing(held_leases.HeldLeases, "_plan_renewal", wrap):
         yield

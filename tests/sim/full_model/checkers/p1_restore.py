@@ -8,8 +8,8 @@ from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.commands import ReadEvents
 from lessor.core.wire.entries import Entry
-from lessor.core.wire.inspection import INSPECTIONS
 from lessor.core.wire.results import ClaimPage, RecordPage, Result
+from lessor.core.wire.traits import INSPECTIONS
 
 from ....support.history_checks import find_false_gaps
 from ....support.other_python import different_unicode_version

@@ -5,8 +5,9 @@ from typing import TYPE_CHECKING
 from lessor.client.sansio.records import LeaseRecord
 from lessor.core.state.machine import Outcome
 from lessor.core.wire import versions
-from lessor.core.wire.commands import AttachSession
+from lessor.core.wire.commands import Amend, AttachSession, EraseRegister, PutRegister
 from lessor.core.wire.entries import Entry
+from lessor.core.wire.events import Event
 from lessor.core.wire.results import SessionOpened
 
 from ...checkers.base import Checker
@@ -17,6 +18,12 @@ if TYPE_CHECKING:
 
 Holder = tuple[int, int]
 """A session and its attachment number."""
+
+_CAUSED_BY: dict[str, type[Amend | PutRegister | EraseRegister]] = {
+    "amended": Amend,
+    "written": PutRegister,
+    "erased": EraseRegister,
+}
 
 
 class SupersededHolders(Checker):
@@ -48,6 +55,20 @@ class SupersededHolders(Checker):
                 self._record(event.token, event.session, event.expires_at_ms)
             elif event.kind == "renewed":
                 self.expiry_ms[event.token, self.holder[event.token]] = event.expires_at_ms
+            elif event.kind in _CAUSED_BY and event.token in self.holder:
+                self._check_sender(event)
+
+    def _check_sender(self, event: Event) -> None:
+        """A change needs a command from the lease's current holder, or one that names no holder."""
+        senders = [
+            (operation.session, operation.attach)
+            for command in self.world.ledger.commands
+            for operation in getattr(command.operation, "steps", (command.operation,))
+            if isinstance(operation, _CAUSED_BY[event.kind])
+            and (operation.claim == event.claim if isinstance(operation, Amend) else operation.token == event.token)
+        ]
+        if (0, 0) not in senders and self.holder[event.token] not in senders:
+            raise self.fail(f"a former holder of token {event.token} caused an event of kind {event.kind!r}")
 
     def _record(self, token: int, session: int, expires_at_ms: int) -> None:
         self.holder[token] = holder = session, self.attach.get(session, 0)

@@ -8,7 +8,6 @@ from lessor.core.state.machine import Outcome
 from lessor.core.state.records import ClaimRecord
 from lessor.core.wire.commands import (
     REQUEST_NUMBERS_PER_ATTACH,
-    SESSIONLESS,
     Adopt,
     Amend,
     AttachSession,
@@ -47,6 +46,7 @@ from lessor.core.wire.results import (
     SessionOpened,
     Transacted,
 )
+from lessor.core.wire.traits import SESSIONLESS
 
 from ...checkers.base import Checker
 from .view import Deduplicator, View, paths_overlap, slot_views

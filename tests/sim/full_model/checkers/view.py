@@ -7,9 +7,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.state.records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, TombstoneRecord
-from lessor.core.wire.commands import IDEMPOTENT, Command
+from lessor.core.wire.commands import Command
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import Failed, Result
+from lessor.core.wire.traits import IDEMPOTENT
 
 if TYPE_CHECKING:
     from ...world import World

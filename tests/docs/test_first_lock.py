@@ -1,0 +1,42 @@
+"""The examples that use a local directory run as pasted, with no server and no settings."""
+
+import os
+import subprocess
+import sys
+
+import pytest
+
+from lessor.transport.local.directory import LocalDirectory
+
+from . import manual
+
+LOCAL = [block for block in manual.examples("python") if '"local:' in block.text]
+
+
+def test_the_first_example_of_the_readme_needs_no_server():
+    assert next(block for block in manual.PAGES["README.md"].examples if block.language == "python") in LOCAL
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("block", LOCAL, ids=lambda block: block.page)
+def test_the_example_runs_as_pasted(block, tmp_path):
+    assert '"local:locks"' in block.text, "the test stops only the node of this directory"
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("LESSOR_")}
+    environment["LESSOR_IDLE_TIMEOUT"] = "60"  # in case the test run is killed
+    directory = LocalDirectory(tmp_path.resolve() / "locks")
+    try:
+        done = subprocess.run(
+            [sys.executable, "-i"],
+            input=block.text + "\n",
+            cwd=tmp_path,
+            env=environment,
+            capture_output=True,
+            text=True,
+            timeout=120,
+            check=True,
+        )
+    finally:
+        if directory.is_running():
+            directory.stop(retire=True)
+    assert "fencing token: " in done.stdout, done.stderr
+    assert "Traceback" not in done.stderr
