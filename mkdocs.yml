@@ -66,6 +66,7 @@ nav:
   - Get started:
       - Overview: overview.md
       - install.md
+      - local.md
       - choosing.md
       - tutorial.md
       - migrating.md
@@ -74,6 +75,7 @@ nav:
       - Common tasks:
           - transactions.md
           - operations/shell.md
+          - outages.md
           - testing.md
       - Integrations:
           - frameworks/django.md
@@ -82,6 +84,7 @@ nav:
           - frameworks/apscheduler.md
           - frameworks/kubernetes.md
           - frameworks/pytest-xdist.md
+          - telemetry.md
           - tooz.md
       - Advanced:
           - client.md
@@ -93,6 +96,7 @@ nav:
       - Set up:
           - production.md
           - deployment.md
+          - load-balancers.md
           - operations/cluster.md
           - security.md
       - Observe:

@@ -58,7 +58,7 @@ spec:
                 matchLabels: {app: lessor}
       containers:
         - name: lessor
-          image: registry.example.com/lessor:0.4.0
+          image: registry.example.com/lessor:0.5.0
           # pod ordinals start at 0, node IDs at 1
           command: [sh, -c, 'exec lessor serve --node-id $((${HOSTNAME##*-} + 1))']
           env:
@@ -83,7 +83,7 @@ spec:
             periodSeconds: 10
             failureThreshold: 3
           resources:
-            requests: {cpu: 250m, memory: 256Mi}
+            requests: {cpu: 250m, memory: 768Mi} # for 100,000 leases: see "Prepare" in docs/production.md
           volumeMounts:
             - {name: data, mountPath: /data}
   volumeClaimTemplates:

@@ -70,3 +70,39 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors."
           description: When they run short, the node refuses connections. Raise its limit (ulimit -n), or end idle clients.
+
+      # These two rules cover every condition, including those of later releases. The condition state_nearly_full
+      # covers the limits on the number of records, and overloaded and expiry_lagging cover a cluster that is too slow.
+      - alert: LessorOutOfCapacity
+        expr: lessor_condition{name=~"state_full|disk_full|disk_too_slow|descriptors_exhausted"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.name }}."
+          description: Requests are failing. `lessor doctor` names the cause and the remedy.
+
+      - alert: LessorConditionPersists
+        expr: >- # averaged, because a condition such as overload comes and goes
+          avg_over_time(lessor_condition{name!~"state_full|disk_full|disk_too_slow|descriptors_exhausted"}[5m]) > 0.3
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} reports {{ $labels.name }}."
+          description: "`lessor doctor` names the cause and the remedy."
+
+      - alert: LessorRejectsRequests
+        expr: rate(lessor_requests_busy_total[5m]) > 0.05 * rate(lessor_requests_total[5m])
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} rejects {{ $value | humanize }} requests per second as busy."
+          description: The leader is overloaded, or a client exceeds its quota. Slow the client down, or add CPU.
+
+      - alert: LessorLeasesLost
+        expr: max by (job) (sum by (job, instance) (increase(lessor_losses_total[5m]))) > 10 # every node counts them
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanize }} leases were lost in five minutes."
+          description: >-
+            Their holders crashed or could not renew in time, or the leases were broken. Raise the threshold if your
+            applications let leases expire on purpose.
