@@ -17,10 +17,10 @@ export PYTHONDONTWRITEBYTECODE :=
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help run test deep mutants model lowest client docs check format bench dist up down chaos chaos-smoke clean python links client-environment
+.PHONY: help run test deep mutants model lowest client windows docs check format bench dist up down chaos chaos-smoke clean python links client-environment
 
 help: ## list the targets
-	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 13
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 	@echo
 	@echo 'ARGS="..." is passed to the target command; PYTHON=... selects the interpreter (3.11 or newer).'
 	@echo 'JOBS=N sets the number of test processes.'
@@ -55,6 +55,10 @@ lowest: $(VENV)-lowest/.lowest ## run tests with the lowest dependency versions 
 client: $(VENV)-client/.client ## run the client's tests in their own environment, to try another PYTHON=...
 	@$(say) "running the client's tests on $$($(VENV)-client/bin/python -V)"
 	@$(VENV)-client/bin/python $(pytest) tests/client $(ARGS)
+
+windows: $(VENV)/.dev ## run the tests of Windows under Wine, on x86-64 Linux
+	@$(say) 'running the tests of Windows under Wine'
+	@VENV=$(VENV) .ci/wine $(ARGS)
 
 docs: $(VENV)/.docs ## build the documentation into build/site; any warning is an error
 	@$(say) 'building the documentation into build/site'
@@ -128,8 +132,8 @@ chaos-smoke: $(VENV)/.dev ## the same for fifty seconds
 # VENV could point anywhere, so remove it only if it is a virtual environment.
 clean: ## remove the environment, caches and builds
 	@$(say) 'removing the environment, caches and builds'
-	@for venv in $(VENV) $(VENV)-lowest $(VENV)-client $(VENV)-*-client; do if [ -f $$venv/pyvenv.cfg ]; then rm -rf $$venv; fi; done
-	@rm -rf build dist src/*.egg-info .hypothesis .mypy_cache .pytest_cache .ruff_cache
+	@for venv in $(VENV) $(VENV)-lowest $(VENV)-client $(VENV)-3.*; do if [ -f $$venv/pyvenv.cfg ]; then rm -rf $$venv; fi; done
+	@rm -rf .venv-windows build dist src/*.egg-info .hypothesis .mypy_cache .pytest_cache .ruff_cache
 	@find . -name __pycache__ -type d -not -path './.git/*' -prune -exec rm -rf {} +
 
 # Compile the tests once, or else every test process would. Errors are left for the real run to report.

@@ -15,13 +15,18 @@ concurrency:
 
 jobs:
   stage:
-    name: ${{ matrix.stage }}
+    name: ${{ matrix.stage }} ${{ matrix.python }}
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     strategy:
       fail-fast: false
       matrix:
-        stage: [check, docs, model, client, test, lowest, deep, simulation, mutants, containers, chaos, demo]
+        stage: [check, docs, model, test, windows, lowest, deep, simulation, mutants, containers, chaos, demo]
+        include:
+          - {stage: pythons, python: "3.12"}
+          - {stage: pythons, python: "3.13"}
+          - {stage: pythons, python: "3.14"}
+          - {stage: pythons, python: "3.15"}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -30,15 +35,50 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.11"
-      - name: Install micromamba, which provides Kubernetes and the other Python versions
-        if: matrix.stage == 'client' || matrix.stage == 'containers'
+      - name: Install micromamba, which provides Kubernetes and the other Pythons
+        if: matrix.stage == 'pythons' || matrix.stage == 'containers' || matrix.stage == 'windows'
         uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      - name: Run the stage as root, to install packages and create namespaces
-        run: sudo env "PATH=$PATH" .ci/run ${{ matrix.stage }}
+          micromamba-binary-path: /opt/micromamba/micromamba # where every user can run it
+      - name: Allow user namespaces without root, as Debian does
+        run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - name: Run the stage, which drops root once it has installed packages
+        run: sudo env "PATH=$PATH" PYTHONS=${{ matrix.python }} .ci/run ${{ matrix.stage }}
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: log-${{ matrix.stage }}
+          name: log-${{ matrix.stage }}${{ matrix.python }}
           path: build/ci/*.log
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.14"
+      - run: ulimit -Sn 256 && make run && make test
+
+  windows:
+    runs-on: windows-2025
+    timeout-minutes: 20
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - name: Install the wheel into a virtual environment
+        run: |
+          python -m venv .venv
+          .venv/Scripts/python -m pip wheel --no-deps --wheel-dir dist .
+          .venv/Scripts/python -m pip install "$(echo dist/*.whl)[testing,top,web]" -r tests/windows/requirements.txt
+      - run: .venv/Scripts/python -m pytest --confcutdir tests/windows -n 2 tests/windows
