@@ -2,24 +2,28 @@
 
 Databases outlive development servers and test clusters, and their fences reject tokens that start over. Starting from
 the wall clock would need no file, but one such token in a production database would lock its real cluster out.
+
+The mark is the name of an empty file, so that a rename raises it atomically. A file lock would not do: tests pause
+nodes, and one that held the lock would block every other.
 """
 
+import errno
 import logging
 import os
+import re
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple, Self
 
-from ..platforms.file_locks import lock, unlock
 from ..platforms.files import find_state_directory
 
 log = logging.getLogger(__name__)
 
-_DIGITS: Final = 15
-"""The width of the file. It is fixed so that one write replaces the number, and it keeps tokens below 2**53."""
+_NAME: Final = re.compile("[1-9][0-9]{0,14}")
+"""Other files are ignored, which keeps tokens below 2**53."""
 
 _highest: dict[str, int] = {}
-"""This process's copy of each mark, in case the file cannot be written."""
+"""This process's copy of each mark, in case its directory cannot be written."""
 
 
 class TokenMark(NamedTuple):
@@ -30,7 +34,7 @@ class TokenMark(NamedTuple):
 
     @classmethod
     def load(cls, path: str) -> Self:
-        """Read the mark for a new cluster. A missing or damaged file counts as 0."""
+        """Read the mark for a new cluster. A missing one counts as 0."""
         token = _highest.get(path, 0)
         try:
             token = _advance(path, token)
@@ -51,21 +55,23 @@ class TokenMark(NamedTuple):
 
 
 def mark_path(name: str) -> str:
-    """Return the path of a mark in the user's state directory."""
+    """Return the directory of a mark, in the user's state directory."""
     return str(Path(find_state_directory(), "lessor", name).absolute())
 
 
 def _advance(path: str, token: int) -> int:
-    """Raise the number in the file to at least `token`, and return it."""
-    Path(path).parent.mkdir(parents=True, exist_ok=True)
-    with os.fdopen(os.open(path, os.O_RDWR | os.O_CREAT, 0o600), "r+b", buffering=0) as file:
-        lock(file.fileno())
-        try:
-            text = file.read().strip()
-            recorded = int(text) if text.isdigit() and len(text) <= _DIGITS else 0
-            if token > recorded:
-                file.seek(0)
-                file.truncate(file.write(b"%*d\n" % (_DIGITS, token)))
-            return max(token, recorded)
-        finally:
-            unlock(file.fileno())
+    """Raise the mark to at least `token`, and return it."""
+    directory = Path(path)
+    directory.mkdir(parents=True, exist_ok=True)
+    if not os.access(directory, os.W_OK):  # so that `load` can warn
+        raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
+    while True:
+        recorded = max((int(file.name) for file in directory.iterdir() if _NAME.fullmatch(file.name)), default=0)
+        if recorded >= token:
+            return recorded
+        if not recorded:
+            (directory / str(token)).touch()
+            return token
+        with suppress(FileNotFoundError):  # another node has raised it in the meantime
+            (directory / str(recorded)).replace(directory / str(token))
+            return token
