@@ -106,7 +106,7 @@ def require_descriptors(count: int) -> None:
         raise translate_exhaustion_error(error) or error from None
     finally:
         for fd in fds:
-            os.close(fd)
+            native.close(fd)
 
 
 def require_threads(count: int) -> None:
@@ -136,6 +136,6 @@ def get_lowest_free_fd() -> int:
         read_fd, write_fd = os.pipe()
     except OSError:
         return get_fd_limit()
-    os.close(read_fd)
-    os.close(write_fd)
+    native.close(read_fd)
+    native.close(write_fd)
     return min(read_fd, write_fd)

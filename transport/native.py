@@ -1,7 +1,10 @@
-"""Native threads and locks, even when gevent has monkey-patched the standard library.
+"""Native threads, locks and system calls, even when gevent or eventlet has monkey-patched the standard library.
 
 A greenlet runs only when the others on its thread yield, which is too unreliable for lease renewal, and a greenlet that
 blocks inside ZeroMQ stalls all the others. Patching may happen before or after this module is imported.
+
+Code on our own threads must not call patched functions. Those start a hub on the calling thread, and a daemon thread
+that is inside a hub when the interpreter exits can crash the process.
 """
 
 import _thread
@@ -17,7 +20,12 @@ import zmq
 
 
 def get_original(module: str, name: str) -> Any:
-    """Return the unpatched version of a standard library attribute."""
+    """Return the unpatched version of a standard library attribute.
+
+    eventlet's threads are the exception, since it lists them as "thread". `can_start_threads` detects those.
+    """
+    if (patcher := sys.modules.get("eventlet.patcher")) is not None and patcher.is_monkey_patched(module):
+        return getattr(patcher.original(module), name)
     monkey = sys.modules.get("gevent.monkey")
     return getattr(import_module(module), name) if monkey is None else monkey.get_original(module, name)
 
@@ -25,6 +33,12 @@ def get_original(module: str, name: str) -> Any:
 allocate_lock: Final[Callable[[], _thread.LockType]] = get_original("_thread", "allocate_lock")
 allocate_rlock: Final[Callable[[], "threading.RLock"]] = get_original("_thread", "RLock")
 sleep: Final[Callable[[float], None]] = get_original("time", "sleep")
+open_fd: Final[Callable[..., int]] = get_original("os", "open")
+close: Final[Callable[[int], None]] = get_original("os", "close")
+read: Final[Callable[[int, int], bytes]] = get_original("os", "read")
+write: Final[Callable[[int, bytes], int]] = get_original("os", "write")
+waitpid: Final[Callable[[int, int], tuple[int, int]]] = get_original("os", "waitpid")
+getaddrinfo: Final[Callable[..., list[Any]]] = get_original("socket", "getaddrinfo")
 
 WAIT_S_MAX: Final = 0.25 if sys.platform == "win32" else math.inf
 """The longest that a caller's thread may block at a time. On Windows, Ctrl-C does not interrupt a lock or a poll."""
@@ -41,7 +55,7 @@ class Thread(Protocol):
 
 
 def make_poller() -> Any:
-    """Return a native `select.poll` object, or a substitute if there is none (on Windows and under eventlet)."""
+    """Return a native `select.poll` object, or a substitute if there is none, as on Windows."""
     try:
         return get_original("select", "poll")()
     except AttributeError:

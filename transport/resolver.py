@@ -17,8 +17,7 @@ from ..core.endpoints import LOOPBACK, parse
 from ..platforms.posix import register_at_fork
 from . import native
 from .local.endpoint import find_directory
-
-getaddrinfo = native.get_original("socket", "getaddrinfo")  # gevent's version would start a thread pool per lookup
+from .native import getaddrinfo
 
 LOOKUP_INTERVAL_S: Final = 0.5
 """How often to resolve a name while its host is unreachable or unknown. A restarted container may get a new address."""

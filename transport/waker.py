@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
-from .native import get_original
+from . import native
 
 
 class Waker(Protocol):
@@ -33,7 +33,7 @@ class _Descriptor(int):
 
     # Calls `os.close(self)` without running any Python code. A Python `__del__` would swallow exceptions raised by
     # signal handlers, and could run after the interpreter has cleared this module at exit.
-    __del__ = property(partial(partial, get_original("os", "close")))
+    __del__ = property(partial(partial, native.close))
 
 
 class _EventFd:
@@ -75,13 +75,13 @@ class _Pipe:
         writer = self._writer
         try:
             if writer >= 0:
-                os.write(writer, b"\0")
+                native.write(writer, b"\0")
         except (BlockingIOError, BrokenPipeError):
             pass  # either the pipe is full, so a wakeup is already pending, or it has just been closed
 
     def clear(self) -> None:
         try:
-            os.read(self._reader, 4096)
+            native.read(self._reader, 4096)
         except BlockingIOError:
             pass
 

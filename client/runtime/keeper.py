@@ -10,6 +10,7 @@ interval, and:
 - exits when the parent exits or the lease ends. It never releases the lease: if the holder dies, the lease expires.
 """
 
+import io
 import json
 import logging
 import mmap
@@ -62,9 +63,9 @@ class Keeper:
             config = {"endpoints": protocol.endpoints, "ticket": ticket, "parent": os.getpid(), "signal": signum}
             if signum:  # /proc may belong to another PID namespace, so the keeper cannot derive the path
                 config |= {"fatal_signal": prepare_fatal_signal(), "status": os.path.realpath(OWN_STATUS)}
-            # avoid `subprocess.PIPE`: under gevent, only the thread that opened such a pipe can close it
+            # avoid `subprocess.PIPE` and `os.fdopen`: only the thread that opened a green pipe can close it
             read_end, write_end = os.pipe()
-            self._stdin = os.fdopen(write_end, "wb", buffering=0)
+            self._stdin = io.FileIO(write_end, "wb")
             try:
                 # a new session keeps Ctrl-C in a terminal from reaching the keeper
                 self._process = subprocess.Popen(  # noqa: S603 - runs our own module
@@ -124,7 +125,7 @@ class Keeper:
     def _poll_process(self) -> None:
         """Warn once if the keeper has exited prematurely, leaving the parent to renew on its own."""
         self._polled_ms = now_ms()
-        if self._exit_reported or self._record.has_ended or not self._process.poll():
+        if self._exit_reported or self._record.has_ended or not self._poll_status():
             return  # the keeper exits with status 0 only when the lease has ended
         self._exit_reported = True
         log_from_engine(
@@ -149,8 +150,13 @@ class Keeper:
                 native.start_thread(self._reap, "lessor-keeper-end")
 
     def _reap(self) -> None:
-        while self._process.poll() is None:  # under gevent, `wait` works only in the thread that started the process
+        while self._poll_status() is None:  # a patched `wait` needs a hub
             native.sleep(POLL_INTERVAL_MS_MAX / 1000)
+
+    def _poll_status(self) -> int | None:
+        """Return the exit status, from any thread. gevent's main hub sets it, and its `poll` would start another."""
+        is_green = type(self._process).__module__ == "gevent.subprocess"
+        return self._process.returncode if is_green else self._process.poll()
 
 
 def _shared_file() -> IO[bytes]:

@@ -71,12 +71,11 @@ def _start(directory: LocalDirectory, deadline: float) -> None:
         raise UnusableDirectory(
             f"only user {uid} can start the node of {directory.path}; run `lessor local serve` as that user"
         )
-    close = native.get_original("os", "close")  # gevent's defers to an event loop, which this thread does not run
     with ExitStack() as stack:
 
         def open_file(path: Path) -> int:
-            fd = os.open(path, os.O_RDWR | os.O_CREAT | os.O_APPEND | O_NOFOLLOW, 0o600)
-            stack.callback(close, fd)
+            fd = native.open_fd(path, os.O_RDWR | os.O_CREAT | os.O_APPEND | O_NOFOLLOW, 0o600)
+            stack.callback(native.close, fd)
             if not stat.S_ISREG((info := os.fstat(fd)).st_mode) or info.st_nlink != 1:
                 raise UnusableDirectory(f"{path} is a link or a special file; delete it")
             if uid != get_user()[0] and not info.st_size:
@@ -98,6 +97,6 @@ def _start(directory: LocalDirectory, deadline: float) -> None:
                 native.sleep(POLL_S)
         if not directory.is_running():
             os.lseek(log, offset, os.SEEK_SET)
-            output = os.read(log, LOG_BYTES_MAX).decode(errors="replace").strip()
+            output = native.read(log, LOG_BYTES_MAX).decode(errors="replace").strip()
             reason = output.rpartition("\n")[2].removeprefix("lessor local serve: ") or "it exited"
             raise UnusableDirectory(f"cannot start the local node: {reason} (see {directory.log_file})")

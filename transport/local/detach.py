@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from ..native import get_original
+from .. import native
 
 if sys.platform == "win32":
     import subprocess
@@ -63,28 +63,27 @@ if not os.fork():
 
         The process is not a child, so that function really watches its stdout, which it may also close on purpose.
         """
-        close = get_original("os", "close")  # gevent's defers to an event loop, which this thread may not run
         read_end, write_end = os.pipe()
 
         def is_running() -> bool:
             with suppress(BlockingIOError):
-                return bool(os.read(read_end, 4096))
+                return bool(native.read(read_end, 4096))
             return True
 
         try:
             try:
                 _launch([*map(str, owner), *command], command[0], environment, stdout=write_end, stderr=stderr)
             finally:
-                close(write_end)
+                native.close(write_end)
             os.set_blocking(read_end, False)
             yield is_running
         finally:
-            close(read_end)
+            native.close(read_end)
 
     def _launch(arguments: list[str], python: str, environment: Mapping[str, str], *, stdout: int, stderr: int) -> None:
         """Run the launcher to its end. `subprocess` is avoided, as gevent's works only on the main thread."""
         spare = max(stdout, stderr, 2) + 1  # in a daemon, either descriptor may itself be 0, 1 or 2
-        pid = get_original("os", "posix_spawn")(
+        pid = native.get_original("os", "posix_spawn")(
             python,
             [python, "-P", "-S", "-c", _LAUNCHER, *arguments],
             environment,
@@ -98,4 +97,4 @@ if not os.fork():
             setsigdef=signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP},
         )
         with suppress(ChildProcessError):  # the application reaps all of its children
-            get_original("os", "waitpid")(pid, 0)
+            native.waitpid(pid, 0)

@@ -5,8 +5,10 @@ peer may have hung up first. In that case we probe the port directly: its ZMTP 3
 mechanism.
 """
 
+import _socket
 import socket
 import time
+from contextlib import closing, suppress
 from typing import Final
 
 import zmq
@@ -32,14 +34,20 @@ _MECHANISM: Final = slice(12, 32)
 
 def probe_mechanism(host: str, port: int) -> str:
     """Return a port's security mechanism, "NULL" or "CURVE", or "" if it sends no greeting."""
+    with suppress(OSError):
+        for family, kind, _, _, address in native.getaddrinfo(host, port, type=socket.SOCK_STREAM):
+            with suppress(OSError), closing(_socket.socket(family, kind)) as connection:  # never monkey-patched
+                connection.settimeout(PROBE_TIMEOUT_S)
+                connection.connect(address)
+                return _read_mechanism(connection)
+    return ""
+
+
+def _read_mechanism(connection: _socket.socket) -> str:
+    connection.sendall(_SIGNATURE)
     greeting = b""
-    try:
-        with socket.create_connection((host, port), PROBE_TIMEOUT_S) as connection:
-            connection.sendall(_SIGNATURE)
-            while len(greeting) < _MECHANISM.stop and (chunk := connection.recv(64)):
-                greeting += chunk
-    except OSError:
-        return ""
+    while len(greeting) < _MECHANISM.stop and (chunk := connection.recv(64)):
+        greeting += chunk
     return greeting[_MECHANISM].rstrip(b"\0").decode("ascii", "replace")
 
 

@@ -12,6 +12,7 @@ import pytest
 
 import lessor
 from lessor.actors.embedded import Embedded
+from lessor.transport.local.directory import LocalDirectory
 
 from ...support.progress import without_progress
 
@@ -45,6 +46,21 @@ def test_the_hub_is_detected(library: str) -> None:
         pytest.skip(f"{library} is not installed")
     done = run(str(PROGRAM.with_name("hub_detection.py")), library, endpoints="")
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize("when", ["before", pytest.param("after", marks=pytest.mark.deep)])
+@pytest.mark.parametrize("library", ["eventlet", pytest.param("gevent", marks=pytest.mark.deep)])
+def test_native_threads_create_no_hub(node: Embedded, tmp_path: Path, library: str, when: str) -> None:
+    """A daemon thread that is inside a hub when the interpreter exits can crash the process."""
+    if find_spec(library) is None:
+        pytest.skip(f"{library} is not installed")
+    directory, endpoints = LocalDirectory(tmp_path / "locks"), node.endpoints.replace("127.0.0.1", "localhost")
+    try:
+        done = run(str(PROGRAM.with_name("hub_threads.py")), library, when, str(directory.path), endpoints=endpoints)
+    finally:
+        if directory.is_running():
+            directory.stop(retire=True)
+    assert (done.stdout, done.returncode) == ("", 0), done.stdout + done.stderr
 
 
 @pytest.mark.deep
