@@ -87,7 +87,7 @@ class NodeConfig:
     store: StoreSpec | None = None
     """If set, the journal and the lease state are kept in this store rather than in SQLite."""
     token_mark: TokenMark | None = None
-    """If set, tokens continue from an earlier cluster's. Only for temporary data: replaying the log depends on it."""
+    """If set, tokens continue from an earlier cluster's. Only for the founders of a cluster with temporary data."""
 
 
 class Node:

@@ -38,6 +38,14 @@ def initial_state(request: BootstrapCluster) -> StateMachine:
     )
 
 
+def continued_state(tokens_above: int) -> StateMachine:
+    """Return the state that every founder of a disposable cluster starts with, to continue an earlier one's tokens.
+
+    It also counts as slot 1. A node that joined later and only replayed the log would derive other tokens (P1).
+    """
+    return StateMachine(StateHeader(applied_upto=1, last_token=tokens_above))
+
+
 class Bootstrapper:
     """Exchanges hellos with the peers to verify that all are empty and identically configured before bootstrapping."""
 

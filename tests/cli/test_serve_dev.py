@@ -13,6 +13,8 @@ from lessor.cli import exit_codes
 from lessor.cli.app import build_parser
 from lessor.cli.commands import serve_dev
 from lessor.core.endpoints import DEFAULT_ENDPOINTS, parse
+from lessor.storage.token_mark import TokenMark, mark_path
+from lessor.transport.ports import reserve_base_port
 
 from .commands import Run, finish, lessor_process, run_process
 
@@ -123,3 +125,21 @@ def test_tokens_continue_after_a_crash_and_after_a_restart(
         with serving(endpoint):
             tokens.append(take_token())
     assert tokens == [1, 2, 3]  # a jump could lock a production cluster out of its database
+
+
+def test_a_node_that_joins_agrees_on_the_tokens(endpoint, tmp_path, monkeypatch):  # P1, P5
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
+    TokenMark.load(mark_path("dev-token")).record(500)
+    with serving(endpoint), reserve_base_port() as port:
+        cluster = {1: endpoint, 2: f"tcp://127.0.0.1:{port}"}
+        with (
+            lessor.embedded(tmp_path / "2", node_id=2, cluster=cluster, join=True),
+            lessor.connect(endpoint, request_timeout=60, session_timeout=120) as client,
+        ):
+            client.acquire("x").release()
+            assert client.acquire("x").token == 502
+            for command in (["member", "add", "2", cluster[2]], ["leader", "transfer"]):
+                result = run_process(*command, "--endpoints", endpoint, "--request-timeout", "60")
+                assert result.code == exit_codes.OK, result.err
+            assert [lease.token for lease in client.leases()] == [502]
+            assert client.acquire("y").token == 503
