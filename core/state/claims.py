@@ -332,6 +332,7 @@ class Claims:
         claim = self.find_grant(token)
         if claim is None:
             return NotHeld()
+        self._sweep_early(claim)
         adopter = session.record.session
         self._confirm(claim)
         if claim.session != adopter:
@@ -354,6 +355,7 @@ class Claims:
         claim = self.find_for_holder(operation)
         if not isinstance(claim, ClaimRecord):
             return claim
+        self._sweep_early(claim)
         if claim.session != session.record.session and not claim.detached:
             return NotHeld()
         resources = self._shrink_resources(claim, operation)
@@ -436,6 +438,8 @@ class Claims:
         context, number = self._context, claim.claim
         header = context.header
         clock_ms = header.clock_ms
+        if header.grant_from:
+            self._wake_observers_above(claim)
         self.queues[claim.namespace].hold(number, claim.resources, waited=waited)
         # The counter is replicated, so tokens keep increasing across leader changes and restarts (P5).
         claim.token = header.last_token = token = header.last_token + 1
@@ -543,6 +547,13 @@ class Claims:
             if self._is_unblocked(observer) and not self._serve(observer):
                 return
 
+    def _wake_observers_above(self, claim: ClaimRecord) -> None:
+        """Wake the postponed observers that granting a claim would block again, whatever the budget."""
+        for number in sorted(dict.fromkeys(self.queues[claim.namespace].observers_above(claim.resources))):
+            if self._is_unblocked(observer := self.by_number[number]):
+                self.end(observer, "cancelled", causes.FREE, notify=True)
+        self.ensure_queues(claim.namespace)  # they may have been its last entries
+
     def resume_grants(self) -> None:
         """Serve the waiters that were postponed. One pass is enough, because a grant only unblocks later claims."""
         context, header = self._context, self._context.header
@@ -625,6 +636,13 @@ class Claims:
         claim = self.by_number.get(number)
         return claim is None or (claim.token == 0) != (kind == WAIT_ENDS) or not claim.ends_at_ms
 
+    def prepare_pin(self, namespace: str, path: tuple[str, ...]) -> None:
+        """Keep a new pin from bringing back the grants that have ended with their sessions."""
+        queues = self.queues.get(namespace)
+        for number in queues.claims_on(path) if self.sweeps and queues is not None else ():
+            if (claim := self.by_number.get(number)) is not None:
+                self._sweep_early(claim)
+
     def on_pinned(self, namespace: str, path: tuple[str, ...]) -> None:
         """Notify the holders of a path that it is now pinned."""
         queues = self.queues.get(namespace)
@@ -676,6 +694,11 @@ class Claims:
             self.end(claim, "broken", cause, notify=True)
         else:
             self.end(claim, "expired" if cause else "released", cause)
+
+    def _sweep_early(self, claim: ClaimRecord) -> None:
+        """End or detach a grant whose session has ended, so that a command need not care how far the sweep has got."""
+        if (sweep := self.sweeps.get(claim.session)) and claim.token and not self.sweeps.find_deletion(claim):
+            self.end_with_session(claim, sweep.cause)
 
     def _is_doomed(self, claim: ClaimRecord) -> bool:
         """Return whether an unfinished sweep is going to end a claim, so that nothing may be promised about it (P4)."""

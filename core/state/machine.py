@@ -526,6 +526,7 @@ class StateMachine:
 
     def _pin(self, operation: Pin, _session: Session) -> Result:
         was_pinned = bool(self.pins.get_entities(operation.namespace, operation.path))
+        self.claims.prepare_pin(operation.namespace, operation.path)
         result = self.pins.pin(operation)
         if not was_pinned and self.pins.get_entities(operation.namespace, operation.path):
             self.claims.on_pinned(operation.namespace, operation.path)

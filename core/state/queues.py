@@ -444,16 +444,21 @@ class Queues:
 
     def observer_candidates(self, resources: tuple[Resource, ...]) -> Iterator[int]:
         """Yield the observers that may be affected when a grant on these resources ends."""
-        for resource in resources if self._observer_count else ():
-            node: _Node | None = self._root
+        if self._observer_count:
+            yield from self.observers_above(resources)
+            for resource in resources:
+                if (node := self._find(resource.path)) is not None:
+                    yield from _observers(node)
+
+    def observers_above(self, resources: tuple[Resource, ...]) -> Iterator[int]:
+        """Yield the observers of these resources' ancestors."""
+        for resource in resources:
+            node = self._root
             for segment in resource.path:
-                assert node is not None
                 yield from list(node.observers)
-                node = node.children.get(segment)
-                if node is None:
+                if segment not in node.children:
                     break
-            if node is not None:
-                yield from _observers(node)
+                node = node.children[segment]
 
     # --- internals ---------------------------------------------------------------------------------------------------
 

@@ -7,7 +7,20 @@ from lessor.core.paxos.learner import Learner
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.codec import encode
-from lessor.core.wire.commands import FOREVER, Adopt, AttachSession, Claim, EndSession, Ping, RenewMany
+from lessor.core.wire.commands import (
+    FOREVER,
+    Adopt,
+    Amend,
+    AttachSession,
+    Claim,
+    EndSession,
+    Pin,
+    Ping,
+    Release,
+    Renew,
+    RenewMany,
+    Validate,
+)
 from lessor.core.wire.entries import Batch
 from lessor.core.wire.messages import Chosen, NextDeadline, SaveSlice, Tick, Vote
 from lessor.core.wire.resources import Mode, Resource
@@ -16,7 +29,7 @@ from lessor.core.wire.results import SESSION_EXPIRED, Denied, NotHeld, Renewed, 
 from ..support import backlogs
 from ..support.backlogs import BUDGET, BURSTS, COUNT, drain, has_backlog, hold_many
 from ..support.history_checks import run_with_restored_nodes
-from ..support.leases import StateDriver
+from ..support.leases import NAMESPACE, StateDriver
 
 
 @pytest.fixture
@@ -71,6 +84,44 @@ def test_nothing_is_promised_about_a_session_that_has_ended(leases):  # P3, P4
     )
     assert leases.renew(other, COUNT) == leases.execute(other, Adopt(COUNT)) == NotHeld()
     assert isinstance(leases.claim(other, f"n{COUNT}"), Denied)
+
+
+@pytest.mark.parametrize("burst", [backlogs.session_expiry, backlogs.detachment, backlogs.session_break])
+@pytest.mark.parametrize(
+    "operation",
+    [
+        Adopt(COUNT),
+        Amend(COUNT, to_read=True),
+        Pin(NAMESPACE, (f"n{COUNT}",), "e"),
+        Release(COUNT),
+        Renew(COUNT, 0),
+    ],
+    ids=lambda operation: type(operation).__name__,
+)
+def test_a_command_has_the_same_effect_before_and_after_a_sweep_reaches_its_lease(leases, burst, operation):  # P9
+    def run(driver, *, waits):
+        burst(driver)
+        session = driver.session()
+        if waits:
+            drain(driver)
+        assert has_backlog(driver.state) != waits
+        result = driver.execute(session, operation)
+        drain(driver)
+        return result, driver.execute(0, Validate(COUNT))
+
+    assert run(leases, waits=False) == run(StateDriver(version=versions.LATEST), waits=True)
+    run_with_restored_nodes(leases.log, postpones=True)
+
+
+def test_postponed_observers_do_not_miss_the_moment_when_their_path_was_free(leases):
+    session, child = leases.session(), Resource(("x", "child"))
+    token = backlogs.ask(leases, session, child).token
+    backlogs.ask_many(leases, Resource(("x",), Mode.OBSERVE))
+    leases.release(session, token)
+    assert backlogs.ask(leases, session, child).token
+    drain(leases)
+    assert not leases.state.waiting
+    run_with_restored_nodes(leases.log, postpones=True)
 
 
 def test_a_waiter_of_an_ended_session_is_not_granted(leases):
