@@ -146,10 +146,11 @@ def lock_transaction(
     leases = _get_leases(session)
     if _get_bind(session, bind).dialect.is_async:
         raise BadRequest("this call would block the event loop; await it with the AsyncSession or AsyncConnection")
-    missing = leases.find_missing(resources)
-    _reserve_connection(session, bind)
-    acquired = default_client.acquire(missing, ttl, timeout) if missing else None
-    lease: Lease = _protect(session, bind, leases, resources, acquired, Lease.release, Caller())
+    with leases.excluding_other_greenlets():
+        missing = leases.find_missing(resources)
+        _reserve_connection(session, bind)
+        acquired = default_client.acquire(missing, ttl, timeout) if missing else None
+        lease: Lease = _protect(session, bind, leases, resources, acquired, Lease.release, Caller())
     return lease
 
 

@@ -1,12 +1,14 @@
 """What the Django and SQLAlchemy adapters share: leases that last as long as transactions."""
 
+import weakref
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager, suppress
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from ..client.aio.lease import Lease as AsyncLease
 from ..client.errors import BadRequest, LessorError, LockMisused
 from ..client.resources import ResourceSpec, format_resources, to_resources
+from ..client.runtime.green import spawned_greenlet
 from ..client.shared.lease import BaseLease
 from ..client.sync.lease import Lease
 from ..core.wire.resources import WRITE, Resource, covers
@@ -35,6 +37,29 @@ class TransactionLeases(Generic[L]):
     def __init__(self) -> None:
         self._users: dict[L, set[Hashable]] = {}
         self._committed: set[tuple[L, Hashable]] = set()
+        self._greenlet: weakref.ref[Any] | None = None  # the last user; None for a thread
+        self._depth = 0
+
+    @contextmanager
+    def excluding_other_greenlets(self) -> Iterator[None]:
+        """Reserve the leases for the calling greenlet, during the block and for as long as any is held.
+
+        Unless threads are patched, greenlets share thread-local connections. A second greenlet would pass for a nested
+        block, and work under the first one's lease (P3).
+        """
+        current, previous = spawned_greenlet(), None if self._greenlet is None else self._greenlet()
+        has_ended = self._greenlet is not None and (previous is None or previous.dead)
+        if (self._depth or self._users) and previous is not current and not has_ended:
+            raise LockMisused(
+                "another greenlet has a locked transaction on this connection or session; give each greenlet its own, "
+                "for example by calling gevent's monkey.patch_all() before importing Django or SQLAlchemy"
+            )
+        self._greenlet = None if current is None else weakref.ref(current)
+        self._depth += 1
+        try:
+            yield
+        finally:
+            self._depth -= 1
 
     def find_missing(self, resources: tuple[Resource, ...]) -> list[Resource]:
         """Return the resources that must still be acquired.

@@ -139,7 +139,7 @@ def _block(name: ResourceSpec, options: _Options) -> Iterator[Lease]:
     # The connection comes before the lease, or waiters could take all connections from the holder. SQLite has no pool,
     # and beginning a transaction there may lock the whole database, which a waiter must not do.
     begins_first = connection.vendor != "sqlite" or in_transaction(connection)
-    with ExitStack() as stack:
+    with hooks.leases.excluding_other_greenlets(), ExitStack() as stack:
         if begins_first:
             stack.enter_context(hooks.atomic(options))
         acquired = None
