@@ -66,6 +66,12 @@ def unprivileged_service(tmp_path_factory: pytest.TempPathFactory) -> Iterator[s
         yield endpoint
 
 
+@pytest.fixture(autouse=True, scope="session")
+def isolate_nested_runs(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """At exit, pytest deletes the directories of this user's earlier runs. A test must not have to wait for that."""
+    os.environ["PYTEST_DEBUG_TEMPROOT"] = str(tmp_path_factory.mktemp("nested"))
+
+
 @pytest.fixture(autouse=True, scope="module")
 def drop_default_clients() -> Iterator[None]:
     """A default client that outlived its node would keep calling that port, which a later test may get."""

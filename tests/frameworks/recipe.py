@@ -48,6 +48,7 @@ class Recipe:
         self._environment |= {"LESSOR_ENDPOINTS": endpoints, "PYTHONPATH": str(folder), "PYTHONUNBUFFERED": "1"}
         self._environment["UVICORN_PORT"] = "0"  # any free port
         self._environment["PYTEST_ADDOPTS"] = "-p no:hypothesispytest -p no:schemathesis"  # slow to import
+        self._environment["PYTEST_DEBUG_TEMPROOT"] = os.environ["PYTEST_DEBUG_TEMPROOT"]
         self._environment["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         for block in example(f"# {file_name}\n").siblings():
             if block.language in ("", "sh"):
