@@ -29,8 +29,8 @@ _DIALECTS: Final[dict[str, Dialect]] = {
 _OTHER_CLUSTER: Final = (
     "The lease is still held, so unless its row has just been pruned, the tokens in this database are another "
     "cluster's. Check that this is the right database and cluster. If so, stop the programs that use it with the "
-    "other cluster, then run `manage.py adopt_fences` (Django) or "
-    "`lessor.adapters.adoption.adopt_fences(connection)` (SQLAlchemy)."
+    "other cluster, then run `manage.py adopt_fences --database ALIAS` (Django) or "
+    "`lessor.adapters.adoption.adopt_fences(connection)` (SQLAlchemy). Recreate a test database instead."
 )
 
 

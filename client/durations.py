@@ -47,6 +47,8 @@ def to_milliseconds(
         seconds = parse_seconds(duration, require_unit=True)
     if not isinstance(seconds, (int, float)) or isinstance(seconds, bool):
         got = f"str {duration!r:.80}" if isinstance(duration, str) else type(duration).__name__
+        if isinstance(duration, str) and parse_seconds(duration, require_unit=False) is not None:
+            got += ", which has no unit"
         raise BadRequest(f"{name} must be a number of seconds, a string like '1m30s' or a timedelta, got {got}")
     if not low_ms / 1000 <= seconds <= high_ms / 1000:
         raise BadRequest(

@@ -40,7 +40,9 @@ def check_decorated(function: Callable[..., object], *, allow_async: bool) -> No
     """
     _check_decorator_order(function)
     if inspect.isclass(function) or not callable(function):
-        raise BadRequest(f"only a function can be decorated, got {function!r:.80}")
+        raise BadRequest(
+            f"only a function can be decorated, got {function!r:.80}; is the lock name missing from the decorator?"
+        )
     name = _get_name(function)
     if _is_generator_function(function):
         statement = "async with" if allow_async else "with"

@@ -13,7 +13,7 @@ import pytest
 from django.core.exceptions import ImproperlyConfigured
 from django.core.handlers.base import BaseHandler
 from django.core.management import call_command
-from django.core.management.base import SystemCheckError
+from django.core.management.base import CommandError, SystemCheckError
 from django.db import connections, transaction
 from django.test import TestCase, override_settings
 from django.utils.decorators import method_decorator
@@ -356,3 +356,9 @@ def test_it_is_right_or_says_why_not_wherever_select_for_update_is(database, def
 @pytest.mark.deep
 def test_parallel_test_workers_do_not_share_locks(tmp_path):
     assert "Ran 2 tests" in run_program("django_parallel.py", tmp_path).stderr
+
+
+def test_adopting_before_migrating_names_the_remedy(database):
+    alias = add_django_database(database)
+    with pytest.raises(CommandError, match=f"migrate --database {alias}"):
+        call_command("adopt_fences", database=alias)

@@ -36,5 +36,5 @@ def test_an_ambiguous_or_invalid_duration_is_rejected(text: str) -> None:
 
 def test_a_path_segment_is_not_mistaken_for_a_ttl() -> None:
     """This is what `client.lock("users", "42")` passes as the TTL."""
-    with pytest.raises(BadRequest, match="a string like '1m30s' or a timedelta, got str '42'"):
+    with pytest.raises(BadRequest, match="a string like '1m30s' or a timedelta, got str '42', which has no unit"):
         to_milliseconds("42")

@@ -25,6 +25,12 @@ def test_decorators_in_the_wrong_order(decorator, name):
         decorator(name)(classmethod(job))
 
 
+@pytest.mark.parametrize("decorator", [lessor.recipes.singleton, locked_transaction])
+def test_a_decorator_without_a_name(decorator):
+    with pytest.raises(lessor.BadRequest, match="name missing"):
+        decorator(lambda account: account)(42)
+
+
 def test_writing_after_a_takeover(node, client):
     lease = client.acquire("x", detached=True)
     with lessor.connect(node.endpoints, client.namespace) as other, other.resume(lease.ticket()):

@@ -8,6 +8,7 @@ from django.db import DEFAULT_DB_ALIAS, DatabaseError, connections, transaction
 from django.db.models import F, QuerySet
 
 from .....client.errors import LessorError
+from .....fencing.driver_errors import is_missing_table
 from ....foreign_tokens import replace_foreign_tokens
 from ...models import Fence
 
@@ -25,7 +26,8 @@ class Command(BaseCommand):
         try:
             count = replace_foreign_tokens(_Rows(database))
         except (LessorError, DatabaseError) as error:
-            raise CommandError(error) from error
+            missing = f"the fence table does not exist; run: manage.py migrate --database {database}"
+            raise CommandError(missing if is_missing_table(error) else error) from error
         self.stdout.write(f"Adopted {count} fence row{'s' * (count != 1)}.")
 
 
