@@ -557,8 +557,7 @@ class Claims:
     def resume_grants(self) -> None:
         """Serve the waiters that were postponed. One pass is enough, because a grant only unblocks later claims."""
         context, header = self._context, self._context.header
-        first, header.grant_from = header.grant_from, 0
-        if not first:
+        if not (first := header.grant_from):
             return
         for count, claim in enumerate(filter(None, map(self.by_number.get, self.numbers_after(first - 1))), 1):
             if context.budget <= 0:
@@ -568,6 +567,7 @@ class Claims:
                 self._serve(claim)
             elif count % limits.CLAIMS_SCANNED_PER_WORK == 0:
                 context.budget -= 1
+        header.grant_from = 0  # only now, because it tells `_grant` that observers may be due
 
     def _is_unblocked(self, claim: ClaimRecord) -> bool:
         """Return whether a claim is waiting, and its turn has come."""
@@ -636,8 +636,8 @@ class Claims:
         claim = self.by_number.get(number)
         return claim is None or (claim.token == 0) != (kind == WAIT_ENDS) or not claim.ends_at_ms
 
-    def prepare_pin(self, namespace: str, path: tuple[str, ...]) -> None:
-        """Keep a new pin from bringing back the grants that have ended with their sessions."""
+    def before_pin_change(self, namespace: str, path: tuple[str, ...]) -> None:
+        """Sweep a path's grants, since whether one outlives its session depends on the pins when the session ended."""
         queues = self.queues.get(namespace)
         for number in queues.claims_on(path) if self.sweeps and queues is not None else ():
             if (claim := self.by_number.get(number)) is not None:

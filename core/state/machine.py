@@ -526,13 +526,14 @@ class StateMachine:
 
     def _pin(self, operation: Pin, _session: Session) -> Result:
         was_pinned = bool(self.pins.get_entities(operation.namespace, operation.path))
-        self.claims.prepare_pin(operation.namespace, operation.path)
+        self.claims.before_pin_change(operation.namespace, operation.path)
         result = self.pins.pin(operation)
         if not was_pinned and self.pins.get_entities(operation.namespace, operation.path):
             self.claims.on_pinned(operation.namespace, operation.path)
         return result
 
     def _unpin(self, operation: Unpin, _session: Session) -> Result:
+        self.claims.before_pin_change(operation.namespace, operation.path)
         result = self.pins.unpin(operation)
         if result.changed and not self.pins.get_entities(operation.namespace, operation.path):
             self.claims.on_unpinned(operation.namespace, operation.path)

@@ -444,23 +444,28 @@ class Queues:
 
     def observer_candidates(self, resources: tuple[Resource, ...]) -> Iterator[int]:
         """Yield the observers that may be affected when a grant on these resources ends."""
-        if self._observer_count:
-            yield from self.observers_above(resources)
-            for resource in resources:
-                if (node := self._find(resource.path)) is not None:
-                    yield from _observers(node)
+        for resource in resources if self._observer_count else ():
+            for ancestor in self._ancestors(resource.path):
+                yield from ancestor.observers
+            if (node := self._find(resource.path)) is not None:
+                yield from _observers(node)
 
     def observers_above(self, resources: tuple[Resource, ...]) -> Iterator[int]:
-        """Yield the observers of these resources' ancestors."""
+        """Yield the observers of these resources' ancestors, except where a grant below is blocking them."""
         for resource in resources:
-            node = self._root
-            for segment in resource.path:
-                yield from list(node.observers)
-                if segment not in node.children:
-                    break
-                node = node.children[segment]
+            for ancestor in self._ancestors(resource.path):
+                if not ancestor.below_held:
+                    yield from ancestor.observers
 
     # --- internals ---------------------------------------------------------------------------------------------------
+
+    def _ancestors(self, path: tuple[str, ...]) -> Iterator[_Node]:
+        node = self._root
+        for segment in path:
+            yield node
+            if segment not in node.children:
+                return
+            node = node.children[segment]
 
     def _is_ready_on(self, claim: int, resource: Resource) -> bool:
         is_reader = resource.mode == READ

@@ -19,6 +19,7 @@ from lessor.core.wire.commands import (
     Release,
     Renew,
     RenewMany,
+    Unpin,
     Validate,
 )
 from lessor.core.wire.entries import Batch
@@ -122,6 +123,30 @@ def test_postponed_observers_do_not_miss_the_moment_when_their_path_was_free(lea
     drain(leases)
     assert not leases.state.waiting
     run_with_restored_nodes(leases.log, postpones=True)
+
+
+def test_a_postponed_grant_does_not_hide_a_free_moment(leases):
+    session = leases.session()
+    tokens = [backlogs.ask(leases, session, Resource(path)).token for path in (("y", "a"), ("x",))]
+    backlogs.ask_many(leases, backlogs.READER)
+    leases.execute(session, Claim(NAMESPACE, (backlogs.READER, Resource(("y", "b"))), "h", b"", 0, FOREVER, False))
+    backlogs.ask_many(leases, Resource(("y",), Mode.OBSERVE))
+    leases.batch(*[leases.command(session, Release(token)) for token in tokens])
+    drain(leases)
+    assert not leases.state.waiting
+    run_with_restored_nodes(leases.log, postpones=True)
+
+
+def test_a_grant_that_was_pinned_when_its_session_expired_keeps_its_ttl(leases):
+    session, other = hold_many(leases), leases.session(600_000)
+    token = leases.claim(other, "x").token
+    leases.execute(session, Claim(NAMESPACE, (Resource(("x",)),), "h", b"", 60_000, FOREVER, False, confirm_above_ms=1))
+    leases.release(other, token)
+    leases.execute(other, Pin(NAMESPACE, ("x",), "e"))
+    leases.advance(10_000)
+    leases.execute(other, Unpin(NAMESPACE, ("x",), "e"))
+    drain(leases)
+    assert list(leases.state.claims.by_token) == [token + 1]
 
 
 def test_a_waiter_of_an_ended_session_is_not_granted(leases):
