@@ -4,7 +4,7 @@ import re
 import warnings
 import weakref
 from collections.abc import Callable, Coroutine
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, nullcontext, suppress
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast, overload
 
@@ -46,6 +46,7 @@ from ..fencing.connections import connections_of, find_sessions, unsupported_sql
 from ..fencing.gate import NAME_BYTES_MAX
 from ..fencing.paths import INDEX, PathGuard
 from ..fencing.sql import TABLE
+from ..transport.native import is_threading_patched
 from .fences import Fences, make_guard
 from .sqlalchemy_pooler import detect_pooler, reserve_server
 from .sqlalchemy_tables import declared_schemas, find_tables
@@ -139,14 +140,15 @@ def lock_transaction(
         RuntimeWarning: later, if the session writes through an engine whose transaction is not protected.
     """
     resources = exclusive_resources(name)
-    if hasattr(session, "registry"):  # a scoped_session or an async_scoped_session
+    if is_scoped := hasattr(session, "registry"):  # a scoped_session or an async_scoped_session
         session = session()
     if hasattr(session, "run_sync"):
         return _start_async(session, resources, ttl, timeout, bind and bind.sync_engine)
     leases = _get_leases(session)
     if _get_bind(session, bind).dialect.is_async:
         raise BadRequest("this call would block the event loop; await it with the AsyncSession or AsyncConnection")
-    with leases.excluding_other_greenlets():
+    may_hand_over = is_threading_patched() and not is_scoped  # as the threads of a pool do
+    with nullcontext() if may_hand_over else leases.excluding_other_greenlets():
         missing = leases.find_missing(resources)
         _reserve_connection(session, bind)
         acquired = default_client.acquire(missing, ttl, timeout) if missing else None

@@ -1,7 +1,7 @@
 """What the Django and SQLAlchemy adapters share: leases that last as long as transactions."""
 
 import weakref
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any, Generic, TypeVar
 
@@ -9,6 +9,7 @@ from ..client.aio.lease import Lease as AsyncLease
 from ..client.errors import BadRequest, LessorError, LockMisused
 from ..client.resources import ResourceSpec, format_resources, to_resources
 from ..client.runtime.green import spawned_greenlet
+from ..client.shared import task_leases
 from ..client.shared.lease import BaseLease
 from ..client.sync.lease import Lease
 from ..core.wire.resources import WRITE, Resource, covers
@@ -28,6 +29,14 @@ def exclusive_resources(name: ResourceSpec) -> tuple[Resource, ...]:
     return tuple(sorted(set(resources), key=lambda resource: resource.path))
 
 
+class _Holder:
+    def __init__(self, leases: Iterable[BaseLease]) -> None:
+        self._leases = leases
+
+    def blocking_leases(self) -> list[BaseLease]:
+        return list(self._leases)
+
+
 class TransactionLeases(Generic[L]):
     """The leases of one thread or session, each with the transactions that depend on it.
 
@@ -39,6 +48,7 @@ class TransactionLeases(Generic[L]):
         self._committed: set[tuple[L, Hashable]] = set()
         self._greenlet: weakref.ref[Any] | None = None  # the last user; None for a thread
         self._depth = 0
+        self._holder: _Holder | None = None  # registered weakly
 
     @contextmanager
     def excluding_other_greenlets(self) -> Iterator[None]:
@@ -76,8 +86,10 @@ class TransactionLeases(Generic[L]):
                 )
         return missing
 
-    def blocking_leases(self) -> list[BaseLease]:
-        return list(self._users)
+    def attribute_to(self, task_id: int) -> None:
+        """Count the leases as this thread's or greenlet's own, and no longer as its predecessor's."""
+        self._holder = _Holder(self._users.keys())
+        task_leases.register(task_id, self._holder)
 
     @contextmanager
     def sharing(

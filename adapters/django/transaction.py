@@ -15,7 +15,6 @@ from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from ...client.durations import Duration
 from ...client.errors import BadRequest
 from ...client.resources import ResourceSpec
-from ...client.shared import task_leases
 from ...client.shared.acquire_options import parse_acquire_options
 from ...client.shared.functions import check_decorated, ensure_finished
 from ...client.shared.name_function import NameFunction
@@ -139,17 +138,19 @@ def _block(name: ResourceSpec, options: _Options) -> Iterator[Lease]:
     # The connection comes before the lease, or waiters could take all connections from the holder. SQLite has no pool,
     # and beginning a transaction there may lock the whole database, which a waiter must not do.
     begins_first = connection.vendor != "sqlite" or in_transaction(connection)
-    with hooks.leases.excluding_other_greenlets(), ExitStack() as stack:
-        if begins_first:
-            stack.enter_context(hooks.atomic(options))
-        acquired = None
-        if missing := hooks.leases.find_missing(resources):
-            reserve_server(connection)
-            acquired = default_client.acquire(missing, options.ttl, options.wait)
-        with hooks.leases.sharing(id(connection), resources, acquired) as pairs:
-            if not begins_first:
+    with ExitStack() as stack:
+        with hooks.leases.excluding_other_greenlets():
+            hooks.leases.attribute_to(current_task_id())
+            if begins_first:
                 stack.enter_context(hooks.atomic(options))
-            hooks.fences.add(pairs)
+            acquired = None
+            if missing := hooks.leases.find_missing(resources):
+                reserve_server(connection)
+                acquired = default_client.acquire(missing, options.ttl, options.wait)
+            with hooks.leases.sharing(id(connection), resources, acquired) as pairs:
+                if not begins_first:
+                    stack.enter_context(hooks.atomic(options))
+                hooks.fences.add(pairs)
         detect_pooler(connection)
         leases = {lease for _, lease in pairs}
         with bypassing_query_cache(), watching_other_databases(options.using, _make_is_locked(leases)):
@@ -188,7 +189,6 @@ class _ConnectionHooks:
         # Each thread has its own connection objects. The default one keeps the leases for all its databases.
         shared = vars(connections[DEFAULT_DB_ALIAS])
         self.leases: TransactionLeases[Lease] = shared.setdefault("_lessor_leases", TransactionLeases())
-        task_leases.register(current_task_id(), self.leases)
         self._fences: Fences[Lease] | None = None
         self.depth = 0  # how many locked blocks are open
         wrappers = {name: functools.partial(getattr(self, name), getattr(connection, name)) for name in WRAPPED_METHODS}

@@ -17,4 +17,21 @@ def test_a_greenlet_cannot_join_the_transaction_of_another(default_node, framewo
         default_node.endpoints,
     ]
     done = subprocess.run(command, capture_output=True, text=True, timeout=200, check=False)
-    assert done.stdout.split() == ["refused"] * 3 + ["entered"] * 2, done.stderr
+    assert done.stdout.split() == ["refused"] * 3 + ["entered"] * 3, done.stderr
+
+
+def test_patched_threads_can_hand_a_session_over(default_node):
+    pytest.importorskip("gevent")
+    program = f"""
+from gevent import monkey; monkey.patch_all()
+from concurrent.futures import ThreadPoolExecutor
+import lessor, sqlalchemy.orm
+from lessor.adapters.sqlalchemy import fence_table, lock_transaction
+lessor.configure({default_node.endpoints!r}, request_timeout=60)
+with sqlalchemy.orm.Session(sqlalchemy.create_engine("sqlite://")) as session, ThreadPoolExecutor(1) as pool:
+    fence_table(sqlalchemy.MetaData()).create(session.connection())
+    pool.submit(lock_transaction, session, "a").result()
+    lock_transaction(session, "b")
+    session.commit()
+"""
+    subprocess.run([sys.executable, "-c", program], timeout=200, check=True)

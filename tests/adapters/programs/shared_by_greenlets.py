@@ -3,7 +3,7 @@
 import sys
 from contextlib import contextmanager
 
-import gevent
+import gevent.event
 
 import lessor
 
@@ -54,3 +54,19 @@ with lessor.lock("greenlets"):
         gevent.sleep(0.01)
     print(gevent.spawn(attempt, "unrelated").get())
 print(waiter.get(), attempt("greenlets"))
+
+
+def hold_until_contended():
+    with locked_transaction("greenlets"):
+        is_held.set()
+        while not lessor.default_client().waiting():
+            gevent.sleep(0.01)
+
+
+# The lease is the other greenlet's, so waiting for it is no deadlock.
+is_held = gevent.event.Event()
+holder = gevent.spawn(hold_until_contended)
+is_held.wait()
+with lessor.lock("greenlets"):
+    holder.get()
+    print("entered")
