@@ -168,9 +168,10 @@ class HeldLeases:
         if lease.renew_at_ms < wake_ms and self._should_renew(lease, granted_until_ms):
             wake_ms = lease.renew_at_ms
         self._timers.wake_by(wake_ms)
-        # Other leases can change without a call to this method: with their session, their keeper or the anchor.
-        awaits_renewal = lease.ttl_ms and (wake_ms == lease.renew_at_ms or lease.renewing)
-        is_routine = awaits_renewal and lease.state is LeaseState.HELD and lease.keeper_deadline is None
+        # A ping only postpones a deadline, so a lease without a TTL can wait for its wake-up too. Others can change
+        # without a call to this method: a ping may end their jeopardy, and a keeper may resume their renewals.
+        is_on_schedule = not lease.ttl_ms or wake_ms == lease.renew_at_ms or lease.renewing
+        is_routine = is_on_schedule and lease.state is LeaseState.HELD and lease.keeper_deadline is None
         self._check_at_ms = min(self._check_at_ms, wake_ms) if is_routine else 0
 
     def needs_check(self) -> bool:
