@@ -19,7 +19,7 @@ from ..core.effects import Effects, Send
 from ..core.errors import InvariantBroken
 from ..core.wire.messages import Membership, Tick
 from ..transport.clock import now_ms
-from ..transport.ingress.guard import Guard
+from ..transport.ingress.guard import IngressGuard
 from ..transport.sockets import Socket
 from .inbox import Batch, Inbox, TurnEnded
 from .links import Links
@@ -61,7 +61,7 @@ class Supervisor:
         self._startup_result: Any = None
         self._stop_events: list[threading.Event] = []
         self.loop = Loop(partial(self.fail, "loop", starting=False))
-        self.guards: list[Guard] = []
+        self.guards: list[IngressGuard] = []
         self.is_stopping = False
         """Whether the node is shutting down. If a role stops while this is False, outside code has stopped it."""
 
@@ -114,7 +114,7 @@ class Shell(pykka.ThreadingActor):
         self.inbox.scheduler = supervisor.loop
         self.supervisor = supervisor
         self.links = links
-        self._guards: list[Guard] = []
+        self._guards: list[IngressGuard] = []
         self._stop_event = supervisor.register_role()
         self._is_consistent = True  # False while a batch is being handled, and stays False if handling fails
 
@@ -144,9 +144,9 @@ class Shell(pykka.ThreadingActor):
         self._actor_loop_teardown()
         return False
 
-    def add_guard(self, port: Socket) -> Guard:
+    def add_guard(self, port: Socket) -> IngressGuard:
         """Guard a bound port for the lifetime of the role."""
-        guard = Guard(port, self.links.counters)
+        guard = IngressGuard(port, self.links.counters)
         self._guards.append(guard)
         self.supervisor.guards.append(guard)
         self.inbox.call_periodically(guard.check, waits_when_idle=True)

@@ -71,6 +71,6 @@ def _set_balance(
 
 def can_overdraw(operation: Operation) -> bool:
     """Return whether the operation only extends or ends a session or claim."""
-    if isinstance(operation, Transact):  # this is how clients renew many leases at once
+    if isinstance(operation, Transact):
         return all(map(can_overdraw, operation.steps))
     return TRAITS[type(operation)].upkeep

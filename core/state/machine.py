@@ -360,7 +360,7 @@ class StateMachine:
             # The reply cache is replicated, so a retry finds the original result even under a new leader (P6).
             result = sessions.find_reply(session, number)
             if result is None and session.record.owner:
-                result = sessions.check_hoarding(session, number, operation)
+                result = sessions.check_reply_quota(session, number, operation)
             if result is None:
                 self._strict = command.strict
                 context = self.context

@@ -275,7 +275,7 @@ class Sessions:
             self.cache_reply(session, number, reply := failed(STALE_NUMBER))
         return reply
 
-    def check_hoarding(self, session: Session, number: int, operation: object) -> Result | None:
+    def check_reply_quota(self, session: Session, number: int, operation: object) -> Result | None:
         """Return a refusal for a new request if the session's key has too many unacknowledged replies.
 
         Another session may be to blame, even a dead one, so a session within its own share can still renew and release.
@@ -283,9 +283,9 @@ class Sessions:
         share = limits.REPLY_BYTES_TYPICAL * (1 + len(session.claims))
         if TRAITS[type(operation)].upkeep and session.cached_bytes < share:
             return None
-        return _refuse_uncached(session, number) if self._is_hoarding_replies(session.record.owner) else None
+        return _refuse_uncached(session, number) if self._is_over_reply_quota(session.record.owner) else None
 
-    def _is_hoarding_replies(self, owner: str) -> bool:
+    def _is_over_reply_quota(self, owner: str) -> bool:
         """Return whether a key is over its quota and leaves far more replies unacknowledged than working clients do.
 
         The limits per session are not enough, because a key can open thousands of sessions.

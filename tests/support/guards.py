@@ -3,7 +3,7 @@
 import threading
 from collections import Counter
 
-from lessor.transport.ingress.guard import Guard
+from lessor.transport.ingress.guard import IngressGuard
 from lessor.transport.sockets import Context, Socket, bind_publisher, bind_router
 
 from .sockets import RawPeer, zmtp_frame
@@ -38,7 +38,7 @@ class GuardedPort:
         self.socket: Socket = (bind_router if feed_bytes is None else bind_publisher)(context, endpoint)
         self.counts = FakeCounters()
         self.read = 0
-        self.guard = Guard(self.socket, self.counts, total_max=feed_bytes)
+        self.guard = IngressGuard(self.socket, self.counts, total_max=feed_bytes)
 
     def peer(self, kind: bytes = b"DEALER") -> RawPeer:
         """Return a connection that has completed its handshake and is tracked by the guard."""

@@ -6,7 +6,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.transport.ingress.feed_guard import FeedGuard
-from lessor.transport.ingress.guard import Guard
+from lessor.transport.ingress.guard import IngressGuard
 from lessor.transport.sockets import Context, bind_publisher
 
 from ..support.guards import FakeCounters
@@ -35,14 +35,14 @@ def test_error_in_the_guard_thread_is_reported(
 ) -> None:
     error, failures, reported = RuntimeError("it is broken"), [], threading.Event()
 
-    def fail(_: Guard) -> int:
+    def fail(_: IngressGuard) -> int:
         raise error
 
     def report(failure: BaseException) -> None:
         failures.append(failure)
         reported.set()
 
-    monkeypatch.setattr(Guard, "check", fail)
+    monkeypatch.setattr(IngressGuard, "check", fail)
     guard = FeedGuard(bind_publisher(context, endpoint), FakeCounters(), report)
     assert reported.wait(60)
     guard.close()

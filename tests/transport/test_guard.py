@@ -14,7 +14,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.transport.ingress import guard as guard_module
-from lessor.transport.ingress.guard import CHECK_MS, CHECK_SUSPECT_MS, Guard
+from lessor.transport.ingress.guard import CHECK_MS, CHECK_SUSPECT_MS, IngressGuard
 from lessor.transport.ingress.inspection import iter_connections
 from lessor.transport.ingress.watchdog import IngressWatchdog
 from lessor.transport.sockets import Context, send
@@ -343,7 +343,7 @@ def test_long_checks_are_frequent_enough_while_a_suspect_connection_sends(
 
 
 def test_without_suspects_messages_are_read_normally(port: GuardedPort, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Guard, "_iter_inspected_messages", None)
+    monkeypatch.setattr(IngressGuard, "_iter_inspected_messages", None)
     with port.peer() as peer:
         peer.send(zmtp_frame(b"hello") * 3)
         count = 0

@@ -1,7 +1,7 @@
 """Decides which keys may connect to this node's ports.
 
 ZeroMQ submits each handshake over its ZAP protocol to pyzmq's authenticator. Without an authenticator, CURVE
-would accept any key. `Guard` checks the key again on every message, so that revocation takes effect immediately.
+would accept any key. `IngressGuard` checks the key again on every message, so that revocation takes effect at once.
 """
 
 import logging

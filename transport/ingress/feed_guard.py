@@ -15,7 +15,7 @@ from ...core import limits
 from ..internal_threads import mark_internal_thread
 from ..sockets import Port
 from ..waker import make_waker
-from .guard import CounterSink, Guard
+from .guard import CounterSink, IngressGuard
 
 MIN_INTERVAL_S: Final = 0.001
 """The minimum time between checks. Whatever a fast sender transmits in this time is buffered in memory."""
@@ -29,7 +29,7 @@ class FeedGuard:
 
     def __init__(self, socket: Port, counters: CounterSink, on_failure: Callable[[BaseException], None]) -> None:
         """Start the thread. If it fails, `on_failure` is called with the exception."""
-        self._guard = Guard(socket, counters, total_max=limits.FEED_READER_BYTES_MAX)
+        self._guard = IngressGuard(socket, counters, total_max=limits.FEED_READER_BYTES_MAX)
         self._on_failure = on_failure
         self._closing = threading.Event()
         self._waker = make_waker()

@@ -126,7 +126,7 @@ class ConnectionStats:
         self.sample = self.sample[0] + sum(frame_sizes), self.sample[1] + len(frame_sizes)
 
 
-class Guard:
+class IngressGuard:
     """Guards one bound socket. Owned by the thread that reads the socket, unless `total_max` is set."""
 
     def __init__(self, socket: Socket, counters: CounterSink, *, total_max: int | None = None) -> None:

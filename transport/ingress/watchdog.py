@@ -9,7 +9,7 @@ import sys
 from typing import Final
 
 from ...core import limits
-from .guard import Guard, get_bytes_received
+from .guard import IngressGuard, get_bytes_received
 from .inspection import iter_connections
 
 CHECK_INTERVAL_MS: Final = 1_000
@@ -21,11 +21,11 @@ log = logging.getLogger("lessor.transport.admission")
 class IngressWatchdog:
     """Watches a node's guards. It must run in a role that never blocks on the disk."""
 
-    def __init__(self, guards: list[Guard]) -> None:
+    def __init__(self, guards: list[IngressGuard]) -> None:
         self._guards = guards  # other threads may append to this list
-        self._check_counts: dict[Guard, int] = {}
-        self._received: dict[Guard, dict[int, int]] = {}  # bytes per descriptor, for stalled guards only
-        self._backlog: dict[Guard, int] = {}
+        self._check_counts: dict[IngressGuard, int] = {}
+        self._received: dict[IngressGuard, dict[int, int]] = {}  # bytes per descriptor, for stalled guards only
+        self._backlog: dict[IngressGuard, int] = {}
         if sys.platform != "linux":
             log.info("flood protection needs Linux and is off; keep this node's ports on a trusted network")
 
@@ -39,7 +39,7 @@ class IngressWatchdog:
                 self._check_backlog(guard)
         return CHECK_INTERVAL_MS
 
-    def _check_backlog(self, guard: Guard) -> None:
+    def _check_backlog(self, guard: IngressGuard) -> None:
         current = {fd: get_bytes_received(sock) for fd, sock in iter_connections(guard.socket.addresses)}
         previous = self._received.get(guard)
         if previous is None:
