@@ -14,7 +14,7 @@ from ..platforms.files import retry_while_open
 from ..platforms.fsync import sync_directory, sync_file
 from ..platforms.users import get_user
 from ..transport.local.directory import FORMAT, POLL_S, LocalDirectory, NodeRecord, UnusableDirectory
-from ..transport.local.path_lock import PathLock, exit_but_keep_locks
+from ..transport.local.path_lock import make_path_lock
 from ..transport.security.keys import make_keys
 from .base import Shell
 from .learner import LearnerShell
@@ -36,6 +36,7 @@ class LocalHost:
         """Lock the directory and create its keys, or raise `UnusableDirectory`."""
         self._directory = directory
         self._idle_timeout_s = idle_timeout_s
+        self._path_lock = make_path_lock(directory.path)
         self._learner: LearnerShell | None = None
         self._inodes: dict[Path, int] = {}
         self._record_fd: int | None = None
@@ -66,7 +67,7 @@ class LocalHost:
             sync_directory(directory.path.parent)
 
     def _lock(self) -> None:
-        directory, path_lock = self._directory, PathLock(self._directory.path)
+        directory, path_lock = self._directory, self._path_lock
         in_use = UnusableDirectory(f"{directory.path} already has a node; `lessor local stop` stops it")
         if directory.is_running():
             raise in_use
@@ -75,7 +76,7 @@ class LocalHost:
                 raise in_use
             raise UnusableDirectory(
                 f"{directory.path} was deleted or replaced while in use, and its leases may still be held; wait for "
-                f"them to expire, or stop their holders and kill {path_lock.find_holder() or 'the old node'}"
+                f"them to expire, or stop their holders and {path_lock.explain_override()}"
             )
         fd = os.open(directory.node_lock, os.O_RDWR | os.O_CREAT, 0o600)
         if not _retry(lambda: try_lock(fd)):
@@ -129,7 +130,8 @@ class LocalHost:
         """
         if self._learner is not None and not self._is_in_place():
             wait_s = max_lease_lifetime_ms(self._learner.core.state) / 1000
-            exit_but_keep_locks(wait_s, f"lessor: {self._directory.path} was deleted or replaced", DELETED_STATUS)
+            message = f"lessor: {self._directory.path} was deleted or replaced; blocking it for {wait_s:g} s"
+            self._path_lock.exit_but_keep(wait_s, message, DELETED_STATUS)
 
     def withdraw(self) -> None:
         """Record that the node has stopped."""

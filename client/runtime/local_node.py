@@ -24,6 +24,7 @@ LOG_BYTES_MAX: Final = 1 << 20
 _INHERITED: Final = (
     *("PYTHONPATH", "PYTHONHOME", "PYTHONDONTWRITEBYTECODE", "PYTHONPYCACHEPREFIX", "PYTHONUTF8"),
     *("PATH", "LD_LIBRARY_PATH", "DYLD_", "LANG", "LC_", "TZ", "LESSOR_IDLE_TIMEOUT"),
+    *("XDG_STATE_HOME", "LOCALAPPDATA"),  # for the lock on the directory's path
     "SYSTEMROOT",  # on Windows, sockets fail without it
 )
 """Prefixes of the variables that the node inherits. It must not keep one application's secrets or settings."""

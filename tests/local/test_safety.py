@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import shutil
 import signal
 import sys
@@ -13,10 +14,20 @@ import zmq
 import lessor
 from lessor.core.effects import Role
 from lessor.core.endpoints import for_role
+from lessor.platforms.file_locks import is_locked
 from lessor.transport import sockets
 from lessor.transport.security.keys import make_key, read_client_credentials, read_service_keys
 
+from ..support.project import MACOS
 from ..support.waiting import until
+
+
+@pytest.fixture
+def macos(tmp_path, monkeypatch):
+    """Run nodes on a simulated macOS, and return their state directory."""
+    monkeypatch.syspath_prepend(MACOS)  # a node inherits this process's path
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    return tmp_path / "state"
 
 
 def take(endpoint):
@@ -24,7 +35,7 @@ def take(endpoint):
         return lease.token
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux can reserve a path")
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux reserves a path with a socket")
 @pytest.mark.parametrize("is_replaced", [False, True])
 def test_no_node_serves_a_deleted_directory_while_its_leases_may_be_held(directory, endpoint, tmp_path, is_replaced):
     with lessor.connect(endpoint, request_timeout=60) as holder:
@@ -49,7 +60,35 @@ def test_no_node_serves_a_deleted_directory_while_its_leases_may_be_held(directo
             os.kill(pid, signal.SIGKILL)
 
 
-def test_a_directory_that_is_deleted_without_leases_can_be_used_again(directory, endpoint):
+def test_macos_keeps_the_path_of_a_deleted_directory_reserved(directory, endpoint, macos):
+    with lessor.connect(endpoint, request_timeout=60) as client:
+        client.acquire("job", ttl=300, detached=True)
+    pid = directory.read_record().pid
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        shutil.rmtree(directory.path)
+        with pytest.raises(lessor.Unavailable, match="deleted or replaced"):
+            take(endpoint)
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    (reservation,) = macos.glob("lessor/local/*")
+    until(lambda: not is_locked(reservation), "the old node has exited")
+    with pytest.raises(lessor.Unavailable, match=f"deleted or replaced.*delete {re.escape(str(reservation))}"):
+        take(endpoint)
+    reservation.unlink()
+    assert take(endpoint) == 1
+
+
+def test_macos_warns_if_it_cannot_reserve_the_path(directory, endpoint, macos):
+    macos.touch()
+    assert take(endpoint) == 1
+    assert "set XDG_STATE_HOME" in directory.log_file.read_text()
+
+
+@pytest.mark.parametrize("platform", ["native", "macos"])
+def test_a_directory_that_is_deleted_without_leases_can_be_used_again(directory, endpoint, platform, request):
+    if platform == "macos":
+        request.getfixturevalue("macos")
     take(endpoint)
     shutil.rmtree(directory.path)
 

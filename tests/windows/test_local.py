@@ -88,13 +88,22 @@ def test_a_node_that_cannot_start_says_why(directory):
             client.acquire("job")
 
 
-def test_a_node_whose_directory_is_being_deleted_grants_nothing_more(directory):
+def test_a_node_whose_directory_is_being_deleted_grants_nothing_more_and_has_no_successor(directory):
     with lessor.connect("local:locks", request_timeout=WAIT_S) as client:
-        client.ping()
+        client.acquire("held", ttl=300, detached=True)
         shutil.rmtree(directory.path, ignore_errors=True)  # the files that are open remain
         until(lambda: not directory.is_running(), "the node to exit")
         with pytest.raises(lessor.Unavailable, match="deleted or replaced"):
             client.acquire("job")
+
+    def finish_deleting():
+        shutil.rmtree(directory.path, ignore_errors=True)
+        return not directory.path.exists()
+
+    until(finish_deleting, "the directory to be gone")
+    with lessor.connect("local:locks", request_timeout=WAIT_S) as client:  # noqa: SIM117
+        with pytest.raises(lessor.Unavailable, match="its leases may still be held"):
+            client.acquire("held")
 
 
 def test_probes_of_a_file_lock_see_its_holder_but_not_each_other(tmp_path):
