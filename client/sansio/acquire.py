@@ -129,8 +129,8 @@ class AcquireTable:
     def close(self, deadline_ms: int) -> None:
         """Fail every acquire because the client is closing. Closing the session withdraws their claims."""
         for acquire in self.list_pending():
-            if acquire.call is not None and not (acquire.call.number and acquire.call.indefinite):
-                self._session.forget(acquire.call)
+            if acquire.call is not None:
+                self._session.withdraw_request(acquire.call, on_done=lambda: None)
             if acquire.claim and acquire.operation.detached:
                 # A detached claim that is granted before the session closes would outlive it.
                 self._session.call(Cancel(acquire.claim), on_done=ignore_result, deadline_ms=deadline_ms)

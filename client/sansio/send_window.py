@@ -10,14 +10,17 @@ from ...core.wire.commands import (
     Operation,
     Transact,
 )
-from ...core.wire.traits import TRAITS
+from ...core.wire.traits import TRAITS, Kind
 from .calls import BUSY, Call
 from .timers import Timers
 
 WINDOW = limits.REPLIES_PER_SESSION_MAX // 4
 """The maximum number of requests in flight; the rest are queued. The service caches four times as many responses per
 session. Urgent requests, which keep leases and sessions alive, may use twice the window, and releases half as much
-again."""
+again.
+
+One unfinished write keeps the responses to all later ones in that cache. New work therefore stops when the cache is
+half full, and releases at three quarters, which leaves the rest to renewals."""
 
 DATA_WINDOW_BYTES_MIN, DATA_WINDOW_BYTES_MAX = limits.DATA_BYTES_MAX, WINDOW * limits.DATA_BYTES_MAX
 """The range of the data that may be in flight. It adapts to the link, since a renewal cannot overtake what was sent."""
@@ -43,6 +46,7 @@ _URGENT, _UPKEEP, _NEW_WORK = range(3)
 _PRIORITIES = {
     kind: _URGENT if traits.urgent else _UPKEEP if traits.upkeep else _NEW_WORK for kind, traits in TRAITS.items()
 }
+_WRITES = frozenset(kind for kind, traits in TRAITS.items() if traits.kind is Kind.WRITE)
 
 
 class SendWindow:
@@ -51,10 +55,12 @@ class SendWindow:
     def __init__(self, timers: Timers) -> None:
         self.in_flight: dict[int, Call] = {}  # in order of their numbers
         self.due: deque[Call] = deque()  # to be sent now; some may have finished since
+        self.unacknowledged: set[int] = set()  # requests that have left the window, but whose replies are still needed
         self.data_in_flight = 0
         self.data_window = Window(DATA_WINDOW_BYTES_MIN, DATA_WINDOW_BYTES_MAX)
         self._timers = timers
         self._last_number = 0
+        self._cached: deque[int] = deque()  # the numbers of the writes whose replies the service has to keep
         self._queues: tuple[OrderedDict[Call, None], ...] = OrderedDict(), OrderedDict(), OrderedDict()  # by priority
         self._deferred: dict[int, Call] = {}  # new work that has a number, but must wait for its turn again
         self._latency_ms = 0  # of new work, while the leader is shedding load
@@ -75,7 +81,7 @@ class SendWindow:
         if not self._queues[priority] and self._has_room(call, priority):
             self._admit(call, priority)
             return
-        if len(self.in_flight) >= WINDOW:
+        if len(self.in_flight) >= WINDOW or len(self._cached) >= 2 * WINDOW:
             call.delay_reason = "too many requests are in flight"
         else:
             call.delay_reason = BUSY if self._work_limit < WINDOW else "earlier data is still being sent"
@@ -138,6 +144,13 @@ class SendWindow:
         self._last_number += 1
         return self._last_number
 
+    def acknowledge(self) -> int:
+        """Return the number below which the service may discard its replies."""
+        cached = self._cached
+        while cached and cached[0] not in self.in_flight and cached[0] not in self.unacknowledged:
+            cached.popleft()
+        return cached[0] if cached else self._last_number
+
     def use_attachment(self, attach: int) -> None:
         """Continue with numbers that distinguish this attachment of a session from earlier ones."""
         self._last_number = attach * REQUEST_NUMBERS_PER_ATTACH + self._last_number % REQUEST_NUMBERS_PER_ATTACH
@@ -183,6 +196,10 @@ class SendWindow:
         return calls
 
     def _has_room(self, call: Call, priority: int) -> bool:
+        if priority != _URGENT and len(self._cached) >= (cached_max := (3 if priority == _UPKEEP else 2) * WINDOW):
+            self.acknowledge()
+            if len(self._cached) >= cached_max:
+                return False
         if priority != _NEW_WORK:
             return len(self.in_flight) < (2 * WINDOW if priority == _URGENT else WINDOW + WINDOW // 2)
         if self._deferred or self._work_count + 1 > self._work_limit or self._timers.now_ms < self._paused_until_ms:
@@ -197,6 +214,8 @@ class SendWindow:
     def _admit(self, call: Call, priority: int) -> None:
         call.number = self.take_number()
         self.in_flight[call.number] = call
+        if type(call.operation) in _WRITES:
+            self._cached.append(call.number)
         call.data_in_flight = self.data_in_flight = self.data_in_flight + call.data_bytes
         self._work_count += priority == _NEW_WORK
         self.due.append(call)

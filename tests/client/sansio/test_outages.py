@@ -160,3 +160,17 @@ def test_idling_after_a_disconnect_is_not_an_outage():
     world.delivery = lambda _: (150,)
     world.finish(outcome := client.acquire(timeout_ms=0))
     assert client.holds(outcome.lease)
+
+
+@pytest.mark.parametrize("detached", [False, True])
+def test_closing_does_not_resend_a_claim(detached):
+    world = World()
+    client = warm(world)
+    world.delivery = lambda _: ()
+    call = client.acquire("x", detached=detached)
+    closing = client.close(within_ms=10_000)
+    sent(world)
+    world.heal()
+    world.finish(closing)
+    assert not sent(world, Claim)
+    assert not world.claims(call.tag)
