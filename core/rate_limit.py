@@ -72,5 +72,5 @@ def _set_balance(
 def can_overdraw(operation: Operation) -> bool:
     """Return whether the operation only extends or ends a session or claim."""
     if isinstance(operation, Transact):
-        return all(map(can_overdraw, operation.steps))
+        return bool(operation.steps) and all(map(can_overdraw, operation.steps))
     return TRAITS[type(operation)].upkeep

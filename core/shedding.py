@@ -7,7 +7,7 @@ from typing import Protocol
 from . import limits
 from .effects import ClientConnection
 from .rate_limit import can_overdraw
-from .wire.commands import Claim, Operation, Transact, Withdraw
+from .wire.commands import Claim, Operation, Withdraw
 from .wire.requests import Request
 from .wire.traits import TRAITS
 
@@ -159,5 +159,5 @@ class _Places:
 
 def _list_roots(operation: Operation) -> list[str]:
     """Return the first segments of the claimed paths."""
-    steps = operation.steps if type(operation) is Transact else (operation,)
-    return list({"".join(item.path[:1]): None for step in steps if type(step) is Claim for item in step.resources})
+    resources = operation.resources if type(operation) is Claim else ()
+    return list({"".join(resource.path[:1]): None for resource in resources})

@@ -9,10 +9,10 @@ from ...core.wire.traits import QUERIES
 from .calls import NO_RESPONSE, Call
 from .timers import Timers
 
-RETRY_MS: Final = 15
-"""The initial backoff for a request that no node accepted; it doubles up to `RETRY_MS_MAX`."""
+BACKOFF_MS: Final = 15
+"""The initial backoff for a request that no node accepted; it doubles up to `BACKOFF_MS_MAX`."""
 
-RETRY_MS_MAX: Final = 80
+BACKOFF_MS_MAX: Final = 80
 """An election takes tens to hundreds of milliseconds, so a longer backoff would prolong the outage."""
 
 OUTAGE_RETRY_DIVISOR, OUTAGE_RETRY_MS_MAX = 40, 250
@@ -70,7 +70,7 @@ class LeaderSearch:
             call.quick_deadline_ms = now_ms + QUICK_PROBE_MS
             self._timers.wake_by(call.quick_deadline_ms)
             if self.probe_at_ms is not None:
-                self.probe_at_ms = min(self.probe_at_ms, max(now_ms, self._probed_at_ms + RETRY_MS_MAX))
+                self.probe_at_ms = min(self.probe_at_ms, max(now_ms, self._probed_at_ms + BACKOFF_MS_MAX))
                 self._timers.wake_by(self.probe_at_ms)
 
     def get_deadline_ms(self, call: Call, deadline_ms: int | None) -> int | None:
@@ -102,4 +102,4 @@ def choose_probe(calls: Collection[Call]) -> list[Call]:
 
 
 def draw_backoff_ms(retries: int, random: float, floor_ms: int = 0) -> int:
-    return int(max(floor_ms, min(RETRY_MS_MAX, RETRY_MS << min(retries, 8))) * (0.75 + 0.5 * random))
+    return int(max(floor_ms, min(BACKOFF_MS_MAX, BACKOFF_MS << min(retries, 8))) * (0.75 + 0.5 * random))

@@ -29,6 +29,7 @@ from lessor.core.wire.commands import (
     Ping,
     Release,
     Renew,
+    TokenHeld,
     Transact,
 )
 from lessor.core.wire.messages import Leadership
@@ -237,6 +238,7 @@ def test_the_flood_catches_a_broken_rate_limiter(mutant: type, monkeypatch: pyte
 def test_a_bulk_renewal_counts_as_a_keepalive() -> None:
     assert can_overdraw(Transact((), (Renew(1, 0), Renew(2, 0))))
     assert can_overdraw(Ping(()))
+    assert not can_overdraw(Transact((TokenHeld(1),), ()))
     assert not can_overdraw(Transact((), (Renew(1, 0), Pin("n", ("x",), "e"))))
 
 

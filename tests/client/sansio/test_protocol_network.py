@@ -12,8 +12,8 @@ from lessor.client.sansio.calls import Call
 from lessor.client.sansio.endpoint_selector import CONNECT_TIMEOUT_MS
 from lessor.client.sansio.records import LeaseRecord
 from lessor.client.sansio.requests import (
+    BACKOFF_MS_MAX,
     RESPONSE_TIMEOUT_MS,
-    RETRY_MS_MAX,
     SUSPECT_TIMEOUT_MS,
     RequestHooks,
     RequestTable,
@@ -62,12 +62,12 @@ def test_requests_to_a_dead_leader_are_soon_retried_elsewhere() -> None:
         calls.begin(Call(READ, on_done=ignored))
     assert [packet.endpoint for packet in calls.take_output()] == [dead]
     calls.handle_disconnect(dead)
-    calls.timers.now_ms += RETRY_MS_MAX
+    calls.timers.now_ms += BACKOFF_MS_MAX
     calls.retry_due()
     (packet,) = calls.take_output()
     assert (packet.endpoint, packet.numbers) == (late, (1,))
     calls.receive(late, encode_packet([Redirect(number, 1, dead, indefinite=False) for number in packet.numbers]))
-    calls.timers.now_ms += 2 * RETRY_MS_MAX
+    calls.timers.now_ms += 2 * BACKOFF_MS_MAX
     calls.retry_due()
     assert [(packet.endpoint, packet.numbers) for packet in calls.take_output()] == [(new, (1,))]
 
@@ -90,13 +90,13 @@ def test_after_the_death_of_the_leader_addresses_that_only_the_nodes_name_come_l
         )
     assert calls.selector.endpoints == [*endpoints, *members]
     calls.handle_disconnect(endpoints[2])
-    calls.timers.now_ms += RETRY_MS_MAX
+    calls.timers.now_ms += BACKOFF_MS_MAX
     calls.retry_due()
     contacted = [packet.endpoint for packet in calls.take_output()]
     assert contacted == [endpoints[0]]
     while calls.timers.now_ms < 10_000:  # the client's own nodes know no leader any more, as after they were removed
         calls.receive(contacted[-1], encode_packet([Redirect(1, 0, "", indefinite=False)]))
-        calls.timers.now_ms += RETRY_MS_MAX
+        calls.timers.now_ms += BACKOFF_MS_MAX
         calls.retry_due()
         contacted += [packet.endpoint for packet in calls.take_output()]
     assert set(contacted) >= set(members)
@@ -116,9 +116,9 @@ def test_without_a_leader_the_client_tries_all_nodes_at_a_moderate_rate() -> Non
     world.run(1_000)
     nodes = contacted(world)
     assert {1, 2, 3} == set(nodes)
-    assert 1_000 / RETRY_MS_MAX / 1.3 <= len(nodes) <= 40
+    assert 1_000 / BACKOFF_MS_MAX / 1.3 <= len(nodes) <= 40
     world.elect(2)
-    world.finish(taken, within_ms=2 * RETRY_MS_MAX)
+    world.finish(taken, within_ms=2 * BACKOFF_MS_MAX)
 
 
 @pytest.mark.parametrize("callers", [1, 2, 3, 4, 6])
@@ -138,7 +138,7 @@ def test_two_nodes_redirecting_to_each_other_cause_no_busy_loop() -> None:
     world.set_known_leader(2, 1)
     taken = world.client().acquire(timeout_ms=3_000)
     world.run(2_000)
-    assert len(contacted(world)) < 2_000 / RETRY_MS_MAX * 2
+    assert len(contacted(world)) < 2_000 / BACKOFF_MS_MAX * 2
     world.elect(1)
     world.finish(taken, within_ms=200)
     assert isinstance(taken.value, LeaseRecord)
@@ -154,7 +154,7 @@ def test_a_redirect_to_a_dead_leader_is_not_followed_in_a_loop() -> None:
     assert not taken.done
     assert len(contacted(world)) < 30
     world.elect(3, notify=False)  # node 2 has still not noticed
-    world.finish(taken, within_ms=3 * RETRY_MS_MAX)
+    world.finish(taken, within_ms=3 * BACKOFF_MS_MAX)
     assert set(contacted(world, since)) <= {2, 3}
 
 
@@ -166,7 +166,7 @@ def test_a_redirect_to_an_unresponsive_leader_costs_little_time() -> None:
     world.run(RESPONSE_TIMEOUT_MS + 20)
     assert set(contacted(world)) == {1, 2}
     world.elect(2, notify=True)
-    world.finish(taken, within_ms=SUSPECT_TIMEOUT_MS + RETRY_MS_MAX)
+    world.finish(taken, within_ms=SUSPECT_TIMEOUT_MS + BACKOFF_MS_MAX)
 
 
 def test_a_late_redirect_from_a_former_node_is_ignored() -> None:
@@ -187,7 +187,7 @@ def test_an_unreachable_node_is_soon_skipped(lost: int) -> None:
     world = World(leader=3)
     world.unresponsive.update(range(1, lost + 1))
     taken = world.client().acquire()
-    world.finish(taken, within_ms=lost * (CONNECT_TIMEOUT_MS + 2 * RETRY_MS_MAX))
+    world.finish(taken, within_ms=lost * (CONNECT_TIMEOUT_MS + 2 * BACKOFF_MS_MAX))
 
 
 def test_a_deposed_leader_that_does_not_know_it_is_left_after_a_timeout() -> None:
@@ -250,7 +250,7 @@ def test_a_broken_connection_is_noticed_at_once() -> None:
     client = warm(world)
     world.elect(2)
     world.kill(1)
-    world.finish(client.call(READ), within_ms=2 * RETRY_MS_MAX)
+    world.finish(client.call(READ), within_ms=2 * BACKOFF_MS_MAX)
 
 
 def test_a_request_is_sent_as_soon_as_the_connection_is_up() -> None:
@@ -282,11 +282,11 @@ def test_a_busy_service_is_retried_with_backoff_and_the_same_request_number() ->
     times = [hop.at for hop in world.hops if hop.up and hop.at >= since]
     gaps = [late - early for early, late in itertools.pairwise(times)]
     assert gaps[0] <= 20
-    assert min(gaps[4:]) >= RETRY_MS_MAX * 0.75
+    assert min(gaps[4:]) >= BACKOFF_MS_MAX * 0.75
     assert len({message.number for hop in world.hops if hop.up and hop.at >= since for message in hop.messages}) == 1
     assert set(contacted(world)) == {1}, "busy is no reason to try another"
     world.heal()
-    world.finish(taken, within_ms=2 * RETRY_MS_MAX)
+    world.finish(taken, within_ms=2 * BACKOFF_MS_MAX)
     assert len(world.service.executed[taken.tag]) == 1
 
 

@@ -7,7 +7,7 @@ import pytest
 from lessor.client.errors import Unavailable
 from lessor.client.sansio.cluster import LeaderLocator
 from lessor.client.sansio.endpoint_selector import CONNECT_TIMEOUT_MS, FAILURE_COOLDOWN_MS
-from lessor.client.sansio.requests import RESPONSE_TIMEOUT_MS, RETRY_MS_MAX
+from lessor.client.sansio.requests import BACKOFF_MS_MAX, RESPONSE_TIMEOUT_MS
 from lessor.core.gateway import Gateway, NodeSettings
 
 from ...support.fake_clients import contacted
@@ -76,7 +76,7 @@ def test_an_unresponsive_endpoint_does_not_hide_a_reachable_leader(connects: boo
         world.delivery = lambda hop: () if hop.node == 2 else (LATENCY_MS,)
     else:
         world.unresponsive.add(2)
-    world.finish(client.acquire(), within_ms=RESPONSE_TIMEOUT_MS + 2 * RETRY_MS_MAX)
+    world.finish(client.acquire(), within_ms=RESPONSE_TIMEOUT_MS + 2 * BACKOFF_MS_MAX)
     assert client.protocol.target == world.service.endpoints[3]
 
 
@@ -116,10 +116,10 @@ def test_the_client_does_not_wait_for_a_killed_leader_at_its_unreachable_address
     nodes_contacted(world, client)
     world.kill(1)
     taken = client.acquire()
-    world.run(CONNECT_TIMEOUT_MS - 2 * RETRY_MS_MAX)
-    assert {2, 3} <= set(contacted(world, world.now - RETRY_MS_MAX * 1.25))
+    world.run(CONNECT_TIMEOUT_MS - 2 * BACKOFF_MS_MAX)
+    assert {2, 3} <= set(contacted(world, world.now - BACKOFF_MS_MAX * 1.25))
     world.elect(3)
-    world.finish(taken, within_ms=2 * RETRY_MS_MAX)
+    world.finish(taken, within_ms=2 * BACKOFF_MS_MAX)
 
 
 def test_a_leader_whose_connection_keeps_failing_is_still_tried() -> None:
