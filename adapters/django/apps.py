@@ -13,6 +13,7 @@ from django.db import connections, router
 
 from ...client.errors import BadRequest
 from ...client.shared.configuration import configure
+from ...client.shared.settings import NAMESPACE_VARIABLE, current_settings, resolve, store_settings
 from .connection import guard_for
 from .internals import check_internals
 
@@ -26,6 +27,16 @@ class LessorConfig(AppConfig):
             _configure(settings.LESSOR)
         setting_changed.connect(_on_setting_changed)
         checks.register(_check_databases)  # not with the database tag, which a plain `check` may skip
+        checks.register(_check_namespace)
+
+
+def _check_namespace(**_: object) -> list[Any]:
+    """Report a setting with the name of the environment variable, since ignoring it would silently move the locks."""
+    used = resolve(current_settings()).namespace
+    if (wanted := getattr(settings, NAMESPACE_VARIABLE, None)) in (None, "", used):
+        return []
+    message = f"lessor does not read the setting {NAMESPACE_VARIABLE}, so its locks use the namespace {used!r}."
+    return [checks.Warning(message, hint=f'Set LESSOR = {{"NAMESPACE": {wanted!r}}}.', id="lessor.W001")]
 
 
 def _check_databases(**_: object) -> list[Any]:
@@ -48,6 +59,7 @@ def _check_databases(**_: object) -> list[Any]:
 
 def _on_setting_changed(*, setting: str, value: object, **_: object) -> None:
     if setting == "LESSOR":
+        store_settings(None)  # a test replaces them on purpose
         _configure({} if value is None else value)
 
 

@@ -30,9 +30,9 @@ def configure(
     """Configure the default client, which `lessor.lock`, `lessor.aio.lock` and locked transactions use.
 
     Call this once, when the program starts. It does not connect. A later call replaces all settings for the locks that
-    are acquired after it. See `Client` for the arguments; `endpoints`, `namespace` and `key` default to
-    LESSOR_ENDPOINTS, LESSOR_NAMESPACE and LESSOR_KEY. A `singleton` without a client also uses these settings, but
-    not LESSOR_NAMESPACE.
+    are acquired after it, and logs a warning if it omits the endpoints or namespace of an earlier one. See `Client` for
+    the arguments; `endpoints`, `namespace` and `key` default to LESSOR_ENDPOINTS, LESSOR_NAMESPACE and LESSOR_KEY. A
+    `singleton` without a client also uses these settings, but not LESSOR_NAMESPACE.
 
     With `telemetry=True`, every client in this process reports its waits, holds and losses to OpenTelemetry.
 

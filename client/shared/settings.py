@@ -46,9 +46,24 @@ _test_clusters: list[tuple[str, str]] = []
 _pin_once = lru_cache(16)(pin_directory)  # changing the working directory must not move the locks
 
 
-def store_settings(settings: Settings) -> None:
-    global _configured  # noqa: PLW0603 - per-process state
-    _configured = settings
+def store_settings(settings: Settings | None) -> None:
+    """Replace the settings that were made in code. Warn if that moves the locks only because a setting is omitted."""
+    global _configured
+    previous, _configured = _configured, settings
+    if previous is None or settings is None:
+        return
+    resolved = resolve(settings)
+    for name in ("endpoints", "namespace"):
+        if getattr(settings, name) is None and (dropped := getattr(previous, name)) not in (
+            None,
+            getattr(resolved, name),
+        ):
+            log.warning(
+                "configuring lessor again has dropped the %s %r, so new locks do not exclude those that use it; pass "
+                "all settings in one call to lessor.configure() or, in Django, put them all in the LESSOR setting",
+                name,
+                dropped,
+            )
 
 
 def resolve(given: Settings, *, inherit_namespace: bool = True, default_endpoints: str = "") -> Settings:

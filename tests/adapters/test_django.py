@@ -362,3 +362,15 @@ def test_adopting_before_migrating_names_the_remedy(database):
     alias = add_django_database(database)
     with pytest.raises(CommandError, match=f"migrate --database {alias}"):
         call_command("adopt_fences", database=alias)
+
+
+def test_a_namespace_setting_that_lessor_does_not_read_is_reported(caplog):
+    def check():
+        call_command("check", stdout=io.StringIO(), fail_level="WARNING")
+
+    with override_settings(LESSOR_NAMESPACE="shop"):
+        with pytest.raises(SystemCheckError, match=r"lessor\.W001"):
+            check()
+        with override_settings(LESSOR={"NAMESPACE": "shop"}):
+            check()
+    assert "dropped" not in caplog.text

@@ -45,3 +45,16 @@ def test_a_namespace_is_never_ignored_silently(lessor_node, monkeypatch, caplog,
         assert entry(lessor_node).namespace == ("shop" if follows else "default")
         assert (f"{source} selects the namespace 'shop'" in caplog.text) != follows
     assert lessor_node.client("default").namespace == "default"
+
+
+@pytest.mark.parametrize("name", ["endpoints", "namespace"])
+def test_configuring_again_never_moves_the_locks_silently(monkeypatch, caplog, name):
+    monkeypatch.setattr(settings, "_configured", None)
+    first, second = ("tcp://127.0.0.1:1", "tcp://127.0.0.1:2") if name == "endpoints" else ("first", "second")
+    monkeypatch.setenv(f"LESSOR_{name.upper()}", first)
+    lessor.configure(**{name: first})
+    lessor.configure(request_timeout=2)  # the environment has the same value
+    lessor.configure(**{name: second})
+    assert not caplog.text
+    lessor.configure(request_timeout=2)
+    assert f"dropped the {name} {second!r}" in caplog.text
