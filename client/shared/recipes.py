@@ -17,6 +17,7 @@ from ..durations import Duration, to_milliseconds, ttl_to_milliseconds
 from ..errors import LockMisused
 from ..normalization import normalize
 from ..resources import Name, to_list, to_path
+from ..runtime.with_statement import CallSite, WithStatement
 from ..sansio.watch import WatchEvent
 from ..views import LeaseView
 from .lease import BaseLease
@@ -224,14 +225,20 @@ class Deadline:
 class Entry(Generic[L]):
     """A lease acquired by a thread or task. `scoped` is True if a `with` block acquired it."""
 
-    __slots__ = ("__weakref__", "exited", "lease", "releasers", "scoped", "task_id")
+    __slots__ = ("__weakref__", "call_site", "exited", "lease", "releasers", "scoped", "task_id")
 
-    def __init__(self, task_id: int, lease: L, *, scoped: bool) -> None:
+    def __init__(self, task_id: int, lease: L, *, scoped: bool, call_site: CallSite | None = None) -> None:
         self.task_id = task_id
+        self.call_site = call_site
         self.lease = lease
         self.scoped = scoped
         self.exited = False
         self.releasers: list[object] = []
+
+    def blocking_leases(self) -> list[L]:
+        """Return the lease if the current task is executing its block. Other blocks may be exited from elsewhere."""
+        executing = not self.exited and self.call_site and WithStatement.is_on_stack(self.call_site)
+        return [self.lease] if executing else []
 
     def claim_release(self, releaser: object) -> bool:
         """Claim the right to release the lease. Exactly one caller gets True, even if several threads race."""

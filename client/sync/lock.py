@@ -309,12 +309,7 @@ class Lock(BaseLock):
     def _acquire_lease(self, acquisition: Acquisition, wait: Wait, options: AcquireOptions[Lease]) -> Lease:
         self._acquisitions.append(acquisition)
         client = self._client.get()
-        is_default = self._client.client is None
-        if acquisition.scoped or is_default:
-            wait.enclosing = task_leases.find_enclosing(acquisition.task_id, client.namespace, options.wait_ms)
-        # An explicit client that asks for deadlock detection gets the service's report of the cycle instead.
-        if wait.enclosing and (is_default or not client._config.detect_deadlocks):  # noqa: SLF001 - package-private
-            wait.enclosing.check(client._connection.protocol, options.resources)  # noqa: SLF001 - package-private
+        wait.enclosing = check_nesting(self._client, client, options, scoped=acquisition.scoped)
         wait.run_soon = client._connection.run_soon  # noqa: SLF001 - package-private
         self._waits.append(wait)
         lease = client._acquire(options, on_acquired=acquisition.set_lease, wait=wait)  # noqa: SLF001 - package-private
@@ -403,6 +398,20 @@ class Lock(BaseLock):
 
 def _is_released(acquisition: Acquisition) -> bool:
     return not acquisition.scoped and acquisition.is_active and not acquisition.is_releasable
+
+
+def check_nesting(
+    ref: ClientRef[LockClient], client: LockClient, options: AcquireOptions[Lease], *, scoped: bool
+) -> task_leases.EnclosingLeases | None:
+    """Return the leases that the task would hold while it waits, or raise LockMisused if they block the claim."""
+    is_default = ref.client is None
+    if not (scoped or is_default):
+        return None
+    enclosing = task_leases.find_enclosing(current_task_id(), client.namespace, options.wait_ms)
+    # An explicit client that asks for deadlock detection gets the service's report of the cycle instead.
+    if enclosing and (is_default or not client._config.detect_deadlocks):  # noqa: SLF001 - package-private
+        enclosing.check(client._connection.protocol, options.resources)  # noqa: SLF001 - package-private
+    return enclosing
 
 
 def decorate(function: F, lock: AbstractContextManager[Lease]) -> F:

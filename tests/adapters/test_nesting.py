@@ -16,7 +16,7 @@ from lessor.client.shared import task_leases
 
 from ..support.waiting import until
 
-KINDS = ("lock", "read", "units", "singleton", "transaction", "cached")
+KINDS = ("lock", "read", "units", "singleton", "transaction", "cached", "reentrant")
 PATHS = {"same": ((), ()), "child": ((), ("a",)), "parent": (("a",), ()), "sibling": (("a",), ("b",))}
 
 pytestmark = pytest.mark.usefixtures("observer")
@@ -32,6 +32,8 @@ def make_decorator(api, client, kind, path):
             return api.lock(lessor.units(path, 1, 2))
         case "singleton":
             return (lessor.recipes if api is lessor else lessor.recipes.aio).singleton(path, timeout=None)
+        case "reentrant":
+            return client.reentrant_lock(path)
     return client.cached_lock(path)
 
 

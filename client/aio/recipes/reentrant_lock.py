@@ -8,14 +8,16 @@ from ...durations import Duration
 from ...errors import AcquireTimeout
 from ...resources import Name
 from ...runtime.with_statement import CallSite, WithStatement
+from ...shared import task_leases
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
 from ...shared.connection import to_deadline
 from ...shared.lease import was_released
 from ...shared.recipes import Entry, LeaseStack, check_name_and_ttl, parse_blocking
+from ...shared.waiting import Wait
 from ..base_lock import BaseLock
 from ..lease import Lease
 from ..lease_client import LeaseClient
-from ..lock import decorate
+from ..lock import check_nesting, decorate
 from ..task_id import current_task_id
 
 F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
@@ -25,7 +27,8 @@ class ReentrantLock(BaseLock):
     """A lock that can be acquired again by the task that holds it.
 
     Nested acquisitions return the same lease immediately, and only the outermost release ends it. Reentrancy applies
-    only to acquisitions made through the same object.
+    only to acquisitions made through the same object; a block that would wait forever for another one raises
+    LockMisused.
 
     `timeout` limits the wait of an `async with` statement or a decorated call, which then raises AcquireTimeout. It is
     also the default for `acquire`.
@@ -102,8 +105,8 @@ class ReentrantLock(BaseLock):
                 entry.lease._release_in_background()  # noqa: SLF001 - package-private
             raise
 
-    async def _enter_statement(self, statement: WithStatement, _call_site: CallSite) -> Lease:
-        return await self._enter(self._timeout, statement)
+    async def _enter_statement(self, statement: WithStatement, call_site: CallSite) -> Lease:
+        return await self._enter(self._timeout, statement, call_site)
 
     async def _exit_statement(
         self,
@@ -130,12 +133,14 @@ class ReentrantLock(BaseLock):
         finally:
             statement.entry = None
 
-    async def _enter(self, timeout: Duration | None, statement: WithStatement | None = None) -> Lease:
+    async def _enter(
+        self, timeout: Duration | None, statement: WithStatement | None = None, call_site: CallSite | None = None
+    ) -> Lease:
         entries: list[Entry[Lease]] = []
         outermost = False
 
         def push(lease: Lease) -> None:
-            entries.append(Entry(current_task_id(), lease, scoped=statement is not None))
+            entries.append(Entry(current_task_id(), lease, scoped=statement is not None, call_site=call_site))
             self._stack.add(entries[0])
             if statement is not None:
                 statement.entry = entries[0]
@@ -147,10 +152,14 @@ class ReentrantLock(BaseLock):
             outermost = lease is None
             if lease is None:
                 options: AcquireOptions[Lease] = parse_acquire_options(self._name, self._ttl, timeout, allow_async=True)
-                lease = await self._client.get()._acquire(options, on_acquired=push)  # noqa: SLF001 - package-private
+                client = self._client.get()
+                wait = Wait(enclosing=check_nesting(self._client, client, options, scoped=statement is not None))
+                lease = await client._acquire(options, on_acquired=push, wait=wait)  # noqa: SLF001 - package-private
             else:
                 lease.check()
                 push(lease)
+            if call_site is not None:
+                task_leases.register(current_task_id(), entries[0])
         except BaseException:
             for entry in entries:
                 entry.exited = True
