@@ -68,7 +68,9 @@ class LocalHost:
 
     def _lock(self) -> None:
         directory, path_lock = self._directory, self._path_lock
-        in_use = UnusableDirectory(f"{directory.path} already has a node; `lessor local stop` stops it")
+        in_use = UnusableDirectory(
+            f"{directory.path} already has a node; stop its clients, which restart it, then run `lessor local stop`"
+        )
         if directory.is_running():
             raise in_use
         if not _retry(path_lock.try_lock):

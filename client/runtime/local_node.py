@@ -99,5 +99,6 @@ def _start(directory: LocalDirectory, deadline: float) -> None:
         if not directory.is_running():
             os.lseek(log, offset, os.SEEK_SET)
             output = native.read(log, LOG_BYTES_MAX).decode(errors="replace").strip()
-            reason = output.rpartition("\n")[2].removeprefix("lessor local serve: ") or "it exited"
+            lines = [line for line in output.splitlines() if not line.startswith("try: ")] or ["it exited"]
+            reason = lines[-1].removeprefix("lessor local serve: ")
             raise UnusableDirectory(f"cannot start the local node: {reason} (see {directory.log_file})")

@@ -342,6 +342,12 @@ class Protocol:
         self.now_ms = now_ms
         self._requests.handle_disconnect(endpoint, refusal)
 
+    def handle_unusable_directory(self, endpoint: str, now_ms: int, reason: str) -> None:
+        """Fail all callers. Unlike with a cluster, no other node can take over, so waiters would never find out."""
+        self.now_ms = now_ms
+        self._acquires.fail_waiting(reason)
+        self.handle_disconnect(endpoint, now_ms, reason)
+
     def handle_send_failure(self, packet: Packet) -> None:
         self._requests.handle_send_failure(packet)
 

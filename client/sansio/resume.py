@@ -86,5 +86,9 @@ class LeaseResumer:
     def _fail(self, result: ResultOrError) -> None:
         if isinstance(result, NotHeld | ClaimStatus):
             ticket = self._ticket
-            result = LeaseLost(f"{ticket.name!r} is no longer held (the ticket is for token {ticket.token})")
+            hint = "" if ticket.detached else "; to outlive its client, a lease must be acquired with detached=True"
+            result = LeaseLost(
+                f"{ticket.name!r} is no longer held (the ticket is for token {ticket.token}): it was released, or has "
+                f"expired or been broken{hint}"
+            )
         self._on_done(to_error(result))

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import sysconfig
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -149,6 +150,27 @@ def test_commands(directory, endpoint, tmp_path, monkeypatch, capsys):
         assert main([command]) != 0
         assert "was retired" in capsys.readouterr().err
     assert not directory.is_running()
+
+
+def test_a_waiter_learns_that_the_directory_was_retired(directory, endpoint):
+    with lessor.connect(endpoint, request_timeout=60) as client, ThreadPoolExecutor(1) as pool:
+        client.acquire("job", ttl=300, detached=True)
+        waiter = pool.submit(client.acquire, "job", timeout=120)
+        until(client.waiting, "the claim is queued")
+        directory.stop(retire=True)
+        with pytest.raises(lessor.KeyRefused, match="was retired") as caught:
+            waiter.result()
+    assert caught.value.indefinite
+
+
+def test_a_failed_start_names_its_cause(directory, endpoint, monkeypatch):
+    directory.path.touch()
+    with lessor.connect(endpoint, request_timeout=60) as client, pytest.raises(lessor.KeyRefused, match="not a dir"):
+        client.ping()
+    directory.path.unlink()
+    monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "never")
+    with lessor.connect(endpoint, request_timeout=60) as client, pytest.raises(lessor.KeyRefused, match="IDLE_TIMEOUT"):
+        client.ping()
 
 
 def test_a_missing_extra_is_named(endpoint, monkeypatch):

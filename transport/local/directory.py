@@ -90,7 +90,10 @@ class LocalDirectory:
 
     def prepare(self) -> None:
         """Create the directory if necessary, and raise `UnusableDirectory` if it must not be used."""
-        self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        try:
+            self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
+        except FileExistsError:
+            raise UnusableDirectory(f"{self.path} is not a directory; name one, or a path that is unused") from None
         if get_shared_mode(self.path.stat().st_mode) & stat.S_IWOTH:
             raise UnusableDirectory(
                 f"{self.path} is writable by every user; use a subdirectory, or run chmod o-w on it"
