@@ -139,6 +139,8 @@ def lock_transaction(
     Warns:
         RuntimeWarning: later, if the session writes through an engine whose transaction is not protected.
     """
+    if isinstance(session, str | tuple | list | Resource):
+        raise BadRequest("the session or connection comes first, as in lock_transaction(session, name)")
     resources = exclusive_resources(name)
     if is_scoped := hasattr(session, "registry"):  # a scoped_session or an async_scoped_session
         session = session()

@@ -225,6 +225,8 @@ def failure_to_error(failed: Failed, *, outcome_unknown: bool = False) -> Lessor
     text = format_reason(failed)
     if failed.code == results.NOT_COVERED:
         text += "; writing a register requires an exclusive (write) lease on its name or on a path above it"
+    elif failed.code == results.NO_SUCH_SEMAPHORE:
+        text += "; create it first, or acquire it with a limit, as in units(name, limit=4)"
     return (
         Unavailable(text, indefinite=True) if outcome_unknown else _ERRORS_BY_CODE.get(failed.code, ServiceBusy)(text)
     )

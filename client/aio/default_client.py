@@ -28,7 +28,7 @@ from .try_lock import TryLock
 F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
 
 
-class _DefaultClient(Client):
+class _BorrowedClient(Client):
     """The full API on the connection of a pooled client, which it does not own."""
 
     def __init__(self, pooled: LeaseClient) -> None:
@@ -42,17 +42,30 @@ class _DefaultClient(Client):
         return ClientRef(LeaseClient)
 
 
+class _DefaultClient(Client):
+    """Borrows the current default client for each call, so that it never keeps settings that have been replaced."""
+
+    def __init__(self) -> None:
+        pass
+
+    def __repr__(self) -> str:
+        return "<the default Client>"
+
+    def __getattribute__(self, name: str) -> Any:
+        if name.startswith("__"):
+            return super().__getattribute__(name)
+        return getattr(_BorrowedClient(ClientRef(LeaseClient).get()), name)
+
+
 def default_client() -> Client:
-    """Return a client with the settings and the session that `lessor.aio.lock` currently uses.
+    """Return a client whose calls use the same settings and session as `lessor.aio.lock`.
 
-    The call is cheap, so make it wherever you need a client. The connection is shared, and `close` leaves it open.
+    In asyncio, each event loop has its own connection, so call its methods only in coroutines.
 
-    In asyncio, each event loop has its own default client, so call this in a coroutine.
-
-    Raises:
-        BadRequest: no endpoints are configured.
+    It can be created at import time, since each call follows the settings at that moment, and raises BadRequest if they
+    have no endpoints. The connection is shared, and `close` leaves it open.
     """
-    return _DefaultClient(ClientRef(LeaseClient).get())
+    return _DefaultClient()
 
 
 async def acquire(resources: list[Resource], ttl: Duration | None, wait: Duration | None) -> Lease:

@@ -2,8 +2,9 @@
 """A context manager that yields None if its lock is taken."""
 
 from types import TracebackType
+from typing import NoReturn
 
-from ..errors import AcquireTimeout, LockMisused
+from ..errors import AcquireTimeout, BadRequest, LockMisused
 from ..runtime.with_statement import WithStatement
 from ..shared.wrong_api import BlockingOnly
 from .lease import Lease
@@ -21,6 +22,9 @@ class TryLock(BlockingOnly):
     def __bool__(self) -> bool:
         """Reject `if try_lock(...):`, whose body would run without the lock."""
         raise LockMisused("try_lock acquires nothing by itself; enter it in a `with` block, and test its lease")
+
+    def __call__(self, *_: object) -> NoReturn:
+        raise BadRequest("try_lock is not a decorator; to skip a whole function, use lessor.recipes.singleton")
 
     def __enter__(self) -> Lease | None:
         _, call_site = WithStatement.current()

@@ -10,7 +10,7 @@ from typing import Final, Literal, ParamSpec, TypeVar
 
 from ....core.endpoints import DEFAULT_ENDPOINTS
 from ...durations import Duration, to_milliseconds
-from ...errors import AcquireTimeout, LockMisused
+from ...errors import AcquireTimeout, BadRequest, LockMisused
 from ...resources import Name
 from ...shared.acquire_options import parse_acquire_options
 from ...shared.client_ref import ClientRef
@@ -86,7 +86,11 @@ def singleton(
     parse_acquire_options("job", ttl, timeout, max_hold=max_hold, on_lost=on_lost, keeper=keeper, allow_async=False)
     job = _Job(ClientRef(LeaseClient, client), timeout, min_hold, ttl, on_lost, max_hold, keeper)
 
-    def decorate(function: Callable[P, R]) -> Callable[P, R | Skipped]:
+    def decorate(
+        function: Callable[P, R] | None = None, *arguments: object, **keywords: object
+    ) -> Callable[P, R | Skipped]:
+        if function is None or arguments or keywords:  # `name` is really the function that was meant to be decorated
+            raise BadRequest('the decorator needs a name, as in @singleton("report")')
         check_decorated(function, allow_async=False)
         name_of = NameFunction(name, function) if callable(name) else name
 

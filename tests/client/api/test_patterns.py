@@ -60,6 +60,8 @@ def test_misuse_of_try_lock_raises_and_keeps_the_lease(client):
         bool(attempt)
     with pytest.raises(lessor.BadRequest, match="not a decorator"):
         lessor.try_lock(lambda: "x")
+    with pytest.raises(lessor.BadRequest, match="not a decorator"):
+        attempt(lambda: None)
     with attempt as lease:
         with pytest.raises(lessor.LockMisused, match="already been used"), attempt:
             pass
@@ -81,6 +83,28 @@ def test_locks_of_the_default_client_follow_later_settings(kind):
     lessor.configure(namespace=kind)
     with lock as lease:
         assert lease.namespace == lessor.default_client().namespace == kind
+
+
+def test_a_default_client_from_import_time_excludes_later_locks(monkeypatch, node):
+    monkeypatch.delenv("LESSOR_ENDPOINTS")
+    default, default_async = lessor.default_client(), lessor.aio.default_client()
+    with pytest.raises(lessor.BadRequest, match="no endpoints"):
+        default.ping()
+
+    async def try_acquire():
+        return await default_async.try_acquire("x")
+
+    for namespace in ("first", "second"):
+        lessor.configure(node.endpoints, namespace)
+        with lessor.lock("x"):
+            assert default.try_acquire("x") is None
+            assert asyncio.run(try_acquire()) is None
+
+
+def test_a_job_without_a_name_says_so():
+    for arguments in ((), (1, 2)):
+        with pytest.raises(lessor.BadRequest, match="needs a name"):
+            lessor.recipes.singleton(lambda: None)(*arguments)
 
 
 def test_the_lease_of_a_lost_ticket_expires(client):
