@@ -144,6 +144,7 @@ class ReentrantLock(BaseLock):
             self._stack.add(entries[0])
             if statement is not None:
                 statement.entry = entries[0]
+                task_leases.register(entries[0].task_id, entries[0])
                 if outermost:
                     lease._connection.release_on_collect(entries[0], lease._record)  # noqa: SLF001 - package-private
 
@@ -158,8 +159,6 @@ class ReentrantLock(BaseLock):
             else:
                 lease.check()
                 push(lease)
-            if call_site is not None:
-                task_leases.register(current_task_id(), entries[0])
         except BaseException:
             for entry in entries:
                 entry.exited = True
