@@ -14,7 +14,7 @@ from ...platforms.files import O_NOFOLLOW
 from ...platforms.users import get_user, warn_unless_private
 from ...transport import native
 from ...transport.local.detach import spawn_detached
-from ...transport.local.directory import POLL_S, TIMEOUT_S, LocalDirectory, UnusableDirectory
+from ...transport.local.directory import POLL_S, TIMEOUT_S, AbandonedDirectory, LocalDirectory, UnusableDirectory
 from ...transport.security.keys import Credentials, read_client_credentials
 from .interpreter import build_command, build_environment
 
@@ -40,7 +40,7 @@ def ensure_node(path: Path, known: Credentials | None = None) -> tuple[str, Cred
         while time.monotonic() < deadline:
             key = directory.client_key
             if known is not None and not (key.exists() and read_client_credentials(key) == known):
-                raise UnusableDirectory(
+                raise AbandonedDirectory(
                     f"{path} was deleted or replaced while this client was using it; put it back, or restart the "
                     "program to start over with new fencing tokens"
                 )

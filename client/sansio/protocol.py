@@ -342,8 +342,8 @@ class Protocol:
         self.now_ms = now_ms
         self._requests.handle_disconnect(endpoint, refusal)
 
-    def handle_unusable_directory(self, endpoint: str, now_ms: int, reason: str) -> None:
-        """Fail all callers. Unlike with a cluster, no other node can take over, so waiters would never find out."""
+    def handle_abandoned_directory(self, endpoint: str, now_ms: int, reason: str) -> None:
+        """Fail all callers, including the queued ones, because the node of a local directory will not come back."""
         self.now_ms = now_ms
         self._acquires.fail_waiting(reason)
         self.handle_disconnect(endpoint, now_ms, reason)

@@ -19,12 +19,12 @@ RETRY_MS: Final = 1000
 """How long a failure is remembered, so that a busy client does not start one doomed node after another."""
 
 
-def locate(directory: Path, known: Credentials | None = None) -> tuple[str, Credentials]:
+def locate(directory: Path) -> tuple[str, Credentials]:
     """Return the address of the directory's node and the key to it, starting the node if necessary."""
     from ..runtime.local_node import ensure_node  # noqa: PLC0415 - most clients never need it
 
     try:
-        return ensure_node(directory, known)
+        return ensure_node(directory)
     except LessorError as error:  # as with a refused key, waiting will not help, and the message says what will
         raise KeyRefused(str(error), indefinite=False) from None
 
@@ -38,11 +38,13 @@ def to_addresses(endpoints: Sequence[str], key: KeyFile = None) -> tuple[Sequenc
 
 
 class Lookup:
-    """Runs `locate` on a thread, because an engine must keep reporting expired leases, and may share an event loop."""
+    """Finds the node on a thread, because an engine must keep reporting expired leases, and may share an event loop."""
 
     def __init__(self, directory: Path) -> None:
         from ..runtime import local_node  # noqa: F401, PLC0415 - a fork during an import on the thread could deadlock
 
+        self.is_abandoned = False
+        """Whether the last lookup showed that the node will not come back."""
         self.is_pending = False
         self._directory = directory
         self._result: tuple[str, Credentials] | str | None = None
@@ -65,8 +67,12 @@ class Lookup:
         return self._result
 
     def _run(self, known: Credentials | None) -> None:
+        from ...transport.local.directory import AbandonedDirectory  # noqa: PLC0415 - both are already imported
+        from ..runtime.local_node import ensure_node  # noqa: PLC0415
+
         try:
-            self._result = locate(self._directory, known)
+            self._result = ensure_node(self._directory, known)
         except Exception as error:  # noqa: BLE001 - reported to the callers that are waiting
+            self.is_abandoned = isinstance(error, AbandonedDirectory)
             self._retry_at_ms = now_ms() + RETRY_MS
             self._result = str(error) or repr(error)

@@ -10,6 +10,7 @@ import sys
 import sysconfig
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -161,6 +162,26 @@ def test_a_waiter_learns_that_the_directory_was_retired(directory, endpoint):
         with pytest.raises(lessor.KeyRefused, match="was retired") as caught:
             waiter.result()
     assert caught.value.indefinite
+
+
+def test_a_waiter_keeps_its_place_while_the_node_cannot_be_started(directory, endpoint, monkeypatch):  # P7
+    with lessor.connect(endpoint, request_timeout=60) as client, ThreadPoolExecutor(1) as pool:
+        lease = client.acquire("job", ttl=300)
+        waiter = pool.submit(client.acquire, "job", timeout=120)
+        until(client.waiting, "the claim is queued")
+        with monkeypatch.context() as patch:
+            patch.setattr(local_node, "find_spec", lambda _: None)
+            directory.stop()
+            with pytest.raises(lessor.KeyRefused, match="server extra"):
+                client.ping()
+
+        def release():
+            with suppress(lessor.KeyRefused):  # the failure is remembered for a moment
+                client.ping()
+                return lease.release()
+
+        until(release, "the node is back")
+        assert waiter.result().held
 
 
 def test_a_failed_start_names_its_cause(directory, endpoint, monkeypatch):

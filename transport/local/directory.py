@@ -32,6 +32,10 @@ class UnusableDirectory(LessorError):
     """A local directory cannot be served or reached. The message names the cause and the fix."""
 
 
+class AbandonedDirectory(UnusableDirectory):
+    """The directory was retired or deleted, so its node will not come back."""
+
+
 class NodeRecord(NamedTuple):
     """Where a node is running."""
 
@@ -93,13 +97,15 @@ class LocalDirectory:
         try:
             self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
         except FileExistsError:
-            raise UnusableDirectory(f"{self.path} is not a directory; name one, or a path that is unused") from None
+            raise UnusableDirectory(
+                f"{self.path} is not a directory; use one, or a path that does not exist yet"
+            ) from None
         if get_shared_mode(self.path.stat().st_mode) & stat.S_IWOTH:
             raise UnusableDirectory(
                 f"{self.path} is writable by every user; use a subdirectory, or run chmod o-w on it"
             )
         if self.retired_file.exists():
-            raise UnusableDirectory(f"{self.path} was retired; set the endpoints to the cluster that replaced it")
+            raise AbandonedDirectory(f"{self.path} was retired; set the endpoints to the cluster that replaced it")
         if (self.path / "node.db").exists():
             raise UnusableDirectory(f"{self.path} is the --data of a node; use its address, or another directory")
         if self.format_file.exists():

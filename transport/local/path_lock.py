@@ -83,15 +83,16 @@ class _FileLock:
         try:
             self._file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
             fd = os.open(self._file, os.O_RDWR | os.O_CREAT | O_BINARY, 0o600)
+            is_free = try_lock(fd) and not _includes_now(os.read(fd, 100))
         except OSError as error:
             log.warning(
                 "if the directory is deleted, a new node can grant locks that are still held, because %s cannot be "
-                "written (%s); set XDG_STATE_HOME to a writable directory",
+                "locked (%s); set XDG_STATE_HOME to a writable directory",
                 self._file,
                 error.strerror,
             )
             return True
-        if not try_lock(fd) or _includes_now(os.read(fd, 100)):
+        if not is_free:
             os.close(fd)
             return False
         os.ftruncate(fd, 0)
@@ -103,9 +104,12 @@ class _FileLock:
         return f"delete {self._file}"
 
     def exit_but_keep(self, seconds: float, message: str, status: int) -> NoReturn:
-        if self._fd is not None:
-            now = time.monotonic()  # all processes share this clock
-            os.write(self._fd, f"{now} {now + seconds} ".encode())
+        try:
+            if self._fd is not None:
+                now = time.monotonic()  # all processes share this clock
+                os.write(self._fd, f"{now} {now + seconds} ".encode())
+        except OSError as error:
+            message += f" has failed: {error.strerror}"
         with suppress(OSError):
             os.write(2, f"{message}\n".encode(errors="replace"))
         os._exit(status)
