@@ -4,7 +4,7 @@
 import functools
 from collections.abc import Callable
 from contextlib import AbstractContextManager
-from typing import Any, Literal, NoReturn, TypeVar, cast, overload
+from typing import Any, Final, Literal, NoReturn, TypeVar, cast, overload
 
 from ...core.wire.resources import Resource
 from ..durations import Duration
@@ -28,22 +28,12 @@ from .try_lock import TryLock
 F = TypeVar("F", bound=Callable[..., Any])
 
 
-class _BorrowedClient(Client):
-    """The full API on the connection of a pooled client, which it does not own."""
-
-    def __init__(self, pooled: LeaseClient) -> None:
-        vars(self).update(vars(pooled))
-
-    def close(self) -> None:
-        """Do nothing, because closing would release the locks of the whole process."""
-
-    def _ref(self) -> ClientRef[LeaseClient]:
-        """Let a lock that is defined at import time follow later settings, as `lessor.lock` does."""
-        return ClientRef(LeaseClient)
+_OWN_ATTRIBUTES: Final = frozenset({*vars(Client), "lock", "read_lock", "write_lock", "lock_all", "close", "_ref"})
+"""Whatever creates a lock or a recipe, so that these refer to the default client and not to one pooled client."""
 
 
 class _DefaultClient(Client):
-    """Borrows the current default client for each call, so that it never keeps settings that have been replaced."""
+    """Forwards each call to the current pooled client, so that it never keeps settings that have been replaced."""
 
     def __init__(self) -> None:
         pass
@@ -51,10 +41,19 @@ class _DefaultClient(Client):
     def __repr__(self) -> str:
         return "<the default Client>"
 
+    def __reduce__(self) -> tuple[Callable[[], Client], tuple[()]]:  # type: ignore[override]
+        return default_client, ()
+
     def __getattribute__(self, name: str) -> Any:
-        if name.startswith("__"):
+        if name.startswith("__") or name in _OWN_ATTRIBUTES or name in vars(self):
             return super().__getattribute__(name)
-        return getattr(_BorrowedClient(ClientRef(LeaseClient).get()), name)
+        return getattr(ClientRef(LeaseClient).get(), name)
+
+    def close(self) -> None:
+        """Do nothing, because closing would release the locks of the whole process."""
+
+    def _ref(self) -> ClientRef[LeaseClient]:
+        return ClientRef(LeaseClient)
 
 
 def default_client() -> Client:

@@ -77,9 +77,9 @@ def test_the_default_client_shares_the_session_and_cannot_close_it(client):
         assert client.validate(lease.token)
 
 
-@pytest.mark.parametrize("kind", ["lock", "reentrant_lock", "cached_lock"])
+@pytest.mark.parametrize("kind", [name for name in dir(lessor.Client) if "lock" in name.split("_")])
 def test_locks_of_the_default_client_follow_later_settings(kind):
-    lock = getattr(lessor.default_client(), kind)("x")
+    lock = getattr(lessor.default_client(), kind)(["x"] if kind == "lock_all" else "x")
     lessor.configure(namespace=kind)
     with lock as lease:
         assert lease.namespace == lessor.default_client().namespace == kind
@@ -88,17 +88,19 @@ def test_locks_of_the_default_client_follow_later_settings(kind):
 def test_a_default_client_from_import_time_excludes_later_locks(monkeypatch, node):
     monkeypatch.delenv("LESSOR_ENDPOINTS")
     default, default_async = lessor.default_client(), lessor.aio.default_client()
+    async_lock, election = default_async.reentrant_lock("x"), default.election("x")
     with pytest.raises(lessor.BadRequest, match="no endpoints"):
         default.ping()
 
     async def try_acquire():
-        return await default_async.try_acquire("x")
+        return await default_async.try_acquire("x") or await async_lock.acquire(False)
 
     for namespace in ("first", "second"):
         lessor.configure(node.endpoints, namespace)
         with lessor.lock("x"):
             assert default.try_acquire("x") is None
-            assert asyncio.run(try_acquire()) is None
+            assert not asyncio.run(try_acquire())
+            assert election.try_campaign() is None
 
 
 def test_a_job_without_a_name_says_so():
