@@ -168,8 +168,8 @@ class HeldLeases:
         if lease.renew_at_ms < wake_ms and self._should_renew(lease, granted_until_ms):
             wake_ms = lease.renew_at_ms
         self._timers.wake_by(wake_ms)
-        # A ping only postpones a deadline, so a lease without a TTL can wait for its wake-up too. Others can change
-        # without a call to this method: a ping may end their jeopardy, and a keeper may resume their renewals.
+        # Earlier ticks can skip a lease that awaits its renewal, or that has no TTL: pings only postpone its deadline.
+        # Others can change without a call to this method, as when a ping ends a jeopardy or a keeper resumes renewals.
         is_on_schedule = not lease.ttl_ms or wake_ms == lease.renew_at_ms or lease.renewing
         is_routine = is_on_schedule and lease.state is LeaseState.HELD and lease.keeper_deadline is None
         self._check_at_ms = min(self._check_at_ms, wake_ms) if is_routine else 0

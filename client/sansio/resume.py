@@ -88,7 +88,7 @@ class LeaseResumer:
             ticket = self._ticket
             hint = "" if ticket.detached else "; to outlive its client, a lease must be acquired with detached=True"
             result = LeaseLost(
-                f"{ticket.name!r} is no longer held (the ticket is for token {ticket.token}): it was released, or has "
-                f"expired or been broken{hint}"
+                f"{ticket.name!r} is no longer held (the ticket is for token {ticket.token}): it has been released or "
+                f"broken, or has expired{hint}"
             )
         self._on_done(to_error(result))

@@ -19,8 +19,8 @@ WINDOW = limits.REPLIES_PER_SESSION_MAX // 4
 session. Urgent requests, which keep leases and sessions alive, may use twice the window, and releases half as much
 again.
 
-One unfinished write keeps the responses to all later ones in that cache. New work therefore stops when the cache is
-half full, and releases at three quarters, which leaves the rest to renewals."""
+While one write is unfinished, the service must cache the responses to all later ones. New writes therefore wait once
+that cache is half full, and releases at three quarters, which leaves the rest to renewals."""
 
 DATA_WINDOW_BYTES_MIN, DATA_WINDOW_BYTES_MAX = limits.DATA_BYTES_MAX, WINDOW * limits.DATA_BYTES_MAX
 """The range of the data that may be in flight. It adapts to the link, since a renewal cannot overtake what was sent."""
@@ -196,7 +196,8 @@ class SendWindow:
         return calls
 
     def _has_room(self, call: Call, priority: int) -> bool:
-        if priority != _URGENT and len(self._cached) >= (cached_max := (3 if priority == _UPKEEP else 2) * WINDOW):
+        cached_max = (3 if priority == _UPKEEP else 2) * WINDOW
+        if len(self._cached) >= cached_max and priority != _URGENT and type(call.operation) in _WRITES:
             self.acknowledge()
             if len(self._cached) >= cached_max:
                 return False

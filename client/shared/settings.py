@@ -54,10 +54,8 @@ def store_settings(settings: Settings | None) -> None:
         return
     resolved = resolve(settings)
     for name in ("endpoints", "namespace"):
-        if getattr(settings, name) is None and (dropped := getattr(previous, name)) not in (
-            None,
-            getattr(resolved, name),
-        ):
+        dropped = getattr(previous, name)
+        if getattr(settings, name) is None and dropped not in (None, getattr(resolved, name)):
             log.warning(
                 "configuring lessor again has dropped the %s %r, so new locks do not exclude those that use it; pass "
                 "all settings in one call to lessor.configure() or, in Django, put them all in the LESSOR setting",
