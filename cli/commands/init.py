@@ -111,7 +111,8 @@ def _request_init(cluster: ClusterStatus, tokens_above: int) -> tuple[str, bool]
     Return a progress message and whether the request may have been accepted.
     """
     if not cluster.responses:
-        return "no node is responding; start the nodes with `lessor serve --join` and check --endpoints", False
+        advice = "start the nodes with `lessor serve --join`, and list their own addresses in --endpoints"
+        return f"no node is responding; {advice}", False
     reference = cluster.responses[0]
     _validate_members(cluster, reference)
     coordinator = min(reference.members, key=lambda member: member.node)

@@ -50,7 +50,7 @@ def find_stop_blocker(node: int, responses: Mapping[str, StatusResponse | None],
 
 def _find_problem(status: StatusResponse | None, leader: int, applied_upto: int, epoch: int) -> str:
     if status is None:
-        return "is down or has no vote"
+        return "is down, has no vote or cannot be reached from here"
     if condition := next(filter(prevents_readiness, status.conditions), None):
         return f"is not ready ({condition.name})"
     if status.counter("uptime_us", PEER_DISCOVERY_US) < PEER_DISCOVERY_US:

@@ -172,8 +172,8 @@ def test_separate_restores_are_recognized(revision: int, *, is_restored: bool) -
 
 STOP_CASES = [
     ({}, ""),
-    (None, "node 3 is down or has no vote"),
-    (EMPTY, "node 3 is down or has no vote"),
+    (None, "node 3 is down, has no vote or cannot be reached from here"),
+    (EMPTY, "node 3 is down, has no vote or cannot be reached from here"),
     ({"vitals": HUNG}, "node 3 is not ready (role_unresponsive)"),
     ({"uptime_us": 1}, "node 3 has only just started"),
     ({"leader": 2, "ballot": Ballot(2, 2)}, "node 3 does not follow the leader"),

@@ -47,7 +47,7 @@ def _diagnose_endpoint(cluster: ProbedCluster, node: NodeStatus) -> Finding:
         cause = f"{node.error}, and no member of this cluster has this address"
         remedy = f"correct or remove the endpoint; all members are responding at {', '.join(cluster.members.values())}"
     elif "a different service key" in node.error:
-        cause, remedy = node.error, "add the new `service` line to that file, or correct the endpoint"
+        cause, remedy = node.error, "add the new `service` line to that file, or check that this is the client port"
     elif node.key_refused:
         cause, remedy = node.error, "use a key that the node accepts, or correct the endpoint"
     elif peers := cluster.peers_in_contact(node_id):
@@ -71,7 +71,7 @@ def _explain_error(node: NodeStatus) -> tuple[str, str]:
         cause = f"{node.error}, so the node is hung, a firewall is dropping packets, or this is not a client port"
         return cause, f"check the node's log, {otherwise}"
     if node.error == CLOSED_ERROR:
-        remedy = f"{CLOSED_REMEDY}; if it is a node's event feed, use port {port - int(Role.FEED)}"
+        remedy = f"{CLOSED_REMEDY}; only if it is a node's event feed, use port {port - int(Role.FEED)}"
         return f"{node.error}, so this may be {CLOSED_CAUSES}", remedy
     return node.error, "correct the endpoint: another program is listening there"
 
