@@ -34,12 +34,12 @@ class ProgressLog:
             return
         self._next_poll_ms = now_ms + FIRST_WARNING_MS // 4
         oldest = None if protocol.closed else _find_oldest_call(protocol)
-        since_ms = oldest.started_ms if oldest is not None else None
-        if since_ms != self._since_ms:
-            self._since_ms, self._warn_after_ms = since_ms, FIRST_WARNING_MS
-        if oldest is None or since_ms is None:
+        if oldest is None or now_ms - oldest.started_ms < FIRST_WARNING_MS:
+            self._since_ms = None
             return
-        waited_ms = now_ms - since_ms
+        if self._since_ms is None:  # otherwise the wait goes on, even if the call that began it has timed out
+            self._since_ms, self._warn_after_ms = oldest.started_ms, FIRST_WARNING_MS
+        waited_ms = now_ms - self._since_ms
         if waited_ms >= self._warn_after_ms:
             while waited_ms >= self._warn_after_ms:
                 self._warn_after_ms = min(self._warn_after_ms * BACKOFF_FACTOR, self._warn_after_ms + INTERVAL_MS_MAX)

@@ -86,3 +86,11 @@ def test_waiting_for_an_unreachable_service_logs_its_endpoint(
 
     once = [(logging.WARNING, f"waiting for the lock service at {endpoint} for 1 s")]
     assert once in map(logged, (1.5, 4.5, 4.5)), "again and again, though a stalled client may log late or not at all"
+
+
+def test_overlapping_calls_that_time_out_count_as_one_wait(caplog: pytest.LogCaptureFixture) -> None:
+    calls, progress_log = [], ProgressLog()
+    for now_ms in range(10_000, 40_000, 250):
+        calls[:] = [*calls[-7:], sent_call(REQUEST, now_ms)]
+        progress_log.poll(client_with(calls), now_ms)
+    assert [record.args[1] for record in caplog.records] == [1, 5, 25]
