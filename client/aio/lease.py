@@ -311,7 +311,7 @@ class Lease(BaseLease):
             lost = self._error_if_lost_before("the `with` block ended")
             # The work is done. If the release fails, the lease still expires with its TTL or its session.
             with suppress(Unavailable, ServiceBusy, ClientClosed):
-                await self.release(wait=wait)
+                await self.release(wait=wait, timeout=self._choose_release_timeout())
         except BaseException:
             self._release_in_background()
             raise

@@ -244,6 +244,8 @@ class Lock(BaseLock):
                     "%r was released while another caller is inside its `with` block, which now runs unlocked", self
                 )
             lost = acquisition.lease._error_if_lost_before("it was released")  # noqa: SLF001 - package-private
+            if timeout is None:
+                timeout = acquisition.lease._choose_release_timeout()  # noqa: SLF001 - package-private
             with suppress(Unavailable, ServiceBusy, ClientClosed):
                 await acquisition.lease.release(wait=self._wait_for_release if wait is None else wait, timeout=timeout)
         except BaseException:  # a signal handler may have raised before the release was sent

@@ -28,6 +28,8 @@ from .notify import LeaseNotifier, LossAction, make_contention_hook, make_loss_h
 if TYPE_CHECKING:
     from ..runtime.keeper import Keeper  # imported lazily, because its dependencies are slow to load
 
+_LOST_RELEASE_TIMEOUT_MS = 1_000
+
 _OWNERSHIP_LOSSES: Final = (Loss.FORK, Loss.TAKEN_OVER, Loss.STOLEN, Loss.REPLACED)
 
 
@@ -352,6 +354,10 @@ class BaseLease:
         loss, reason = self._get_loss()
         text = f"{self.name!r} was lost before {action}: {_format_loss(loss, reason)}"
         return LeaseLost(text, loss) if reason else None
+
+    def _choose_release_timeout(self) -> float | None:
+        """Keep the holder of a lost lease from waiting out the outage that caused the loss. It has to stop."""
+        return None if self.held else min(_LOST_RELEASE_TIMEOUT_MS, self._connection.request_timeout_ms) / 1000
 
     def _make_lost_error(self) -> LeaseLost:
         loss, reason = self._get_loss()

@@ -144,3 +144,15 @@ def test_the_patterns_in_asyncio(client):
 
     asyncio.run(task(asyncio.run(request())))
     assert client.leases() == []
+
+
+@pytest.mark.parametrize("scoped", [False, True])
+def test_a_lost_lock_is_given_up_without_waiting_out_an_outage(scoped):
+    node = lessor.embedded()
+    with node, lessor.connect(node.endpoints, request_timeout=3_600, session_timeout=600) as client:
+        lock = client.lock("x", ttl=3)
+        lease = lock.__enter__() if scoped else lock.acquire() and lock.lease
+        node.stop()
+        assert lease.lost.wait(60)
+        with pytest.raises(lessor.LeaseLost):  # otherwise this would outlast the test's timeout
+            lock.__exit__(None, None, None) if scoped else lock.release()
