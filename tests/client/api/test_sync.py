@@ -427,7 +427,7 @@ def test_a_failing_release_does_not_hide_the_bodys_error(
     for error in (Unavailable("silence", indefinite=True), ServiceBusy("busy"), ClientClosed("closed")):
         lease = make().acquire("x")
         with monkeypatch.context() as patched:
-            patched.setattr(lease, "release", lambda wait, error=error: (_ for _ in ()).throw(error))
+            patched.setattr(lease, "release", lambda error=error, **_: (_ for _ in ()).throw(error))
             with pytest.raises(ZeroDivisionError), lease:
                 _ = 1 / 0
         lease.release()
