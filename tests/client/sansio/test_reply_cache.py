@@ -61,3 +61,19 @@ def test_a_slow_query_holds_back_nothing(client):
     client.world.finish(*[client.acquire(f"n{number}", 0) for number in range(200)])
     assert not query.done
     assert_nothing_was_refused(client)
+
+
+def test_releases_leave_room_for_renewals_and_do_not_hold_back_queries(client):
+    world = client.world
+    calls = [client.acquire(f"n{number}", 0) for number in range(100)]
+    world.finish(*calls)
+    stuck = keep_refusing(client, Pin("default", ("x",), "operator"))
+    releases = [client.release(call.lease, within_ms=60_000) for call in calls]
+    world.run(5_000)
+    world.finish(query := client.call(Describe("default", ("x",))))
+    assert not isinstance(query.value, Exception)
+    assert not stuck.done
+    assert_nothing_was_refused(client)
+    world.heal()
+    world.finish(stuck, *releases)
+    assert len(world.claims()) == 1
