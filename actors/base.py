@@ -18,7 +18,7 @@ import pykka
 from ..core.effects import Effects, Send
 from ..core.errors import InvariantBroken
 from ..core.wire.messages import Membership, Tick
-from ..transport.clock import now_ms
+from ..transport import clock
 from ..transport.ingress.guard import IngressGuard
 from ..transport.sockets import Socket
 from .inbox import Batch, Inbox, TurnEnded
@@ -62,6 +62,8 @@ class Supervisor:
         self._stop_events: list[threading.Event] = []
         self.loop = Loop(partial(self.fail, "loop", starting=False))
         self.guards: list[IngressGuard] = []
+        self.busy_ns = 0
+        """How long the roles have worked, without their commits. It includes waiting for a CPU, unlike CPU time."""
         self.is_stopping = False
         """Whether the node is shutting down. If a role stops while this is False, outside code has stopped it."""
 
@@ -168,7 +170,8 @@ class Shell(pykka.ThreadingActor):
             writes += effects.writes
             sends += effects.sends
         # Read the clock only after the whole batch has arrived, so that no timestamp predates its message.
-        effects = core.step(Tick(now_ms(), random.random(), time.time_ns() // 1_000_000))  # noqa: S311 - election jitter
+        wall_ms, busy_ms = time.time_ns() // 1_000_000, self.supervisor.busy_ns // 1_000_000
+        effects = core.step(Tick(clock.now_ms(), random.random(), wall_ms, busy_ms))  # noqa: S311 - election jitter
         writes += effects.writes
         sends += effects.sends
         return writes, sends
@@ -211,11 +214,16 @@ class Shell(pykka.ThreadingActor):
         self._is_consistent = False
         if batch.error is not None:
             raise batch.error
+        started_ns = clock.awake_ns()
         writes, sends = self.step_all(batch.messages)
         if writes:
+            commit_started_ns = clock.awake_ns()
             self.commit(writes)
+            started_ns += clock.awake_ns() - commit_started_ns
         if sends:
             self.send_all(sends)
+        busy_ns = clock.awake_ns() - started_ns
+        self.supervisor.busy_ns += busy_ns
         self._is_consistent = True
         core, inbox = self.core, self.inbox
         inbox.wake_at_ms = core.wake_at_ms

@@ -6,9 +6,7 @@ from typing import Final
 from . import limits
 from .effects import ClientConnection
 from .wire.commands import Operation, RenewMany, Transact
-from .wire.traits import SCANS, TRAITS
-
-_SCAN_TYPES = dict.fromkeys(SCANS)
+from .wire.traits import TRAITS
 
 _REQUEST_COST: Final = 1_000
 """Scaled so that a quota of N requests per second refills N units per millisecond."""
@@ -37,8 +35,6 @@ class RateLimiter:
         capacity = client.requests_max * _REQUEST_COST
         if not capacity:
             return True
-        if type(operation) in _SCAN_TYPES and _get_balance(self._scan_buckets, client, now_ms) < 0:
-            return False
         balance = _get_balance(self._buckets, client, now_ms)
         allowed = balance - _REQUEST_COST >= (-capacity if can_overdraw(operation) else 0)
         cost = _REQUEST_COST
@@ -46,6 +42,10 @@ class RateLimiter:
             cost += len(operation.tokens) * _REQUEST_COST // limits.RENEWALS_PER_REQUEST
         _set_balance(self._buckets, client, balance - cost if allowed else balance, now_ms)
         return allowed
+
+    def may_scan(self, client: ClientConnection, now_ms: int) -> bool:
+        """Return whether the key has paid for its earlier scans."""
+        return not client.requests_max or _get_balance(self._scan_buckets, client, now_ms) >= 0
 
     def charge_scan(self, client: ClientConnection, work: int, now_ms: int) -> None:
         """Charge for the work of a finished scan."""

@@ -1,14 +1,13 @@
-"""Decides which new work an overloaded leader refuses, so that upkeep and consensus never queue for long."""
+"""Decides how much new work a leader takes on, so that renewals, expiry and consensus never queue for long (P13)."""
 
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Mapping
 from typing import Protocol
 
 from . import limits
 from .effects import ClientConnection
 from .rate_limit import can_overdraw
-from .wire.commands import Claim, Operation, Withdraw
-from .wire.requests import Request
+from .wire.commands import Claim, Operation
 from .wire.traits import TRAITS
 
 
@@ -21,9 +20,10 @@ class _Pending(Protocol):
 
 
 class LoadShedder:
-    """Limits the requests in flight to a window that drains in time. Beyond it, each client gets an equal share.
+    """Limits the requests in flight to a window that the leader can work off in time, and claims to the pace of expiry.
 
-    It times one command at a time, so an unloaded leader keeps no record per request.
+    Only the time that the node spends working counts. Waiting for a disk or a peer is not load, since refusing requests
+    would not shorten it. One command is timed at a time, so an unloaded leader keeps no record per request.
     """
 
     def __init__(self, pending: Mapping[int, _Pending]) -> None:
@@ -31,74 +31,61 @@ class LoadShedder:
         self.busiest: tuple[str, ...] = ()
         """The clients with the most requests in flight at the last refusal, if that was recent."""
         self._pending = pending
-        self._places = _Places()
         self._counts: Counter[bytes] | None = None  # of pending requests by client, computed on demand
-        self._sample: tuple[int, int, int] | None = None  # tag, time of submission, requests in flight then
-        self._applied_tag = self._unloaded_ms = self._now_ms = self._refused_ms = 0
+        self._sample: tuple[int, int, int] | None = None  # tag, `busy_ms` at its submission, requests in flight then
+        self._backlog_since_ms: int | None = None
+        self._claims_left = 0  # how many more claims to admit during a backlog
+        self._applied_tag = self._now_ms = self._refused_ms = 0
+
+    @property
+    def backlog_ms(self) -> int:
+        """How long the state has had a backlog without a break."""
+        since_ms = self._backlog_since_ms  # other threads read this
+        return 0 if since_ms is None else self._now_ms - since_ms
 
     def record_applied(self, tag: int) -> None:
         self._applied_tag, self._counts = max(tag, self._applied_tag), None
 
-    def tick(self, now_ms: int, submitted_tag: int) -> None:
+    def record_slots(self, count: int, *, has_backlog: bool) -> None:
+        """Record that slots were applied. During a backlog, each earns fewer new claims than it can end."""
+        if not has_backlog:
+            self._backlog_since_ms = None
+            return
+        if self._backlog_since_ms is None:
+            self._backlog_since_ms = self._now_ms
+        self._claims_left = count * max(1, limits.ENTRY_WORK_MAX // limits.WORK_PER_CLAIM)
+
+    def tick(self, now_ms: int, busy_ms: int, submitted_tag: int) -> None:
         """Adapt the window. `submitted_tag` is that of the last command submitted by this tick, or 0."""
         self._now_ms = now_ms
+        if self.busiest and now_ms - self._refused_ms >= limits.SHED_MEMORY_MS:
+            self.busiest = ()
         if self._sample:
             tag, since_ms, depth = self._sample
-            waited_ms, is_applied = now_ms - since_ms, tag <= self._applied_tag
-            target_ms = max(limits.SHED_WAIT_MS, 3 * self._unloaded_ms)
-            drained = depth * target_ms // max(1, waited_ms)
-            if is_applied and depth <= limits.SHED_WINDOW_MIN // 4:  # too few to show how fast the leader is
-                self._record_unloaded(waited_ms)
-                if len(self._pending) < limits.SHED_WINDOW_MIN and not self.busiest:
-                    self.window = limits.SHED_WINDOW_IDLE
-            elif is_applied:
-                if waited_ms < self._unloaded_ms or (
-                    self.window == limits.SHED_WINDOW_MIN and depth <= 2 * self.window
-                ):
-                    self._record_unloaded(waited_ms)
-                self.window = max(limits.SHED_WINDOW_MIN, min(drained, 2 * self.window, limits.SHED_WINDOW_MAX))
-            elif waited_ms > target_ms:
-                self.window = max(limits.SHED_WINDOW_MIN, min(drained, self.window))
+            worked_ms, is_applied = busy_ms - since_ms, tag <= self._applied_tag
+            affordable = depth * limits.SHED_WAIT_MS // max(1, worked_ms)
+            if worked_ms > limits.SHED_WAIT_MS:
+                self.window = min(self.window, max(limits.SHED_WINDOW_MIN, affordable))
+            elif is_applied and self.window < limits.SHED_WINDOW_IDLE:
+                # A few requests say little about the leader's speed, so they only count once the overload is over.
+                grown = max(self.window, affordable) if self.busiest else limits.SHED_WINDOW_IDLE
+                self.window = min(grown, limits.SHED_WINDOW_IDLE)
             if is_applied:
                 self._sample = None
         if submitted_tag and not self._sample:
-            self._sample = submitted_tag, now_ms, len(self._pending)
-        if self._places.claims:
-            self._places.expire(now_ms)
-        if self.busiest and now_ms - self._refused_ms >= limits.SHED_MEMORY_MS:
-            self.busiest = ()
+            self._sample = submitted_tag, busy_ms, len(self._pending)
 
-    def _record_unloaded(self, waited_ms: int) -> None:
-        """Record a wait that shedding would not shorten. One slow commit must not raise the estimate much."""
-        self._unloaded_ms = min(waited_ms, (15 * (self._unloaded_ms or waited_ms) + waited_ms + 15) // 16)
-
-    def keep_place(self, client: bytes, request: Request) -> None:
-        """Record that an admitted request was refused after all."""
-        self._places.add(client, request, self._now_ms)
-
-    def admit(self, client: bytes, request: Request) -> bool:
-        """Return whether to submit a request."""
-        if len(self._pending) < self.window and not self._places.claims:
+    def has_room(self, client: bytes, operation: Operation) -> bool:
+        """Return whether the leader can take a request. Beyond the window, each client gets an equal share."""
+        is_paced = self._backlog_since_ms is not None and not self._claims_left and type(operation) is Claim
+        if len(self._pending) < self.window and not is_paced:
             return True
-        operation = request.operation
-        if type(operation) is Withdraw:
-            for number in operation.numbers:
-                self._places.remove(client, number)
         if TRAITS[type(operation)].urgent or can_overdraw(operation):
-            return True
-        if self._places.would_overtake(client, request) or not self._take_share(client):
-            self._places.add(client, request, self._now_ms)
-            return False
-        self._places.remove(client, request.number)
-        return True
-
-    def _take_share(self, client: bytes) -> bool:
-        if len(self._pending) < self.window:
             return True
         if self._counts is None:
             self._counts = Counter([pending.connection.identity for pending in self._pending.values()])
-        if self._counts[client] * len(self._counts) < self.window and len(self._pending) < limits.SHED_WINDOW_MAX:
-            self._counts[client] += 1
+        has_share = self._counts[client] * len(self._counts) < self.window
+        if has_share and not is_paced and len(self._pending) < limits.SHED_WINDOW_MAX:
             return True
         if not self.busiest or self._now_ms - self._refused_ms >= limits.SHED_WAIT_MS:
             self._refused_ms = self._now_ms
@@ -107,57 +94,14 @@ class LoadShedder:
             self.busiest = tuple(f"{_describe(connections[key])} ({count})" for key, count in top if key in connections)
         return False
 
+    def record_submitted(self, client: bytes, operation: Operation) -> None:
+        if self._counts is not None:
+            self._counts[client] += 1
+        if self._claims_left and type(operation) is Claim:
+            self._claims_left -= 1
+
 
 def _describe(request: _Pending) -> str:
     client = request.connection
     name = f"session {request.session}" if request.session else f"connection {client.identity.hex()[-16:]}"
     return f"{name} of {client.key_name} at {client.address}" if client.key_name else name
-
-
-class _Places:
-    """Remembers refused claims, so that a client's later ones do not overtake them (P7).
-
-    Only claims that may overlap wait for each other, because older clients retry in no particular order.
-    """
-
-    def __init__(self) -> None:
-        self.claims: OrderedDict[tuple[bytes, int], tuple[int, list[str]]] = OrderedDict()  # -> (refused at, roots)
-        self._lines: dict[bytes, dict[str, dict[int, None]]] = {}  # client -> root -> request numbers
-        self._count = 0
-
-    def would_overtake(self, client: bytes, request: Request) -> bool:
-        if not (lines := self._lines.get(client)) or not (roots := _list_roots(request.operation)):
-            return False
-        overlapping = lines if "" in roots else ("", *roots)  # the empty path is a prefix of every other
-        return any(
-            request.acked_below <= number < request.number for root in overlapping for number in lines.get(root, ())
-        )
-
-    def add(self, client: bytes, request: Request, now_ms: int) -> None:
-        self.remove(client, request.number)
-        if (roots := _list_roots(request.operation)) and self._count + len(roots) <= limits.SHED_PLACES_MAX:
-            self.claims[client, request.number] = now_ms, roots
-            self._count += len(roots)
-            for root in roots:
-                self._lines.setdefault(client, {}).setdefault(root, {})[request.number] = None
-
-    def remove(self, client: bytes, number: int) -> None:
-        _, roots = self.claims.pop((client, number), (0, []))
-        self._count -= len(roots)
-        for root in roots:
-            lines = self._lines[client]
-            del lines[root][number]
-            if not lines[root]:
-                del lines[root]
-            if not lines:
-                del self._lines[client]
-
-    def expire(self, now_ms: int) -> None:
-        while self.claims and now_ms - self.claims[key := next(iter(self.claims))][0] >= limits.SHED_MEMORY_MS:
-            self.remove(*key)
-
-
-def _list_roots(operation: Operation) -> list[str]:
-    """Return the first segments of the claimed paths."""
-    resources = operation.resources if type(operation) is Claim else ()
-    return list({"".join(resource.path[:1]): None for resource in resources})

@@ -63,6 +63,7 @@ class Observations:
     closed_until_ms: int = 0  # after a restore, the lease clock time at which grants resume
     listening: str = ""  # the addresses that it has bound
     busiest_clients: tuple[str, ...] = ()  # empty unless it has recently shed load
+    backlog_ms: int = 0  # how long it has been working off a backlog as the leader
 
 
 # --- one node --------------------------------------------------------------------------------------------------------
@@ -128,11 +129,9 @@ def _check_progress(status: StatusResponse, observations: Observations) -> Itera
         yield ConditionKind.OVERLOADED.create(
             node, cause, "slow these clients down (see `lessor sessions`), or give the nodes more CPU"
         )
-    if lag_ms := observations.vitals.expiry_lag_ms:
-        cause = f"leases expire late: requests wait so long on node {node} that the lease clock loses {lag_ms} ms/s"
-        yield ConditionKind.EXPIRY_LAGGING.create(
-            node, cause, "reduce the load, or give the nodes faster disks or CPUs"
-        )
+    if cause := _explain_late_expiry(node, observations):
+        remedy = "reduce the load, or give the nodes faster disks or CPUs"
+        yield ConditionKind.EXPIRY_LAGGING.create(node, f"leases expire late: {cause}", remedy)
     if observations.closed_until_ms:
         # An upper bound: the lease clock advances only with the log, which does not grow in an idle cluster.
         seconds = -((status.clock_ms - observations.closed_until_ms) // 1_000)
@@ -141,6 +140,16 @@ def _check_progress(status: StatusResponse, observations: Observations) -> Itera
             f"the cluster was restored from a backup, so no leases will be granted for up to {seconds} s",
             "wait: clients may still hold leases from the old cluster until then",
         )
+
+
+def _explain_late_expiry(node: int, observations: Observations) -> str:
+    if lag_ms := observations.vitals.expiry_lag_ms:
+        return f"requests wait so long on node {node} that the lease clock loses {lag_ms} ms/s"
+    if observations.backlog_ms >= limits.BACKLOG_REPORT_MS:
+        return (
+            f"so many were due at once that node {node} has been ending them for {observations.backlog_ms // 1_000} s"
+        )
+    return ""
 
 
 def describe_download(status: StatusResponse) -> str:

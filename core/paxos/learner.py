@@ -351,6 +351,7 @@ class Learner:
             state.header.last_token,
             state.tombstones.all_blocked_until_ms,
             state.header.term,
+            0 < state.next_deadline_ms() <= state.clock_ms,
         )
 
     def _save(self, effects: Effects, *, force: bool) -> None:

@@ -335,12 +335,14 @@ class Tick:
     """Ends every batch of messages, and wakes an idle role.
 
     `now_ms` is the node's monotonic time, read after all other messages in the batch arrived. `random` is in [0, 1)
-    and is a core's only source of randomness. `wall_ms` is the wall clock, for display only.
+    and is a core's only source of randomness. `wall_ms` is the wall clock, for display only. `busy_ms` is the total
+    time that the node's roles have spent working, as opposed to waiting for messages or their disk.
     """
 
     now_ms: int
     random: float = 0.5
     wall_ms: int = 0
+    busy_ms: int = 0
 
 
 @value
@@ -559,6 +561,7 @@ class Summary:
     last_token: int = 0
     closed_until_ms: int = 0  # after a restore, the time at which leases can be granted again
     term: Ballot = NO_BALLOT  # the ballot of the latest leader whose `Lead` was applied
+    has_backlog: bool = False  # the last entry left work undone that was due; see `state.backlog`
 
 
 @value

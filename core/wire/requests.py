@@ -82,11 +82,11 @@ class Redirect:
 @wire(113, added=1)
 @value
 class Busy:
-    """Too many requests are in flight. This one had no effect and can be retried later (P10)."""
+    """The leader is overloaded, or the key is over its quota. The request had no effect, and can be retried (P10)."""
 
     number: int
     retry_after_ms: int = 0
-    """How long to pause new work. Set only when shedding load, for clients that announced version 6 or later."""
+    """How long to pause all new work, or 0 if only this request is affected. Needs a client of version 6 or later."""
 
 
 @wire(114)

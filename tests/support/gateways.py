@@ -56,13 +56,13 @@ class GatewayHarness:
         self.gateway = Gateway(SETTINGS)
         self.sent: list[tuple[ClientConnection, object]] = []
         self.submitted: list[tuple[Ballot, Command]] = []
-        self.now_ms = 0
+        self.now_ms = self.busy_ms = 0
 
     def step(self, *messages: object, tick: bool = True) -> list[tuple[ClientConnection, object]]:
         """Step a batch as an actor would, and return the messages sent to clients."""
         before = len(self.sent)
         self.now_ms += 1
-        for message in [*messages, *([Tick(self.now_ms)] if tick else [])]:
+        for message in [*messages, *([Tick(self.now_ms, busy_ms=self.busy_ms)] if tick else [])]:
             self._record(self.gateway.step(message))  # type: ignore[arg-type]
         return self.sent[before:]
 
