@@ -30,17 +30,8 @@ REQUESTS_PER_PACKET = 256
 DATA_BYTES_PER_PACKET = limits.PACKET_BYTES_MAX // 2
 """A packet is full once its requests carry this much data. This leaves room for the last request and all names."""
 
-
-WINDOW_MIN = 4
-"""The new work that a client keeps in flight however much the leader refuses."""
-
-CAUTIOUS_WINDOW = 32
-"""The new work that a client may always send to a leader that has not refused any, even to a silent or a new one."""
-
-WINDOW_GROWTH = 0.125
-"""How much a window that the leader has shrunk grows with each request that completes. It thus doubles in six round
-trips, and a leader that stays overloaded refuses about one request in nine.
-Below `CAUTIOUS_WINDOW`, it doubles in each round trip."""
+HOPELESS_MS = 4 * limits.SHED_WAIT_MS
+"""A claim with less time left than this is unlikely to get an overloaded leader's response before its deadline."""
 
 _URGENT, _UPKEEP, _NEW_WORK = range(3)
 _PRIORITIES = {
@@ -50,7 +41,10 @@ _WRITES = frozenset(kind for kind, traits in TRAITS.items() if traits.kind is Ki
 
 
 class SendWindow:
-    """Renewals go before releases, and releases before new work. Only new work is slowed down for a busy leader."""
+    """Renewals go before releases, and releases before new work.
+
+    New work slows down only when the leader says so: a late response may just as well mean a slow disk or link.
+    """
 
     def __init__(self, timers: Timers) -> None:
         self.in_flight: dict[int, Call] = {}  # in order of their numbers
@@ -63,21 +57,14 @@ class SendWindow:
         self._cached: deque[int] = deque()  # the numbers of the writes whose replies the service has to keep
         self._queues: tuple[OrderedDict[Call, None], ...] = OrderedDict(), OrderedDict(), OrderedDict()  # by priority
         self._deferred: dict[int, Call] = {}  # new work that has a number, but must wait for its turn again
-        self._latency_ms = 0  # of new work, while the leader is shedding load
         self._work_count = 0  # of the new work in flight, including the deferred
-        self._work_limit: float = WINDOW
+        self._work_limit = WINDOW  # how much of it may be sent
         self._paused_until_ms = 0
-        self._progress_ms = 0  # when new work was last completed, or none was in flight
 
     def add(self, call: Call) -> None:
         """Number a call and make it due, or queue it."""
         call.data_bytes = _count_data_bytes(call.operation)
         priority = _PRIORITIES[type(call.operation)]
-        sent_count = self._work_count - len(self.due)
-        if sent_count <= 0:
-            self._progress_ms = self._timers.now_ms
-        elif sent_count >= CAUTIOUS_WINDOW and self._timers.now_ms - self._progress_ms > limits.SHED_WAIT_MS:
-            self._work_limit = min(self._work_limit, self._work_count)  # the leader may be too busy even to refuse
         if not self._queues[priority] and self._has_room(call, priority):
             self._admit(call, priority)
             return
@@ -98,21 +85,13 @@ class SendWindow:
         assert self.data_in_flight >= 0 if self.in_flight else self.data_in_flight == 0
         if priority == _NEW_WORK:
             self._work_count -= 1
-            self._progress_ms = self._timers.now_ms
             if self._deferred.pop(call.number, None) is None and self._work_limit < WINDOW:
-                self._work_limit += WINDOW_GROWTH if self._work_limit >= CAUTIOUS_WINDOW else 1
-                if call.attempts:
-                    self._latency_ms = max(self._timers.now_ms - call.sent_ms, self._latency_ms * 63 // 64)
+                self.grow()
         return True
 
-    def record_backoff(self) -> None:
-        """Make room beside a call that was refused for reasons of its own, and may be for a long time."""
-        self._work_limit = min(self._work_limit + WINDOW_GROWTH, WINDOW)
-
-    def start_slowly(self) -> None:
-        """Keep a backlog from hitting a leader that has just been found, along with those of all other clients."""
-        if self._work_count > CAUTIOUS_WINDOW:
-            self._work_limit = min(self._work_limit, CAUTIOUS_WINDOW)
+    def grow(self) -> None:
+        """Allow one more request. Doing so for each one that the leader accepts doubles the limit per round trip."""
+        self._work_limit = min(self._work_limit + 1, WINDOW)
 
     def resend(self, call: Call) -> None:
         """Make a call in flight due again, as soon as the leader's load allows."""
@@ -122,11 +101,11 @@ class SendWindow:
             self.due.append(call)
 
     def defer(self, call: Call, for_ms: int) -> bool:
-        """Handle new work that the leader has shed: pause, and then keep no more in flight than it has accepted."""
+        """Handle new work that the leader has refused: pause, and then try one more than it has accepted."""
         if _PRIORITIES[type(call.operation)] != _NEW_WORK:
             return False
         self._deferred[call.number] = call
-        self._work_limit = max(min(WINDOW_MIN, WINDOW), self._work_count - len(self._deferred))
+        self._work_limit = min(self._work_count - len(self._deferred) + 1, WINDOW)
         if self._timers.now_ms >= self._paused_until_ms:
             self._paused_until_ms = self._timers.now_ms + for_ms
         return True
@@ -157,11 +136,14 @@ class SendWindow:
 
     def fill(self, *, has_leader: bool = True) -> None:
         """Make the deferred and queued calls due that there is room for, each in their order (P7)."""
-        if has_leader and self._work_limit < WINDOW and self._queues[_NEW_WORK]:
-            self._give_up_hopeless()
+        if self._work_limit < WINDOW:
+            if not self._queues[_NEW_WORK] and not self._deferred:
+                self._work_limit = WINDOW  # it has caught up, and the leader will say if that is too fast
+            elif has_leader and self._queues[_NEW_WORK]:
+                self._give_up_hopeless()
         if self._timers.now_ms < self._paused_until_ms:
             self._timers.wake_by(self._paused_until_ms)
-        elif self._deferred and (room := int(self._work_limit) - self._work_count + len(self._deferred)) > 0:
+        elif self._deferred and (room := self._work_limit - self._work_count + len(self._deferred)) > 0:
             self.due.extend([self._deferred.pop(number) for number in sorted(self._deferred)[:room]])
         for priority, queue in enumerate(self._queues):
             while queue and self._has_room(call := next(iter(queue)), priority):
@@ -181,8 +163,8 @@ class SendWindow:
                 call.give_up()
 
     def _is_hopeless(self, call: Call) -> bool:
-        now_ms, margin_ms = self._timers.now_ms, 4 * max(self._latency_ms, limits.SHED_WAIT_MS)
-        return call.give_up is not None and call.useful_until_ms - now_ms < min(now_ms - call.started_ms, margin_ms)
+        now_ms = self._timers.now_ms
+        return call.give_up is not None and call.useful_until_ms - now_ms < min(now_ms - call.started_ms, HOPELESS_MS)
 
     def take_due(self) -> dict[int, Call]:
         """Remove and return as many due calls as fit into one packet."""

@@ -32,6 +32,7 @@ class Service:
         self.leader = 0
         self.ballot = NO_BALLOT
         self.commits_stalled = False
+        self.busy_ms = 0  # see `Tick`
         self.pending: list[bytes] = []  # proposed but not yet committed
         self.reply: Callable[[int, Request], Any] = lambda node, request: None
         self.executed: dict[bytes, list[int]] = {}  # claim numbers created by each acquire, keyed by its data
@@ -164,7 +165,7 @@ class Service:
     def tick(self, node: int, now: float) -> list[Send]:
         """Tick a gateway and commit its proposals."""
         sends: list[Send] = []
-        for send in self.gateways[node].step(Tick(int(now))).sends:
+        for send in self.gateways[node].step(Tick(int(now), busy_ms=self.busy_ms)).sends:
             if not isinstance(send.message, Submit):
                 sends.append(send)
             elif node == self.leader and send.message.ballot == self.ballot:

@@ -113,6 +113,7 @@ class FakeClient:
     ) -> None:
         self.world = world
         self.number = number
+        self.connection = ClientConnection(str(number).encode())
         self.rate = rate
         self.offset_ms = offset_ms
         self.connected: dict[int, bool] = {}  # False: connecting
@@ -473,8 +474,7 @@ class World:
 
     def _at_node(self, client: FakeClient, node: int, frame: bytes) -> None:
         if node in self.up and node not in self.unresponsive:
-            connection = ClientConnection(str(client.number).encode())
-            self.send_from_node(node, self.service.handle(node, connection, frame, self.now))
+            self.send_from_node(node, self.service.handle(node, client.connection, frame, self.now))
             self._schedule_tick(node)
             self._schedule_expiry()
 

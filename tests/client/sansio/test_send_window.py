@@ -1,10 +1,12 @@
-"""A leader that sheds load slows down a client's new work, but nothing else."""
+"""A client slows down its new work when the leader says so, and for no other reason."""
 
 from lessor.client.sansio.calls import Call, ignore_result
 from lessor.client.sansio.send_window import SendWindow
 from lessor.client.sansio.timers import Timers
-from lessor.core.wire.commands import Release
+from lessor.core.wire.commands import Describe, Release
+from lessor.core.wire.requests import Busy
 
+from ...support.fake_service import World
 from ...support.operations import CLAIM, RENEW
 
 
@@ -30,8 +32,9 @@ def test_refused_work_pauses_and_then_resumes_in_order():  # P7
         rounds.append([call.number for call in calls])
         for call in calls:
             window.remove(call)
-    assert len(rounds[0]) == 8 < len(rounds[-2])
+    assert [len(numbers) for numbers in rounds] == [9, 18, 36, 34], "it doubles with each round trip"
     assert [number for numbers in rounds for number in numbers] == [*range(5, 101), 103]
+    assert len(send(*[CLAIM] * 256)) == 256, "it has caught up, so it is back at full speed"
 
 
 def test_a_claim_that_is_about_to_time_out_yields_to_one_that_is_not():
@@ -48,3 +51,25 @@ def test_a_claim_that_is_about_to_time_out_yields_to_one_that_is_not():
     window.fill()
     assert list(window.take_due().values()) == [young]
     assert not window.remove(old)
+
+
+def test_silence_does_not_slow_a_client_down():
+    timers = Timers()
+    window = SendWindow(timers)
+    for timers.now_ms in range(0, 5_000, 10):
+        window.add(call := Call(CLAIM, ignore_result))
+        window.fill()
+        assert list(window.take_due().values()) == [call]
+
+
+def test_a_request_that_is_refused_for_its_own_reasons_does_not_hold_up_the_others():
+    world = World()
+    client = world.client()
+    world.finish(client.acquire("first"))
+    world.service.reply = lambda _, request: Busy(request.number, 50)
+    scans = [client.call(Describe("default", ("x",))) for _ in range(3)]
+    claim = client.acquire("second")
+    world.run(10)
+    world.service.reply = lambda _, request: Busy(request.number) if type(request.operation) is Describe else None
+    world.finish(claim, within_ms=1_000)
+    assert not any(scan.done for scan in scans)

@@ -1,0 +1,29 @@
+"""Imports earlier releases from the checkout's history, beside the current one."""
+
+import importlib.util
+import subprocess
+import sys
+import tarfile
+from io import BytesIO
+
+import pytest
+
+from .project import ROOT
+
+COMMITS = {"0.4.0": "0521598", "0.5.0": "a914d18"}
+
+
+def import_release(release, directory):
+    """Return the name of a package with the code of a release, which is extracted into `directory` on first use."""
+    name = f"lessor_{COMMITS[release]}"
+    if name not in sys.modules:
+        exported = subprocess.run(["git", "archive", COMMITS[release]], cwd=ROOT, capture_output=True, check=False)
+        if exported.returncode:
+            pytest.skip(f"this checkout does not contain release {release}")
+        with tarfile.open(fileobj=BytesIO(exported.stdout)) as archive:
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Debian 12's Python has no filters
+            archive.extractall(directory)
+        spec = importlib.util.spec_from_file_location(name, directory / "src" / "lessor" / "__init__.py")
+        sys.modules[name] = importlib.util.module_from_spec(spec)
+        spec.loader.exec_module(sys.modules[name])
+    return name
