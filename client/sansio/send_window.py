@@ -30,6 +30,10 @@ REQUESTS_PER_PACKET = 256
 DATA_BYTES_PER_PACKET = limits.PACKET_BYTES_MAX // 2
 """A packet is full once its requests carry this much data. This leaves room for the last request and all names."""
 
+WINDOW_GROWTH = 0.5
+"""How much a limit that the leader has lowered grows with each response: by half per round trip. Doubling it would make
+a leader that stays overloaded refuse every other request, and a refusal costs a good part of what a grant does."""
+
 HOPELESS_MS = 4 * limits.SHED_WAIT_MS
 """A claim with less time left than this is unlikely to get an overloaded leader's response before its deadline."""
 
@@ -58,7 +62,7 @@ class SendWindow:
         self._queues: tuple[OrderedDict[Call, None], ...] = OrderedDict(), OrderedDict(), OrderedDict()  # by priority
         self._deferred: dict[int, Call] = {}  # new work that has a number, but must wait for its turn again
         self._work_count = 0  # of the new work in flight, including the deferred
-        self._work_limit = WINDOW  # how much of it may be sent
+        self._work_limit: float = WINDOW  # how much of it may be sent
         self._paused_until_ms = 0
 
     def add(self, call: Call) -> None:
@@ -90,8 +94,7 @@ class SendWindow:
         return True
 
     def grow(self) -> None:
-        """Allow one more request. Doing so for each one that the leader accepts doubles the limit per round trip."""
-        self._work_limit = min(self._work_limit + 1, WINDOW)
+        self._work_limit = min(self._work_limit + WINDOW_GROWTH, WINDOW)
 
     def resend(self, call: Call) -> None:
         """Make a call in flight due again, as soon as the leader's load allows."""
@@ -105,9 +108,14 @@ class SendWindow:
         if _PRIORITIES[type(call.operation)] != _NEW_WORK:
             return False
         self._deferred[call.number] = call
-        self._work_limit = min(self._work_count - len(self._deferred) + 1, WINDOW)
         if self._timers.now_ms >= self._paused_until_ms:
             self._paused_until_ms = self._timers.now_ms + for_ms
+            # The leader responds in order, so it has accepted the earlier requests. Later ones may still be unread.
+            accepted = sum(
+                _PRIORITIES[type(other.operation)] == _NEW_WORK and other.number not in self._deferred
+                for other in takewhile(lambda other: other is not call, self.in_flight.values())
+            )
+            self._work_limit = min(accepted + 1, WINDOW)
         return True
 
     def list_calls(self) -> list[Call]:
@@ -137,13 +145,13 @@ class SendWindow:
     def fill(self, *, has_leader: bool = True) -> None:
         """Make the deferred and queued calls due that there is room for, each in their order (P7)."""
         if self._work_limit < WINDOW:
-            if not self._queues[_NEW_WORK] and not self._deferred:
-                self._work_limit = WINDOW  # it has caught up, and the leader will say if that is too fast
+            if not self._queues[_NEW_WORK] and not self._work_count:
+                self._work_limit = WINDOW  # the leader will say if the next burst is too much
             elif has_leader and self._queues[_NEW_WORK]:
                 self._give_up_hopeless()
         if self._timers.now_ms < self._paused_until_ms:
             self._timers.wake_by(self._paused_until_ms)
-        elif self._deferred and (room := self._work_limit - self._work_count + len(self._deferred)) > 0:
+        elif self._deferred and (room := int(self._work_limit) - self._work_count + len(self._deferred)) > 0:
             self.due.extend([self._deferred.pop(number) for number in sorted(self._deferred)[:room]])
         for priority, queue in enumerate(self._queues):
             while queue and self._has_room(call := next(iter(queue)), priority):

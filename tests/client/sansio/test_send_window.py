@@ -21,7 +21,7 @@ def test_refused_work_pauses_and_then_resumes_in_order():  # P7
         return list(window.take_due().values())
 
     claims = send(*[CLAIM] * 100)
-    for call in reversed(claims[4:]):
+    for call in claims[4:]:
         window.defer(call, 50)
     for call in claims[:4]:
         window.remove(call)
@@ -32,7 +32,7 @@ def test_refused_work_pauses_and_then_resumes_in_order():  # P7
         rounds.append([call.number for call in calls])
         for call in calls:
             window.remove(call)
-    assert [len(numbers) for numbers in rounds] == [9, 18, 36, 34], "it doubles with each round trip"
+    assert [len(numbers) for numbers in rounds] == [7, 10, 15, 23, 34, 8], "it grows by half per round trip"
     assert [number for numbers in rounds for number in numbers] == [*range(5, 101), 103]
     assert len(send(*[CLAIM] * 256)) == 256, "it has caught up, so it is back at full speed"
 
@@ -51,6 +51,22 @@ def test_a_claim_that_is_about_to_time_out_yields_to_one_that_is_not():
     window.fill()
     assert list(window.take_due().values()) == [young]
     assert not window.remove(old)
+
+
+def test_requests_that_the_leader_has_yet_to_read_do_not_count_as_accepted():
+    """Otherwise they would be replaced as they time out, and the queue in the leader's socket would never drain."""
+    timers = Timers()
+    window = SendWindow(timers)
+    calls = [Call(CLAIM, ignore_result) for _ in range(200)]
+    for call in calls:
+        window.add(call)
+    window.take_due()
+    window.defer(calls[10], 50)
+    timers.now_ms = 50
+    for call in calls[:10] + calls[11:50]:
+        window.remove(call)
+    window.fill()
+    assert not window.take_due()
 
 
 def test_silence_does_not_slow_a_client_down():
