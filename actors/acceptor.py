@@ -54,7 +54,7 @@ class AcceptorShell(Shell):
         self.port = port
         self.members = members
         self.directory = directory
-        self.applied_upto, self.snapshot_upto, self.version, self.membership = saved_state
+        self.applied_upto, self.snapshot_upto, self.version, self.membership, _ = saved_state
         self.journal: Journal | None = None
         self.commit_ms = Histogram(LATENCY_BOUNDS_MS)
         """Commit latency, including the fsync."""

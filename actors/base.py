@@ -17,7 +17,7 @@ import pykka
 
 from ..core.effects import Effects, Send
 from ..core.errors import InvariantBroken
-from ..core.wire.messages import Membership, Tick
+from ..core.wire.messages import Membership, Summary, Tick
 from ..transport import clock
 from ..transport.ingress.guard import IngressGuard
 from ..transport.sockets import Socket
@@ -35,6 +35,7 @@ class SavedState(NamedTuple):
     snapshot_upto: int  # the slot of the last installed snapshot
     version: int
     membership: Membership
+    summary: Summary
 
 
 class Core(Protocol):

@@ -201,12 +201,11 @@ class Node:
             saved_state: SavedState = self._launch(
                 Role.LEARNER, LearnerShell, ports[Role.LEARNER], self._feed, members, directory, self.config.token_mark
             )
-            applied_upto, _, _, membership = saved_state
+            applied_upto, _, _, membership, summary = saved_state
             if self._keys is not None:
                 self._keys.require_member_keys(membership.nodes, has_state=applied_upto > 0)
             listening = ", ".join(format_address(*address) for address in self.addresses)
-            self._launch(Role.GATEWAY, GatewayShell, ports[Role.GATEWAY], listening)
-            self._recipients[Role.GATEWAY].tell(membership)
+            self._launch(Role.GATEWAY, GatewayShell, ports[Role.GATEWAY], membership, summary, listening)
             self._launch(Role.EXPIRY_TIMER, ExpiryTimerShell)
             promised = self._launch(Role.ACCEPTOR, AcceptorShell, ports[Role.ACCEPTOR], members, directory, saved_state)
             endpoint = self.config.endpoints[self.config.node]

@@ -47,7 +47,7 @@ class ProposerShell(Shell):
         self.port = port
         self.members = members
         self.promised = promised
-        self.applied_upto, _, self.version, self.membership = saved_state
+        self.applied_upto, _, self.version, self.membership, _ = saved_state
         self._monitors: dict[str, tuple[RemoteRef, Socket]] = {}  # by endpoint
         self._monitored_routes: dict[int, tuple[str, ...]] | None = None
         self._next_hello_ms = 0

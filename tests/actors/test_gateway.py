@@ -12,6 +12,7 @@ from lessor.core import limits
 from lessor.core.gateway import ClientMessage
 from lessor.core.wire.codec import INT_MAX, dumps, to_list
 from lessor.core.wire.commands import Describe, ListClaims
+from lessor.core.wire.messages import Summary
 from lessor.core.wire.requests import Busy, Rejected, Request, Response, StatusRequest, StatusResponse
 from lessor.core.wire.results import ClaimPage
 from lessor.transport.packets import VERSION, encode_packet
@@ -143,7 +144,9 @@ def test_one_read_returns_at_most_one_packets_worth_of_messages(
     endpoints = free_endpoints(1)
     port = bind_router(context, endpoints[1])
     links = make_links(context, endpoints, [])
-    shell = GatewayShell(Supervisor(lambda *_: None), links, port)
+    shell = GatewayShell(
+        Supervisor(lambda *_: None), links, port, links.admission.membership, Summary(0, 0, 0, 0, 0, 0, 0)
+    )
     shell.set_up()
     raw_client = RawClient(context, endpoints[1])
     for number in range(20):

@@ -1,13 +1,15 @@
 """`lessor init`, and in-process nodes that bootstrap a cluster by mistake."""
 
 import shutil
+import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
-from unittest.mock import Mock
+from contextlib import ExitStack, contextmanager
+from unittest.mock import Mock, patch
 
 import pytest
 
 import lessor
+from lessor.actors.learner import LearnerShell
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.client.ops.status import change_member, query_status
@@ -198,18 +200,47 @@ def test_an_empty_node_is_no_follower_and_no_spare(deployment, run, caplog, monk
     assert deployment.run("member", "can-stop", "1", "--json").json == {"node": 1, "can_stop": True}
 
 
+@contextmanager
+def stalled_learner():
+    """Make a learner that starts in this block load its data, but take no turn until the block ends."""
+    start_up, resume = LearnerShell.start_up, threading.Event()
+
+    def start_up_and_stall(shell):
+        is_running = start_up(shell)
+        resume.wait()
+        return is_running
+
+    with patch.object(LearnerShell, "start_up", start_up_and_stall):
+        try:
+            yield
+        finally:
+            resume.set()
+
+
 def test_a_restarting_node_never_looks_empty(deployment):
     """A request that arrives while the node loads its data is the first thing that its gateway sees."""
     deployment.start(1, [1], joins=True)
-    assert deployment.run("init").code == exit_codes.OK
+    created = deployment.run("init", "--json").json
     deployment.nodes[1].stop()
     address = deployment.addresses[1]
     with Node(NodeConfig(1, {1: address}, deployment.root / "1", joins=True)) as node, ThreadPoolExecutor() as pool:
         early = pool.submit(query_status, [address], 60)
         assert node._ports[Role.GATEWAY].poll(60_000)
-        node.start()
-        (status,) = early.result().responses
-    assert (status.applied_upto > 0, status.includes(status)) == (True, True)
+        with stalled_learner():
+            node.start()
+            (status,) = early.result().responses
+    assert (status.applied_upto > 0, status.includes(status), status.identity) == (True, True, created["cluster_id"])
+
+
+def test_init_recognizes_a_cluster_that_is_restarting(deployment):
+    deployment.start(1, [1], joins=True)
+    created = deployment.run("init", "--tokens-above", "5000", "--json").json
+    deployment.nodes[1].stop()
+    with stalled_learner():
+        deployment.start(1, [1], joins=True)
+        again = deployment.run("init", "--tokens-above", "5000", "--json")
+    assert again.code == exit_codes.OK, again.err
+    assert again.json == created | {"founded": False}
 
 
 @pytest.mark.deep
