@@ -415,6 +415,7 @@ class Learner:
         installed = Installed(slot, self._take_new_membership())
         effects.send(self._acceptor, installed)
         effects.send(self._proposer, installed)
+        effects.send(self._gateway, self.summary())  # first, or the node would look like a member without data
         effects.send(self._gateway, self.membership)
         self._reported_progress = self._reported_saved = slot
         self._catch_up.record_response(0)  # fetch the later slots at once

@@ -1,5 +1,6 @@
 """Learner catch-up: when and from which node it fetches, and snapshot transfer (P1, P2, P10, P11)."""
 
+from dataclasses import replace
 from itertools import product
 
 import pytest
@@ -23,6 +24,7 @@ from lessor.core.wire.messages import (
     ReplaceState,
     SnapshotChunk,
     SnapshotNeeded,
+    Summary,
     Tick,
     Vote,
     Watermark,
@@ -53,7 +55,9 @@ def installed(slot: int) -> Effects:
     """Return the effects of installing a snapshot."""
     members = Membership(0, (1, 2, 3), is_voter=True)
     sends = [Send(Address(ME, role), Installed(slot, members)) for role in (Role.ACCEPTOR, Role.PROPOSER)]
-    return Effects([ReplaceState()], [*sends, Send(Address(ME, Role.GATEWAY), members)])
+    summary = replace(CheckedLearner.at(slot).core.summary(), chosen_upto=9)  # as announced in `needing_snapshot`
+    sends += [Send(Address(ME, Role.GATEWAY), message) for message in (summary, members)]
+    return Effects([ReplaceState()], sends)
 
 
 # --- gaps ------------------------------------------------------------------------------------------------------------
@@ -364,7 +368,7 @@ def test_installing_a_snapshot_applies_later_votes_and_drops_earlier_ones() -> N
         assert learner.core.state.snapshot() == snapshot_after(upto)
         assert sorted(learner.core._chosen) == [slot for slot in slots if slot > upto]
         assert learner.effects.writes == [ReplaceState()]
-        assert learner.effects.sends[:3] == installed(3).sends
+        assert learner.effects.sends[:4] == installed(3).sends
 
 
 @pytest.mark.parametrize(
@@ -453,6 +457,14 @@ def test_an_unrequested_chunk_is_ignored() -> None:
         learner = CheckedLearner.at(applied)
         assert learner.step(make_chunk(slot, 0, 10_000, sender)) == []
         assert learner.core.state.snapshot() == snapshot_after(applied)
+
+
+def test_the_gateway_hears_of_a_snapshot_before_it_hears_of_its_members() -> None:
+    """Otherwise, the node would report that it is a member and yet empty, until the next summary is due."""
+    learner, data = needing_snapshot(), snapshot_after(5)
+    sends = learner.step(SnapshotChunk(PEER, 5, 0, len(data), data))
+    summary, membership = [send.message for send in sends if send.to == Address(ME, Role.GATEWAY)]
+    assert (type(summary), summary.applied_upto, type(membership)) == (Summary, 5, Membership)
 
 
 def test_a_stale_or_mislabelled_snapshot_is_not_installed() -> None:
