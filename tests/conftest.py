@@ -80,10 +80,15 @@ def drop_default_clients() -> Iterator[None]:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """With LESSOR_DEEP_EVERY=N, keep a fixed sample of about one in N deep tests."""
-    every = int(os.environ.get("LESSOR_DEEP_EVERY", "1"))
+    """With LESSOR_DEEP_EVERY=N, split the deep tests into N fixed parts, and keep only part LESSOR_DEEP_PART."""
+    every = int(os.environ.get("LESSOR_DEEP_EVERY") or 1)
+    if every == 1:
+        return
+    part = int(os.environ.get("LESSOR_DEEP_PART") or 1)
+    if not 1 <= part <= every:  # no deep test would run, and the run would pass
+        raise pytest.UsageError(f"LESSOR_DEEP_PART must be between 1 and {every}, got {part}")
     items[:] = [
-        item for item in items if not item.get_closest_marker("deep") or crc32(item.nodeid.encode()) % every == 0
+        item for item in items if not item.get_closest_marker("deep") or crc32(item.nodeid.encode()) % every == part - 1
     ]
 
 

@@ -1,0 +1,88 @@
+"""The part of the deep tests that `.ci/run` selects."""
+
+import os
+import shutil
+import subprocess
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from ..conftest import pytest_collection_modifyitems
+from ..support.project import ROOT
+
+needs_git = pytest.mark.skipif(shutil.which("git") is None, reason="Git is not installed")
+
+
+def run(*command: str | Path, **variables: str) -> subprocess.CompletedProcess[str]:
+    environment = {"PATH": os.environ["PATH"], **variables}  # Git's hooks set variables that name the real repository
+    return subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+
+
+def choose(checkout: Path, parts: str = "4", **variables: str) -> subprocess.CompletedProcess[str]:
+    return run("bash", checkout / ".ci" / "deep-part", parts, **variables)
+
+
+def set_head(repository: Path, prefix: str) -> None:
+    assert run("git", "init", repository).returncode == 0
+    (repository / ".git" / "HEAD").write_text(prefix.ljust(40, "f") + "\n")
+
+
+@pytest.fixture
+def checkout(tmp_path: Path) -> Path:
+    shutil.copytree(ROOT / ".ci", tmp_path / "checkout" / ".ci")
+    return tmp_path / "checkout"
+
+
+@needs_git
+@pytest.mark.parametrize(("commit", "part"), [("00000008", 1), ("abcdef01", 2), ("0912345a", 3), ("ffffffff", 4)])
+def test_the_commit_selects_the_part(checkout: Path, commit: str, part: int) -> None:
+    set_head(checkout, commit)
+    chosen = choose(checkout)
+    assert (chosen.stdout, f"part {part} of 4" in chosen.stderr, commit in chosen.stderr) == (f"{part}\n", True, True)
+
+
+@needs_git
+def test_the_checkout_may_belong_to_another_user(checkout: Path) -> None:
+    set_head(checkout, "abcdef01")
+    assert "abcdef01" in choose(checkout, GIT_TEST_ASSUME_DIFFERENT_OWNER="1").stderr
+
+
+@needs_git
+def test_a_checkout_without_git_gets_a_random_part_even_inside_another_repository(checkout: Path) -> None:
+    set_head(checkout.parent, "abcdef01")
+    chosen = choose(checkout)
+    assert (int(chosen.stdout) in range(1, 5), "at random" in chosen.stderr) == (True, True)
+
+
+@needs_git
+def test_an_explicit_part_overrides_the_commit(checkout: Path) -> None:
+    set_head(checkout, "abcdef01")
+    assert choose(checkout, LESSOR_DEEP_PART="4").stdout == "4\n"
+
+
+@pytest.mark.parametrize(
+    ("parts", "part", "culprit"),
+    [("4", "0", "PART"), ("4", "5", "PART"), ("4", "x", "PART"), ("0", "1", "EVERY"), ("x", "1", "EVERY")],
+)
+def test_an_impossible_choice_is_refused(checkout: Path, parts: str, part: str, culprit: str) -> None:
+    chosen = choose(checkout, parts, LESSOR_DEEP_PART=part)
+    assert (chosen.returncode, chosen.stdout, f"LESSOR_DEEP_{culprit}" in chosen.stderr) == (2, "", True)
+
+
+def test_every_deep_test_is_in_exactly_one_part(monkeypatch: pytest.MonkeyPatch) -> None:
+    deep = [Mock(nodeid=f"test_{number}") for number in range(100)]
+    fast = Mock(nodeid="test_fast", get_closest_marker=lambda _: None)
+
+    def select(part: int) -> list[str]:
+        monkeypatch.setenv("LESSOR_DEEP_PART", str(part))
+        items: list[pytest.Item] = [*deep, fast]
+        pytest_collection_modifyitems(items)
+        return [item.nodeid for item in items]
+
+    monkeypatch.setenv("LESSOR_DEEP_EVERY", "4")
+    selected = [name for part in range(1, 5) for name in select(part)]
+    assert sorted(selected) == sorted(item.nodeid for item in [*deep, *[fast] * 4])
+    for part in (0, 5):
+        with pytest.raises(pytest.UsageError):
+            select(part)
