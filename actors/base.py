@@ -119,6 +119,7 @@ class Shell(pykka.ThreadingActor):
         self.links = links
         self._guards: list[IngressGuard] = []
         self._stop_event = supervisor.register_role()
+        self._commit_ns = 0  # in the current turn
         self._is_consistent = True  # False while a batch is being handled, and stays False if handling fails
 
     @staticmethod
@@ -139,9 +140,12 @@ class Shell(pykka.ThreadingActor):
 
     def take_turn(self) -> bool:
         """Run Pykka's loop until the inbox ends the turn. Return whether the actor is still running."""
+        started_ns, self._commit_ns = clock.awake_ns(), 0
         try:
             self._actor_loop_running()
         except TurnEnded:
+            busy_ns = clock.awake_ns() - started_ns - self._commit_ns
+            self.supervisor.busy_ns += busy_ns
             return True
         self.inbox.close()
         self._actor_loop_teardown()
@@ -215,16 +219,13 @@ class Shell(pykka.ThreadingActor):
         self._is_consistent = False
         if batch.error is not None:
             raise batch.error
-        started_ns = clock.awake_ns()
         writes, sends = self.step_all(batch.messages)
         if writes:
-            commit_started_ns = clock.awake_ns()
+            started_ns = clock.awake_ns()
             self.commit(writes)
-            started_ns += clock.awake_ns() - commit_started_ns
+            self._commit_ns += clock.awake_ns() - started_ns
         if sends:
             self.send_all(sends)
-        busy_ns = clock.awake_ns() - started_ns
-        self.supervisor.busy_ns += busy_ns
         self._is_consistent = True
         core, inbox = self.core, self.inbox
         inbox.wake_at_ms = core.wake_at_ms

@@ -2,75 +2,105 @@
 
 from bisect import bisect_left, insort
 from collections import OrderedDict
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from . import limits
+from .effects import ClientConnection
 from .wire.commands import Claim
 from .wire.requests import Request
 from .wire.resources import OBSERVE, READ
 
-_Line: TypeAlias = tuple[bytes, str, tuple[str, ...], bool, bool]
-"""A client, a namespace, a path, whether the claims are for paths below that one, and whether they only read."""
+_Line: TypeAlias = tuple[str, tuple[str, ...], bool, bool] | str
+"""A namespace, a path, whether the claims are for paths below that one, and whether they only read; or one of these:"""
+_ALL, _LARGE = "all claims", "claims that are too large to compare"
 
-_LINE_BYTES: Final = 300
+_LINE_BYTES: Final = 400
 """The approximate memory of one entry in a line, without its names."""
+
+
+class _Place(NamedTuple):
+    refused_ms: int
+    lines: list[_Line]
+    key_name: str
+    size: int
 
 
 class RefusedClaims:
     """A claim keeps its place until it is admitted, withdrawn, acknowledged or no longer retried."""
 
     def __init__(self) -> None:
-        # (client, request number) -> when it was last refused, its lines, and its size; the oldest refusal first
-        self.claims: OrderedDict[tuple[bytes, int], tuple[int, list[_Line], int]] = OrderedDict()
-        self._lines: dict[_Line, list[int]] = {}  # sorted request numbers
+        self.claims: OrderedDict[tuple[bytes, int], _Place] = (
+            OrderedDict()
+        )  # by client and number, oldest refusal first
+        self._numbers: dict[tuple[bytes, _Line], list[int]] = {}  # by client and line, sorted
+        self._bytes_by_key: dict[str, int] = {}
         self._bytes = 0
 
     def would_overtake(self, client: bytes, request: Request) -> bool:
-        """Return whether a request conflicts with an earlier claim of its client that has yet to be admitted."""
-        if type(claim := request.operation) is not Claim:
-            return False
-        for _, namespace, path, is_below, is_read in _list_lines(client, claim):
-            for other_is_below in (False,) if is_below else (False, True):  # two paths below a third are siblings
-                for other_is_read in (False,) if is_read else (False, True):
-                    numbers = self._lines.get((client, namespace, path, other_is_below, other_is_read))
-                    if numbers and bisect_left(numbers, request.acked_below) < bisect_left(numbers, request.number):
-                        return True
-        return False
+        """Return whether a request must wait for an earlier claim of its client that has yet to be admitted."""
 
-    def add(self, client: bytes, request: Request, now_ms: int) -> None:
+        def has_earlier(line: _Line, lead: int = 0) -> bool:
+            numbers = self._numbers.get((client, line), ())
+            return bisect_left(numbers, request.acked_below) < bisect_left(numbers, request.number - lead)
+
+        if type(claim := request.operation) is not Claim or not has_earlier(_ALL):
+            return False
+        if has_earlier(_ALL, limits.REFUSED_LEAD_MAX) or has_earlier(_LARGE):
+            return True
+        return any(has_earlier(other) for line in _list_lines(claim) for other in _list_conflicts(line))
+
+    def add(self, client: ClientConnection, request: Request, now_ms: int) -> None:
         if type(claim := request.operation) is not Claim:
             return
-        key = client, request.number
+        key = client.identity, request.number
         if (earlier := self.claims.pop(key, None)) is not None:
-            self.claims[key] = now_ms, earlier[1], earlier[2]
+            self.claims[key] = _Place(now_ms, *earlier[1:])
             return
-        lines = _list_lines(client, claim)
-        size = len(lines) * _LINE_BYTES + sum([len(name) for resource in claim.resources for name in resource.path])
-        if lines and self._bytes + size <= limits.REFUSED_CLAIMS_BYTES_MAX:
-            self.claims[key] = now_ms, lines, size
+        lines = [_ALL, *_list_lines(claim)]
+        size = sum([_LINE_BYTES + (0 if isinstance(line, str) else len("".join(line[1][-1:]))) for line in lines])
+        own_bytes = self._bytes_by_key.get(client.key_name, 0) + size
+        if own_bytes + self._bytes + size <= limits.REFUSED_CLAIMS_BYTES_MAX:
+            self.claims[key] = _Place(now_ms, lines, client.key_name, size)
+            self._bytes_by_key[client.key_name] = own_bytes
             self._bytes += size
             for line in lines:
-                insort(self._lines.setdefault(line, []), request.number)
+                insort(self._numbers.setdefault((client.identity, line), []), request.number)
 
     def remove(self, client: bytes, number: int) -> None:
-        _, lines, size = self.claims.pop((client, number), (0, [], 0))
-        self._bytes -= size
-        for line in lines:
-            numbers = self._lines[line]
+        if (place := self.claims.pop((client, number), None)) is None:
+            return
+        self._bytes -= place.size
+        if own_bytes := self._bytes_by_key.pop(place.key_name) - place.size:
+            self._bytes_by_key[place.key_name] = own_bytes
+        for line in place.lines:
+            numbers = self._numbers[client, line]
             del numbers[bisect_left(numbers, number)]
             if not numbers:
-                del self._lines[line]
+                del self._numbers[client, line]
 
     def expire(self, now_ms: int) -> None:
-        while self.claims and now_ms - self.claims[key := next(iter(self.claims))][0] >= limits.SHED_MEMORY_MS:
+        while self.claims and now_ms - self.claims[key := next(iter(self.claims))].refused_ms >= limits.SHED_MEMORY_MS:
             self.remove(*key)
 
 
-def _list_lines(client: bytes, claim: Claim) -> list[_Line]:
+def _list_lines(claim: Claim) -> list[_Line]:
     """Return the lines in which a claim stands: at each of its paths, and below each of their ancestors."""
+    if sum([len(resource.path) + 1 for resource in claim.resources]) > limits.REFUSED_SEGMENTS_MAX:
+        return [_LARGE]
     return [
-        (client, claim.namespace, resource.path[:length], length < len(resource.path), resource.mode == READ)
+        (claim.namespace, resource.path[:length], length < len(resource.path), resource.mode == READ)
         for resource in claim.resources
         if resource.mode != OBSERVE
         for length in range(len(resource.path) + 1)
+    ]
+
+
+def _list_conflicts(line: _Line) -> list[_Line]:
+    if isinstance(line, str):
+        return [_ALL]
+    namespace, path, is_below, is_read = line
+    return [
+        (namespace, path, other_is_below, other_is_read)
+        for other_is_below in ((False,) if is_below else (False, True))  # two paths below a third may be unrelated
+        for other_is_read in ((False,) if is_read else (False, True))
     ]

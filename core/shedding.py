@@ -1,13 +1,13 @@
 """Decides how much new work a leader takes on, so that renewals, expiry and consensus never queue for long (P13)."""
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Mapping
 from typing import Protocol
 
 from . import limits
 from .effects import ClientConnection
 from .rate_limit import can_overdraw
-from .wire.commands import Claim, Operation
+from .wire.commands import Operation
 from .wire.traits import TRAITS
 
 
@@ -20,7 +20,7 @@ class _Pending(Protocol):
 
 
 class LoadShedder:
-    """Limits the requests in flight to a window that the leader can work off in time, and claims to the pace of expiry.
+    """Limits the requests in flight to a window that the leader can work off in time.
 
     Only the time that the node spends working counts. Waiting for a disk or a peer is not load, since refusing requests
     would not shorten it. One command is timed at a time, so an unloaded leader keeps no record per request.
@@ -28,32 +28,17 @@ class LoadShedder:
 
     def __init__(self, pending: Mapping[int, _Pending]) -> None:
         self.window = limits.SHED_WINDOW_IDLE
+        self.ceiling = limits.SHED_WINDOW_IDLE
+        """A limit on the window that does not depend on how fast the leader works; see `ClaimPacer.window`."""
         self.busiest: tuple[str, ...] = ()
         """The clients with the most requests in flight at the last refusal, if that was recent."""
         self._pending = pending
         self._counts: Counter[bytes] | None = None  # of pending requests by client, computed on demand
-        self._sample: tuple[int, int, int] | None = None  # tag, `busy_ms` at its submission, requests in flight then
-        self._backlog_since_ms: int | None = None
-        self._claims_left = 0  # how many more claims to admit during a backlog
+        self._sample: tuple[int, int, int, int] | None = None  # tag; then the time, `busy_ms` and requests in flight
         self._applied_tag = self._now_ms = self._refused_ms = 0
-
-    @property
-    def backlog_ms(self) -> int:
-        """How long the state has had a backlog without a break."""
-        since_ms = self._backlog_since_ms  # other threads read this
-        return 0 if since_ms is None else self._now_ms - since_ms
 
     def record_applied(self, tag: int) -> None:
         self._applied_tag, self._counts = max(tag, self._applied_tag), None
-
-    def record_slots(self, count: int, *, has_backlog: bool) -> None:
-        """Record that slots were applied. During a backlog, each earns fewer new claims than it can end."""
-        if not has_backlog:
-            self._backlog_since_ms = None
-            return
-        if self._backlog_since_ms is None:
-            self._backlog_since_ms = self._now_ms
-        self._claims_left = count * max(1, limits.ENTRY_WORK_MAX // limits.WORK_PER_CLAIM)
 
     def tick(self, now_ms: int, busy_ms: int, submitted_tag: int) -> None:
         """Adapt the window. `submitted_tag` is that of the last command submitted by this tick, or 0."""
@@ -61,10 +46,11 @@ class LoadShedder:
         if self.busiest and now_ms - self._refused_ms >= limits.SHED_MEMORY_MS:
             self.busiest = ()
         if self._sample:
-            tag, since_ms, depth = self._sample
-            worked_ms, is_applied = busy_ms - since_ms, tag <= self._applied_tag
-            affordable = depth * limits.SHED_WAIT_MS // max(1, worked_ms)
-            if worked_ms > limits.SHED_WAIT_MS:
+            tag, since_ms, busy_since_ms, depth = self._sample
+            worked_ms, is_applied = busy_ms - busy_since_ms, tag <= self._applied_tag
+            allowed_ms = max(limits.SHED_WAIT_MS, (now_ms - since_ms) * limits.SHED_BUSY_PERCENT // 100)
+            affordable = depth * allowed_ms // max(1, worked_ms)
+            if worked_ms > allowed_ms:
                 self.window = min(self.window, max(limits.SHED_WINDOW_MIN, affordable))
             elif is_applied and self.window < limits.SHED_WINDOW_IDLE:
                 # A few requests say little about the leader's speed, so they only count once the overload is over.
@@ -73,19 +59,17 @@ class LoadShedder:
             if is_applied:
                 self._sample = None
         if submitted_tag and not self._sample:
-            self._sample = submitted_tag, busy_ms, len(self._pending)
+            self._sample = submitted_tag, now_ms, busy_ms, len(self._pending)
 
     def has_room(self, client: bytes, operation: Operation) -> bool:
         """Return whether the leader can take a request. Beyond the window, each client gets an equal share."""
-        is_paced = self._backlog_since_ms is not None and not self._claims_left and type(operation) is Claim
-        if len(self._pending) < self.window and not is_paced:
-            return True
-        if TRAITS[type(operation)].urgent or can_overdraw(operation):
+        window = min(self.window, self.ceiling)
+        if len(self._pending) < window or TRAITS[type(operation)].urgent or can_overdraw(operation):
             return True
         if self._counts is None:
             self._counts = Counter([pending.connection.identity for pending in self._pending.values()])
-        has_share = self._counts[client] * len(self._counts) < self.window
-        if has_share and not is_paced and len(self._pending) < limits.SHED_WINDOW_MAX:
+        if self._counts[client] * len(self._counts) < window and len(self._pending) < limits.SHED_WINDOW_MAX:
+            self._counts[client] += 1
             return True
         if not self.busiest or self._now_ms - self._refused_ms >= limits.SHED_WAIT_MS:
             self._refused_ms = self._now_ms
@@ -94,14 +78,38 @@ class LoadShedder:
             self.busiest = tuple(f"{_describe(connections[key])} ({count})" for key, count in top if key in connections)
         return False
 
-    def record_submitted(self, client: bytes, operation: Operation) -> None:
-        if self._counts is not None:
-            self._counts[client] += 1
-        if self._claims_left and type(operation) is Claim:
-            self._claims_left -= 1
-
 
 def _describe(request: _Pending) -> str:
     client = request.connection
     name = f"session {request.session}" if request.session else f"connection {client.identity.hex()[-16:]}"
     return f"{name} of {client.key_name} at {client.address}" if client.key_name else name
+
+
+class ClaimPacer:
+    """Holds new claims back while the state has a backlog, so that each slot adds fewer than it can end.
+
+    They wait in order, and count as in flight. Other requests overtake them, so a backlog delays no renewal.
+    """
+
+    def __init__(self) -> None:
+        self.is_active = False
+        self.backlog_since_ms: int | None = None
+        self.window = limits.SHED_WINDOW_IDLE
+        """The requests in flight that take as many slots at this pace as a full window does at full speed."""
+        self._commands: deque[bytes] = deque()
+
+    def hold(self, command: bytes) -> None:
+        self._commands.append(command)
+
+    def release(self, slots: int, now_ms: int, *, has_backlog: bool) -> list[bytes]:
+        """Record that slots were applied, and return the claims to submit now."""
+        count = len(self._commands)
+        if has_backlog:
+            per_slot = max(1, limits.ENTRY_WORK_MAX // limits.WORK_PER_CLAIM)
+            count = min(count, slots * per_slot)
+            self.window = max(1, limits.SHED_WINDOW_IDLE * per_slot // limits.BATCH_COMMANDS_MAX)
+            self.backlog_since_ms = self.backlog_since_ms if self.is_active else now_ms
+        else:
+            self.window, self.backlog_since_ms = limits.SHED_WINDOW_IDLE, None
+        self.is_active = has_backlog
+        return [self._commands.popleft() for _ in range(count)]

@@ -8,13 +8,14 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot
+from lessor.core.effects import ClientConnection
 from lessor.core.gateway import ClientMessage
 from lessor.core.paxos.learner import Learner
 from lessor.core.refused_claims import RefusedClaims
 from lessor.core.wire import versions
 from lessor.core.wire.commands import CreateNamespace, Describe, NamespaceConfig, Ping, Withdraw
 from lessor.core.wire.messages import Leadership
-from lessor.core.wire.requests import Announce, Busy, Redirect
+from lessor.core.wire.requests import Announce, Busy, Redirect, Rejected
 from lessor.core.wire.resources import Mode, Resource, overlaps
 
 from ..support.fake_service import World
@@ -87,19 +88,29 @@ def test_the_window_is_restored_once_the_overload_is_over():
     assert not leader.send_requests(*[request(number, operation=claim()) for number in range(3_000, 4_000)])
 
 
-def test_a_backlog_paces_only_claims_and_is_timed():
-    leader = make_leader()
-    report(leader, slots=2, has_backlog=True)
-    allowed = 2 * (limits.ENTRY_WORK_MAX // limits.WORK_PER_CLAIM)
-    assert [number for number in range(1, allowed + 2) if ask(leader, number)] == [allowed + 1]
-    assert not leader.send_requests(request(900), request(901, operation=Describe("default", ("job",))))
+def test_a_leader_that_mostly_waits_is_not_overloaded():
+    assert not ask(flood(make_leader(), busy_ms=300), 2_000)
+
+
+def test_a_backlog_holds_back_only_claims_and_is_timed():
+    leader, per_slot = make_leader(), limits.ENTRY_WORK_MAX // limits.WORK_PER_CLAIM
+
+    def submitted():
+        return [command.number for _, command in leader.submitted]
+
+    report(leader, has_backlog=True)
+    assert [number for number in range(1, 4 * per_slot + 2) if ask(leader, number)] == [4 * per_slot + 1]
+    assert not ask(leader, 800, connection=BOB), "it has less than its share"
+    assert not leader.send_requests(request(900), request(901, operation=Describe("default", ("job",))), connection=BOB)
+    assert submitted() == [900, 901]
     leader.now_ms += 2_000
-    report(leader, slots=1, has_backlog=True)
+    report(leader, slots=2, has_backlog=True)
+    assert submitted()[2:] == [*range(1, 2 * per_slot + 1)]
     assert leader.gateway.backlog_ms >= 2_000
-    assert not ask(leader, allowed + 1)
     report(leader, slots=1, has_backlog=False)
+    assert submitted()[2:] == [*range(1, 4 * per_slot + 1), 800]
     assert not leader.gateway.backlog_ms
-    assert not any(ask(leader, number) for number in range(1_000, 1_300))
+    assert not ask(leader, 4 * per_slot + 1)
 
 
 @pytest.mark.parametrize("lock_delay_ms", [0, 100])
@@ -138,12 +149,6 @@ def refuse_for_quota(leader, monkeypatch):
     assert ask(leader, 2_000, connection=limited) == [Busy(2_000, SLOW_DOWN_MS)]
 
 
-def refuse_for_backlog(leader, monkeypatch):
-    report(leader, has_backlog=True)
-    assert ask(leader, 2_000) == [Busy(2_000, SLOW_DOWN_MS)]
-    report(leader, has_backlog=False)
-
-
 def refuse_for_capacity(leader, monkeypatch):
     with monkeypatch.context() as patched:
         patched.setattr(limits, "GATEWAY_IN_FLIGHT_BYTES_MAX", 0)
@@ -157,9 +162,7 @@ def refuse_for_version(leader, monkeypatch):
 
 
 @pytest.mark.parametrize("end", ["retried", "withdrawn", "forgotten"])
-@pytest.mark.parametrize(
-    "refuse", [refuse_for_overload, refuse_for_quota, refuse_for_backlog, refuse_for_capacity, refuse_for_version]
-)
+@pytest.mark.parametrize("refuse", [refuse_for_overload, refuse_for_quota, refuse_for_capacity, refuse_for_version])
 def test_a_later_claim_does_not_overtake_a_refused_one(monkeypatch, refuse, end):
     leader = make_leader()
     refuse(leader, monkeypatch)
@@ -188,9 +191,8 @@ def test_a_claim_that_waits_for_its_turn_uses_up_no_quota():
 
 def test_the_retries_of_an_older_client_are_put_back_in_order():
     leader = make_leader(client_version=5)
-    report(leader, has_backlog=True)
-    assert ask(leader, 1) == [Busy(1)]
-    report(leader, has_backlog=False)
+    report(leader, version=4)
+    assert ask(leader, 1, confirm_above_ms=1) == [Busy(1)]
     assert not any(ask(leader, number) for number in (4, 2, 1, 5, 3))
     leader.now_ms = leader.gateway.wake_at_ms
     assert not leader.step()
@@ -200,8 +202,8 @@ def test_the_retries_of_an_older_client_are_put_back_in_order():
 @pytest.mark.parametrize("is_deposed", [False, True])
 def test_a_claim_that_is_held_back_gets_a_response(is_deposed):
     leader = make_leader(client_version=5)
-    report(leader, has_backlog=True)
-    assert ask(leader, 1)
+    report(leader, version=4)
+    assert ask(leader, 1, confirm_above_ms=1)
     assert not ask(leader, 2)
     if is_deposed:
         [(_, response)] = leader.step(Leadership("follower", Ballot(9, 1), 1))
@@ -239,7 +241,7 @@ def test_exactly_the_claims_that_conflict_wait_for_each_other(seed):
         earlier = [other for owner, other in model if owner == client and acked_below <= other < number]
         assert refused.would_overtake(client, asked) == any(conflict(claims[n], claims[number]) for n in earlier)
         if rng.random() < 0.3:
-            refused.add(client, asked, 0)
+            refused.add(ClientConnection(client), asked, 0)
             model[client, number] = None
         else:
             refused.remove(client, number)
@@ -248,9 +250,34 @@ def test_exactly_the_claims_that_conflict_wait_for_each_other(seed):
     assert vars(refused) == vars(RefusedClaims())
 
 
-def test_the_memory_for_refused_claims_is_bounded(monkeypatch):  # P10
-    monkeypatch.setattr(limits, "REFUSED_CLAIMS_BYTES_MAX", 10_000)
+def test_one_key_cannot_use_up_the_memory_for_refused_claims(monkeypatch):  # P10
+    monkeypatch.setattr(limits, "REFUSED_CLAIMS_BYTES_MAX", 50_000)
     refused = RefusedClaims()
     for number in range(100):
-        refused.add(b"1", request(number, operation=claim("x" * 1_000)), 0)
-    assert 0 < len(refused.claims) < 10
+        refused.add(ClientConnection(b"%d" % number, "greedy"), request(1, operation=claim("x" * 1_000)), 0)
+    assert 0 < len(refused.claims) < 25
+    refused.add(ALICE, request(1, operation=claim()), 0)
+    assert refused.would_overtake(ALICE.identity, request(2, operation=claim()))
+
+
+def test_a_claim_that_is_too_large_to_compare_keeps_its_order_with_all_others():
+    large = replace(claim(), resources=tuple(Resource((str(number),) * 32) for number in range(64)))
+    for first, second in ((large, claim()), (claim(), large)):
+        refused = RefusedClaims()
+        refused.add(ALICE, request(1, operation=first), 0)
+        assert refused.would_overtake(ALICE.identity, request(2, operation=second))
+        assert len(refused._numbers) <= 3
+
+
+def test_unrelated_claims_cannot_get_so_far_ahead_that_the_reply_cache_fills():
+    refused = RefusedClaims()
+    refused.add(ALICE, request(1, operation=claim()), 0)
+    assert not refused.would_overtake(ALICE.identity, request(1_000, operation=claim("other")))
+    assert refused.would_overtake(ALICE.identity, request(2_000, operation=claim("other")))
+
+
+def test_an_invalid_request_uses_quota_and_gives_up_its_place():
+    leader, limited = make_leader(), replace(ALICE, key_name="alice", requests_max=1)
+    assert [type(message) for number in (1, 2) for message in ask(leader, number, "", limited)] == [Rejected, Busy]
+    assert [type(message) for message in ask(leader, 2, "")] == [Rejected]
+    assert not leader.gateway._term.refused.claims

@@ -127,3 +127,23 @@ def test_slow_disks_delay_calls_but_refuse_none(package, names):
     if not package.endswith(COMMITS["0.5.0"]):  # that client slows itself down when the leader is silent
         assert len(app.granted) == 600
         assert max(app.waits_ms) < 2 * 600
+
+
+def test_a_long_backlog_starves_no_claim_and_costs_no_lease(package):
+    app = Application(package, "paths")
+    world, gateway = app.world, app.gateway
+    light = world.client()
+    world.finish(light.acquire("warm-up"))
+    for task in range(400):
+        app.work(task, pause_ms=0)
+    outcomes = []
+    for slot in range(60):
+        world.service.commits_stalled = True
+        if slot % 5 == 0:
+            outcomes.append(light.acquire(f"light {slot}", timeout_ms=1_000))
+        world.run(50)
+        world.commit()
+        gateway.step(replace(gateway.summary, applied_upto=slot + 1, has_backlog=slot < 55))
+    assert gateway.busy_count
+    assert not app.errors
+    assert all(outcome.lease for outcome in outcomes)
