@@ -147,7 +147,8 @@ def test_the_patterns_in_asyncio(client):
 
 
 @pytest.mark.parametrize("scoped", [False, True])
-def test_a_lost_lock_is_given_up_without_waiting_out_an_outage(scoped):
+def test_a_lost_lock_is_given_up_without_waiting_out_an_outage(scoped, monkeypatch):
+    monkeypatch.setattr("lessor.client.sync.connection.CLOSE_TIMEOUT_MS", 100)  # no node is left to respond
     node = lessor.embedded()
     with node, lessor.connect(node.endpoints, request_timeout=3_600, session_timeout=600) as client:
         lock = client.lock("x", ttl=3)
