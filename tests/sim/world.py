@@ -276,6 +276,9 @@ class World:
         for client in self.clients:
             client.app.close()
         self.wait_until("every client is closed", self._all_calls_ended, timeout_ms)
+        # A close can fail, and the clients of some phases have longer sessions than the options say.
+        for session in self.referee.state.open_sessions.in_order():
+            timeout_ms = max(timeout_ms, HEAL_MS + session.record.timeout_ms)
         if sweeper is not None:
             sweeper.finish(timeout_ms)
         self.wait_until("there is one leader, and all nodes have the same empty state", self._has_converged, timeout_ms)
