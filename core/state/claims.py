@@ -664,6 +664,7 @@ class Claims:
                 self.end(claim, "expired", causes.UNPINNED, notify=True)
             else:
                 self._deadlines.add(claim.ends_at_ms, LEASE_ENDS, number)
+                self.notify_holder(claim)  # it can still be renewed, and then no expiry would tell its holder
         self.drop_queues_if_empty(namespace)
 
     def outlives_session(self, grant: ClaimRecord, cause: str) -> bool:

@@ -149,6 +149,17 @@ def test_a_grant_that_was_pinned_when_its_session_expired_keeps_its_ttl(leases):
     assert list(leases.state.claims.by_token) == [token + 1]
 
 
+def test_a_holder_whose_expiry_is_postponed_learns_that_its_pin_is_gone(leases):
+    session = backlogs.ask_many(leases, backlogs.READER, ttl_ms=1000)
+    leases.execute(session, Pin(NAMESPACE, ("x",), "e"))
+    leases.advance(1000)
+    leases.notices.clear()
+    leases.execute(session, Unpin(NAMESPACE, ("x",), "e"))
+    postponed = set(leases.state.claims.by_token)  # these can still be renewed, and then nothing else would tell
+    assert len(postponed) == COUNT - BUDGET
+    assert postponed <= {notice.status.token for notice in leases.notices if not notice.status.pinned}
+
+
 def test_a_waiter_of_an_ended_session_is_not_granted(leases):
     holder, session = leases.session(), leases.session()
     token = leases.claim(holder, "x").token
