@@ -20,6 +20,11 @@ NAMESPACE = "default"
 PENDING_MAX = 3
 TICKETS_MAX = 8
 
+BURST = "burst"
+"""The prefix of leases that are neither renewed nor released, so that they end together: by TTL or with the session."""
+
+BURST_TTLS_MS = (100, 100, 100, 300, 0)
+
 
 class Application:
     """The application running in one client process."""
@@ -85,6 +90,10 @@ class Application:
         self._acquire_name("abc"[rng.randrange(options.names)], ttl_ms, wait_ms)
         for name in self._list_free_siblings():
             self._acquire_name(name, ttl_ms, 0)
+        if options.burst and not any(op.name.startswith(BURST) for op, _ in self.holding.values()):
+            ttl_ms = rng.choice(BURST_TTLS_MS)
+            for index in range(options.burst):
+                self._acquire_name(f"{BURST}{self.client.number}.{index}", ttl_ms, 0)
 
     def _list_free_siblings(self) -> list[str]:
         held = [lease.path[0] for lease in self.client.protocol.leases.values() if lease.path]
@@ -111,7 +120,7 @@ class Application:
             claim,
             on_done=lambda outcome: self._on_acquired(op, claim, outcome),
             deadline_ms=deadline,
-            terms=LeaseTerms(auto_renew=rng.random() < options.renew_share),
+            terms=LeaseTerms(auto_renew=rng.random() < options.renew_share and not name.startswith(BURST)),
         )
         if op.verdict is Verdict.PENDING:
             self.acquiring[op.number] = (op, acquire)
@@ -172,6 +181,8 @@ class Application:
             world.call_at(client.paused_until_us + 1, self._release, token, generation)
             return
         op, record = held
+        if not self.draining and op.name.startswith(BURST):
+            return
         if not self.draining and not record.auto_renew and op.ttl_ms and world.random() < 0.5:
             return  # let it expire
         client.protocol.now_ms = client.now_ms

@@ -23,13 +23,13 @@ class Loader(Application):
     def _schedule_action(self) -> None:
         """Take no random actions."""
 
-    def acquire(self, data_bytes: int, ttl_ms: int = 0) -> None:
+    def acquire(self, data_bytes: int, ttl_ms: int = 0, *, name: str = "", wait_ms: int = 0) -> None:
         client = self.client
         client.protocol.now_ms = client.now_ms
-        op = self._begin("acquire", f"bulk{len(self.world.history.ops)}", ttl_ms=ttl_ms)
+        op = self._begin("acquire", name or f"bulk{len(self.world.history.ops)}", ttl_ms=ttl_ms, wait_ms=wait_ms)
         op.holder = f"c{client.number}#{op.number}"
         self.world.history.acquires[op.holder] = op
-        claim = Claim(NAMESPACE, (Resource((op.name,)),), op.holder, bytes(data_bytes), ttl_ms, 0, detached=False)
+        claim = Claim(NAMESPACE, (Resource((op.name,)),), op.holder, bytes(data_bytes), ttl_ms, wait_ms, detached=False)
         terms = LeaseTerms(auto_renew=True)
         client.protocol.acquire(claim, on_done=lambda outcome: self._on_acquired(op, claim, outcome), terms=terms)
         client.wake()

@@ -8,13 +8,12 @@ from lessor.core.wire.commands import Command
 from lessor.core.wire.entries import Batch, Entry
 from lessor.core.wire.events import Event
 
+from .backlog import ENDINGS, Backlog
 from .checkers.base import Checker
 from .decoding import decode_cached
 
 if TYPE_CHECKING:
     from .world import World
-
-ENDINGS = ("released", "expired", "broken", "cancelled", "timed_out")
 
 
 @dataclass(slots=True)
@@ -42,13 +41,15 @@ class Ledger(Checker):
         self.by_holder: dict[str, list[ClaimHistory]] = {}
         self.live: dict[str, dict[int, ClaimHistory]] = {}  # by name and token; more than one only if P3 is broken
         self.commands: list[Command] = []  # of the current slot, if it has an effect
+        self.backlog = Backlog()
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        self.commands = []
-        if isinstance(entry, Batch) and entry.term == self.world.referee.state.header.term:
-            self.commands = [decode_cached(data) for data in entry.commands]
-        for event in outcome.events:
+        state, events = self.world.referee.state, outcome.events
+        batch = entry if isinstance(entry, Batch) and entry.term == state.header.term else None
+        self.commands = [] if batch is None else [decode_cached(data) for data in batch.commands]
+        for event in events:
             self._record(event)
+        self.backlog.record(state, events, is_batch=batch is not None)
 
     def _record(self, event: Event) -> None:
         if event.kind == "session_attached":

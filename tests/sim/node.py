@@ -176,6 +176,7 @@ class Node:
         members = tuple(self.endpoints)
         learner = WatchedLearner(self.number, members, state, self.incarnation, joined=self.joined)
         learner.watch = partial(world.applied, self)
+        learner.watch_snapshot = world.installed
         settings = NodeSettings(self.number, CLUSTER_NAME, "0", self.endpoints, False, self.incarnation, self.joined)
         self.links = links = SimLinks(self, Admission(settings, self.roster))
         self._publish(learner)

@@ -93,6 +93,7 @@ NOT_WITH_CARELESS = (
     "transfer",
     "flood",
     "slowdown",
+    "mass_ending",
 )
 """Options that are off in the worlds of a careless operator."""
 
@@ -100,6 +101,7 @@ BOUNDS: dict[str, tuple[int, int]] = {
     "founding": (0, 2),
     "transfer": (0, 6),
     "slowdown": (0, 2),
+    "mass_ending": (0, 2),
     "nodes": (1, 5),
     "clients": (1, 50),
     "names": (1, 3),
@@ -190,6 +192,10 @@ class Options:
     hurried: int = 0  # 1: changes of members and upgrades have a tenth of their timeouts
     longer_ms: int = 0  # added to the fault phase: a change of members takes its time
     held_up: float = 0  # batches in which a role is delayed between two sends
+    entry_work: int = 0  # not 0: replaces `ENTRY_WORK_MAX`, so that a few claims make a backlog
+    command_work: int = 0  # not 0: replaces `COMMAND_WORK_MIN`
+    burst: int = 0  # leases that a client of a basic world acquires at once and lets end together
+    mass_ending: int = 0  # at the end, a node joins while many leases end: 1 with their session, 2 by their TTL
     snapshot_every: int = 8  # number of slots between two comparisons of the states
 
     @classmethod
@@ -312,6 +318,9 @@ class Options:
         later["cached"] = int("siblings" not in later and rng.random() < 0.3)
         if (later.get("transfer") and self.nodes >= 3) or later.get("flood"):
             later["slowdown"] = rng.choice((0, 1, 2))
+        if rng.random() < 0.4:
+            later |= {"burst": rng.choice((0, 6, 12)), "mass_ending": rng.choice((1, 2))}
+            later |= {"entry_work": rng.choice((1, 1, 2, 3)), "command_work": rng.choice((0, 1, 1, 2))}
         return self.replace(**later).consistent()
 
     def _draw_later_limits(self, rng: random.Random, small: dict[str, int]) -> tuple[tuple[str, int], ...]:
@@ -349,13 +358,22 @@ class Options:
         transfer = self.transfer * (eligible and not has_other_phase and self.nodes >= 3)
         flood = self.flood * (eligible and not has_other_phase and not transfer)
         phases["slowdown"] = slowdown = self.slowdown * (eligible and not has_other_phase)
+        is_plain = eligible and not (replaced or slewed or any_order or members or transfer or flood or slowdown)
+        phases["mass_ending"] = self.mass_ending * is_plain
         calm: dict[str, Any] = {"held_up": 0, "hurried": 0} if self.one_faulty else {}
         if transfer or flood or slowdown:  # the real limits and timeouts apply, and at most one link is slow
             calm = {"limits": (), "hurried": 0, "uneven": 0, "bandwidth_kbit": 0, "snapshot_every": 32}
+        if self.one_faulty or transfer or flood or slowdown:
+            calm |= {"entry_work": 0, "command_work": 0, "burst": 0}
         phases["cached"] = self.cached * (not (self.wide or self.one_faulty or replaced or transfer or flood))
         return self.replace(
             **(phases | calm), transfer=transfer, flood=flood, members=members, damage=damage, founding=0
         )
+
+    def work_limits(self) -> dict[str, int]:
+        """Return the reduced budgets of a log entry. They change what it does, so all nodes share them."""
+        budgets = {"ENTRY_WORK_MAX": self.entry_work, "COMMAND_WORK_MIN": self.command_work}
+        return {name: budget for name, budget in budgets.items() if budget}
 
     def node_limits(self, node: int) -> dict[str, int]:
         """Return the limits of one node."""

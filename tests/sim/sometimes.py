@@ -9,10 +9,11 @@ from lessor.core.effects import Send
 from lessor.core.errors import LessorError
 from lessor.core.paxos.proposer import Stage
 from lessor.core.state.machine import Outcome
-from lessor.core.wire.entries import Batch, Entry, Lead, NoOp
+from lessor.core.wire.entries import Batch, Entry, Lead, Members, NoOp
 from lessor.core.wire.messages import Accept, CatchUpFrom, Fetched, Prepare, Truncate
 from lessor.core.wire.results import TOO_MANY, Failed
 
+from .backlog import has_backlog, list_due
 from .checkers.base import Checker
 from .decoding import decode_cached
 from .full_model.sometimes import FULL_MODEL_SOMETIMES
@@ -68,6 +69,13 @@ SOMETIMES: Final = (
     "a second cluster that gave way",
     "an address repaired",
     "a lost directory repaired",
+    "a backlog of deadlines",
+    "a backlog of claims to sweep",
+    "a backlog of grants",
+    "a backlog across a change of leader",
+    "a backlog across a change of members",
+    "a backlog across a restart",
+    "a backlog across a snapshot",
 )
 """A large swarm fails if it misses any of these."""
 
@@ -162,6 +170,7 @@ class Coverage(Checker):
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         mark, ledger = self.world.mark, self.world.ledger
+        self._mark_backlog(entry)
         if isinstance(entry, Lead):
             self.terms += 1
             self.batches_in_term = 0
@@ -189,6 +198,25 @@ class Coverage(Checker):
                     mark("a lease kept over three leaders")
                 case _:
                     pass
+
+    def _mark_backlog(self, entry: Entry) -> None:
+        mark, state = self.world.mark, self.world.referee.state
+        if not has_backlog(state):
+            return
+        if list_due(state, state.clock_ms):
+            mark("a backlog of deadlines")
+        if self.world.ledger.backlog.doomed:
+            mark("a backlog of claims to sweep")
+        if state.header.grant_from:
+            mark("a backlog of grants")
+        if isinstance(entry, Lead):
+            mark("a backlog across a change of leader")
+        elif isinstance(entry, Members):
+            mark("a backlog across a change of members")
+
+    def started(self, node: "Node") -> None:
+        if has_backlog(node.learner.state):
+            self.world.mark("a backlog across a restart")
 
     def call_ended(self, op: "Op") -> None:
         if op.kind != "acquire":

@@ -4,6 +4,7 @@ import pytest
 
 from lessor.core.state.machine import StateMachine
 
+from .checkers.base import Checker
 from .checkers.catalogue import ALL
 from .clock import MS
 from .healthy import HealthyPhase
@@ -19,8 +20,8 @@ SHORT = {"nodes": 3, "clients": 1, "duration_ms": 200, "ttls_ms": (0,), "waits_m
 class ClosingWithoutLeader(World):
     """A client with a long session fails to close, because every node has just restarted."""
 
-    def __init__(self) -> None:
-        super().__init__(1, ALL, changes=HEALTHY | SHORT)
+    def __init__(self, checkers: tuple[type[Checker], ...] = ALL) -> None:
+        super().__init__(1, checkers, changes=HEALTHY | SHORT)
 
     def _heal(self) -> None:
         self.closing = HealthyPhase(self).loader
@@ -45,6 +46,6 @@ def test_a_long_session_whose_close_failed_may_time_out() -> None:
 
 def test_a_session_that_never_times_out_fails_the_world(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(StateMachine, "_expire_session_if_due", lambda *_: None)
-    verdict = run_world(ClosingWithoutLeader())
+    verdict = run_world(ClosingWithoutLeader(checkers=()))  # `BoundedWork` would report it first
     assert verdict.guarantee == "liveness"
     assert "the same empty state" in verdict.failure

@@ -18,6 +18,8 @@ NODES = 3
 BUSY = BUSY_WORLD | {
     "one_faulty": 0,
     "limits": (),
+    "entry_work": 0,
+    "command_work": 0,
     "loss": 0,
     "fault_every_ms": 0,
     "latency_us": 60,

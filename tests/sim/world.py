@@ -22,6 +22,7 @@ from lessor.core.wire.messages import Accept, Vote, WriteVote
 
 from .any_order import AnyOrder
 from .application import Application
+from .backlog import has_backlog
 from .cached_lock import CachedApplication
 from .careless import CarelessOperator
 from .checkers.base import Checker, Hooks, Violation
@@ -40,6 +41,7 @@ from .fuzzer import PacketFuzzer
 from .history import History
 from .ledger import Ledger
 from .majority import MajorityPhase
+from .mass_ending import MASS_ENDING_LIMITS, MassEndingPhase
 from .member_changes import SHORT_TIMEOUTS, MemberChanges
 from .network import Network
 from .node import HOSTS, Node, endpoint
@@ -173,12 +175,14 @@ class World:
             overrides.pop("SESSIONS_MAX", None)  # the operator needs one when the world heals
         if self.options.replaced == ANOTHER:
             overrides.pop("CONNECTIONS_TRACKED_MAX", None)  # each client must have learned the identity of its cluster
-        if self.options.majority:  # the client that probes must not be refused
+        if self.options.majority or self.options.mass_ending:  # the clients of these phases must not be refused
             overrides.pop("SESSIONS_MAX", None)
             overrides.pop("CLAIMS_MAX", None)
+        if self.options.mass_ending:
+            overrides |= MASS_ENDING_LIMITS
         if self.options.hurried:
             overrides |= SHORT_TIMEOUTS
-        overrides |= transfer_limits(self.options.transfer)
+        overrides |= transfer_limits(self.options.transfer) | self.options.work_limits()
         with override_limits(overrides), decode_cache():
             self.careless.begin()
             for node in self.nodes.values():
@@ -203,6 +207,8 @@ class World:
                 FloodPhase(self).run()
             if self.options.slowdown:
                 SlowdownPhase(self).run()
+            if self.options.mass_ending:
+                MassEndingPhase(self).run()
             if self.options.replaced:
                 self.replacement.run()
             if self.options.slewed:
@@ -429,6 +435,11 @@ class World:
             self.mark("a straggler found and discarded")
         for checker in self.hooks.outcome:
             checker.outcome(slot, entry, outcome)
+
+    def installed(self, state: StateMachine) -> None:
+        """Note the state that a node has read from a snapshot."""
+        if has_backlog(state):
+            self.mark("a backlog across a snapshot")
 
     def observe_sends(self, node: Node, role: Role, sends: Sequence[Send]) -> None:
         """Report the messages of an acceptor, learner or proposer to the checkers."""

@@ -13,6 +13,9 @@ from .world import ShellWorld
 
 __all__ = ["ALL", "MUTANTS", "Stats", "Verdict", "command", "run_seed", "run_seeds", "until"]
 
+MUTANT_DEFAULTS = dict.fromkeys(("entry_work", "command_work", "burst"), 0)
+"""Options that are off when searching for a mutant, unless the mutant enables them."""
+
 
 def run_seed(
     seed: int,
@@ -23,7 +26,7 @@ def run_seed(
 ) -> Verdict:
     """Run the world of a seed, with the bug of `mutant` if one is named; add its events to `trace`."""
     with MUTANTS[mutant].patched() if mutant else contextlib.nullcontext():
-        changes = (MUTANTS[mutant].changes if mutant else {}) | (changes or {})
+        changes = (MUTANT_DEFAULTS | MUTANTS[mutant].changes if mutant else {}) | (changes or {})
         return run_world(ShellWorld(seed, checkers, trace=trace, changes=changes))
 
 

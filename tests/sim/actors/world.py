@@ -61,6 +61,7 @@ UNSUPPORTED_OPTIONS = (
     "uneven",
     "any_order",
     "careless",
+    "mass_ending",
     "majority",
     "transfer",
     "bandwidth_kbit",

@@ -13,6 +13,7 @@ from ..full_model.checkers.p7_fairness import DeadlockDetection, FullModelFairne
 from ..full_model.checkers.p10_bounds import FullModelBounds
 from .availability import Availability
 from .base import Checker
+from .bounded_work import BoundedWork
 from .cached_locks import CachedBlocks, CachedTenure
 from .floods import FloodIsolation
 from .internal_errors import NoInternalErrors
@@ -78,6 +79,7 @@ ALL: tuple[type[Checker], ...] = (
     HostileInput,
     MajorityProgress,
     BoundedExpiry,
+    BoundedWork,
     Linearizable,
     NoInternalErrors,
     Availability,

@@ -75,10 +75,12 @@ class ResourceBounds(Checker):
         for claim in claims.values():
             if not claim.token and claim.session not in sessions:
                 raise self.fail(f"claim {claim.claim} waits although its session has ended")
+        swept = [sweep.session for sweep in self.world.ledger.backlog.sweeps]
         for command, (_, result) in zip(self.world.ledger.commands, outcome.responses, strict=False):
             if isinstance(result, Failed):
                 continue
-            if isinstance(command.operation, CloseSession) and command.session in sessions:
+            is_left = command.session in sessions and command.session not in swept
+            if isinstance(command.operation, CloseSession) and is_left:
                 raise self.fail(f"session {command.session} was closed but still exists")
 
     def acceptor_sends(self, node: "Node", sends: "Sequence[Send]") -> None:

@@ -59,7 +59,9 @@ class ExactlyOnce(Checker):
         ]
         for event in outcome.events:
             if event.kind == "released" and not (
-                event.claim in withdrawn or any(_releases(command, event) for command in commands)
+                event.claim in withdrawn
+                or self.world.ledger.backlog.was_closed(event.session)
+                or any(_releases(command, event) for command in commands)
             ):
                 raise self.fail(f"token {event.token} was released although no command named it")
             if event.kind == "renewed" and not any(

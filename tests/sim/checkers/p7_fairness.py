@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING
 from lessor.core.state.machine import Outcome
 from lessor.core.wire.entries import Entry
 
-from ..ledger import ENDINGS
+from ..backlog import ENDINGS
 from .base import Checker
 
 if TYPE_CHECKING:
@@ -22,9 +22,10 @@ class Fairness(Checker):
         super().__init__(world)
         self.queues: dict[str, list[int]] = {}
         self.granted: dict[int, None] = {}
+        self.postponed: dict[str, None] = {}  # free names whose first waiter a later batch has to serve
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        touched: dict[str, None] = {}
+        touched, self.postponed = self.postponed, {}
         for event in outcome.events:
             if not event.claim:
                 continue
@@ -50,4 +51,7 @@ class Fairness(Checker):
         for name in touched:
             queue = self.queues[name]
             if queue and queue[0] not in self.granted:
-                raise self.fail(f"claim {queue[0]} is first in the queue of {name!r} but still waits")
+                claim = self.world.referee.state.claims.record(queue[0])
+                if claim is None or not self.world.ledger.backlog.may_wait(claim):
+                    raise self.fail(f"claim {queue[0]} is first in the queue of {name!r} but still waits")
+                self.postponed[name] = None

@@ -41,6 +41,7 @@ class DefiniteOutcomes(Checker):
             if (
                 held is not None
                 and held.ended_us is None
+                and held.claim not in ledger.backlog.doomed
                 and not (op.kind in ("release", "as holder") and held.taken_over)
             ):
                 raise self.fail(f"{op} was notified that token {op.token} is not held, but it is")

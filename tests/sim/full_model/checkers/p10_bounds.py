@@ -7,8 +7,8 @@ from lessor.core import limits
 from lessor.core.state.machine import Outcome
 from lessor.core.wire.entries import Entry
 
+from ...backlog import ENDINGS
 from ...checkers.base import Checker
-from ...ledger import ENDINGS
 from .view import View, is_observer, slot_views
 
 if TYPE_CHECKING:
@@ -70,7 +70,7 @@ class FullModelBounds(Checker):
             )
             if overdue and self.world.ledger.commands:  # the last batch has deleted old ones
                 raise self.fail(f"{tombstone} is stored too long, at {view.clock_ms} ms")
-            if tombstone.closed_until_ms and tombstone.closed_until_ms <= view.clock_ms:
+            if 0 < tombstone.closed_until_ms <= view.clock_ms and not self.world.ledger.backlog.is_exhausted:
                 raise self.fail(f"{tombstone} keeps its names closed, at {view.clock_ms} ms")
 
     def _check_queues(self, view: View) -> None:

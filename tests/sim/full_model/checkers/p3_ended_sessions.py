@@ -1,6 +1,7 @@
 """P3 when an operator ends a session: its leases count as broken, so their names stay closed for the lock delay."""
 
 from lessor.core.state.machine import Outcome
+from lessor.core.wire import causes
 from lessor.core.wire.commands import EndSession
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import ClaimPhase
@@ -19,13 +20,17 @@ class EndedSessions(Checker):
         """Check that the lease is broken and its holder notified. `LockDelay` checks the delay."""
         commands = self.world.ledger.commands
         ended = [one.operation.session for one in commands if isinstance(one.operation, EndSession)]
-        if len(commands) != 1 or not ended:
+        if len(commands) != len(ended) or len(ended) > 1:
             return  # with other commands in the slot, it may have ended for another reason
+        sweeps = self.world.ledger.backlog.sweeps_before
+        # A session that was already ending keeps its first cause.
+        ended = [session for session in ended if not any(sweep.session == session for sweep in sweeps)]
+        ended += [sweep.session for sweep in sweeps if sweep.cause == causes.SESSION_ENDED]
         before, _ = slot_views(self.world)
         notified = [one.status.token for one in outcome.notices if one.status.phase == ClaimPhase.GONE]
         for event in outcome.events:
             if (
-                event.session != ended[0]
+                event.session not in ended
                 or event.kind not in ("released", "broken")
                 or event.claim not in before.claims
             ):

@@ -2,11 +2,12 @@
 
 from lessor.core.state.machine import Outcome
 from lessor.core.state.records import ClaimRecord
-from lessor.core.wire import versions
+from lessor.core.wire import causes, versions
 from lessor.core.wire.commands import Renew, RenewMany
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import Renewed, RenewedMany
 
+from ...backlog import covers
 from ...checkers.base import Checker
 from .view import View, slot_views
 
@@ -34,16 +35,17 @@ class HolderNotified(Checker):
             if token not in result.skipped
         }
         notified = {(notice.session, notice.status.claim) for notice in outcome.notices}
+        sweeps = self.world.ledger.backlog.sweeps
         for claim in after.claims.values():
             old = before.claims.get(claim.claim)
             if old is None or not old.token or not claim.session or old.session != claim.session:
                 continue
             self_renewed = (claim.session, claim.token, claim.ends_at_ms) in renewals
             extended = claim.ends_at_ms > old.ends_at_ms and not self_renewed
-            if (extended or _is_pinned(before, claim) != _is_pinned(after, claim)) and (
-                claim.session,
-                claim.claim,
-            ) not in notified:
+            # A dropped namespace loses its pins at once, and the sweep tells each holder when it ends the lease.
+            is_dropped = any(sweep.cause == causes.NAMESPACE_DROPPED and covers(sweep, claim) for sweep in sweeps)
+            pin_changed = _is_pinned(before, claim) != _is_pinned(after, claim) and not is_dropped
+            if (extended or pin_changed) and (claim.session, claim.claim) not in notified:
                 raise self.fail(
                     f"slot {slot}: the holder of token {claim.token} was not notified of what others did for it"
                 )

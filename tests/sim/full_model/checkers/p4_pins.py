@@ -40,12 +40,14 @@ class PinnedLeases(Checker):
         self._check_expiries(outcome, before)
         for claim in after.claims.values():
             if claim.token and 0 < claim.ends_at_ms <= after.clock_ms:
+                if not any((claim.namespace, resource.path) in after.pins for resource in claim.resources):
+                    if self.world.ledger.backlog.is_exhausted:
+                        continue
+                    raise self.fail(f"claim {claim.claim} is overdue since {claim.ends_at_ms} ms without a pin")
                 self.world.mark("a pinned lease that outlived its time")
                 old = before.claims.get(claim.claim)
                 if old is not None and claim.session and old.session != claim.session:
                     self.world.mark("an overdue pinned lease that changed hands")
-                if not any((claim.namespace, resource.path) in after.pins for resource in claim.resources):
-                    raise self.fail(f"claim {claim.claim} is overdue since {claim.ends_at_ms} ms without a pin")
 
     def _check_expiries(self, outcome: Outcome, before: View) -> None:
         """Replay the events in order: a lease must not expire while it is pinned."""

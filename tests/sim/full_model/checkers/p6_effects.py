@@ -162,7 +162,7 @@ def _implied_events(operation: Any, step_result: Any) -> list[tuple[Any, ...]]:
 
 
 class TargetedEffects(Checker):
-    """Every claim that is broken, adopted or amended must be the target of a command in the same slot."""
+    """Every claim that is broken, adopted or amended must be the target of a command in that slot, or of a sweep."""
 
     guarantee = "P6"
     full_model = True
@@ -174,6 +174,9 @@ class TargetedEffects(Checker):
             if old is not None and old.resources != claim.resources:
                 self._check_shrunk(old, claim)
         for event in outcome.events:
+            old = before.claims.get(event.claim)
+            if event.kind == "broken" and old is not None and self.world.ledger.backlog.was_broken(old):
+                continue
             if event.kind in ("broken", "adopted", "amended") and not any(
                 _targets(command.operation, event) for command in self.world.ledger.commands
             ):

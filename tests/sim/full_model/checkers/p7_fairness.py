@@ -33,8 +33,7 @@ class FullModelFairness(Checker):
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """Check for grants out of order, and for waiting claims that could be granted."""
         before, view = slot_views(self.world)
-        if not outcome.events:
-            return
+        backlog = self.world.ledger.backlog
         for event in outcome.events:
             claim = view.claims.get(event.claim)
             if event.kind == "granted" and claim is not None:
@@ -42,7 +41,7 @@ class FullModelFairness(Checker):
             if event.kind == "cancelled" and format_reason(event) == "it is free":
                 self._check_free(view, before.claims.get(event.claim), event)
         for claim in view.waiting:
-            if not find_blockers(view, claim):
+            if not find_blockers(view, claim) and not backlog.may_wait(claim):
                 raise self.fail(f"claim {claim.claim} ({claim.resources}) waits although everything is free")
         for observer in view.observers:
             path = observer.resources[0].path
@@ -53,7 +52,7 @@ class FullModelFairness(Checker):
                 for grant in view.held
                 for resource in grant.resources
             )
-            if not below and not find_blockers(view, observer):
+            if not below and not find_blockers(view, observer) and not backlog.may_wait(observer):
                 raise self.fail(f"observer {observer.claim} of {path} was not notified that it is free")
 
     def _check_first(self, view: View, claim: ClaimRecord) -> None:

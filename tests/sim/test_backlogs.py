@@ -1,0 +1,17 @@
+"""A backlog of work survives a snapshot and a change of members."""
+
+import pytest
+
+from .mass_ending import CLOSE, EXPIRY
+from .mutants.backlog import TIGHT
+from .mutants.transfer import QUIET
+from .swarm import MUTANT_DEFAULTS, run_seed
+
+
+@pytest.mark.parametrize(
+    ("kind", "backlog"), [(CLOSE, "a backlog of claims to sweep"), (EXPIRY, "a backlog of deadlines")]
+)
+def test_a_node_joins_during_a_backlog(kind: int, backlog: str) -> None:
+    verdict = run_seed(1, changes=MUTANT_DEFAULTS | QUIET | TIGHT | {"wide": 0, "mass_ending": kind})
+    assert not verdict.failure
+    assert {backlog, "a backlog across a snapshot", "a backlog across a change of members"} <= set(verdict.coverage)
