@@ -1,5 +1,6 @@
 """A simulated client: the production sans-I/O protocol, driven over unreliable simulated connections."""
 
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from lessor.client.sansio.protocol import Protocol
@@ -49,6 +50,7 @@ class SimClient:
         self.changes: list[tuple[str, bool]] = []
         self.scheduled_us: int | None = None
         self.alarm_us: int | None = None  # when the next wake-up event fires
+        self.on_frame: Callable[[bytes], None] | None = None  # sees each packet that arrives
         self._turns = (0, 0)
         self.protocol = self._new_protocol()
         self.app = world.program(self)
@@ -121,6 +123,8 @@ class SimClient:
         """Receive a packet from a node."""
         link = self.links.get(source)
         if self.alive and link is not None and link.connection == connection:
+            if self.on_frame is not None:
+                self.on_frame(frame)
             self.frames.append((source, frame))
             self._schedule(self.world.now_us)
 

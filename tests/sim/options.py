@@ -93,6 +93,7 @@ NOT_WITH_CARELESS = (
     "transfer",
     "flood",
     "slowdown",
+    "slow_idle",
     "mass_ending",
 )
 """Options that are off in the worlds of a careless operator."""
@@ -101,6 +102,7 @@ BOUNDS: dict[str, tuple[int, int]] = {
     "founding": (0, 2),
     "transfer": (0, 6),
     "slowdown": (0, 2),
+    "slow_idle": (0, 2),
     "mass_ending": (0, 2),
     "nodes": (1, 5),
     "clients": (1, 50),
@@ -182,6 +184,7 @@ class Options:
     transfer: int = 0  # not 0: at the end, bulk data crosses a slow link; see transfer.py for the kinds
     flood: int = 0  # 1: at the end, clients flood the leader with queries
     slowdown: int = 0  # at the end, a holder dies: 1 while the disks stay slow, 2 under sustained overload
+    slow_idle: int = 0  # at the end, a light load on slow disks: 1 with flat names, 2 with paths
     siblings: int = 0  # leases on a client's own names that accompany each acquire, so that renewals are shared
     cached: int = 0  # 1: applications mostly use a cached lock
     work_us: int = 0  # duration of one unit of a query's work
@@ -321,6 +324,8 @@ class Options:
         if rng.random() < 0.4:
             later |= {"burst": rng.choice((0, 6, 12)), "mass_ending": rng.choice((1, 2))}
             later |= {"entry_work": rng.choice((1, 1, 2, 3)), "command_work": rng.choice((0, 1, 1, 2))}
+        if later.get("slowdown") == 0:
+            later["slow_idle"] = rng.choice((1, 2))
         return self.replace(**later).consistent()
 
     def _draw_later_limits(self, rng: random.Random, small: dict[str, int]) -> tuple[tuple[str, int], ...]:
@@ -358,12 +363,14 @@ class Options:
         transfer = self.transfer * (eligible and not has_other_phase and self.nodes >= 3)
         flood = self.flood * (eligible and not has_other_phase and not transfer)
         phases["slowdown"] = slowdown = self.slowdown * (eligible and not has_other_phase)
-        is_plain = eligible and not (replaced or slewed or any_order or members or transfer or flood or slowdown)
+        phases["slow_idle"] = slow_idle = self.slow_idle * (eligible and not has_other_phase and not slowdown)
+        has_real_limits = transfer or flood or slowdown or slow_idle
+        is_plain = eligible and not (replaced or slewed or any_order or members or has_real_limits)
         phases["mass_ending"] = self.mass_ending * is_plain
         calm: dict[str, Any] = {"held_up": 0, "hurried": 0} if self.one_faulty else {}
-        if transfer or flood or slowdown:  # the real limits and timeouts apply, and at most one link is slow
+        if has_real_limits:  # the real limits and timeouts apply, and at most one link is slow
             calm = {"limits": (), "hurried": 0, "uneven": 0, "bandwidth_kbit": 0, "snapshot_every": 32}
-        if self.one_faulty or transfer or flood or slowdown:
+        if self.one_faulty or has_real_limits:
             calm |= {"entry_work": 0, "command_work": 0, "burst": 0}
         phases["cached"] = self.cached * (not (self.wide or self.one_faulty or replaced or transfer or flood))
         return self.replace(

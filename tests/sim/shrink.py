@@ -19,7 +19,7 @@ OFF = (
     "crash_at_install drift_ppm cut split cut_client kill stop stall stall_leader suspend slow_node rotate depose "
     "fail_disk slow_link stall_client suspend_client kill_client try_share detached_share cancel_share ticket_share "
     "close_share fault_every_ms replaced slewed uneven any_order held_up careless longer_ms majority "
-    "transfer bandwidth_kbit flood slowdown work_us entry_work command_work burst mass_ending"
+    "transfer bandwidth_kbit flood slowdown slow_idle work_us entry_work command_work burst mass_ending"
 ).split()
 """Options that are disabled by setting them to 0."""
 

@@ -28,7 +28,7 @@ COLLECT_EVERY = 20
 
 MUTANT_DEFAULTS = dict.fromkeys(
     "replaced slewed uneven any_order members careless hurried longer_ms held_up majority transfer "
-    "bandwidth_kbit flood slowdown work_us cached entry_work command_work burst mass_ending".split(),
+    "bandwidth_kbit flood slowdown slow_idle work_us cached entry_work command_work burst mass_ending".split(),
     0,
 )
 """Options that are off when searching for a mutant, unless the mutant enables them."""

@@ -50,6 +50,7 @@ from .repair import Repair
 from .replacement import ANOTHER, Replacement
 from .single_fault import TIMEOUT_MS, MachineFault, SingleFaultPhase
 from .slewing import run_with_slewed_clocks
+from .slow_idle import SlowIdlePhase
 from .slowdown import SlowdownPhase
 from .sometimes import Coverage
 from .transfer import TransferPhase, transfer_limits
@@ -207,6 +208,8 @@ class World:
                 FloodPhase(self).run()
             if self.options.slowdown:
                 SlowdownPhase(self).run()
+            if self.options.slow_idle:
+                SlowIdlePhase(self).run()
             if self.options.mass_ending:
                 MassEndingPhase(self).run()
             if self.options.replaced:

@@ -9,6 +9,7 @@ from lessor.core.effects import Role, Send
 from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.events import Event
+from lessor.core.wire.requests import Busy
 
 if TYPE_CHECKING:
     from ..client import SimClient
@@ -116,6 +117,12 @@ class Checker:
     def outlived(self, led_us: int, ttl_ms: int, leaderless_us: int) -> None:
         """A lease has outlived its holder for `led_us` under a leader, and `leaderless_us` without one."""
 
+    def idle_refused(self, busy: Busy) -> None:
+        """A slow but idle cluster has refused a request."""
+
+    def idle_call_ended(self, op: "Op", commit_us: int, *, granted: bool) -> None:
+        """A call for a free name has ended in an idle cluster whose commits take `commit_us` on average."""
+
     def finished(self) -> None:
         """The world has converged, and every client has closed."""
 
@@ -151,6 +158,8 @@ class Hooks:
     transferred: list[Checker]
     flooded: list[Checker]
     outlived: list[Checker]
+    idle_refused: list[Checker]
+    idle_call_ended: list[Checker]
     finished: list[Checker]
 
     def __init__(self, checkers: Sequence[Checker]) -> None:

@@ -37,6 +37,7 @@ from .p10_bounds import ResourceBounds
 from .p11_hostile_input import HostileInput
 from .p12_progress import MajorityProgress
 from .p13_expiry import BoundedExpiry
+from .slow_idle import NothingRefused
 from .transfers import TransferCost
 
 FULL_MODEL: tuple[type[Checker], ...] = (
@@ -85,6 +86,7 @@ ALL: tuple[type[Checker], ...] = (
     Availability,
     TransferCost,
     FloodIsolation,
+    NothingRefused,
     OperatorSafety,
     *FULL_MODEL,
 )
