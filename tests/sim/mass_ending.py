@@ -1,6 +1,6 @@
-"""An optional final phase: many leases end together, and a node joins while the cluster works through the backlog.
+"""An optional final phase: many leases end together. During the backlog, one node joins and one restarts.
 
-Among random faults, a backlog lasts for a few slots, and hardly ever meets a snapshot or a change of members.
+Among random faults, a backlog lasts for a few slots, and seldom meets a snapshot, a restart or a change of members.
 """
 
 from typing import Final
@@ -50,12 +50,16 @@ class MassEndingPhase(HealthyPhase):
         else:
             holder.client.die()
 
-        def have_ended() -> bool:
-            return all(world.ledger.grants[token].ended_us is not None for token in tokens)
+        def count_left() -> int:
+            return sum(world.ledger.grants[token].ended_us is None for token in tokens)
 
-        self._wait("the leases begin to end", lambda: has_backlog(state) or have_ended())
+        self._wait("the leases begin to end", lambda: has_backlog(state) or not count_left())
         self._admit_node()
-        self._wait("the leases have ended", have_ended)
+        self._wait("most leases have ended", lambda: count_left() <= len(tokens) // 4)
+        if (node := world.rng.choice(list(world.nodes.values()))).up:
+            node.crash()
+            world.restart_later(node)
+        self._wait("the leases have ended", lambda: not count_left())
         world.options = options
         self._wait_for_grants()
 

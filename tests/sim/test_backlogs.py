@@ -1,4 +1,4 @@
-"""A backlog of work survives a snapshot and a change of members."""
+"""A backlog of work survives a snapshot, a restart and a change of members."""
 
 import pytest
 
@@ -14,4 +14,5 @@ from .swarm import MUTANT_DEFAULTS, run_seed
 def test_a_node_joins_during_a_backlog(kind: int, backlog: str) -> None:
     verdict = run_seed(1, changes=MUTANT_DEFAULTS | QUIET | TIGHT | {"wide": 0, "mass_ending": kind})
     assert not verdict.failure
-    assert {backlog, "a backlog across a snapshot", "a backlog across a change of members"} <= set(verdict.coverage)
+    across = {f"a backlog across {event}" for event in ("a snapshot", "a restart", "a change of members")}
+    assert {backlog, *across} <= set(verdict.coverage)
