@@ -107,6 +107,7 @@ class Backlog:
                 len(served)
                 + sum(event.kind in ENDINGS or event.kind in SESSION_ENDINGS for event in events)
                 + self._count_detached(state, events)
+                + self._count_deletions(events)
                 + len(self._delays.keys() - delays.keys())
                 + len(claims) // limits.CLAIMS_SCANNED_PER_WORK
             )
@@ -114,6 +115,12 @@ class Backlog:
         self._sessions = {number: claim.session for number, claim in claims.items() if claim.session}
         self._waiting = {number: None for number, claim in claims.items() if not claim.token}
         self._delays = delays
+
+    def _count_deletions(self, events: list[Event]) -> int:
+        """Count the deletions that were completed. Like the end of a session, each is a step even without claims."""
+        begun = sum(event.kind in ("namespace_dropped", "semaphore_deleted") for event in events)
+        before, after = (sum(not sweep.session for sweep in sweeps) for sweeps in (self.sweeps_before, self.sweeps))
+        return begun + before - after
 
     def _count_detached(self, state: StateMachine, events: list[Event]) -> int:
         """Count the leases that have left an ended session. That has no event."""

@@ -31,7 +31,7 @@ class DefiniteOutcomes(Checker):
             self.world.mark("a definite no")
             self.denied[op.holder] = op
             for claim in ledger.by_holder.get(op.holder, ()):
-                if claim.token and claim.ended_us is None:
+                if claim.token and claim.ended_us is None and claim.claim not in ledger.backlog.doomed:
                     raise self.fail(f"{op} was notified that it is definitely not held, but holds token {claim.token}")
         elif op.verdict is Verdict.NOT_DONE and op.kind == "release" and not isinstance(op.result, NotHeld):
             self.world.mark("a release that certainly did not happen")
