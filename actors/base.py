@@ -18,12 +18,13 @@ import pykka
 from ..core.effects import Effects, Send
 from ..core.errors import InvariantBroken
 from ..core.wire.messages import Membership, Summary, Tick
-from ..transport import clock
+from ..transport.clock import now_ms
 from ..transport.ingress.guard import IngressGuard
 from ..transport.sockets import Socket
 from .inbox import Batch, Inbox, TurnEnded
 from .links import Links
 from .loop import Loop
+from .work_clock import WorkClock
 
 log = logging.getLogger("lessor.actors.shell")
 
@@ -63,8 +64,7 @@ class Supervisor:
         self._stop_events: list[threading.Event] = []
         self.loop = Loop(partial(self.fail, "loop", starting=False))
         self.guards: list[IngressGuard] = []
-        self.busy_ns = 0
-        """How long the roles have worked, without their commits. It includes waiting for a CPU, unlike CPU time."""
+        self.work_clock = WorkClock()
         self.is_stopping = False
         """Whether the node is shutting down. If a role stops while this is False, outside code has stopped it."""
 
@@ -119,7 +119,6 @@ class Shell(pykka.ThreadingActor):
         self.links = links
         self._guards: list[IngressGuard] = []
         self._stop_event = supervisor.register_role()
-        self._commit_ns = 0  # in the current turn
         self._is_consistent = True  # False while a batch is being handled, and stays False if handling fails
 
     @staticmethod
@@ -140,13 +139,13 @@ class Shell(pykka.ThreadingActor):
 
     def take_turn(self) -> bool:
         """Run Pykka's loop until the inbox ends the turn. Return whether the actor is still running."""
-        started_ns, self._commit_ns = clock.awake_ns(), 0
+        self.supervisor.work_clock.start(self.role_name)
         try:
             self._actor_loop_running()
         except TurnEnded:
-            busy_ns = clock.awake_ns() - started_ns - self._commit_ns
-            self.supervisor.busy_ns += busy_ns
             return True
+        finally:
+            self.supervisor.work_clock.stop(self.role_name)
         self.inbox.close()
         self._actor_loop_teardown()
         return False
@@ -175,8 +174,8 @@ class Shell(pykka.ThreadingActor):
             writes += effects.writes
             sends += effects.sends
         # Read the clock only after the whole batch has arrived, so that no timestamp predates its message.
-        wall_ms, busy_ms = time.time_ns() // 1_000_000, self.supervisor.busy_ns // 1_000_000
-        effects = core.step(Tick(clock.now_ms(), random.random(), wall_ms, busy_ms))  # noqa: S311 - election jitter
+        wall_ms, busy_ms = time.time_ns() // 1_000_000, self.supervisor.work_clock.read_ms()
+        effects = core.step(Tick(now_ms(), random.random(), wall_ms, busy_ms))  # noqa: S311 - election jitter
         writes += effects.writes
         sends += effects.sends
         return writes, sends
@@ -221,9 +220,9 @@ class Shell(pykka.ThreadingActor):
             raise batch.error
         writes, sends = self.step_all(batch.messages)
         if writes:
-            started_ns = clock.awake_ns()
+            self.supervisor.work_clock.stop(self.role_name)
             self.commit(writes)
-            self._commit_ns += clock.awake_ns() - started_ns
+            self.supervisor.work_clock.start(self.role_name)
         if sends:
             self.send_all(sends)
         self._is_consistent = True

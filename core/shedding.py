@@ -47,14 +47,15 @@ class LoadShedder:
             self.busiest = ()
         if self._sample:
             tag, since_ms, busy_since_ms, depth = self._sample
-            worked_ms, is_applied = busy_ms - busy_since_ms, tag <= self._applied_tag
-            allowed_ms = max(limits.SHED_WAIT_MS, (now_ms - since_ms) * limits.SHED_BUSY_PERCENT // 100)
+            waited_ms, is_applied = now_ms - since_ms, tag <= self._applied_tag
+            worked_ms = min(busy_ms - busy_since_ms, waited_ms)  # slow turns overlap
+            allowed_ms = max(limits.SHED_WAIT_MS, waited_ms * limits.SHED_BUSY_PERCENT // 100)
             affordable = depth * allowed_ms // max(1, worked_ms)
             if worked_ms > allowed_ms:
                 self.window = min(self.window, max(limits.SHED_WINDOW_MIN, affordable))
             elif is_applied and self.window < limits.SHED_WINDOW_IDLE:
                 # A few requests say little about the leader's speed, so they only count once the overload is over.
-                grown = max(self.window, affordable) if self.busiest else limits.SHED_WINDOW_IDLE
+                grown = max(self.window, min(affordable, 2 * self.window)) if self.busiest else limits.SHED_WINDOW_IDLE
                 self.window = min(grown, limits.SHED_WINDOW_IDLE)
             if is_applied:
                 self._sample = None
@@ -71,7 +72,7 @@ class LoadShedder:
         if self._counts[client] * len(self._counts) < window and len(self._pending) < limits.SHED_WINDOW_MAX:
             self._counts[client] += 1
             return True
-        if not self.busiest or self._now_ms - self._refused_ms >= limits.SHED_WAIT_MS:
+        if not self.busiest or self._now_ms - self._refused_ms >= limits.SHED_MEMORY_MS // 10:
             self._refused_ms = self._now_ms
             connections = {pending.connection.identity: pending for pending in self._pending.values()}
             top = self._counts.most_common(3)

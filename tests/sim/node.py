@@ -187,6 +187,7 @@ class Node:
         version = state.header.version
         proposer = Proposer(self.number, members, acceptor.promised, state.applied_upto, version, self.incarnation)
         gateway = Gateway(settings, links.admission, links.founding)
+        gateway.step(learner.summary())
         gateway.step(learner.membership)
         cores = (learner, gateway, ExpiryTimer(self.number), acceptor, proposer)
         self.running_roles = {role: RunningRole(role, core) for role, core in zip(ROLES, cores, strict=True)}
