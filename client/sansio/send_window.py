@@ -30,11 +30,14 @@ REQUESTS_PER_PACKET = 256
 DATA_BYTES_PER_PACKET = limits.PACKET_BYTES_MAX // 2
 """A packet is full once its requests carry this much data. This leaves room for the last request and all names."""
 
-WINDOW_GROWTH = 0.5
-"""How much a limit that the leader has lowered grows with each response: by half per round trip. Doubling it would make
-a leader that stays overloaded refuse every other request, and a refusal costs a good part of what a grant does."""
+SLOW_GROWTH, SLOW_GROWTH_FROM = 0.125, 16
+"""A limit that the leader has lowered grows by one with each response, which doubles it per round trip. From this size
+until it is twice what the leader accepted, it grows more slowly, or a busy leader would refuse every other request."""
 
-HOPELESS_MS = 4 * limits.SHED_WAIT_MS
+RETRIED_CLAIMS_MAX = 4
+"""Up to this many refused claims are retried rather than given up. Withdrawing them would use up a request quota."""
+
+HOPELESS_MS = 1_000
 """A claim with less time left than this is unlikely to get an overloaded leader's response before its deadline."""
 
 _URGENT, _UPKEEP, _NEW_WORK = range(3)
@@ -63,6 +66,7 @@ class SendWindow:
         self._deferred: dict[int, Call] = {}  # new work that has a number, but must wait for its turn again
         self._work_count = 0  # of the new work in flight, including the deferred
         self._work_limit: float = WINDOW  # how much of it may be sent
+        self._slow_until = 0
         self._paused_until_ms = 0
 
     def add(self, call: Call) -> None:
@@ -89,12 +93,13 @@ class SendWindow:
         assert self.data_in_flight >= 0 if self.in_flight else self.data_in_flight == 0
         if priority == _NEW_WORK:
             self._work_count -= 1
-            if self._deferred.pop(call.number, None) is None and self._work_limit < WINDOW:
+            if self._deferred.pop(call.number, None) is None and self._work_limit < WINDOW and not call.abandoned:
                 self.grow()
         return True
 
     def grow(self) -> None:
-        self._work_limit = min(self._work_limit + WINDOW_GROWTH, WINDOW)
+        is_slow = SLOW_GROWTH_FROM <= self._work_limit < self._slow_until
+        self._work_limit = min(self._work_limit + (SLOW_GROWTH if is_slow else 1), WINDOW)
 
     def resend(self, call: Call) -> None:
         """Make a call in flight due again, as soon as the leader's load allows."""
@@ -103,20 +108,23 @@ class SendWindow:
         else:
             self.due.append(call)
 
-    def defer(self, call: Call, for_ms: int) -> bool:
-        """Handle new work that the leader has refused: pause, and then try one more than it has accepted."""
-        if _PRIORITIES[type(call.operation)] != _NEW_WORK:
-            return False
-        self._deferred[call.number] = call
+    def slow_down(self, refused: int, for_ms: int) -> None:
+        """Pause new work because the leader has refused a request, and then try one more than it has accepted."""
         if self._timers.now_ms >= self._paused_until_ms:
             self._paused_until_ms = self._timers.now_ms + for_ms
-            # The leader responds in order, so it has accepted the earlier requests. Later ones may still be unread.
+            # The leader reads in order, so it has accepted the earlier requests. Later ones may still be unread.
             accepted = sum(
-                _PRIORITIES[type(other.operation)] == _NEW_WORK and other.number not in self._deferred
-                for other in takewhile(lambda other: other is not call, self.in_flight.values())
+                number < refused and number not in self._deferred and _PRIORITIES[type(call.operation)] == _NEW_WORK
+                for number, call in self.in_flight.items()
             )
             self._work_limit = min(accepted + 1, WINDOW)
-        return True
+            self._slow_until = 2 * max(accepted + 1, SLOW_GROWTH_FROM)
+
+    def defer(self, call: Call) -> bool:
+        """Make refused new work wait for its turn again. Return False for other requests, which cannot wait."""
+        if is_new_work := _PRIORITIES[type(call.operation)] == _NEW_WORK:
+            self._deferred[call.number] = call
+        return is_new_work
 
     def list_calls(self) -> list[Call]:
         return [*self.in_flight.values(), *chain(*self._queues)]
@@ -166,7 +174,8 @@ class SendWindow:
         queue = self._queues[_NEW_WORK]
         if self._work_count - len(self._deferred) + 1 > self._work_limit or self._is_hopeless(next(reversed(queue))):
             return
-        for call in [*filter(self._is_hopeless, self._deferred.values()), *takewhile(self._is_hopeless, queue)]:
+        refused = self._deferred.values() if len(self._deferred) > RETRIED_CLAIMS_MAX else ()
+        for call in [*filter(self._is_hopeless, refused), *takewhile(self._is_hopeless, queue)]:
             if call.give_up is not None:
                 call.give_up()
 

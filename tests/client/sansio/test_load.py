@@ -113,6 +113,16 @@ def test_a_request_quota_is_used_in_full_and_keeps_the_order(package, names):  #
         assert app.granted == sorted(app.granted)
 
 
+@pytest.mark.parametrize("names", ["paths", "one name"])
+def test_callers_that_time_out_do_not_waste_a_request_quota(names):
+    app = Application("lessor", names)
+    app.client.connection = replace(app.client.connection, key_name="team", requests_max=20)
+    for task in range(600):
+        app.world.at(app.world.now + 20 * task, lambda task=task: app.acquire(task, app.client.release, wait_ms=2_000))
+    app.world.run(6_000)
+    assert app.measure(6_000)[0] >= 45, "a lock takes two requests, so the quota allows 60 at most"
+
+
 @pytest.mark.parametrize("names", ["flat names", "paths"])
 def test_slow_disks_delay_calls_but_refuse_none(package, names):
     app = Application(package, names)

@@ -1,13 +1,18 @@
 """A client slows down its new work when the leader says so, and for no other reason."""
 
 from lessor.client.sansio.calls import Call, ignore_result
-from lessor.client.sansio.send_window import SendWindow
+from lessor.client.sansio.send_window import WINDOW, SendWindow
 from lessor.client.sansio.timers import Timers
-from lessor.core.wire.commands import Describe, Release
+from lessor.core.wire.commands import Claim, Describe, Release
 from lessor.core.wire.requests import Busy
 
 from ...support.fake_service import World
 from ...support.operations import CLAIM, RENEW
+
+
+def refuse(window, call):
+    window.slow_down(call.number, 50)
+    assert window.defer(call)
 
 
 def test_refused_work_pauses_and_then_resumes_in_order():  # P7
@@ -22,7 +27,7 @@ def test_refused_work_pauses_and_then_resumes_in_order():  # P7
 
     claims = send(*[CLAIM] * 100)
     for call in claims[4:]:
-        window.defer(call, 50)
+        refuse(window, call)
     for call in claims[:4]:
         window.remove(call)
     assert [call.operation for call in send(CLAIM, RENEW, Release(1))] == [RENEW, Release(1)]
@@ -32,7 +37,6 @@ def test_refused_work_pauses_and_then_resumes_in_order():  # P7
         rounds.append([call.number for call in calls])
         for call in calls:
             window.remove(call)
-    assert [len(numbers) for numbers in rounds] == [7, 10, 15, 23, 34, 8], "it grows by half per round trip"
     assert [number for numbers in rounds for number in numbers] == [*range(5, 101), 103]
     assert len(send(*[CLAIM] * 256)) == 256, "it has caught up, so it is back at full speed"
 
@@ -42,7 +46,7 @@ def test_a_claim_that_is_about_to_time_out_yields_to_one_that_is_not():
     window = SendWindow(timers)
     refused, old, young = calls = [Call(CLAIM, ignore_result, useful_until_ms=ms) for ms in (0, 2_000, 3_900)]
     window.add(refused)
-    window.defer(refused, 50)
+    refuse(window, refused)
     for call in calls[1:]:
         call.give_up = lambda call=call: window.remove(call)
         window.add(call)
@@ -61,12 +65,44 @@ def test_requests_that_the_leader_has_yet_to_read_do_not_count_as_accepted():
     for call in calls:
         window.add(call)
     window.take_due()
-    window.defer(calls[10], 50)
+    refuse(window, calls[10])
     timers.now_ms = 50
     for call in calls[:10] + calls[11:50]:
         window.remove(call)
     window.fill()
     assert not window.take_due()
+
+
+def test_a_client_is_back_at_full_speed_within_a_dozen_round_trips():
+    timers = Timers()
+    window = SendWindow(timers)
+    calls = [Call(CLAIM, ignore_result) for _ in range(10_000)]
+    for call in calls:
+        window.add(call)
+    window.due.clear()
+    for call in calls[40:WINDOW]:
+        refuse(window, call)
+    timers.now_ms, sent, sizes = 50, calls[:40], []
+    for _ in range(12):
+        for call in sent:
+            window.remove(call)
+        window.fill()
+        sent = list(window.due)
+        window.due.clear()
+        sizes.append(len(sent))
+    assert sizes[0] < 50, "a leader that stays busy has little to refuse"
+    assert sizes[-1] == WINDOW
+
+
+def test_a_refusal_slows_a_client_down_even_if_its_caller_has_given_up():
+    """Once the leader lags by more than their timeout, all refusals are of that kind."""
+    world = World()
+    client = world.client()
+    world.finish(client.acquire("first"))
+    world.service.reply = lambda _, request: Busy(request.number, 50) if type(request.operation) is Claim else None
+    client.abandon(client.acquire("second"))
+    world.run(5)
+    assert not client.acquire("third").acquire.call.number
 
 
 def test_silence_does_not_slow_a_client_down():
