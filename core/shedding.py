@@ -1,7 +1,8 @@
 """Decides how much new work a leader takes on, so that renewals, expiry and consensus never queue for long (P13)."""
 
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Mapping
+from itertools import islice
 from typing import Protocol
 
 from . import limits
@@ -59,7 +60,7 @@ class LoadShedder:
                 self.window = min(grown, limits.SHED_WINDOW_IDLE)
             if is_applied:
                 self._sample = None
-        if submitted_tag and not self._sample:
+        if submitted_tag > self._applied_tag and not self._sample:
             self._sample = submitted_tag, now_ms, busy_ms, len(self._pending)
 
     def has_room(self, client: bytes, operation: Operation) -> bool:
@@ -94,23 +95,26 @@ class ClaimPacer:
 
     def __init__(self) -> None:
         self.is_active = False
-        self.backlog_since_ms: int | None = None
+        self.backlog_ms = 0
+        """How long the backlog has lasted."""
         self.window = limits.SHED_WINDOW_IDLE
         """The requests in flight that take as many slots at this pace as a full window does at full speed."""
-        self._commands: deque[bytes] = deque()
+        self.held: dict[int, bytes] = {}  # commands by tag, in order
+        self._since_ms: int | None = None
 
-    def hold(self, command: bytes) -> None:
-        self._commands.append(command)
+    def tick(self, now_ms: int) -> None:
+        """Time a backlog. Call this only while there is one."""
+        if self._since_ms is None:
+            self._since_ms = now_ms
+        self.backlog_ms = now_ms - self._since_ms
 
-    def release(self, slots: int, now_ms: int, *, has_backlog: bool) -> list[bytes]:
+    def release(self, slots: int, *, has_backlog: bool) -> list[bytes]:
         """Record that slots were applied, and return the claims to submit now."""
-        count = len(self._commands)
+        self.is_active, count = has_backlog, len(self.held)
         if has_backlog:
             per_slot = max(1, limits.ENTRY_WORK_MAX // limits.WORK_PER_CLAIM)
             count = min(count, slots * per_slot)
             self.window = max(1, limits.SHED_WINDOW_IDLE * per_slot // limits.BATCH_COMMANDS_MAX)
-            self.backlog_since_ms = self.backlog_since_ms if self.is_active else now_ms
         else:
-            self.window, self.backlog_since_ms = limits.SHED_WINDOW_IDLE, None
-        self.is_active = has_backlog
-        return [self._commands.popleft() for _ in range(count)]
+            self.window, self.backlog_ms, self._since_ms = limits.SHED_WINDOW_IDLE, 0, None
+        return [self.held.pop(tag) for tag in list(islice(self.held, count))]

@@ -7,6 +7,7 @@ from ...core import limits
 from ...core.pacing import Window
 from ...core.wire.commands import (
     REQUEST_NUMBERS_PER_ATTACH,
+    Claim,
     Operation,
     Transact,
 )
@@ -172,7 +173,10 @@ class SendWindow:
         Under overload, the head of the queue is always about to time out, and sending it would waste all capacity.
         """
         queue = self._queues[_NEW_WORK]
-        if self._work_count - len(self._deferred) + 1 > self._work_limit or self._is_hopeless(next(reversed(queue))):
+        if self._work_count - len(self._deferred) + 1 > self._work_limit:
+            return
+        newest = next((call for call in reversed(queue) if type(call.operation) is Claim), None)
+        if newest is None or self._is_hopeless(newest):
             return
         refused = self._deferred.values() if len(self._deferred) > RETRIED_CLAIMS_MAX else ()
         for call in [*filter(self._is_hopeless, refused), *takewhile(self._is_hopeless, queue)]:

@@ -542,7 +542,7 @@ class Events:
 
 @value
 class Summary:
-    """To the gateway, for `lessor status` and to decide which requests the log may contain."""
+    """To the gateway, for `lessor status` and to decide which requests to submit."""
 
     chosen_upto: int
     applied_upto: int

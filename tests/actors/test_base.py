@@ -3,11 +3,13 @@
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from types import SimpleNamespace
 from typing import Any
 
 import pykka
 import pytest
 
+from lessor.actors import work_clock
 from lessor.actors.base import Shell, Supervisor
 from lessor.actors.links import LocalRef
 from lessor.core.effects import Address, Effects, Role, Send
@@ -413,3 +415,14 @@ def test_core_is_woken_only_at_the_times_it_requests(harness: Harness) -> None:
     ref.tell("s")
     until(lambda: harness.recorder.count("send"), "the send", interval=0.001)
     assert harness.recorder.count("tick") == 5
+
+
+def test_a_step_counts_as_work_but_a_commit_does_not(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    times_ms = [0]
+    monkeypatch.setattr(work_clock, "clock", SimpleNamespace(awake_ns=lambda: sum(times_ms) * 1_000_000))
+    harness.recorder.hooks |= {"step": lambda _: times_ms.append(30), "commit": lambda _: times_ms.append(500)}
+    ref = harness.start()
+    for count in (1, 2):
+        ref.tell("ws")
+        until(lambda count=count: harness.recorder.count("send") == count, "the message is handled")
+    assert harness.recorder.select("tick")[-1][1].busy_ms == 60

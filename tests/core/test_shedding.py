@@ -113,6 +113,27 @@ def test_a_backlog_holds_back_only_claims_and_is_timed():
     assert not ask(leader, 4 * per_slot + 1)
 
 
+def test_a_backlog_is_timed_from_its_start():
+    leader = make_leader()
+    leader.now_ms += 5_000  # an idle gateway gets no ticks
+    report(leader, has_backlog=True)
+    assert not leader.gateway.backlog_ms
+
+
+def test_a_client_whose_claim_waits_for_a_backlog_keeps_its_session():
+    world = World()
+    client, gateway = world.client(session_timeout_ms=3_000), world.service.gateways[1]
+    world.finish(kept := client.acquire("kept", ttl_ms=0))
+    gateway.step(replace(gateway.summary, has_backlog=True))
+    waiting = client.acquire("other")
+    world.run(8_000)
+    assert client.holds(kept.lease)
+    assert not waiting.done
+    gateway.step(replace(gateway.summary, has_backlog=False))
+    world.finish(waiting)
+    assert client.holds(waiting.lease)
+
+
 @pytest.mark.parametrize("lock_delay_ms", [0, 100])
 def test_p13_short_leases_are_not_granted_faster_than_they_can_end(monkeypatch, lock_delay_ms):
     monkeypatch.setattr(limits, "ENTRY_WORK_MAX", 8)
@@ -199,14 +220,15 @@ def test_the_retries_of_an_older_client_are_put_back_in_order():
     assert [command.number for _, command in leader.submitted] == [1, 2, 3, 4, 5]
 
 
-@pytest.mark.parametrize("is_deposed", [False, True])
-def test_a_claim_that_is_held_back_gets_a_response(is_deposed):
+@pytest.mark.parametrize("next_leader", [None, 1, 2])
+def test_a_claim_that_is_held_back_gets_a_response(next_leader):
     leader = make_leader(client_version=5)
     report(leader, version=4)
     assert ask(leader, 1, confirm_above_ms=1)
     assert not ask(leader, 2)
-    if is_deposed:
-        [(_, response)] = leader.step(Leadership("follower", Ballot(9, 1), 1))
+    if next_leader:
+        role = "leader" if next_leader == 2 else "follower"
+        [(_, response)] = leader.step(Leadership(role, Ballot(9, next_leader), next_leader))
         assert (type(response), response.number, response.indefinite) == (Redirect, 2, False)
     else:
         leader.now_ms = leader.gateway.wake_at_ms

@@ -57,6 +57,19 @@ def test_a_claim_that_is_about_to_time_out_yields_to_one_that_is_not():
     assert not window.remove(old)
 
 
+def test_a_claim_does_not_yield_to_a_query():
+    timers = Timers()
+    window = SendWindow(timers)
+    window.add(refused := Call(CLAIM, ignore_result))
+    refuse(window, refused)
+    window.add(old := Call(CLAIM, ignore_result, useful_until_ms=2_000, give_up=lambda: window.remove(old)))
+    window.add(Call(Describe("default", ("x",)), ignore_result))
+    timers.now_ms = 1_900
+    window.remove(refused)
+    window.fill()
+    assert list(window.take_due().values()) == [old]
+
+
 def test_requests_that_the_leader_has_yet_to_read_do_not_count_as_accepted():
     """Otherwise they would be replaced as they time out, and the queue in the leader's socket would never drain."""
     timers = Timers()
