@@ -123,6 +123,7 @@ class Proposer:
         self.candidacy: Candidacy | None = None
         self.term: LeaderTerm | None = None
         self.highest_ballot = promised  # the highest ballot seen, apart from those of later epochs
+        self._latest_epoch = 0  # the latest that a peer is known to be in, if that was ahead of this node
         self.applied_upto = applied_upto
         self.version = version  # the state version as of `applied_upto`
         self.now_ms = 0
@@ -259,6 +260,8 @@ class Proposer:
         # gone, and then the old members have to choose it again (P12).
         if ballot.epoch <= self.epoch:
             self.highest_ballot = max(self.highest_ballot, ballot)
+        else:
+            self._latest_epoch = max(self._latest_epoch, ballot.epoch)
 
     def _announce_stage(self, effects: Effects) -> None:
         if self.candidacy is not None:
@@ -291,6 +294,7 @@ class Proposer:
     def _catch_up_to_epoch(self, epoch: int, node: int, effects: Effects) -> None:
         """Catch up from `node` if it is in a later epoch."""
         if epoch > self.epoch:
+            self._latest_epoch = max(self._latest_epoch, epoch)
             effects.send(self._learner, CatchUpFrom(node, INT_MAX, epoch))
 
     # --- follower ----------------------------------------------------------------------------------------------------
@@ -364,7 +368,10 @@ class Proposer:
 
     def _on_election_timeout(self, effects: Effects) -> None:
         is_hung = self._roles.hung_role(self.now_ms) is not None
-        if not self._is_voter or is_hung or self._abstention.is_active(self.now_ms):
+        # A node that is replaying an epoch in which it was the only member may have a disk that was rolled back. It
+        # would have forgotten what it chose then, and no other member could stop it from choosing again (P1).
+        is_outdated = not self.peers and self._latest_epoch > self.epoch
+        if not self._is_voter or is_hung or is_outdated or self._abstention.is_active(self.now_ms):
             self._election_at_ms = self._next_election_ms()
             if not self._is_voter and self.leader != NO_BALLOT:
                 self._become_follower(NO_BALLOT, effects)  # do not redirect clients to a stale leader

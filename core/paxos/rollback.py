@@ -214,8 +214,11 @@ class RollbackCheckingAcceptor(Acceptor):
             case Accept() | Prepare():
                 if self.is_checking:
                     self._deferred.append(message)
-                    return Effects()
-                effects = super().step(message)
+                    effects = Effects()
+                    if self.members == (self.node,) and message.ballot.epoch >= self.promised.epoch:
+                        self._start_voting(effects)  # there is nobody left to ask; see `_change_members`
+                else:
+                    effects = super().step(message)
             case Tick():
                 effects = Effects()
                 self._now_ms = message.now_ms
@@ -275,7 +278,9 @@ class RollbackCheckingAcceptor(Acceptor):
             effects.write(WritePeerPositions(self._member_positions()))
         if self.is_checking and not self._counts_commits:
             self._record_boot(effects)
-        elif self.is_checking and not self._pending_peers:
+        elif self.is_checking and not self._pending_peers and self.members != (self.node,):
+            # The only member keeps checking until it campaigns. It may just be catching up through this epoch, from a
+            # copy of its disk whose position it must not publish.
             self._start_voting(effects)
 
     def _member_positions(self) -> PeerPositions:

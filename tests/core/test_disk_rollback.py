@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from lessor.core import limits
-from lessor.core.ballot import EPOCH_STEP, Ballot, first_ballot
+from lessor.core.ballot import EPOCH_STEP, NO_BALLOT, Ballot, first_ballot
 from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.proposer import Proposer, Stage
@@ -25,14 +25,18 @@ from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import (
     Accept,
     ExpiryDue,
+    Heartbeat,
     InboundPositionQuery,
     JournalPosition,
+    LaterEpoch,
     Membership,
     PeerLost,
     PositionQuery,
     PositionReport,
     Prepare,
+    PreVote,
     Progress,
+    Promise,
     Tick,
     Vote,
 )
@@ -504,3 +508,35 @@ def test_the_number_of_deferred_messages_is_bounded() -> None:  # P10
     for slot in range(1, 1_000):
         one.step(Accept(Ballot(5, 2), slot, b"x", 0))
     assert len(one._deferred) == limits.DEFERRED_MESSAGES_MAX
+
+
+@pytest.mark.parametrize(
+    "news", [None, LaterEpoch(5, 3), PreVote(Ballot(3 * EPOCH_STEP, 5), 5), Heartbeat(Ballot(3 * EPOCH_STEP, 2), 70)]
+)
+def test_p1_a_node_does_not_lead_alone_in_an_epoch_that_has_ended(news: object) -> None:
+    """A rolled-back node may catch up through an epoch in which it was the only member, and has no peer to stop it."""
+    proposer = Proposer(1, (1, 2), NO_BALLOT, 8)
+    if news is not None:
+        proposer.step(news)
+    proposer.step(Membership(2, (1,), is_voter=True))
+    sends = [send for now_ms in range(0, 10_000, 100) for send in proposer.step(Tick(now_ms)).sends]
+    assert any(isinstance(send.message, Prepare) for send in sends) == (news is None)
+
+
+def test_a_node_that_catches_up_to_being_alone_publishes_no_position_until_it_campaigns() -> None:
+    """A peer that saw the boot of a stale copy would afterwards refuse the up-to-date disk."""
+    acceptor = RollbackCheckingAcceptor(
+        *(1, (1, 2), NO_BALLOT, [], 0, (NO_BALLOT, 0), 0),
+        boot_id=RANDOM_RANGE,
+        boot_history=(),
+        position=0,
+        peers=PeerJournals(),
+        version=versions.LATEST,
+    )
+    acceptor.recover()
+    acceptor.step(Progress(0, 0, NO_BALLOT, versions.LATEST, Membership(2, (1,), is_voter=True)))
+    acceptor.step(Prepare(Ballot(1, 1), 1))  # from before the change
+    assert not acceptor.publishes_position
+    sends = acceptor.step(Prepare(Ballot(2 * EPOCH_STEP + 1, 1), 1)).sends
+    assert isinstance(sends[-1].message, Promise)
+    assert acceptor.publishes_position
