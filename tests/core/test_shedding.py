@@ -113,6 +113,22 @@ def test_a_backlog_holds_back_only_claims_and_is_timed():
     assert not ask(leader, 4 * per_slot + 1)
 
 
+def test_a_request_that_overtook_held_claims_does_not_widen_the_window():
+    leader = flood(make_leader())
+    assert ask(leader, 2_000)
+    drain(leader)
+    window = leader.gateway.requests_per_turn
+    report(leader, has_backlog=True)
+    assert not any(ask(leader, number, f"name {number}", BOB) for number in range(1, 100))
+    leader.send_requests(request(100), connection=BOB)
+    leader.now_ms += limits.SHED_WAIT_MS
+    leader.busy_ms += limits.SHED_WAIT_MS
+    drain(leader)
+    report(leader, slots=1, has_backlog=True)
+    leader.step()
+    assert leader.gateway.requests_per_turn == window
+
+
 def test_a_backlog_is_timed_from_its_start():
     leader = make_leader()
     leader.now_ms += 5_000  # an idle gateway gets no ticks

@@ -118,6 +118,22 @@ def test_a_refusal_slows_a_client_down_even_if_its_caller_has_given_up():
     assert not client.acquire("third").acquire.call.number
 
 
+def test_callers_that_give_up_do_not_raise_the_limit():
+    window = SendWindow(timers := Timers())
+    refused, *abandoned = calls = [Call(CLAIM, ignore_result) for _ in range(10)]
+    for call in calls:
+        window.add(call)
+    window.take_due()
+    refuse(window, refused)
+    for call in abandoned:
+        call.abandoned = True
+        window.remove(call)
+        window.add(Call(CLAIM, ignore_result))
+    timers.now_ms = 50
+    window.fill()
+    assert list(window.take_due().values()) == [refused]
+
+
 def test_silence_does_not_slow_a_client_down():
     timers = Timers()
     window = SendWindow(timers)
