@@ -47,6 +47,7 @@ LOSS_BY_CAUSE: Final = {
     causes.UNPINNED: Loss.EXPIRED,
     causes.SESSION_EXPIRED: Loss.EXPIRED,
     causes.SESSION_ENDED: Loss.BROKEN,
+    causes.HOLDER_DIED: Loss.EXPIRED,
     causes.BROKEN: Loss.BROKEN,
     causes.TAKEN_OVER: Loss.TAKEN_OVER,
     causes.NAMESPACE_DROPPED: Loss.BROKEN,

@@ -221,7 +221,10 @@ class Learner:
         if self._log_retained_after:
             self._log_retained_bytes += len(vote.entry)
         is_own = isinstance(entry, Batch) and entry.term == self.leading != NO_BALLOT
+        base_ms = self.state.header.base_ms
         outcome = self.state.apply(vote.slot, entry, responding=is_own, scheduler=self._queries)
+        if is_own and self.state.header.base_ms != base_ms:  # the clock jumped, so the timer is set too late
+            self._reported_deadline_ms = min(self._reported_deadline_ms, self.state.clock_ms)
         if self.state.header.members is not self._recorded_members:
             self._change_members()
         if is_own:
@@ -277,7 +280,10 @@ class Learner:
             effects.send(self._proposer, progress)
         if changed is not None:
             effects.send(self._gateway, changed)
-        if self._now_ms - self._reported_summary_at_ms >= limits.SUMMARY_INTERVAL_MS and self._is_summary_due():
+        # The node of a local directory serves nobody until its gateway knows that the term has begun.
+        is_urgent = len(self.members) == 1 and header.term != self._reported_summary.term
+        may_report = is_urgent or self._now_ms - self._reported_summary_at_ms >= limits.SUMMARY_INTERVAL_MS
+        if may_report and self._is_summary_due():
             self._reported_summary = self.summary()
             self._reported_summary_at_ms = self._now_ms
             effects.send(self._gateway, self._reported_summary)
@@ -352,6 +358,7 @@ class Learner:
             state.tombstones.all_blocked_until_ms,
             state.header.term,
             0 < state.next_deadline_ms() <= state.clock_ms,
+            state.header.base_ms,
         )
 
     def _save(self, effects: Effects, *, force: bool) -> None:

@@ -225,8 +225,11 @@ class Proposer:
 
     @property
     def deferrable(self) -> tuple[type, ...]:
-        """Messages that need not wake this role: `Progress`, unless proposals are waiting for room in the window."""
-        return () if self.term is not None and self.term.has_queued_work else (Progress,)
+        """Messages that need not wake this role: `Progress`, unless a proposal is waiting for a slot to complete."""
+        if (term := self.term) is None:
+            return (Progress,)
+        is_upgrade_next = self.version < versions.LATEST and self.applied_upto < term.lead_slot
+        return () if term.has_queued_work or is_upgrade_next else (Progress,)
 
     @property
     def wake_at_ms(self) -> int:

@@ -10,6 +10,7 @@ replicated state, and the following batches resume it:
 Skipping a stale entry of an index must cost no budget, because a restored node has no such entries (P1).
 """
 
+from collections.abc import Iterable
 from dataclasses import replace
 
 from .. import limits
@@ -44,6 +45,20 @@ class Backlog:
     def expire_session(self, session: Session) -> None:
         """End a session that has timed out. Nobody awaits a response, so its grants are not counted."""
         self._start(Sweep(causes.SESSION_EXPIRED, session.record.session))
+
+    def end_dead_sessions(self, sessions: Iterable[Session]) -> None:
+        """End the sessions of clients that have died. All are doomed first, so that no dead waiter is granted."""
+        context, sweeps = self._context, self._claims.sweeps
+        started = [Sweep(causes.HOLDER_DIED, number) for number in {item.record.session: None for item in sessions}]
+        for sweep in started:
+            self._add(sweep)
+        for sweep in started:
+            can_pause = len(sweeps) <= limits.SWEEPS_MAX
+            if can_pause and context.budget <= 0:
+                break
+            if self._run(sweep, self._list_claims(sweep), can_pause=can_pause):
+                del sweeps[target_of(sweep)]
+        context.header.sweeps = tuple(sweeps.values())
 
     def break_claims(self, cause: str, namespace: str, path: tuple[str, ...] = ()) -> None:
         """End the claims of a namespace or semaphore that is about to be deleted."""
@@ -126,6 +141,6 @@ class Backlog:
             session = self._sessions[sweep.session]
             self._sessions.remove(session)
             kind = "session_expired" if sweep.cause == causes.SESSION_EXPIRED else "session_closed"
-            cause = sweep.cause if sweep.cause == causes.SESSION_ENDED else ""
+            cause = sweep.cause if sweep.cause in (causes.SESSION_ENDED, causes.HOLDER_DIED) else ""
             context.emit(kind, session=sweep.session, namespace=session.record.namespace, cause=cause)
         return True

@@ -671,11 +671,12 @@ class Claims:
         """Return whether a grant lives on as a detached lease when its session ends. For `cause`, see `Sweep`.
 
         If the session *expired*, a grant with a TTL does, because its holder was promised the full TTL (P4), unless it
-        is unconfirmed. So does a pinned grant, until its last pin is removed.
+        is unconfirmed. So does a pinned grant, until its last pin is removed. A pin also outlasts the holder's death,
+        since it exists to keep the name from being lost.
         """
         expired = cause == causes.SESSION_EXPIRED
         is_promised = not grant.unconfirmed and (grant.detached or (expired and grant.ttl_ms > 0))
-        return is_promised or (expired and self._pins.is_pinned(grant))
+        return is_promised or ((expired or cause == causes.HOLDER_DIED) and self._pins.is_pinned(grant))
 
     def end_with_session(self, claim: ClaimRecord, cause: str) -> None:
         """End or detach a claim whose session has ended."""

@@ -6,8 +6,8 @@ docs/guarantees.md. Invariants:
   ignored too.
 - Deadlines at or before a batch's timestamp fire, in order, before the batch's commands run. Work beyond the
   entry's budget is left to later batches; see `backlog`.
-- Only the holder or an operator can end a grant early. A grant also ends with its session if it has no TTL or is
-  unconfirmed (P4).
+- Only the holder, its death or an operator can end a grant early. A grant also ends with its session if it has no TTL
+  or is unconfirmed (P4).
 - Tokens are unique and strictly increasing (P5).
 - Overlapping claims are granted in log order (P7), and a claim that ends is removed from every queue (P10).
 
@@ -29,8 +29,10 @@ from ..wire import causes, versions
 from ..wire.access import Allow, ListKeys, Revoke
 from ..wire.codec import decode_trusted, dumps, to_list
 from ..wire.commands import (
+    DEAD_CLIENT_FIELD_COUNT,
     DEFAULT_NAMESPACE,
     PING_FIELD_COUNT,
+    REQUEST_NUMBERS_PER_ATTACH,
     Adopt,
     AlterNamespace,
     Amend,
@@ -58,6 +60,7 @@ from ..wire.commands import (
     Release,
     Renew,
     RenewMany,
+    ReportHost,
     ResizeSemaphore,
     Step,
     Transact,
@@ -350,6 +353,8 @@ class StateMachine:
                 return self._upgrade(operation)
             if isinstance(operation, SESSIONLESS):
                 return self._execute_without_session(command, responding)
+            if isinstance(operation, ReportHost):
+                return self._report_host(operation)
         sessions, number = self.open_sessions, command.number
         session = sessions.get(command.session)
         error_code = SESSION_EXPIRED if session is None else session.authenticate(number, command.proof)
@@ -393,6 +398,22 @@ class StateMachine:
                 voters = _with_incarnations(header.members.voters, upgrade.voters) or upgrade.voters
                 header.members = Members(header.members.epoch, voters)
         return Done(changed)
+
+    def _report_host(self, report: ReportHost) -> Result:
+        if self.header.version < versions.HOST_REPORTS or len(report.dead) % DEAD_CLIENT_FIELD_COUNT:
+            raise Corrupt(f"the host report in slot {self.applied_upto} is invalid in this state version")
+        self._skip_downtime(report.advance_to_ms)
+        dead = []
+        for offset in range(0, len(report.dead), DEAD_CLIENT_FIELD_COUNT):
+            number, attach, proof = report.dead[offset : offset + DEAD_CLIENT_FIELD_COUNT]
+            session = self.open_sessions.get(number)
+            if session is not None and not session.authenticate(attach * REQUEST_NUMBERS_PER_ATTACH, proof):
+                dead.append(session)
+        # Deaths come before deadlines, or an expiry could grant a dead waiter, or detach a dead holder's lease.
+        self._backlog.end_dead_sessions(dead)
+        if self.context.budget > 0:  # otherwise a stale deadline would decide how far the loop gets (P1)
+            self._advance_clock(self.clock_ms)
+        return Done(True)
 
     def _check_rights_and_space(self, command: Command) -> Result | None:
         operation = command.operation
@@ -455,6 +476,17 @@ class StateMachine:
                 self.claims.handle_deadline(number, kind, deadline_ms)
             if self.context.budget <= 0:
                 break
+
+    def _skip_downtime(self, clock_ms: int) -> None:
+        """Move the clock forward without firing deadlines. The term's later batches count from there."""
+        header = self.header
+        if clock_ms <= header.clock_ms:
+            return
+        header.base_ms += clock_ms - header.clock_ms
+        header.clock_ms = clock_ms
+        if self.context.wall_ms:
+            self.intervals.sample_clocks(clock_ms, self.context.wall_ms)
+        self._add_grace()  # it is time to reconnect in, so the downtime must not use it up
 
     def _expire_session_if_due(self, number: int, deadline_ms: int) -> None:
         session = self.open_sessions.get(number)

@@ -57,7 +57,8 @@ class StateHeader:
     """Cluster-wide state: the last applied slot, the lease clock and the ID counters.
 
     `base_ms` is the lease clock's value when the leader of `term` took over, and is the base for that leader's batch
-    timestamps. `last_item` is the last number assigned to a semaphore, pin, register, namespace or tombstone.
+    timestamps. Reported downtime moves both forward. `last_item` is the last number assigned to a semaphore, pin,
+    register, namespace or tombstone.
 
     `version` selects the rules in force (see `versions`). `cluster` is the random cluster ID, or 0 until one is
     assigned. `members` is the most recent membership.

@@ -18,6 +18,7 @@ LOSS_CAUSES: Final = (
     causes.UNPINNED,
     causes.SESSION_EXPIRED,
     causes.SESSION_ENDED,
+    causes.HOLDER_DIED,
     causes.BROKEN,
     causes.TAKEN_OVER,
     causes.NAMESPACE_DROPPED,

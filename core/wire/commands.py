@@ -33,6 +33,9 @@ client that sent it."""
 PING_FIELD_COUNT: Final = 4
 """The number of integers per ping in a `KeepAlive`."""
 
+DEAD_CLIENT_FIELD_COUNT: Final = 3
+"""The number of integers per client in a `ReportHost`."""
+
 
 def derive_proof(key: bytes) -> int:
     """Derive the value that proves a request comes from the attached client.
@@ -558,6 +561,19 @@ class Upgrade:
     voters: Annotated[tuple[Voter, ...], MaxItems(limits.NODES_MAX)] = ()
 
 
+@wire(219)
+@value
+class ReportHost:
+    """What the node of a local directory has learned from its kernel. Only a gateway proposes this, never a client.
+
+    The lease clock moves forward to `advance_to_ms`, unless it is past that already. Then the sessions of the `dead`
+    clients end. Each is three consecutive integers: session, attachment number and proof.
+    """
+
+    advance_to_ms: int
+    dead: Annotated[tuple[int, ...], MaxItems(DEAD_CLIENT_FIELD_COUNT * limits.DEAD_CLIENTS_PER_COMMAND_MAX)]
+
+
 Query = Describe | ListClaims | Validate | GetRegister | DescribeNamespace | ListRecords | ReadRegisters | ReadEvents
 Inspection = Search | ListBlockers | ReadTimeline | ReadActivity
 Operation = (
@@ -621,7 +637,7 @@ class Command:
     session: int
     number: int
     acked_below: int
-    operation: Operation | Upgrade
+    operation: Operation | Upgrade | ReportHost
     strict: bool = False
     proof: int = 0
     key_name: KeyName = ""

@@ -82,9 +82,9 @@ class Event:
 
     `others` lists the remaining paths of a multi-resource claim. `wall_ms` is the time of the change on the leader's
     wall clock, in milliseconds since the Unix epoch, or 0 if unknown. `cause` says why a claim ended (see `causes`), or
-    is "session_ended" for a session that an operator ended. `why` is the reason that a user gave. `who` is the key name
-    of the client that requested the change. `address` is that client's network address, recorded only for operations
-    that require the manage or operate right.
+    is "session_ended" or "holder_died" for a session that its client did not close. `why` is the reason that a user
+    gave. `who` is the key name of the client that requested the change. `address` is that client's network address,
+    recorded only for operations that require the manage or operate right.
     """
 
     revision: int

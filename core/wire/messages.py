@@ -562,6 +562,7 @@ class Summary:
     closed_until_ms: int = 0  # after a restore, the time at which leases can be granted again
     term: Ballot = NO_BALLOT  # the ballot of the latest leader whose `Lead` was applied
     has_backlog: bool = False  # the last entry left work undone that was due; see `state.backlog`
+    base_ms: int = 0  # the lease clock at the start of `term`, plus any downtime reported since
 
 
 @value

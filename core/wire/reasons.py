@@ -32,6 +32,7 @@ CAUSE_MESSAGES: Final = {
     causes.UNPINNED: UNPINNED_REASON,
     causes.SESSION_EXPIRED: "its session expired",
     causes.SESSION_ENDED: "an operator ended its session",
+    causes.HOLDER_DIED: "its holder's process died",
     causes.TAKEN_OVER: TAKEN_OVER_REASON,
     causes.RESTORED: "the cluster was restored from a backup, and leases of the old one may still be held",
     causes.NAMESPACE_DROPPED: "its namespace was dropped",

@@ -94,5 +94,8 @@ WITHDRAWALS: Final = 6
 BOUNDED_WORK: Final = 6
 """An entry ends and grants a limited number of claims, and the state records the work that is left."""
 
-LATEST: Final = 6
+HOST_REPORTS: Final = 7
+"""The log may contain `ReportHost`, and a lease may end because its holder died."""
+
+LATEST: Final = 7
 """The newest version that this release supports."""

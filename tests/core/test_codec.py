@@ -210,6 +210,7 @@ hold_until_ms chain watermark owner last_session last_attach unconfirmed
 216 RenewedMany expires_at_ms skipped
 217 RenewalRun revision count slot clock_ms session expires_at_ms wall_ms who leases
 218 Withdraw numbers
+219 ReportHost advance_to_ms dead
 220 Condition name level node cause remedy
 230 SortKey number words record
 231 Search kind sort descending namespace text holder mode state session after before cursor limit
