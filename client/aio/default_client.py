@@ -1,32 +1,18 @@
-"""The default client, which is created on first use, and the locks that use it."""
+"""The default client, which is created on first use."""
 
-import functools
-from collections.abc import Awaitable, Callable
-from contextlib import AbstractAsyncContextManager
-from typing import Any, Final, Literal, NoReturn, TypeVar, cast, overload
+from collections.abc import Callable
+from typing import Any, Final
 
 from ...core.wire.resources import Resource
-from ...core.wire.validation import check_flag
 from ..durations import Duration
-from ..errors import BadRequest
-from ..resources import ResourceSpec
 from ..shared import task_leases
 from ..shared.acquire_options import AcquireOptions, parse_acquire_options
-from ..shared.client import check_claim
 from ..shared.client_ref import ClientRef
-from ..shared.functions import check_decorated, ensure_finished
-from ..shared.name_function import NameFunction
-from ..shared.notify import LossAction
 from ..shared.waiting import Wait
 from .client import Client
 from .lease import Lease
 from .lease_client import LeaseClient
-from .lock import Lock
 from .task_id import current_task_id
-from .try_lock import TryLock
-
-F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
-
 
 _OWN_ATTRIBUTES: Final = frozenset({*vars(Client), "lock", "read_lock", "write_lock", "lock_all", "close", "_ref"})
 """Whatever creates a lock or a recipe, so that these refer to the default client and not to one pooled client."""
@@ -74,149 +60,3 @@ async def acquire(resources: list[Resource], ttl: Duration | None, wait: Duratio
     if enclosing := task_leases.find_enclosing(current_task_id(), client.namespace, options.wait_ms):
         enclosing.check(client._connection.protocol, resources)  # noqa: SLF001 - package-private
     return await client._acquire(options, wait=Wait(enclosing=enclosing))  # noqa: SLF001 - package-private
-
-
-class _NamedByArguments:
-    """A lock whose name depends on the arguments of the function that it decorates."""
-
-    def __init__(self, name: Callable[..., ResourceSpec], make_lock: Callable[[ResourceSpec], Lock]) -> None:
-        self._name = name
-        self._make_lock = make_lock
-
-    def __call__(self, function: F | None = None, /, *_: object, **__: object) -> F:
-        if function is None or not (isinstance(cast("object", function), classmethod) or callable(function)):
-            # The name function is really the function that was meant to be decorated.
-            raise BadRequest('the decorator needs a name, as in @lessor.aio.lock("report")')
-        check_decorated(function, allow_async=True)
-        name_of, make_lock = NameFunction(self._name, function), self._make_lock
-
-        @functools.wraps(function)
-        async def wrapper(*args: Any, **kwargs: Any) -> Any:
-            async with make_lock(name_of(args, kwargs)):
-                return ensure_finished(function, await function(*args, **kwargs))
-
-        return cast("F", wrapper)
-
-    async def __aenter__(self) -> NoReturn:
-        raise BadRequest("a lock whose name is a function can only be used as a decorator; pass the name itself")
-
-    async def __aexit__(self, *_: object) -> None:
-        """Never called. Without it, the statement would fail with a less helpful error."""
-
-
-@overload
-def lock(
-    name: Callable[..., ResourceSpec],
-    ttl: Duration | None = ...,
-    *,
-    timeout: Duration | None = ...,
-    data: bytes = ...,
-    max_hold: Duration | None = ...,
-    on_lost: LossAction[Lease] | None = ...,
-    keeper: Literal["process"] | None = ...,
-    cancel_on_loss: bool = ...,  # asyncio only
-) -> Callable[[F], F]: ...
-
-
-@overload
-def lock(
-    name: ResourceSpec,
-    ttl: Duration | None = ...,
-    *,
-    timeout: Duration | None = ...,
-    data: bytes = ...,
-    max_hold: Duration | None = ...,
-    on_lost: LossAction[Lease] | None = ...,
-    keeper: Literal["process"] | None = ...,
-    cancel_on_loss: bool = ...,  # asyncio only
-) -> Lock: ...
-
-
-def lock(
-    name: ResourceSpec | Callable[..., ResourceSpec],
-    ttl: Duration | None = 30.0,
-    *,
-    timeout: Duration | None = None,
-    data: bytes = b"",
-    max_hold: Duration | None = None,
-    on_lost: LossAction[Lease] | None = None,
-    keeper: Literal["process"] | None = None,
-    cancel_on_loss: bool = False,  # asyncio only
-) -> Lock | Callable[[F], F]:
-    """Return a lock for use in `async with` or as a decorator. It connects when it is first acquired.
-
-    The lock uses the default client, which `lessor.configure` or the environment configures.
-
-    The lock is released when the block ends, even if a database transaction around it has not been committed yet. To
-    protect a transaction, use `lessor.adapters.django` or `lessor.adapters.sqlalchemy`.
-
-    Args:
-        name: a name, a path such as `("users", 42)`, or `lessor.units(...)` to limit concurrency. `"users/42"` is a
-            name, not that path. In a decorator, it may be a function of some or all of the decorated one's arguments.
-        ttl: how long the lock outlives a holder that has died. redis-py calls this `timeout`.
-        timeout: how long to wait for the lock. None waits forever, and 0 does not wait.
-        data: stored with the lease and visible to other clients.
-        max_hold: the maximum total time to hold the lock.
-        on_lost: a function to call with the lease if it is lost, or "terminate" or "kill" to signal this process.
-        keeper: see `Client.acquire`.
-
-    Raises:
-        AcquireTimeout: on entry, if the lock was not granted in time.
-        LeaseLost: on exit, if the lock was lost during the block.
-        BadRequest: an argument is invalid.
-    """
-    check_flag("cancel_on_loss", cancel_on_loss)  # asyncio only
-    client = ClientRef(LeaseClient)
-
-    def make_lock(spec: ResourceSpec) -> Lock:
-        options = parse_acquire_options(
-            spec, ttl, timeout, data=data, max_hold=max_hold, on_lost=on_lost, keeper=keeper, allow_async=True
-        )
-        check_claim(options)
-        return Lock(
-            client,
-            options,
-            cancel_on_loss=cancel_on_loss,  # asyncio only
-        )
-
-    if not callable(name):
-        return make_lock(name)
-    make_lock("x")  # so that invalid arguments fail here, not on the first call
-    return _NamedByArguments(name, make_lock)
-
-
-def try_lock(
-    name: ResourceSpec,
-    ttl: Duration | None = 30.0,
-    *,
-    timeout: Duration = 0,
-    data: bytes = b"",
-    max_hold: Duration | None = None,
-    on_lost: LossAction[Lease] | None = None,
-    keeper: Literal["process"] | None = None,
-    cancel_on_loss: bool = False,  # asyncio only
-) -> AbstractAsyncContextManager[Lease | None, None]:
-    """Try to take a lock for one `async with` block, which gets the lease, or None if the lock is taken.
-
-    The block runs either way, so it must test the lease. The arguments are those of `lessor.aio.lock`, except that it
-    does not wait by default. To skip a whole function, use `lessor.recipes.aio.singleton`.
-
-    Raises:
-        Unavailable, AcquireTimeout: on entry, if the service did not respond. An outage never yields None.
-        LeaseLost: on exit, if the lock was lost during the block.
-        BadRequest: an argument is invalid.
-    """
-    if callable(cast("object", name)):
-        raise BadRequest("try_lock is not a decorator; pass the name itself, or use lessor.recipes.aio.singleton")
-    return TryLock(
-        lock(
-            name,
-            ttl,
-            timeout=timeout,
-            data=data,
-            max_hold=max_hold,
-            on_lost=on_lost,
-            keeper=keeper,
-            cancel_on_loss=cancel_on_loss,  # asyncio only
-        )
-    )

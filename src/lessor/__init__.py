@@ -70,8 +70,11 @@ if TYPE_CHECKING:
     from .client.shared.configuration import configure
     from .client.shared.recipes import Leader, Member, Skipped
     from .client.states import LeaseState, Loss
-    from .client.sync.client import Client, Lease, Lock, connect
-    from .client.sync.default_client import default_client, lock, try_lock
+    from .client.sync.client import Client, connect
+    from .client.sync.default_client import default_client
+    from .client.sync.default_lock import lock, try_lock
+    from .client.sync.lease import Lease
+    from .client.sync.lock import Lock
     from .client.sync.watch import Watch
     from .client.views import Description, Lapse, LeaseView
     from .core.errors import Corrupt, ForeignDatabase
@@ -185,8 +188,11 @@ _LAZY_IMPORTS = {
     "client.sansio.watch": "Missed",
     "client.states": "LeaseState Loss",
     "client.resources": "read units write",
-    "client.sync.client": "Client Lease Lock connect",
-    "client.sync.default_client": "default_client lock try_lock",
+    "client.sync.client": "Client connect",
+    "client.sync.default_client": "default_client",
+    "client.sync.default_lock": "lock try_lock",
+    "client.sync.lease": "Lease",
+    "client.sync.lock": "Lock",
     "client.shared.configuration": "configure",
     "client.sync.watch": "Watch",
     "core.errors": "Corrupt ForeignDatabase",

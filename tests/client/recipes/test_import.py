@@ -10,6 +10,12 @@ def test_recipes_are_imported_on_first_use() -> None:
     assert (done.stdout, done.stderr) == ("False job_lease\n", "")
 
 
+def test_a_plain_lock_loads_no_recipe() -> None:
+    code = "import sys, lessor; lessor.configure, lessor.lock('x'), lessor.Lease, lessor.Lock; print(*sys.modules)"
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert [name for name in done.stdout.split() if "recipes" in name] == []
+
+
 def test_the_asyncio_recipes_can_be_imported_as_a_module() -> None:
     code = "from lessor.recipes.aio import singleton; import lessor.recipes.aio; print(singleton.__module__)"
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
