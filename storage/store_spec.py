@@ -6,13 +6,15 @@ The value may contain a password, so no error message repeats more of it than th
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from importlib import metadata
-from typing import Final, Self, TypeAlias
+from typing import TYPE_CHECKING, Final, Self, TypeAlias
 from urllib.parse import unquote
 
 from ..core.errors import BadRequest
 from ..store import ENTRY_POINT_GROUP, StoreFactory
 from .postgresql_url import EXAMPLE, PostgresqlUrl
+
+if TYPE_CHECKING:
+    from importlib.metadata import EntryPoint
 
 _DOTTED_NAME: Final = r"[^\W\d]\w*(?:\.[^\W\d]\w*)*"
 _STORE_NAME: Final = re.compile(rf"\w[\w.-]*|{_DOTTED_NAME}:{_DOTTED_NAME}")
@@ -81,7 +83,9 @@ class CustomStore:
             )
         return factory
 
-    def _find_entry_point(self) -> metadata.EntryPoint:
+    def _find_entry_point(self) -> "EntryPoint":
+        from importlib import metadata  # noqa: PLC0415 - slow to import, and most nodes have no custom store
+
         if ":" in self.name:
             return metadata.EntryPoint(self.name, self.name, ENTRY_POINT_GROUP)
         installed = metadata.entry_points(group=ENTRY_POINT_GROUP)
