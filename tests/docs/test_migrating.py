@@ -1,4 +1,4 @@
-"""Runs the examples of docs/migrating.md against real servers: Redis, PostgreSQL, ZooKeeper and etcd.
+"""Runs the examples of docs/migrating.md against filelock and real servers: Redis, PostgreSQL, ZooKeeper and etcd.
 
 Each service has three examples, one for each stage of a switch. Neighboring stages must exclude each other.
 """
@@ -97,6 +97,42 @@ def check_switch(snippet: str, address: tuple[str, str], busy: type[Exception], 
     for first, second in product(STAGES, repeat=2):
         direct = {first, second} == {"before", "after"}
         assert overlap(first, second, 60 if direct else 0.1) is direct, (first, second)
+
+
+def test_switch_from_filelock(tmp_path: Path) -> None:
+    filelock = pytest.importorskip("filelock")
+    check_switch("import FileLock", ("export.lock", str(tmp_path / "export.lock")), filelock.Timeout, lambda _: None)
+
+
+def test_the_second_argument_is_a_timeout_only_in_filelock(tmp_path: Path) -> None:
+    filelock = pytest.importorskip("filelock")
+    assert filelock.FileLock(tmp_path / "lock", 50).timeout == 50
+    with lessor.lock("export", 50):
+        assert [view.ttl for view in lessor.default_client().describe("export")] == [50]
+
+
+def test_acquire_raises_in_filelock_and_returns_false_in_lessor(tmp_path: Path) -> None:
+    filelock = pytest.importorskip("filelock")
+    theirs, ours = filelock.FileLock(tmp_path / "lock"), lessor.lock("export", timeout=0)
+    with filelock.FileLock(tmp_path / "lock"), lessor.default_client().acquire("export", ttl=300):
+        with pytest.raises(filelock.Timeout):
+            theirs.acquire(0.01)
+        assert ours.acquire() is False
+        with pytest.raises(lessor.AcquireTimeout), ours:
+            pass
+        assert (theirs.is_locked, ours.owned(), ours.locked()) == (False, False, True)
+
+
+def test_a_plain_lock_is_reentrant_only_in_filelock(tmp_path: Path) -> None:
+    filelock = pytest.importorskip("filelock")
+    theirs, ours = filelock.FileLock(tmp_path / "lock"), lessor.lock("export")
+    with theirs, theirs:
+        assert theirs.is_locked
+    with ours, pytest.raises(lessor.LockMisused), ours:
+        pass
+    reentrant = lessor.default_client().reentrant_lock("export")
+    with reentrant, reentrant as lease:
+        assert lease.held
 
 
 def test_switch_from_redis(tmp_path: Path) -> None:
