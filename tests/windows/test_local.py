@@ -14,7 +14,7 @@ from lessor.platforms.file_locks import is_locked, try_lock
 
 from ..docs import manual
 from ..support.waiting import until
-from .programs import LESSOR, PYTHON, WAIT_S, run
+from .programs import LESSOR, PYTHON, WAIT_S, read_until, run
 
 COUNT = """
 import pathlib, sys, lessor
@@ -26,6 +26,15 @@ for _ in range(40):
         lessor.default_client().ping()  # lets the other processes run
         pathlib.Path("tokens").write_text(f"{tokens} {lease.token}")
 """
+
+HOLD = f"""
+import os, sys, lessor
+lessor.configure("local:locks", request_timeout={WAIT_S}, session_timeout=1800)
+with lessor.lock("job", ttl=3600) as lease:
+    print("holding", os.getpid(), lease.token)
+    sys.stdin.read()
+"""
+"""Nothing expires during a test, so only the holder's death can free the lock."""
 
 
 def test_the_first_example_of_the_readme_runs_as_pasted(directory):
@@ -50,6 +59,15 @@ def test_contending_processes_start_one_node_and_lose_no_update(directory, start
     assert len(tokens) == 120
     assert tokens == sorted(set(tokens))
     assert directory.log_file.read_text().count("listens at") == 1
+
+
+def test_a_killed_holder_frees_its_lock(directory, start):
+    # In a virtual environment, the process that was started is only a launcher, so the holder reports its own ID.
+    pid, token = map(int, read_until(start(*PYTHON, HOLD).stdout, "holding").split()[1:])
+    with lessor.connect("local:locks", request_timeout=WAIT_S) as client:
+        assert client.try_acquire("job") is None
+        os.kill(pid, signal.SIGTERM)  # TerminateProcess
+        assert client.acquire("job", timeout=WAIT_S).token > token
 
 
 def test_a_killed_node_is_restarted_with_its_lease(directory):
