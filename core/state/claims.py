@@ -294,7 +294,7 @@ class Claims:
                 or 0 < claim.hold_until_ms < ends_at_ms
                 or claim.unconfirmed
                 or claim.ends_at_ms <= clock_ms  # overdue, so it may have no entry in the heap
-                or (self.sweeps and self._is_doomed(claim))
+                or (self.sweeps and self.is_doomed(claim))
                 or not can_share_renewal(claim.resources)
                 or (may_hold is not None and not may_hold(claim))
             ):
@@ -571,7 +571,7 @@ class Claims:
 
     def _is_unblocked(self, claim: ClaimRecord) -> bool:
         """Return whether a claim is waiting, and its turn has come."""
-        if claim.token or (self.sweeps and self._is_doomed(claim)):
+        if claim.token or (self.sweeps and self.is_doomed(claim)):
             return False
         queues = self.queues[claim.namespace]
         if claim.watermark:
@@ -702,7 +702,7 @@ class Claims:
         if (sweep := self.sweeps.get(claim.session)) and claim.token and not self.sweeps.find_deletion(claim):
             self.end_with_session(claim, sweep.cause)
 
-    def _is_doomed(self, claim: ClaimRecord) -> bool:
+    def is_doomed(self, claim: ClaimRecord) -> bool:
         """Return whether an unfinished sweep is going to end a claim, so that nothing may be promised about it (P4)."""
         sweep = self.sweeps.get(claim.session)
         if sweep is not None and not (claim.token and self.outlives_session(claim, sweep.cause)):
@@ -714,14 +714,14 @@ class Claims:
     def find_grant(self, token: int) -> ClaimRecord | None:
         """Return the claim that currently holds this token, if any."""
         claim = self.by_number.get(self.by_token.get(token, 0))
-        return None if claim is None or (self.sweeps and self._is_doomed(claim)) else claim
+        return None if claim is None or (self.sweeps and self.is_doomed(claim)) else claim
 
     def find_for_holder(self, operation: HolderOperation) -> ClaimRecord | ClaimStatus | NotHeld:
         """Return the claim that a request refers to, or a refusal if it has ended or its sender was superseded (P3)."""
         claim = self.by_number.get(
             operation.claim if isinstance(operation, Amend) else self.by_token.get(operation.token, 0)
         )
-        if claim is None or (self.sweeps and self._is_doomed(claim)):
+        if claim is None or (self.sweeps and self.is_doomed(claim)):
             return NotHeld()
         if operation.session:
             session = claim.session or claim.last_session

@@ -11,14 +11,17 @@ made it. An observer is a claim that waits for a path to become free without acq
 import itertools
 
 from .. import limits
+from ..wire import versions
 from ..wire.results import ChainLink, DeadlockDetected
 from .claims import Claims
+from .context import Context
 from .records import ClaimRecord
 from .size import STRING_HEADER_BYTES
 
 
 class DeadlockDetector:
-    def __init__(self, claims: Claims) -> None:
+    def __init__(self, context: Context, claims: Claims) -> None:
+        self._context = context
         self._claims = claims
 
     def find(self, claim: ClaimRecord) -> DeadlockDetected | None:
@@ -30,7 +33,7 @@ class DeadlockDetector:
         claims = self._claims
         origin = (claim.session, claim.chain)
         oldest = itertools.islice(claims.by_task.get(origin, ()), limits.DEADLOCK_SEARCH_MAX)
-        if not any(claims.by_number[number].token for number in oldest):
+        if not any(own.token and not self._is_ignored(own) for own in map(claims.by_number.__getitem__, oldest)):
             return None  # nobody can be waiting for a task that holds nothing
         predecessors: dict[int, int] = {}
         visited: dict[tuple[int, int], None] = {}
@@ -42,7 +45,7 @@ class DeadlockDetector:
             budget -= cost
             for number in blockers:
                 blocker = claims.by_number.get(number)
-                if blocker is None or not blocker.chain:
+                if blocker is None or not blocker.chain or self._is_ignored(blocker):
                     continue
                 task = (blocker.session, blocker.chain)
                 if task in visited or (waiter.watermark and not _is_waiting_for(waiter, blocker)):
@@ -55,11 +58,16 @@ class DeadlockDetector:
                 for other in itertools.islice(newest_first, max(0, budget)):
                     other_claim = claims.by_number[other]
                     budget -= 1 if other_claim.token else len(other_claim.resources)
-                    if not other_claim.token:
+                    if not other_claim.token and not self._is_ignored(other_claim):
                         if other != number:
                             predecessors[other] = number
                         stack.append(other_claim)
         return None
+
+    def _is_ignored(self, claim: ClaimRecord) -> bool:
+        """Return whether a sweep will end a claim whatever its task does, so that it cannot be part of a deadlock."""
+        claims, version = self._claims, self._context.header.version
+        return bool(claims.sweeps) and version >= versions.DEADLOCKS_IGNORE_DOOMED and claims.is_doomed(claim)
 
     def _describe_cycle(self, last: int, first: int, predecessors: dict[int, int]) -> DeadlockDetected:
         """Walk back from `last` to `first` and list the grants along the way, truncated to fit in a response."""

@@ -141,7 +141,7 @@ class StateMachine:
         self._backlog = Backlog(self.context, self.claims, self.open_sessions, self.namespaces)
         self.semaphores = Semaphores(self.context, self.claims, self.namespaces, self._backlog)
         self.registers = Registers(self.context, self.claims)
-        self.claims.find_deadlock = DeadlockDetector(self.claims).find
+        self.claims.find_deadlock = DeadlockDetector(self.context, self.claims).find
         self._transactions = Transactions(self.claims, self.pins, self.registers, self.semaphores)
         self.queries = Queries(
             self.context,

@@ -97,5 +97,8 @@ BOUNDED_WORK: Final = 6
 HOST_REPORTS: Final = 7
 """The log may contain `ReportHost`, and a lease may end because its holder died."""
 
+DEADLOCKS_IGNORE_DOOMED: Final = 7
+"""Deadlock detection ignores the claims that an unfinished sweep is going to end."""
+
 LATEST: Final = 7
 """The newest version that this release supports."""

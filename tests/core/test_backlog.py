@@ -13,6 +13,7 @@ from lessor.core.wire.commands import (
     Amend,
     AttachSession,
     Claim,
+    DropNamespace,
     EndSession,
     Pin,
     Ping,
@@ -25,7 +26,15 @@ from lessor.core.wire.commands import (
 from lessor.core.wire.entries import Batch
 from lessor.core.wire.messages import Chosen, NextDeadline, SaveSlice, Tick, Vote
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.results import SESSION_EXPIRED, Denied, NotHeld, Renewed, SessionClosed
+from lessor.core.wire.results import (
+    SESSION_EXPIRED,
+    ClaimPhase,
+    DeadlockDetected,
+    Denied,
+    NotHeld,
+    Renewed,
+    SessionClosed,
+)
 
 from ..support import backlogs
 from ..support.backlogs import BUDGET, BURSTS, COUNT, drain, has_backlog, hold_many
@@ -231,3 +240,48 @@ def test_the_end_of_a_session_does_not_grant_its_postponed_waiter(leases):
     leases.close(leaver)
     drain(leases)
     assert first.claim not in leases.state.claims.by_number
+
+
+def claim_in_task(leases, session, name, namespace="doomed"):
+    return leases.execute(session, Claim(namespace, (Resource((name,)),), "h", b"", 0, FOREVER, False, chain=1))
+
+
+def start_slow_drop(leases):
+    """Drop a namespace whose sweep needs many entries to reach the claims made so far."""
+    session = leases.session()
+    for number in range(10 * COUNT):
+        leases.claim(session, f"filler {number}", namespace="doomed")
+    leases.execute(session, DropNamespace("doomed", force=True))
+
+
+def test_a_claim_does_not_deadlock_with_its_own_doomed_grant(leases):
+    anna = leases.session()
+    claim_in_task(leases, anna, "elsewhere", NAMESPACE)
+    doomed = claim_in_task(leases, anna, "x")
+    start_slow_drop(leases)
+    waiter = claim_in_task(leases, anna, "x")
+    assert doomed.claim in leases.state.claims.by_number
+    assert waiter.phase == ClaimPhase.WAITING
+    assert isinstance(claim_in_task(leases, anna, "elsewhere", NAMESPACE), DeadlockDetected), "real ones still count"
+    drain(leases)
+    assert leases.state.claims.by_number[waiter.claim].token
+
+
+def test_a_doomed_waiter_closes_no_cycle(leases):
+    anna, ben = leases.session(), leases.session()
+    claim_in_task(leases, anna, "a", NAMESPACE)
+    claim_in_task(leases, ben, "b", NAMESPACE)
+    claim_in_task(leases, anna, "x")
+    doomed = claim_in_task(leases, ben, "x")
+    start_slow_drop(leases)
+    assert claim_in_task(leases, anna, "b", NAMESPACE).phase == ClaimPhase.WAITING
+    assert doomed.claim in leases.state.claims.by_number
+
+
+def test_earlier_versions_still_count_doomed_grants_as_deadlocks(monkeypatch):
+    backlogs.set_budget(monkeypatch, BUDGET)
+    leases = StateDriver(version=versions.DEADLOCKS_IGNORE_DOOMED - 1)
+    anna = leases.session()
+    claim_in_task(leases, anna, "x")
+    start_slow_drop(leases)
+    assert isinstance(claim_in_task(leases, anna, "x"), DeadlockDetected)

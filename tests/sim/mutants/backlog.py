@@ -45,7 +45,7 @@ def _sweeps_starved() -> Iterator[None]:
 
 @_mutant("a claim can be used until its sweep reaches it", BoundedWork, 200, changes=CONTENDED | {"close_share": 0.2})
 def _doomed_claims_usable() -> Iterator[None]:
-    with mock.patch.object(Claims, "_is_doomed", return_value=False):
+    with mock.patch.object(Claims, "is_doomed", return_value=False):
         yield
 
 

@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 from lessor.core.state.machine import Outcome
 from lessor.core.state.records import ClaimRecord
+from lessor.core.wire import versions
 from lessor.core.wire.commands import Claim
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.reasons import format_reason
@@ -101,10 +102,16 @@ class DeadlockDetection(Checker):
         """Identify a claim's task by both its reported ID and its true identity."""
         return claim.session, claim.chain, self.world.shared.tasks.get(claim.holder, 0)
 
+    def _is_ignored(self, claim: ClaimRecord) -> bool:
+        """Return whether a sweep will end a claim, so that it causes no deadlock."""
+        version = self.world.referee.state.header.version
+        return version >= versions.DEADLOCKS_IGNORE_DOOMED and claim.claim in self.world.ledger.backlog.doomed
+
     def _closes_cycle(self, view: View, claim: ClaimRecord) -> bool:
         """Return whether a claim's task transitively waits for something that it holds itself."""
         own = self._task_key(claim)
-        if not any(other.token and self._task_key(other) == own for other in view.claims.values()):
+        claims = [other for other in view.claims.values() if not self._is_ignored(other)]
+        if not any(other.token and self._task_key(other) == own for other in claims):
             return False
         visited: dict[TaskKey, None] = {}
         todo = [claim]
@@ -114,15 +121,19 @@ class DeadlockDetection(Checker):
                     return True
                 if task not in visited:
                     visited[task] = None
-                    todo += [
-                        waiter for waiter in view.claims.values() if not waiter.token and self._task_key(waiter) == task
-                    ]
+                    todo += [waiter for waiter in claims if not waiter.token and self._task_key(waiter) == task]
         return False
 
     def _waits_for(self, view: View, claim: ClaimRecord) -> Iterator[TaskKey]:
         for blocker in find_blockers(view, claim):
             other = view.claims.get(blocker.claim)
-            if other is None or blocker.closed or not other.chain or other.claim == claim.claim:
+            if (
+                other is None
+                or blocker.closed
+                or not other.chain
+                or other.claim == claim.claim
+                or self._is_ignored(other)
+            ):
                 continue
             if other.token or not is_observer(claim):
                 yield self._task_key(other)
