@@ -12,6 +12,7 @@ from lessor.core.wire.commands import (
     Adopt,
     Break,
     Claim,
+    Command,
     CreateNamespace,
     CreateSemaphore,
     DeleteSemaphore,
@@ -19,6 +20,7 @@ from lessor.core.wire.commands import (
     EndSession,
     NamespaceConfig,
     Pin,
+    ReportHost,
     Unpin,
 )
 from lessor.core.wire.entries import Batch
@@ -89,6 +91,7 @@ def test_each_loss_is_counted_by_its_reason() -> None:
     leases.execute(ben, Unpin(NAMESPACE, ("pinned",), "e"))
     leases.execute(ben, DeleteSemaphore(NAMESPACE, ("s",), force=True))
     leases.execute(ben, DropNamespace("other", force=True))
+    leases.batch(Command(1, 0, 0, 0, ReportHost(0, (ben, 0, leases.state.open_sessions[ben].proof))))
     assert leases.state.context.stats.losses == dict.fromkeys(LOSS_CAUSES, 1)
 
 

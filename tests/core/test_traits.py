@@ -28,6 +28,7 @@ FORMATS = {
     4: {192: 5, 200: 5, 230: 3, 231: 13, 232: 1, 233: 4, 234: 3, 235: 2},
     5: {44: 10, 46: 4, 47: 3, 210: 5, 215: 4},
     6: {53: 8, 155: 7, 156: 6, 218: 1},
+    7: {219: 2},
 }  # fmt: skip
 """The codes that each state version added or extended, with their field counts. A released version never changes."""
 
