@@ -11,6 +11,7 @@ from typing import Any, Final, TypeVar
 
 from ..core.endpoints import parse_cluster
 from ..core.errors import BadRequest, LessorError
+from ..core.extras import explain_install
 from ..storage.failures import DirectoryInUse
 from ..storage.postgresql_url import PostgresqlUrl
 from ..storage.store_spec import CustomStore, resolve_store
@@ -99,9 +100,7 @@ def validate_store(value: Any) -> PostgresqlUrl | CustomStore | None:
     except BadRequest as error:
         raise reword(error) from None
     if isinstance(store, PostgresqlUrl) and find_spec("psycopg") is None:
-        raise ImportError(
-            'a PostgreSQL store requires psycopg; in a clone of the lessor repository, run: pip install ".[postgresql]"'
-        )
+        raise ImportError(f"a PostgreSQL store requires psycopg; {explain_install('postgresql')}")
     return store
 
 

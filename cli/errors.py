@@ -17,7 +17,7 @@ from ..client.ops.status import ClusterStatus, query_status
 from ..core.diagnostics.conditions import ConditionKind, find_outage
 from ..core.diagnostics.diagnosis import RECOVERY_HINT
 from ..core.endpoints import DEFAULT_ENDPOINTS
-from ..core.extras import is_server_extra_missing
+from ..core.extras import explain_install, is_server_extra_missing
 from ..transport.fd_limits import NoDescriptors
 from ..transport.local.endpoint import find_directory
 from ..transport.resolver import describe_unresolved_hosts
@@ -40,8 +40,7 @@ class MissingExtra(Exception):
     """A command requires an extra, such as `lessor[server]`, that is not installed."""
 
     def __init__(self, problem: str, extra: str) -> None:
-        # lessor is not on PyPI, so `pip install lessor` would fail or install an unrelated package.
-        super().__init__(f'{problem}; in a clone of the lessor repository, run: pip install ".[{extra}]"')
+        super().__init__(f"{problem}; {explain_install(extra)}")
 
 
 def explain_error(error: Exception, endpoints: Sequence[str] = (), *, read_only: bool = False) -> str:

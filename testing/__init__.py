@@ -11,7 +11,7 @@ True
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from ..core.extras import is_server_extra_missing
+from ..core.extras import explain_install, is_server_extra_missing
 
 if TYPE_CHECKING:
     from .cluster import Cluster
@@ -40,7 +40,6 @@ def __getattr__(name: str) -> Any:
         if not is_server_extra_missing(error):
             raise
         raise ImportError(
-            "lessor.testing requires the server extra; "
-            f'in a clone of the lessor repository, run: pip install ".[testing]" ({error})'
+            f"lessor.testing requires the server extra ({error}); {explain_install('testing')}"
         ) from error
     return getattr(module, name)

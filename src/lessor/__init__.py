@@ -17,6 +17,8 @@ For everything else, `connect` returns a client. This one talks to a node in the
 import atexit
 import sys
 
+from .core.release import VERSION as _VERSION
+
 TYPE_CHECKING = False  # recognized by type checkers, and avoids importing `typing`
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -83,7 +85,7 @@ if TYPE_CHECKING:
     from .storage.failures import DirectoryInUse, StorageFailed
     from .transport.ports import AddressInUse
 
-__version__ = "0.5.0"
+__version__ = _VERSION
 
 __all__ = [
     "DATA_CHANGED",
@@ -277,7 +279,7 @@ def embedded(
         StorageFailed: the directory or the store cannot be read or written.
         LessorError: the limit on open files is too low. An embedded node does not raise it.
     """
-    from .core.extras import is_server_extra_missing  # noqa: PLC0415 - keeps `import lessor` fast
+    from .core.extras import explain_install, is_server_extra_missing  # noqa: PLC0415 - keeps `import lessor` fast
 
     try:
         from .actors.embedded import Embedded  # noqa: PLC0415 - the base install has no pykka
@@ -285,8 +287,7 @@ def embedded(
         if not is_server_extra_missing(error):
             raise
         raise ImportError(
-            "an embedded node requires the server extra; "
-            f'in a clone of the lessor repository, run: pip install ".[server]" ({error})'
+            f"an embedded node requires the server extra ({error}); {explain_install('server')}"
         ) from error
     return Embedded(
         data,

@@ -10,6 +10,7 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
+from lessor.core.extras import explain_install
 
 from ..support import postgres
 from ..support.waiting import until
@@ -90,7 +91,7 @@ def test_only_a_node_with_a_store_needs_the_driver(arguments: list[str]) -> None
     command = [sys.executable, "-c", node, *arguments, "--store", "postgresql://h/db"]
     result = subprocess.run(command, capture_output=True, text=True, check=False)
     assert result.returncode == exit_codes.USAGE
-    hint = 'in a clone of the lessor repository, run: pip install ".[postgresql]"'
+    hint = explain_install("postgresql")
     assert result.stderr == f"lessor serve: psycopg is not installed; {hint}\n"
 
 

@@ -13,6 +13,7 @@ from websockets.sync.client import connect
 import lessor
 from lessor.cli import exit_codes
 from lessor.cli.commands.web import check_exposure
+from lessor.core.extras import explain_install
 
 from ..cli.commands import CliResult, finish, lessor_process, read_until, run_main
 from ..support.progress import without_progress
@@ -135,7 +136,7 @@ def test_missing_packages_are_reported_with_the_command_to_install_them(missing:
         [sys.executable, "-c", program, missing, "web"], capture_output=True, text=True, check=False
     )
     assert result.returncode == exit_codes.USAGE
-    hint = 'in a clone of the lessor repository, run: pip install ".[web]"'
+    hint = explain_install("web")
     assert result.stderr == f"lessor web: {missing} is not installed; {hint}\n"
 
 
