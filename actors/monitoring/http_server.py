@@ -11,11 +11,12 @@ import weakref
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from http import HTTPStatus
-from typing import Final, NamedTuple, Self
+from typing import Final, Self
 
 from ...platforms.posix import register_at_fork
 from ...transport.internal_threads import mark_internal_thread
 from ...transport.ports import format_listener_url
+from .page import Page
 
 CONNECTIONS_MAX: Final = 32
 """At this limit, a new connection evicts the oldest one, so that a health check always gets through."""
@@ -26,16 +27,9 @@ REQUEST_TIMEOUT_S: Final = 10.0
 REQUEST_BYTES_MAX: Final = 16_384
 """The maximum combined size of the request line and headers. Browsers and proxies send less than half of this."""
 
-PLAIN_TEXT: Final = "text/plain; charset=utf-8"
 METHODS: Final = ("GET", "HEAD")
 
 log = logging.getLogger("lessor.actors.http_port")
-
-
-class Page(NamedTuple):
-    body: bytes
-    status: HTTPStatus = HTTPStatus.OK
-    content_type: str = PLAIN_TEXT
 
 
 class MonitoringServer:

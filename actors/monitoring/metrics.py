@@ -4,7 +4,6 @@ Labels never carry user-chosen values such as lock names, because each distinct 
 """
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from importlib import metadata
 from itertools import accumulate
 from typing import Any, Final
 
@@ -12,6 +11,7 @@ from prometheus_client import CollectorRegistry, ProcessCollector, generate_late
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
+from ...core import release
 from ...core.diagnostics.conditions import ConditionKind, prevents_readiness
 from ...core.effects import Role
 from ...core.histogram import Histogram
@@ -23,7 +23,6 @@ from ..gateway import GatewayShell
 from ..learner import LearnerShell
 from ..links import NodeCounters
 
-CONTENT_TYPE: Final = "text/plain; version=0.0.4; charset=utf-8"
 """The text format that all Prometheus versions support. Our names and labels do not require a newer one."""
 
 GAUGES: Final = {
@@ -64,6 +63,8 @@ REJECTION_COUNTERS: Final = (
 class Metrics(Collector):
     """Collects one node's metrics."""
 
+    content_type: Final = "text/plain; version=0.0.4; charset=utf-8"
+
     def __init__(
         self, counters: NodeCounters, roles: Mapping[Role, Any], get_conditions: Callable[[], Sequence[Condition]]
     ) -> None:
@@ -80,7 +81,7 @@ class Metrics(Collector):
         return generate_latest(self._registry)
 
     def collect(self) -> Iterator[Metric]:
-        yield _gauge("info", "The node's lessor version.", 1, version=metadata.version("lessor"))
+        yield _gauge("info", "The node's lessor version.", 1, version=release.VERSION)
         conditions = self._get_conditions()
         ready = not any(map(prevents_readiness, conditions))
         yield _gauge("ready", "Whether the node is ready according to /readyz: 1 or 0.", ready)

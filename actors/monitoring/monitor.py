@@ -3,7 +3,7 @@
 import socket
 from collections.abc import Callable, Sequence
 from http import HTTPStatus
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ...core.diagnostics.conditions import ConditionKind, prevents_readiness
 from ...core.diagnostics.diagnosis import Vitals, diagnose_starting, diagnose_unresponsive
@@ -15,8 +15,11 @@ from ..gateway import GatewayShell
 from ..learner import LearnerShell
 from ..node import Node
 from ..proposer import ProposerShell
-from .http_server import MonitoringServer, Page
-from .metrics import CONTENT_TYPE, Metrics
+from .page import Page
+
+if TYPE_CHECKING:  # they are slow to import, and many nodes have no monitoring port
+    from .http_server import MonitoringServer
+    from .metrics import Metrics
 
 
 class Monitor:
@@ -27,10 +30,13 @@ class Monitor:
         self._node = node
         self._health = HealthTracker(node.config.node)
         self._roles: dict[Role, Any] = {}
-        self._metrics = Metrics(node.counters, self._roles, self.conditions)
+        self._metrics: Metrics | None = None
 
-    def serve(self, listener: socket.socket) -> MonitoringServer:
+    def serve(self, listener: socket.socket) -> "MonitoringServer":
         """Serve the pages until the returned server is closed."""
+        from .http_server import MonitoringServer  # noqa: PLC0415 - see above
+
+        self._load_metrics()  # now, so that no request waits for it
         pages = {"/metrics": self.metrics, "/livez": self.live, "/readyz": self.ready, "/leaderz": self.leading}
         return MonitoringServer(listener, pages)
 
@@ -101,7 +107,15 @@ class Monitor:
         """Return the metrics, or status 503 if any role has not started yet."""
         if not self._health.started:
             return Page(b"the node is starting\n", HTTPStatus.SERVICE_UNAVAILABLE)
-        return Page(self._metrics.render(), content_type=CONTENT_TYPE)
+        metrics = self._load_metrics()
+        return Page(metrics.render(), content_type=metrics.content_type)
+
+    def _load_metrics(self) -> "Metrics":
+        from .metrics import Metrics  # noqa: PLC0415 - see above
+
+        if self._metrics is None:
+            self._metrics = Metrics(self._node.counters, self._roles, self.conditions)
+        return self._metrics
 
 
 def _render_health(state: str, reasons: Sequence[Condition], others: Sequence[Condition] = ()) -> Page:

@@ -7,7 +7,8 @@ from contextlib import suppress
 import pytest
 
 from lessor.actors.monitoring import http_server
-from lessor.actors.monitoring.http_server import CONNECTIONS_MAX, REQUEST_BYTES_MAX, MonitoringServer, Page
+from lessor.actors.monitoring.http_server import CONNECTIONS_MAX, REQUEST_BYTES_MAX, MonitoringServer
+from lessor.actors.monitoring.page import Page
 from lessor.transport.ports import listen
 
 from ..support.http_client import get
