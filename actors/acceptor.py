@@ -2,7 +2,7 @@
 
 import random
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from statistics import median_low
 from typing import Any
@@ -12,7 +12,7 @@ from ..core.effects import Role
 from ..core.histogram import LATENCY_BOUNDS_MS, Histogram
 from ..core.paxos.rollback import UNKNOWN_POSITION, RollbackCheckingAcceptor, load_peer_positions, next_boot_id
 from ..core.wire.codec import INT_MAX
-from ..core.wire.messages import JournalPosition
+from ..core.wire.messages import JournalPosition, WriteVote
 from ..platforms.files import measure_free_space
 from ..storage.directory import DataDirectory
 from ..storage.journal import Journal
@@ -49,11 +49,13 @@ class AcceptorShell(Shell):
         members: tuple[int, ...],
         directory: DataDirectory,
         saved_state: SavedState,
+        before_entry: Callable[[], None] | None = None,
     ) -> None:
         super().__init__(supervisor, links)
         self.port = port
         self.members = members
         self.directory = directory
+        self._before_entry = before_entry
         self.applied_upto, self.snapshot_upto, self.version, self.membership, _ = saved_state
         self.journal: Journal | None = None
         self.commit_ms = Histogram(LATENCY_BOUNDS_MS)
@@ -103,6 +105,8 @@ class AcceptorShell(Shell):
 
     def commit(self, writes: Sequence[Any]) -> None:
         assert self.journal is not None
+        if self._before_entry is not None and WriteVote in map(type, writes):
+            self._before_entry()
         started_ns = awake_ns()
         self.journal.commit(writes)
         elapsed_us = (awake_ns() - started_ns) // 1_000

@@ -1,24 +1,41 @@
-"""What a node does to serve a local directory: own it, announce itself there, and notice when to exit."""
+"""What a node does to serve a local directory: own it, announce itself there, relay what the kernel knows, and exit."""
 
 import json
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
 from ..core.effects import Role
+from ..core.endpoints import LOOPBACK
+from ..core.gateway import DeadClient, HostReport
 from ..core.state.restore import max_lease_lifetime_ms
 from ..platforms.file_locks import lock, try_lock
-from ..platforms.files import retry_while_open
-from ..platforms.fsync import sync_directory, sync_file
+from ..platforms.files import O_NOFOLLOW, retry_while_open
+from ..platforms.fsync import sync_directory
 from ..platforms.users import get_user
-from ..transport.local.directory import FORMAT, POLL_S, LocalDirectory, NodeRecord, UnusableDirectory
+from ..storage.directory import DATABASE_FILES
+from ..storage.file_modes import GROUP_MARKER
+from ..transport.local import loopback, session_files, unix_sockets
+from ..transport.local.directory import (
+    FORMAT,
+    GROUP_READ,
+    GROUP_WRITE,
+    POLL_S,
+    TIMEOUT_S,
+    LocalDirectory,
+    NodeRecord,
+    UnusableDirectory,
+)
+from ..transport.local.downtime import DowntimeClock
 from ..transport.local.path_lock import make_path_lock
-from ..transport.security.keys import make_keys
+from ..transport.ports import reserve_base_port
 from .base import Shell
+from .gateway import GatewayShell
 from .learner import LearnerShell
-from .node import Node
+from .node import LocalConfig, Node
 
 NODE_ID: Final = 1
 
@@ -28,45 +45,45 @@ DELETED_STATUS: Final = 70
 LOCK_WAIT_S: Final = 1.0
 """Long enough for a client to finish probing a lock, and for a node to notice that its directory is gone."""
 
+READY_POLL_S: Final = 0.001
+
 
 class LocalHost:
     """Owns a local directory for the rest of this process's life."""
 
+    poll_interval_s: Final = 0.2
+    """Leaves time for a write within the half second in which a death must free its locks."""
+
     def __init__(self, directory: LocalDirectory, idle_timeout_s: float) -> None:
-        """Lock the directory and create its keys, or raise `UnusableDirectory`."""
+        """Lock the directory and create its files, or raise `UnusableDirectory` or OSError."""
         self._directory = directory
         self._idle_timeout_s = idle_timeout_s
         self._path_lock = make_path_lock(directory.path)
         self._learner: LearnerShell | None = None
+        self._gateway: GatewayShell | None = None
         self._inodes: dict[Path, int] = {}
+        self._was_deleted = False
         self._record_fd: int | None = None
+        self._reported: list[session_files.Attachment] = []
         self._last_session = 0
         self._used_at = time.monotonic()
-        os.umask(0o077)
+        os.umask(0o007)  # for sockets and databases, whose folders decide whether the group can reach them
         directory.prepare()
         if (uid := directory.find_owner()[0]) != get_user()[0]:
             raise UnusableDirectory(f"{directory.path} belongs to user {uid}; run its node as that user")
-        self._lock()
+        self._lock_fd = self._lock()
         directory.remove(directory.stop_file)
         directory.prepare()  # it may have been retired in the meantime
-        if (record := directory.read_record()) is not None and not record.is_on_this_host():
-            raise UnusableDirectory(  # not every shared file system shares locks
-                f"{directory.path} may be in use from the host {record.host!r}; if no node is running there, delete "
-                f"{directory.record_file}"
-            )
         directory.remove(directory.record_file)
-        directory.keys.mkdir(mode=0o700, exist_ok=True)  # the umask means nothing on Windows
-        make_keys(directory.keys, [NODE_ID])
-        for path in (directory.node_lock, directory.keys, directory.client_key):
-            directory.share(path)
-        if not directory.format_file.exists():
-            for path in directory.keys.iterdir():
-                with path.open("r+b") as file:
-                    sync_file(file.fileno())
-            sync_directory(directory.keys)
-            sync_directory(directory.path.parent)
+        self._create_files()
+        self._clock = DowntimeClock(directory.clock_file)
+        self._share_files()
+        self.config = LocalConfig(self._choose_socket(), self._clock.record)
+        self.keys = None if self.config.socket else directory.keys
+        if self.keys is not None:
+            loopback.prepare_keys(directory, NODE_ID)
 
-    def _lock(self) -> None:
+    def _lock(self) -> int:
         directory, path_lock = self._directory, self._path_lock
         in_use = UnusableDirectory(
             f"{directory.path} already has a node; stop its clients, which restart it, then run `lessor local stop`"
@@ -80,20 +97,81 @@ class LocalHost:
                 f"{directory.path} was deleted or replaced while in use, and its leases may still be held; wait for "
                 f"them to expire, or stop their holders and {path_lock.explain_override()}"
             )
-        fd = os.open(directory.node_lock, os.O_RDWR | os.O_CREAT, 0o600)
+        fd = os.open(directory.node_lock, os.O_RDWR | os.O_CREAT | O_NOFOLLOW, 0o600)
+        directory.share_open(fd, GROUP_READ)
         if not _retry(lambda: try_lock(fd)):
             raise in_use
+        return fd
+
+    def _create_files(self) -> None:
+        directory = self._directory
+        directory.ignore_in_git()
+        for folder in (directory.data, directory.sessions, directory.sockets):
+            folder.mkdir(mode=0o700, exist_ok=True)
+        if not directory.read_identity():
+            identity = loopback.derive_identity(directory) or os.urandom(16).hex()
+            directory.write(directory.identity_file, identity, for_clients=GROUP_READ)
+            sync_directory(directory.path.parent)
+        if directory.format_file.exists():  # an older release must stay away from now on, since it keeps no clock file
+            self._write_format()
+        session_files.remove_unsealed(directory.sessions)
+
+    def _write_format(self) -> None:
+        path = self._directory.format_file
+        if not path.exists() or retry_while_open(path.read_bytes) != FORMAT.encode():
+            self._directory.write(path, FORMAT, for_clients=GROUP_READ)
+
+    def _share_files(self) -> None:
+        """Apply the directory's permissions, which may have changed since the last start."""
+        directory, marker = self._directory, self._directory.data / GROUP_MARKER
+        for path in (directory.format_file, directory.identity_file, directory.sockets):
+            directory.share(path, GROUP_READ)
+        directory.share(directory.sessions, GROUP_WRITE)
+        for path in (directory.clock_file, directory.data, directory.start_lock, directory.log_file):
+            directory.share(path)
+        if directory.is_group_writable() and not directory.data.is_symlink():
+            with suppress(FileExistsError):
+                marker.touch(exist_ok=False)
+            for name in ("lock", *(name + suffix for name in DATABASE_FILES for suffix in ("", "-wal", "-shm"))):
+                directory.share(directory.data / name)
+        else:
+            directory.remove(marker)
+
+    def _choose_socket(self) -> str:
+        folder = self._directory.sockets
+        unix_sockets.clear(folder)
+        address = unix_sockets.find_address(folder)
+        is_usable = unix_sockets.can_listen(address)
+        unix_sockets.clear(folder)
+        return address if is_usable else ""
+
+    @contextmanager
+    def reserve_endpoint(self) -> Iterator[str]:
+        """Yield the node's endpoint. On Unix sockets it is only a name, because every member must have one."""
+        if self.config.socket:
+            yield f"tcp://{LOOPBACK}:1"
+        else:
+            with reserve_base_port() as port:
+                yield f"tcp://{LOOPBACK}:{port}"
 
     def announce(self, node: Node) -> None:
-        """Let clients find the node, which has started."""
+        """Tell the node what has happened without it, and then let clients find it."""
         directory = self._directory
+        self._reported = session_files.find_dead(directory.sessions)
+        node.report(HostReport(self._list_dead(), self._clock.measure_ms()))
         node.request_report(Role.LEARNER, self._observe)
-        watched = (directory.node_lock, directory.client_key, directory.data / "lock")
+        node.request_report(Role.GATEWAY, self._observe)
+        deadline = time.monotonic() + TIMEOUT_S
+        while not (self._learner and self._has_applied_reports()):
+            if time.monotonic() > deadline:
+                raise UnusableDirectory(f"the node has written nothing in {TIMEOUT_S} s; check the disk")
+            time.sleep(READY_POLL_S)
+        watched = (directory.node_lock, directory.identity_file, directory.data / "lock")
         with directory.explain_errors():
             self._inodes = {path: path.stat().st_ino for path in watched}
-            directory.write(directory.format_file, FORMAT, shared=True)
-            record = NodeRecord.for_this_process(node.endpoints)
-            directory.write(directory.record_file, json.dumps(record._asdict()), shared=True)
+            self._write_format()
+            record = NodeRecord("" if self.config.socket else node.endpoints, os.getpid())
+            directory.write(directory.record_file, json.dumps(record._asdict()), for_clients=GROUP_READ)
             self._record_fd = retry_while_open(lambda: os.open(directory.record_file, os.O_RDWR))
             lock(self._record_fd)
         with Path(os.devnull).open("wb") as null:
@@ -101,47 +179,71 @@ class LocalHost:
         self._used_at = time.monotonic()
 
     def poll(self, node: Node) -> str:
-        """Return the reason to stop, or "" to carry on."""
+        """Report the clients that have died. Return the reason to stop, or "" to carry on."""
         directory = self._directory
+        if self.is_deleted():
+            return "the deletion of its directory"
         node.request_report(Role.LEARNER, self._observe)
-        if not self._is_in_place():
-            return ""  # `_observe` ends the process
+        if self._has_applied_reports():  # until then, the files are the only record
+            session_files.remove_files(directory.sessions, self._reported)
+            self._reported = session_files.find_dead(directory.sessions)
+            if self._reported:
+                node.report(HostReport(self._list_dead()))
         if directory.stop_file.exists() or directory.retired_file.exists():
             return "request"
-        if not directory.record_file.exists():
-            return f"the deletion of {directory.record_file}"
+        sockets = unix_sockets.list_paths(directory.sockets) if self.config.socket else []
+        for path in (directory.record_file, directory.sessions, *sockets):  # the next node makes them again
+            if not path.exists():
+                return f"the deletion of {path}"
         return "its idle timeout" if 0 < self._idle_timeout_s < time.monotonic() - self._used_at else ""
 
-    def _observe(self, learner: Shell) -> None:
-        assert isinstance(learner, LearnerShell)
-        self._learner, state = learner, learner.core.state
-        self.exit_if_deleted()
+    def _list_dead(self) -> tuple[DeadClient, ...]:
+        return tuple(DeadClient(*attachment) for attachment in self._reported)
+
+    def _has_applied_reports(self) -> bool:
+        return self._gateway is not None and self._gateway.core.has_applied_reports
+
+    def _observe(self, shell: Shell) -> None:
+        if isinstance(shell, GatewayShell):
+            self._gateway = shell
+            return
+        assert isinstance(shell, LearnerShell)
+        self._learner, state = shell, shell.core.state
         if len(state.open_sessions) or len(state.claims) or state.header.last_session != self._last_session:
             self._used_at, self._last_session = time.monotonic(), state.header.last_session
 
-    def _is_in_place(self) -> bool:
+    def is_deleted(self) -> bool:
+        """Return whether the directory has been deleted or replaced since the node began to serve. Thread-safe."""
         try:
-            return all(path.stat().st_ino == inode for path, inode in self._inodes.items())
+            is_in_place = all(path.stat().st_ino == inode for path, inode in self._inodes.items())
         except OSError:
-            return False
-
-    def exit_if_deleted(self) -> None:
-        """If the directory is gone, stop serving at once, but keep its path locked until every lease has expired.
-
-        A new node there would know nothing of those leases (P3).
-        """
-        if self._learner is not None and not self._is_in_place():
-            wait_s = max_lease_lifetime_ms(self._learner.core.state) / 1000
-            message = f"lessor: {self._directory.path} was deleted or replaced; blocking it for {wait_s:g} s"
-            self._path_lock.exit_but_keep(wait_s, message, DELETED_STATUS)
+            is_in_place = False
+        if not is_in_place:
+            self._was_deleted = True
+        return self._was_deleted
 
     def withdraw(self) -> None:
-        """Record that the node has stopped."""
-        self.exit_if_deleted()
+        """Tell clients that the node is about to stop, so that they wait for the next one."""
         if self._record_fd is not None:
             os.close(self._record_fd)
-        with self._directory.explain_errors():
-            self._directory.remove(self._directory.record_file)
+            self._record_fd = None
+
+    def close(self) -> None:
+        """Clean up after the node has stopped.
+
+        If the directory is gone, keep its path locked until every lease has expired instead, because a new node there
+        would know nothing of those leases (P3).
+        """
+        directory = self._directory
+        self.withdraw()
+        if self._learner is not None and self.is_deleted():
+            os.close(self._lock_fd)
+            wait_s = max_lease_lifetime_ms(self._learner.core.state) / 1000
+            message = f"lessor: {directory.path} was deleted or replaced; blocking it for {wait_s:g} s"
+            self._path_lock.exit_but_keep(wait_s, message, DELETED_STATUS)
+        unix_sockets.clear(directory.sockets)
+        with directory.explain_errors():
+            directory.remove(directory.record_file)
 
 
 def _retry(attempt: Callable[[], bool]) -> bool:

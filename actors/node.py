@@ -12,7 +12,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from importlib import metadata
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar, cast
 
@@ -20,10 +19,11 @@ import pykka
 import zmq
 from pykka.messages import ProxyCall
 
-from ..core import limits
+from ..core import limits, release
 from ..core.effects import Role
-from ..core.endpoints import parse
+from ..core.endpoints import for_role, parse
 from ..core.errors import BadRequest, ForeignDatabase, InvariantBroken
+from ..core.gateway import HostReport
 from ..core.paxos.admission import Admission, NodeSettings
 from ..core.paxos.rollback import JournalRolledBack
 from ..core.wire.messages import HandOver
@@ -66,6 +66,16 @@ _P = ParamSpec("_P")
 
 
 @dataclass(frozen=True, slots=True)
+class LocalConfig:
+    """What the node of a local directory does differently. It serves nobody until `Node.report` has been called."""
+
+    socket: str
+    """The address of the gateway's Unix socket, or "" to listen on TCP."""
+    before_entry: Callable[[], None]
+    """Called before entries are written to the journal."""
+
+
+@dataclass(frozen=True, slots=True)
 class NodeConfig:
     node: int
     endpoints: dict[int, str]
@@ -88,6 +98,7 @@ class NodeConfig:
     """If set, the journal and the lease state are kept in this store rather than in SQLite."""
     token_mark: TokenMark | None = None
     """If set, tokens continue from an earlier cluster's. Only for the founders of a cluster with temporary data."""
+    local: LocalConfig | None = None
 
 
 class Node:
@@ -143,7 +154,7 @@ class Node:
         settings = NodeSettings(
             config.node,
             config.cluster,
-            metadata.version("lessor"),
+            release.VERSION,
             config.endpoints,
             config.strict,
             self.directory.incarnation,
@@ -196,7 +207,7 @@ class Node:
         Raises:
             ForeignDatabase, Corrupt: the stored data is unusable. Nothing is left running.
         """
-        ports, members, directory = self._ports, self.members, self.directory
+        ports, members, directory, local = self._ports, self.members, self.directory, self.config.local
         try:
             saved_state: SavedState = self._launch(
                 Role.LEARNER, LearnerShell, ports[Role.LEARNER], self._feed, members, directory, self.config.token_mark
@@ -205,15 +216,17 @@ class Node:
             if self._keys is not None:
                 self._keys.require_member_keys(membership.nodes, has_state=applied_upto > 0)
             listening = ", ".join(format_address(*address) for address in self.addresses)
-            self._launch(Role.GATEWAY, GatewayShell, ports[Role.GATEWAY], membership, summary, listening)
-            self._launch(Role.EXPIRY_TIMER, ExpiryTimerShell)
-            promised = self._launch(Role.ACCEPTOR, AcceptorShell, ports[Role.ACCEPTOR], members, directory, saved_state)
-            endpoint = self.config.endpoints[self.config.node]
-            # Log this before the proposer announces a leader, which is when the node starts serving clients.
-            log.info(
-                "node %d of cluster %r listens at %s (bound to %s)",
-                *(self.config.node, self.config.cluster, endpoint, listening),
+            self._launch(
+                Role.GATEWAY, GatewayShell, ports[Role.GATEWAY], membership, summary, listening, awaits_host=bool(local)
             )
+            self._launch(Role.EXPIRY_TIMER, ExpiryTimerShell)
+            before_entry = local.before_entry if local else None
+            promised = self._launch(
+                Role.ACCEPTOR, AcceptorShell, ports[Role.ACCEPTOR], members, directory, saved_state, before_entry
+            )
+            where = (local and local.socket) or f"{self.config.endpoints[self.config.node]} (bound to {listening})"
+            # Log this before the proposer announces a leader, which is when the node starts serving clients.
+            log.info("node %d of cluster %r listens at %s", self.config.node, self.config.cluster, where)
             self._launch(Role.PROPOSER, ProposerShell, ports[Role.PROPOSER], members, promised, saved_state)
         except BaseException:
             self.stop()
@@ -229,6 +242,10 @@ class Node:
     def request_report(self, role: Role, callback: Callable[[Shell], None]) -> None:
         """Have a role run `callback` between two batches. An exception in the callback stops the node."""
         self._recipients[role].tell(ProxyCall(("report_to",), (callback,), {}))
+
+    def report(self, report: HostReport) -> None:
+        """Tell the node of a local directory what the kernel knows."""
+        self._recipients[Role.GATEWAY].tell(report)
 
     def stop(self) -> None:
         """Stop the roles in the reverse of their startup order and close everything. Idempotent and thread-safe.
@@ -277,6 +294,9 @@ class Node:
     def _bind(self, role: Role, bind: Callable[[str], T]) -> T:
         host = self.config.bind or parse(self.config.endpoints[self.config.node])[0]
         endpoint = f"tcp://{host}:{self._get_port_number(role)}"
+        if self.config.local and self.config.local.socket:  # there are no peers to reach the other roles
+            is_for_clients = role in (Role.GATEWAY, Role.FEED)
+            endpoint = for_role(self.config.local.socket, role) if is_for_clients else f"inproc://{role.name}"
         try:
             return bind(endpoint)
         except zmq.ZMQError as error:
@@ -376,7 +396,7 @@ class Node:
             *(self.config.node, self.config.data),
         )
         for role, port in self._ports.items():
-            if not port.closed:
+            if port.addresses and not port.closed:
                 number = self._get_port_number(role)
                 AdmissionControl(number, port.listeners, peers_only=port.peers_only).hold()
                 for _, connection in iter_connections(port.addresses):

@@ -17,6 +17,9 @@ from .wire.codec import INT_MAX
 
 LOOPBACK: Final = "127.0.0.1"
 
+UNIX_SCHEME: Final = "ipc://"
+"""Marks the address of a Unix socket. Users never type one: it is what `local:DIR` resolves to."""
+
 DEFAULT_PORT: Final = 7411
 
 DEFAULT_ENDPOINTS: Final = f"tcp://127.0.0.1:{DEFAULT_PORT}"
@@ -103,6 +106,8 @@ def parse_cluster(cluster: str) -> dict[int, str]:
 
 def for_role(endpoint: str, role: Role) -> str:
     """Return the endpoint of `role`, given the node's client endpoint."""
+    if endpoint.startswith(UNIX_SCHEME):
+        return f"{endpoint.rpartition('/')[0]}/{role.name.lower()}"
     host, port = parse(endpoint)
     return f"tcp://{host}:{port + int(role)}"
 

@@ -13,6 +13,7 @@ T = TypeVar("T")
 O_BINARY: Final[int] = getattr(os, "O_BINARY", 0)
 O_NOCTTY: Final[int] = getattr(os, "O_NOCTTY", 0)
 O_NOFOLLOW: Final[int] = getattr(os, "O_NOFOLLOW", 0)
+O_NONBLOCK: Final[int] = getattr(os, "O_NONBLOCK", 0)
 
 OPEN_ELSEWHERE_TIMEOUT_S: Final = 2.0 if sys.platform == "win32" else 0.0
 """lessor's processes keep each other's files open for microseconds, and a virus scanner usually for under a second."""

@@ -26,6 +26,7 @@ from ..platforms.fsync import sync_directory
 from ..platforms.posix import register_at_fork
 from .database import Owner, Store, Table, append_checksum, checksum, define_schema
 from .failures import DirectoryInUse, StorageFailed, data_loss_error, translate_os_error
+from .file_modes import get_file_mode
 from .journal import Journal
 from .key_value import KeyValueBackend
 from .lease_tables import LeaseTables
@@ -362,7 +363,7 @@ def read_lock_holder(fd: int) -> str:
 
 def _take_lock(path: Path) -> int:
     """Lock the file and return its descriptor. Closing the descriptor releases the lock."""
-    fd = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
+    fd = os.open(path, os.O_RDWR | os.O_CREAT, get_file_mode(path.parent))
     try:
         if not try_lock(fd):
             raise DirectoryInUse(  # noqa: TRY301 - needs the same cleanup

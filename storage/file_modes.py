@@ -8,10 +8,19 @@ import os
 import stat
 from contextlib import suppress
 from pathlib import Path
+from typing import Final
 
 from ..platforms.users import get_shared_mode
 
 log = logging.getLogger(__name__)
+
+GROUP_MARKER: Final = "shared-with-group"
+"""If a data directory has this file, its group takes turns at running the node, and counts as the owner."""
+
+
+def get_file_mode(directory: Path) -> int:
+    """Return the mode for the files of a data directory."""
+    return 0o660 if os.path.lexists(directory / GROUP_MARKER) else 0o600
 
 
 def restrict_to_owner(database: Path, *, create: bool) -> None:
@@ -20,16 +29,16 @@ def restrict_to_owner(database: Path, *, create: bool) -> None:
     With `create`, a missing file is created here so that it never has looser permissions. SQLite gives its
     write-ahead log and index the same mode as the database. If the file is unusable, SQLite will report why later.
     """
-    real_path = os.path.realpath(database)
+    real_path, allowed = os.path.realpath(database), get_file_mode(database.parent)
     if create:
         with suppress(OSError):
-            os.close(os.open(real_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600))
+            os.close(os.open(real_path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, allowed))
     for file in (Path(real_path + suffix) for suffix in ("", "-wal", "-shm", "-journal")):
         try:
             mode = file.stat().st_mode
         except OSError:
             continue
-        if stat.S_ISREG(mode) and (shared := get_shared_mode(mode)):
+        if stat.S_ISREG(mode) and (shared := get_shared_mode(mode) & ~allowed):
             try:
                 file.chmod(stat.S_IMODE(mode) & ~shared)
             except OSError as error:  # owned by another user, or the file system does not support modes

@@ -13,7 +13,7 @@ from socket import AF_INET6, SOCK_STREAM
 from time import monotonic
 from typing import Final
 
-from ..core.endpoints import LOOPBACK, parse
+from ..core.endpoints import LOOPBACK, UNIX_SCHEME, parse
 from ..platforms.posix import register_at_fork
 from . import native
 from .local.endpoint import find_directory
@@ -136,7 +136,9 @@ def _split_endpoint(endpoint: str) -> tuple[str, str]:
 
 
 def is_ip_literal(endpoint: str) -> bool:
-    """Return whether an endpoint's host is an IP address rather than a name."""
+    """Return whether an endpoint's host is an IP address rather than a name. A Unix socket needs no lookup either."""
+    if endpoint.startswith(UNIX_SCHEME):
+        return True
     try:
         ipaddress.ip_address(_split_endpoint(endpoint)[0])
     except ValueError:
@@ -150,6 +152,8 @@ def normalize_endpoint(endpoint: str) -> str:
     >>> normalize_endpoint("tcp://[::ffff:10.0.0.1]:7411"), normalize_endpoint("tcp://[fd00:0::1]:7411")
     ('tcp://10.0.0.1:7411', 'tcp://[fd00::1]:7411')
     """
+    if endpoint.startswith(UNIX_SCHEME):
+        return endpoint
     name, port = _split_endpoint(endpoint)
     address = ipaddress.ip_address(name)
     address = getattr(address, "ipv4_mapped", None) or address
@@ -256,7 +260,8 @@ class AddressSelector:
 
 def parse_host(endpoint: str) -> str:
     """Return an endpoint's host in the form that a resolver accepts, without IPv6 brackets."""
-    return LOOPBACK if find_directory([endpoint]) else parse(endpoint)[0].strip("[]")
+    is_local = endpoint.startswith(UNIX_SCHEME) or find_directory([endpoint])
+    return LOOPBACK if is_local else parse(endpoint)[0].strip("[]")
 
 
 def find_unresolved_hosts(endpoints: Iterable[str], timeout_s: float = DIAGNOSIS_TIMEOUT_S) -> list[str]:

@@ -1,12 +1,11 @@
 """`lessor local`: run or stop the node behind a `local:DIR` endpoint."""
 
 import argparse
+import sys
 from pathlib import Path
 
-from ...core.endpoints import LOOPBACK
 from ...transport.local.directory import LocalDirectory
 from ...transport.local.endpoint import PREFIX, pin_directory
-from ...transport.ports import reserve_base_port
 from .. import exit_codes
 from ..errors import guard_server_import
 from ..options import add_group, duration
@@ -58,18 +57,20 @@ def _parse_directory(text: str) -> LocalDirectory:
 
 
 def run_serve(options: argparse.Namespace) -> int:
+    for package in ("numpy", "pandas"):  # sqlite-utils would import them, which takes longer than the rest of the start
+        sys.modules.setdefault(package, None)  # type: ignore[arg-type]
     with guard_server_import("lessor local serve"):
         from ...actors.local import NODE_ID, LocalHost
     directory = _parse_directory(options.dir)
     with directory.explain_errors():
         host = LocalHost(directory, options.idle_timeout)
-    with reserve_base_port() as port:
-        # Only the defaults: the environment and the configuration file may describe a node of a cluster.
-        node = options.build_parser("serve").commands["serve"].default_options()
-        node.node_id, node.cluster = NODE_ID, {NODE_ID: f"tcp://{LOOPBACK}:{port}"}
-        node.data, node.keys = directory.data, directory.keys
+    # Only the defaults: the environment and the configuration file may describe a node of a cluster.
+    node = options.build_parser("serve").commands["serve"].default_options()
+    node.node_id, node.data, node.keys = NODE_ID, directory.data, host.keys
+    with host.reserve_endpoint() as endpoint:
+        node.cluster = {NODE_ID: endpoint}
         code = serve.run(node, host)
-    host.withdraw()
+    host.close()
     return code
 
 

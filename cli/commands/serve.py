@@ -240,15 +240,13 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog, local: "Loca
         keys=options.keys,
         store=options.store,
         token_mark=TokenMark.load(mark_path("dev-token")) if options.dev and options.is_temporary else None,
+        local=local.config if local else None,
     )
     http_address = None if options.http_port is None else (options.http_host or LOOPBACK, options.http_port)
     notify_socket = os.environ.get("NOTIFY_SOCKET", "")
 
     def on_fatal(role: str, error: BaseException) -> None:
-        try:
-            if local:
-                local.exit_if_deleted()
-        finally:
+        if not (local and local.is_deleted()):  # otherwise the process must stay, to keep the path locked
             _abort(role, error)
 
     try:
@@ -265,7 +263,9 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog, local: "Loca
                 trimmer.poll()
                 return local.poll(service.node) if local else ""
 
-            reason = stop_signal.wait(on_poll=poll)
+            reason = stop_signal.wait(on_poll=poll, interval_s=local.poll_interval_s if local else SIGNAL_POLL_S)
+            if local:
+                local.withdraw()
     except LessorError as error:
         command_log.report(serve_dev.explain_error(error, options))
         return choose_exit_code(error, started=False)
@@ -284,10 +284,10 @@ class StopSignal:
         if signal.getsignal(HANGUP) is not signal.SIG_IGN:  # respect nohup
             signal.signal(HANGUP, self._handle)
 
-    def wait(self, *, on_poll: Callable[[], str]) -> str:
+    def wait(self, *, on_poll: Callable[[], str], interval_s: float = SIGNAL_POLL_S) -> str:
         """Return the name of the first signal, or the first reason to stop that a periodic `on_poll` returns."""
         # Use a timeout, because a signal that arrives just before the wait starts would not wake it up.
-        while not self._received.wait(SIGNAL_POLL_S):
+        while not self._received.wait(interval_s):
             if reason := on_poll():
                 return reason
         return self._name

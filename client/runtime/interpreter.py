@@ -2,9 +2,15 @@
 
 import os
 import sys
+from collections.abc import Iterable
+from contextlib import suppress
+from importlib.util import find_spec
 from pathlib import Path
+from typing import Final
 
 from ...core.errors import LessorError
+
+_RUN_CLI: Final = "import sys; sys.path += {!a}; del sys.argv[0]; from lessor.cli.main import main; sys.exit(main())"
 
 
 class NoInterpreter(LessorError):
@@ -15,6 +21,24 @@ def build_command(module: str, *arguments: str) -> list[str]:
     """Return the command that runs `module` in a new interpreter. Run it with `build_environment()`."""
     # -P: files in the current directory must not shadow modules
     return [_find_interpreter(), "-P", "-m", module, *arguments]
+
+
+def build_isolated_command(packages: Iterable[str], *arguments: str) -> list[str]:
+    """Return a `lessor` command that imports nothing of the application. Run it without PYTHONPATH.
+
+    After the standard library, it searches only folders that hold lessor, these packages or installed distributions.
+    """
+    specs = [find_spec(package) for package in (__name__.partition(".")[0], *packages)]
+    homes = [Path(spec.origin).absolute().parents[1] for spec in specs if spec is not None and spec.origin]
+    installed = [Path(entry).absolute() for entry in sys.path if entry and _has_distributions(entry)]
+    path = list(dict.fromkeys(map(str, homes + installed)))
+    return [_find_interpreter(), "-P", "-S", "-c", _RUN_CLI.format(path), "lessor", *arguments]
+
+
+def _has_distributions(folder: str) -> bool:
+    with suppress(OSError):
+        return any(path.suffix == ".dist-info" for path in Path(folder).iterdir())
+    return False
 
 
 def build_environment() -> dict[str, str]:

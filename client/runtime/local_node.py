@@ -8,21 +8,25 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Final
 
-from ...core.extras import SERVER_PACKAGES
+from ...core.extras import SERVER_PACKAGES, explain_install
 from ...platforms.file_locks import try_process_lock
 from ...platforms.files import O_NOFOLLOW
 from ...platforms.users import get_user, warn_unless_private
 from ...transport import native
+from ...transport.local import loopback, unix_sockets
 from ...transport.local.detach import spawn_detached
 from ...transport.local.directory import POLL_S, TIMEOUT_S, AbandonedDirectory, LocalDirectory, UnusableDirectory
-from ...transport.security.keys import Credentials, read_client_credentials
-from .interpreter import build_command, build_environment
+from ..sansio.protocol import Location
+from .interpreter import build_isolated_command
 
 LOG_BYTES_MAX: Final = 1 << 20
 """A longer log is emptied when the next node starts."""
 
+SETTLE_S: Final = 2.0
+"""How long to retry a node that holds its lock but refuses connections. It may be dying, or replacing its socket."""
+
 _INHERITED: Final = (
-    *("PYTHONPATH", "PYTHONHOME", "PYTHONDONTWRITEBYTECODE", "PYTHONPYCACHEPREFIX", "PYTHONUTF8"),
+    *("PYTHONHOME", "PYTHONDONTWRITEBYTECODE", "PYTHONPYCACHEPREFIX", "PYTHONUTF8"),
     *("PATH", "LD_LIBRARY_PATH", "DYLD_", "LANG", "LC_", "TZ", "LESSOR_IDLE_TIMEOUT"),
     *("XDG_STATE_HOME", "LOCALAPPDATA"),  # for the lock on the directory's path
     "SYSTEMROOT",  # on Windows, sockets fail without it
@@ -30,47 +34,73 @@ _INHERITED: Final = (
 """Prefixes of the variables that the node inherits. It must not keep one application's secrets or settings."""
 
 
-def ensure_node(path: Path, known: Credentials | None = None) -> tuple[str, Credentials]:
-    """Block until the node is running, and return its address and the key to it, or raise a `LessorError`.
+def ensure_node(path: Path, known: Location | None = None) -> Location:
+    """Block until the node is running, and return its location, or raise a `LessorError`.
 
-    `known` is the key from an earlier call. It identifies the directory, since a new one would issue tokens again.
+    `known` is the result of an earlier call.
     """
     directory, deadline = LocalDirectory(path), time.monotonic() + TIMEOUT_S
+    refusals = 0
     with directory.explain_errors():
         while time.monotonic() < deadline:
-            key = directory.client_key
-            if known is not None and not (key.exists() and read_client_credentials(key) == known):
-                raise AbandonedDirectory(
-                    f"{path} was deleted or replaced while this client was using it; put it back, or restart the "
-                    "program to start over with new fencing tokens"
-                )
-            directory.prepare()
-            if not directory.is_running():
-                _start(directory, deadline)
-            elif directory.is_serving() and (record := directory.read_record()) is not None:
-                if not record.is_reachable():
-                    raise UnusableDirectory(
-                        f"{path} is in use from another host or container ({record.host!r}); to share locks with it, "
-                        "run `lessor serve` and connect to its address"
-                    )
-                if not record.endpoint.startswith("tcp://127.0.0.1:"):
-                    raise UnusableDirectory(f"{directory.record_file} names another host; stop the node and delete it")
-                return record.endpoint, known or read_client_credentials(key)
+            try:
+                if (location := _try_to_find(directory, known, deadline)) is not None:
+                    return location
+            except (_Unreachable, PermissionError):  # another user may have yet to share a file that it has just made
+                if (refusals := refusals + 1) > SETTLE_S / POLL_S:
+                    raise
             native.sleep(POLL_S)
     raise UnusableDirectory(f"the node of {path} has not started in {TIMEOUT_S} s; see {directory.log_file}")
+
+
+class _Unreachable(UnusableDirectory):
+    """The node holds its lock, but accepts no connection."""
+
+
+def _try_to_find(directory: LocalDirectory, known: Location | None, deadline: float) -> Location | None:
+    if known is not None and _identify(directory) != known.identity:
+        raise AbandonedDirectory(
+            f"{directory.path} was deleted or replaced while this client was using it; put it back, or restart the "
+            "program to start over with new fencing tokens"
+        )
+    directory.prepare()
+    if not directory.is_running():
+        _start(directory, deadline)
+    if not directory.is_serving() or (record := directory.read_record()) is None:
+        return None
+    try:
+        if record.endpoint:
+            loopback.check_endpoint(directory, record.endpoint)
+            if known is not None:  # the last connection failed
+                loopback.probe(record.endpoint)
+            return Location(record.endpoint, loopback.read_key(directory), _identify(directory))
+        if not (address := unix_sockets.find_address(directory.sockets)):
+            raise UnusableDirectory(f"this process cannot use the sockets in {directory.sockets}; try a shorter path")
+        unix_sockets.probe(address)
+    except OSError as error:
+        shared = "a network" if record.endpoint else "a kernel"
+        raise _Unreachable(
+            f"the node of {directory.path} is running, but cannot be reached from here ({error.strerror or error}). "
+            f"Its clients must share {shared} with it; across hosts or virtual machines, use `lessor serve` instead"
+        ) from None
+    return Location(address, None, _identify(directory))
+
+
+def _identify(directory: LocalDirectory) -> str:
+    return directory.read_identity() or loopback.derive_identity(directory)
 
 
 def _start(directory: LocalDirectory, deadline: float) -> None:
     """Start a node and wait for it, unless another process is doing so."""
     if missing := sorted(package for package in SERVER_PACKAGES if find_spec(package) is None):
         raise UnusableDirectory(
-            f"local: requires the server extra ({missing[0]} is not installed); in a clone of the lessor repository, "
-            'run: pip install ".[server]"'
+            f"local: requires the server extra ({missing[0]} is not installed); {explain_install('server')}"
         )
     uid, gid = directory.find_owner()
     if get_user()[0] not in (0, uid):
         raise UnusableDirectory(
-            f"only user {uid} can start the node of {directory.path}; run `lessor local serve` as that user"
+            f"only user {uid} can start the node of {directory.path}; run `lessor local serve` as that user, or make "
+            "the directory writable by a group that you share"
         )
     with ExitStack() as stack:
 
@@ -81,18 +111,21 @@ def _start(directory: LocalDirectory, deadline: float) -> None:
                 raise UnusableDirectory(f"{path} is a link or a special file; delete it")
             if uid != get_user()[0] and not info.st_size:
                 os.fchown(fd, uid, gid)
+            directory.share_open(fd)
             return fd
 
         if not try_process_lock(open_file(directory.start_lock)) or directory.is_running():
             return
-        if not directory.keys.exists():
+        if not directory.data.exists():
             warn_unless_private(directory.path)
         log = open_file(directory.log_file)
         if os.fstat(log).st_size > LOG_BYTES_MAX:
             os.ftruncate(log, 0)
         offset = os.fstat(log).st_size
-        command = build_command("lessor", "local", "serve", str(directory.path))
-        environment = {name: text for name, text in build_environment().items() if name.startswith(_INHERITED)}
+        command = build_isolated_command(
+            ["zmq", "cbor2", *sorted(SERVER_PACKAGES)], "local", "serve", str(directory.path)
+        )
+        environment = {name: text for name, text in os.environ.items() if name.startswith(_INHERITED)}
         with spawn_detached(command, environment, owner=(uid, gid), stderr=log) as is_running:
             while time.monotonic() < deadline and not directory.is_serving() and is_running():
                 native.sleep(POLL_S)

@@ -68,7 +68,7 @@ class AcquireTable:
             operation = replace(operation, confirm_above_ms=limits.UNCONFIRMED_TTL_MS_MAX)
         grace_ms = min(RESPONSE_GRACE_MS, self._requests.request_timeout_ms)
         grace_until_ms = self._timers.now_ms + grace_ms if operation.wait_ms else 0
-        acquire = Acquire(operation, on_done, deadline_ms, terms, grace_until_ms)
+        acquire = Acquire(operation, on_done, deadline_ms, terms, grace_until_ms, self._timers.now_ms)
         self._pending[id(acquire)] = acquire
         self._timers.wake_by(deadline_ms)
         self._enqueue(acquire)
@@ -110,6 +110,18 @@ class AcquireTable:
             session.expires_at_ms = max(session.expires_at_ms, pong.expires_at_ms)
             for status in pong.claims:
                 self.update(status)
+
+    def restart_timeouts(self) -> None:
+        """Start over the timeouts of claims that are not queued yet, at most a request timeout after their calls."""
+        for acquire in self._pending.values():
+            if acquire.deadline_ms is None or not acquire.operation.wait_ms or acquire.claim or acquire.withdrawing:
+                continue
+            waited_ms = min(self._timers.now_ms - acquire.began_ms, self._requests.request_timeout_ms)
+            step_ms, acquire.postponed_ms = waited_ms - acquire.postponed_ms, waited_ms
+            acquire.deadline_ms += step_ms
+            acquire.grace_until_ms += step_ms
+            if acquire.call is not None:
+                acquire.call.useful_until_ms = acquire.deadline_ms
 
     def tick(self) -> None:
         """Time out the acquires that have reached their deadline."""

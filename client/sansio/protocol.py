@@ -12,7 +12,7 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 from weakref import WeakValueDictionary
 
 from ...core.errors import LessorError
@@ -34,6 +34,15 @@ from .redial import to_address
 from .requests import REQUEST_TIMEOUT_MS, Packet, RequestHooks, RequestTable
 from .session import CLOSED, Session, SessionManager, SessionTicket
 from .timers import Timers
+
+
+class Location(NamedTuple):
+    """How to reach the node of a local directory."""
+
+    address: str
+    credentials: Credentials | None
+    identity: str
+    """Identifies the directory. A new one at the same path would issue the same tokens again."""
 
 
 @dataclass(slots=True)
@@ -112,7 +121,8 @@ class Protocol:
         self.deferred_callbacks: list[Callable[[], None]] = []  # the engine retries these once it can start a thread
         self.on_session_end: list[Callable[[str], None]] = []  # called with the reason, unless the client was closed
         self.credentials: Credentials | None = None  # for the engine's sockets
-        self.local_address = ""  # where the engine last found the node of a `local:` endpoint
+        self.local_node: Location | None = None  # where the engine last found the node of a `local:` endpoint
+        self.ends_with_process = True  # whether the node of a local directory may end the session if this process dies
 
     @property
     def now_ms(self) -> int:
@@ -136,6 +146,11 @@ class Protocol:
     @property
     def closed(self) -> bool:
         return self._session.closed
+
+    @property
+    def is_close_unconfirmed(self) -> bool:
+        """Whether the client was closed on purpose, but the service may still have its session."""
+        return self._session.closed and not (self._session.failure or self._session.is_close_confirmed)
 
     @property
     def session(self) -> Session | None:
@@ -279,6 +294,7 @@ class Protocol:
             session = self.session
             on_done(session.ticket if isinstance(result, Pong) and session is not None else to_error(result))
 
+        self.ends_with_process = False  # the ticket may be for after a restart
         self.call(Ping(()), on_done=done, deadline_ms=deadline_ms)
 
     def recover(self, *, on_done: Callback[list[LeaseRecord]], deadline_ms: int | None = None) -> Recovery:
@@ -347,6 +363,11 @@ class Protocol:
         self.now_ms = now_ms
         self._acquires.fail_waiting(reason)
         self.handle_disconnect(endpoint, now_ms, reason)
+
+    def handle_node_starting(self, now_ms: int) -> None:
+        """Keep the start of a local node from using up the time that acquires may wait for a holder."""
+        self.now_ms = now_ms
+        self._acquires.restart_timeouts()
 
     def handle_send_failure(self, packet: Packet) -> None:
         self._requests.handle_send_failure(packet)

@@ -93,7 +93,7 @@ class SessionManager:
         on_attached: Callable[[list[LeaseRecord]], None],
     ) -> None:
         self.current: Session | None = None
-        self.closed = False
+        self.closed = self.is_close_confirmed = False
         self.failure = ""  # the fatal error that closed the client, if any
         self.timeout_ms = timeout_ms
         self._requests = requests
@@ -286,6 +286,7 @@ class SessionManager:
         """Reject new requests, and close the session once no detached claim or its release is still pending."""
 
         def done(result: ResultOrError) -> None:
+            self.is_close_confirmed = isinstance(result, SessionClosed)
             self.fail_calls()
             on_done(result)
 

@@ -44,14 +44,15 @@ class Feed:
         self._subscribe()
 
     def _subscribe(self) -> None:
-        endpoints, self._local_address = self._protocol.endpoints, self._protocol.local_address
+        endpoints, credentials = self._protocol.endpoints, self._protocol.credentials
+        node = self._local_node = self._protocol.local_node
         if find_directory(endpoints):
-            endpoints = [self._local_address] if self._local_address else []
+            endpoints, credentials = ([node.address], node.credentials) if node else ([], None)
         feeds = [for_role(endpoint, Role.FEED) for endpoint in endpoints]
         with _lock:
             shared = _contexts.get(self._protocol)
-            if shared is None or shared.credentials != self._protocol.credentials:
-                shared = _contexts[self._protocol] = _SharedContext(self._protocol.credentials)
+            if shared is None or shared.credentials != credentials:
+                shared = _contexts[self._protocol] = _SharedContext(credentials)
             shared.references += 1
         self._shared: _SharedContext | None = shared
         self._subscriber = FeedSubscriber(shared.context, *feeds, namespace=self._namespace, path=self._path)
@@ -63,11 +64,11 @@ class Feed:
     @property
     def readable(self) -> bool:
         """Whether events are pending. The descriptor is edge-triggered, so it may not report them again."""
-        return self._subscriber.is_readable or self._local_address != self._protocol.local_address
+        return self._subscriber.is_readable or self._local_node is not self._protocol.local_node
 
     def read(self, state: WatchState) -> None:
         """Pass pending events to the watch."""
-        if self._local_address != self._protocol.local_address:  # a local node has started
+        if self._local_node is not self._protocol.local_node:  # a local node has started
             if (context := self.close()) is not None:
                 sockets.terminate_context(context, wait_s=0)
             self._subscribe()

@@ -7,9 +7,9 @@ from typing import Final
 from ...core.errors import LessorError
 from ...transport import native
 from ...transport.local.endpoint import find_directory
-from ...transport.security.keys import Credentials
 from ..clock import now_ms
 from ..errors import KeyRefused
+from ..sansio.protocol import Location
 from .credentials import KeyFile
 
 POLL_MS: Final = 5
@@ -19,8 +19,8 @@ RETRY_MS: Final = 1000
 """How long a failure is remembered, so that a busy client does not start one doomed node after another."""
 
 
-def locate(directory: Path) -> tuple[str, Credentials]:
-    """Return the address of the directory's node and the key to it, starting the node if necessary."""
+def locate(directory: Path) -> Location:
+    """Find the directory's node, starting it if necessary."""
     from ..runtime.local_node import ensure_node  # noqa: PLC0415 - most clients never need it
 
     try:
@@ -33,8 +33,8 @@ def to_addresses(endpoints: Sequence[str], key: KeyFile = None) -> tuple[Sequenc
     """Return the address to dial for each endpoint, and the key to use. This blocks while a local node starts."""
     if (directory := find_directory(endpoints)) is None:
         return endpoints, key
-    address, credentials = locate(directory)
-    return [address] * len(endpoints), credentials.path
+    address, credentials, _ = locate(directory)
+    return [address] * len(endpoints), credentials.path if credentials else ""
 
 
 class Lookup:
@@ -47,10 +47,10 @@ class Lookup:
         """Whether the last lookup showed that the node will not come back."""
         self.is_pending = False
         self._directory = directory
-        self._result: tuple[str, Credentials] | str | None = None
+        self._result: Location | str | None = None
         self._retry_at_ms = 0
 
-    def start(self, known: Credentials | None) -> None:
+    def start(self, known: Location | None) -> None:
         if not self.is_pending and now_ms() >= self._retry_at_ms:
             self._result = None
             try:
@@ -59,14 +59,14 @@ class Lookup:
                 return
         self.is_pending = True
 
-    def poll(self) -> tuple[str, Credentials] | str | None:
-        """Return the address and the key, or the reason for a failure, once for each lookup."""
+    def poll(self) -> Location | str | None:
+        """Return the node's location, or the reason for a failure, once for each lookup."""
         if not self.is_pending or self._result is None:
             return None
         self.is_pending = False
         return self._result
 
-    def _run(self, known: Credentials | None) -> None:
+    def _run(self, known: Location | None) -> None:
         from ...transport.local.directory import AbandonedDirectory  # noqa: PLC0415 - both are already imported
         from ..runtime.local_node import ensure_node  # noqa: PLC0415
 

@@ -1,21 +1,27 @@
-"""A local directory never has two serving nodes, and admits only those who can read its key."""
+"""A local directory never has two serving nodes, and admits only those whom its permissions allow."""
 
-import json
+import gc
 import os
 import re
 import shutil
 import signal
+import subprocess
 import sys
 from contextlib import closing, suppress
+from pathlib import Path
 
 import pytest
 import zmq
 
 import lessor
+from lessor.cli.app import main
+from lessor.client.runtime import interpreter
 from lessor.core.effects import Role
 from lessor.core.endpoints import for_role
 from lessor.platforms.file_locks import is_locked
 from lessor.transport import sockets
+from lessor.transport.local import loopback
+from lessor.transport.local.directory import LocalDirectory
 from lessor.transport.security.keys import make_key, read_client_credentials, read_service_keys
 
 from ..support.project import MACOS
@@ -25,7 +31,10 @@ from ..support.waiting import until
 @pytest.fixture
 def macos(tmp_path, monkeypatch):
     """Run nodes on a simulated macOS, and return their state directory."""
-    monkeypatch.syspath_prepend(MACOS)  # a node inherits this process's path
+    simulate = (
+        f"import sys; sys.path += {sys.path!a}; exec(open({str(MACOS / 'sitecustomize.py')!a}).read(), {{{{}}}}); "
+    )
+    monkeypatch.setattr(interpreter, "_RUN_CLI", simulate + interpreter._RUN_CLI)
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     return tmp_path / "state"
 
@@ -44,7 +53,7 @@ def test_no_node_serves_a_deleted_directory_while_its_leases_may_be_held(directo
         try:
             os.kill(pid, signal.SIGSTOP)  # so that it cannot notice
             if is_replaced:
-                shutil.copytree(directory.path.rename(tmp_path / "old"), directory.path)
+                shutil.copytree(directory.path.rename(tmp_path / "old"), directory.path, ignore=lambda *_: ["sockets"])
             else:
                 shutil.rmtree(directory.path)
             with pytest.raises(lessor.Unavailable, match="deleted or replaced"):
@@ -105,24 +114,66 @@ def test_unusable_directories_are_refused(directory, endpoint):
             take(endpoint)
 
     take(endpoint)
-    record = directory.read_record()._asdict()
-    directory.record_file.write_text(json.dumps(record | {"network": "other"}))
-    check("another host or container")
-    directory.stop()
-    directory.record_file.write_text(json.dumps(record | {"host": "other", "boot": "other"}))
-    check("host 'other'")  # as on a file system that does not share locks
-    directory.record_file.write_text(json.dumps(record | {"boot": "before a power cut"}))
-    assert take(endpoint) == 2
     directory.stop()
     (directory.data / "journal.db").unlink()
     check("journal.db")
     shutil.rmtree(directory.data)
     check("has lost its data")
-    directory.format_file.write_text("2\n")
+    directory.format_file.write_text("3\n")
     check("newer release")
     directory.path.chmod(0o777)
     check("writable by every user")
     assert not directory.is_running()
+
+
+def test_a_node_that_is_alive_but_unreachable_gives_an_error_and_no_second_node(directory, endpoint):
+    take(endpoint)
+    pid = directory.read_record().pid
+    os.kill(pid, signal.SIGSTOP)  # so that it cannot make the socket again
+    try:
+        until(lambda: "T" in subprocess.check_output(["ps", "-o", "stat=", str(pid)], text=True), "the node stops")
+        shutil.rmtree(directory.sockets)
+        directory.sockets.mkdir()
+        with pytest.raises(lessor.KeyRefused, match="is running, but cannot be reached from here"):
+            take(endpoint)
+        assert directory.read_record().pid == pid
+    finally:
+        os.kill(pid, signal.SIGCONT)
+    until(lambda: not directory.is_running(), "the node makes way for one with a socket")
+    assert take(endpoint) == 2
+
+
+def test_a_long_path_works_and_leaks_no_descriptor(tmp_path, monkeypatch):
+    monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "60")
+    directory = LocalDirectory(tmp_path.resolve() / ("long" * 40) / "späť")
+    try:
+        with lessor.connect(f"local:{directory.path}", request_timeout=60) as client, client.watch("job") as watch:
+            client.acquire("job")
+            assert watch.next(60).kind == "granted"
+            watch.next(0.1)
+            assert watch._source.feed._subscriber.wait_connected(30_000)
+        assert main(["status", "--endpoints", f"local:{directory.path}"]) == 0
+        if sys.platform == "linux":
+            assert not directory.keys.exists()
+            del client, watch
+
+            def is_closed():
+                gc.collect()
+                return all(os.path.realpath(fd) != str(directory.sockets) for fd in Path("/proc/self/fd").iterdir())
+
+            until(is_closed, "the folder is closed")
+    finally:
+        directory.stop(retire=True)
+
+
+def test_git_ignores_the_directory_but_not_a_users_files_in_it(directory, endpoint, tmp_path):
+    if not shutil.which("git"):
+        pytest.skip("needs git")
+    directory.path.mkdir()
+    (directory.path / "app.py").touch()
+    with lessor.connect(endpoint, request_timeout=60) as client, client.lock("job"):
+        subprocess.check_call(["git", "init", "-q"], cwd=directory.path)
+        assert subprocess.check_output(["git", "status", "--short"], cwd=directory.path, text=True) == "?? app.py\n"
 
 
 def is_admitted(address, credentials, kind):
@@ -140,24 +191,67 @@ def is_admitted(address, credentials, kind):
     return event == zmq.EVENT_HANDSHAKE_SUCCEEDED
 
 
-def test_every_port_needs_a_key_that_other_users_cannot_read(directory, endpoint, tmp_path):
-    directory.path.mkdir(mode=0o755)
+def test_without_sockets_every_port_needs_a_key_that_other_users_cannot_read(directory, endpoint, tmp_path):
+    (directory.sockets / "gateway").mkdir(mode=0o755, parents=True)  # no socket can be made here
     take(endpoint)
     assert [path for path in directory.path.iterdir() if path.stat().st_mode & 0o077] == []
-    address = directory.read_record().endpoint
+    address, key = directory.read_record().endpoint, loopback.read_key(directory)
     stranger, _ = make_key(tmp_path, "client", services=read_service_keys(directory.keys)[0])
-    assert is_admitted(for_role(address, Role.FEED), read_client_credentials(directory.client_key), zmq.SUB)
+    assert is_admitted(for_role(address, Role.FEED), key, zmq.SUB)
     for role in (Role.GATEWAY, Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER, Role.FEED):
         for credentials in (None, read_client_credentials(stranger)):
             assert not is_admitted(for_role(address, role), credentials, zmq.SUB if role is Role.FEED else zmq.DEALER)
 
 
-def test_a_shared_directory_lets_its_group_read_only_what_clients_need(directory, endpoint):
+def test_a_client_follows_its_node_from_loopback_to_sockets(directory, endpoint):
+    (obstacle := directory.sockets / "gateway").mkdir(parents=True)
+    with lessor.connect(endpoint, request_timeout=60) as client:
+        lease = client.acquire("job", ttl=300)
+        obstacle.rmdir()
+        directory.stop()
+        lease.renew()
+        assert not directory.read_record().endpoint
+
+
+def list_shared(directory, bits):
+    """Return the entries that the group or others can reach, and that have any of these permissions."""
+    reachable = list(directory.path.iterdir())
+    reachable += [
+        child for path in reachable if path.is_dir() and path.stat().st_mode & 0o011 for child in path.iterdir()
+    ]
+    return {path.name for path in reachable if path.stat().st_mode & bits}
+
+
+def test_the_group_gets_what_the_directory_gives_it_and_others_get_nothing(directory, endpoint):
+    def restart_with(mode):
+        directory.path.chmod(mode)
+        take(endpoint)
+        assert not list_shared(directory, 0o007) - {path.name for path in directory.sessions.iterdir()}
+        shared = list_shared(directory, 0o040), list_shared(directory, 0o020)
+        directory.stop()
+        return shared
+
     directory.path.mkdir()
-    directory.path.chmod(0o2750)
+    assert restart_with(0o755) == (set(), set())
+    readable, writable = restart_with(0o2750)
+    assert writable == {"sessions", "gateway", "feed"}
+    assert readable == writable | {"format", "id", "node.lock", "node.json", "sockets"}
+    assert restart_with(0o770)[1] >= {"node.lock", "start.lock", "node.log", "clock", "lock", "journal.db-wal"}
+    assert restart_with(0o700) == (set(), set())
+
+
+def test_sharing_follows_no_link(directory, endpoint, tmp_path):
+    directory.path.mkdir()
     take(endpoint)
-    shared = {path.name for path in directory.path.rglob("*") if path.stat().st_mode & 0o077}
-    assert shared == {"format", "node.lock", "node.json", "keys", "client.key"}
+    directory.stop()
+    (private := tmp_path / "private").touch(0o600)
+    (directory.data / "journal.db-shm").hardlink_to(private)
+    directory.path.chmod(0o2770)
+    (link := directory.path / "link").symlink_to(other := tmp_path / "other")
+    other.touch(0o600)
+    for path in (link, directory.data / "journal.db-shm"):
+        directory.share(path)
+    assert private.stat().st_mode & 0o077 == other.stat().st_mode & 0o077 == 0
 
 
 def test_a_linked_log_file_is_left_alone(directory, endpoint, tmp_path):

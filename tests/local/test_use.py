@@ -9,6 +9,7 @@ import subprocess
 import sys
 import sysconfig
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
@@ -95,6 +96,51 @@ def test_the_event_loop_runs_while_the_node_starts(endpoint, monkeypatch):
 
     monkeypatch.setattr(local_node, "_start", slow_start)
     assert asyncio.run(use()) == 1
+
+
+def test_the_start_of_the_node_does_not_use_up_a_timeout(directory, endpoint, monkeypatch):
+    with lessor.connect(endpoint, request_timeout=60) as client:
+        client.acquire("taken", ttl=300, detached=True)
+    directory.stop()
+    start, started_at = local_node._start, []
+
+    def slow_start(*arguments):
+        until(lambda: time.monotonic() > began + 2, "the timeouts have passed")
+        start(*arguments)
+        started_at.append(time.monotonic())
+
+    monkeypatch.setattr(local_node, "_start", slow_start)
+    monkeypatch.setattr("lessor.client.sansio.acquire.RESPONSE_GRACE_MS", 0)
+    began = time.monotonic()
+    with lessor.connect(endpoint, request_timeout=60) as client, pytest.raises(lessor.LessorError):
+        client.acquire("taken", timeout=1)
+    assert time.monotonic() - started_at[0] > 0.9
+
+
+def test_a_node_that_never_starts_delays_a_timeout_by_the_request_timeout_at_most(endpoint, monkeypatch):
+    resumed = threading.Event()
+
+    def hang(*_):
+        resumed.wait(100)
+        raise OSError
+
+    monkeypatch.setattr(local_node, "_start", hang)
+    with lessor.connect(endpoint, request_timeout=0.3) as client:
+        with pytest.raises(lessor.Unavailable, match="is starting, or is hung"):
+            client.acquire("job", timeout=0.1)
+        resumed.set()
+
+
+def test_the_node_imports_nothing_of_the_application(directory, endpoint, tmp_path, monkeypatch):
+    (folder := tmp_path / "app").mkdir()
+    for module in ("secrets", "click", "numpy", "sitecustomize"):  # standard, required, optional and implicit
+        (folder / f"{module}.py").write_text("raise SystemExit('imported')")
+    monkeypatch.syspath_prepend(folder)
+    monkeypatch.setenv("PYTHONPATH", str(folder))
+    monkeypatch.chdir(folder)
+    with lessor.connect(endpoint, request_timeout=60) as client:
+        client.ping()
+    assert directory.is_serving()
 
 
 def test_a_relative_path_is_resolved_once_and_gevent_can_start_the_node(directory):

@@ -7,7 +7,7 @@ a suspect, and while there are suspects the guard also asks ZeroMQ which connect
 A connection is closed if it sends too much without completing a message, or keeps sending while a large backlog of its
 messages is still unread. Our clients never do either. See P10 and P11 in docs/guarantees.md.
 
-Only Linux exposes these statistics. Elsewhere, connections are counted but not limited.
+Only Linux exposes these statistics, and only for TCP. Elsewhere, connections are counted but not limited.
 """
 
 import array
@@ -148,9 +148,9 @@ class IngressGuard:
         """The number of checks so far. It stops increasing when the reading thread stalls."""
         self._fds_to_recheck: list[int] = []
         self._round_robin: list[int] = []
-        self._epoll: Any = select.epoll() if sys.platform == "linux" else None
+        self._epoll: Any = select.epoll() if sys.platform == "linux" and self.socket.addresses else None
         self._spare = SpareDescriptor((self._monitor if self._epoll is None else self._epoll).fileno())
-        self.port = _get_bound_port(socket)
+        self.port = self.socket.addresses[0][1] if self.socket.addresses else 0
         self._admission = AdmissionControl(self.port, self.socket.listeners, peers_only=self.socket.peers_only)
         self._shortage_reported = False
         self.sender: Identity | None = None
@@ -268,7 +268,7 @@ class IngressGuard:
                 self._track(value)
             elif event == zmq.EVENT_DISCONNECTED:
                 self._untrack(value)
-            else:
+            elif self.port:  # clients probe a Unix socket by connecting and hanging up
                 self._report_handshake_failure(event, value)
 
     def _enforce_admission(self) -> None:
@@ -442,12 +442,6 @@ class IngressGuard:
             self._admission.on_close(fd)
             self._counters.increment("connections_open", -1)
             self._counters.increment("connections_ended")
-
-
-def _get_bound_port(socket: Socket) -> int:
-    endpoint = socket.getsockopt(zmq.LAST_ENDPOINT)
-    assert isinstance(endpoint, bytes)
-    return int(endpoint.rstrip(b"\0").rpartition(b":")[2])
 
 
 def _reset(sock: BorrowedSocket) -> None:

@@ -2,25 +2,33 @@
 
 import json
 import os
-import socket
 import stat
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Final, NamedTuple, Self
+from typing import Final, NamedTuple
 
 from ...core.errors import LessorError
 from ...platforms.file_locks import is_locked
-from ...platforms.files import retry_while_open, wait_until_closed
+from ...platforms.files import O_NOFOLLOW, O_NONBLOCK, retry_while_open, wait_until_closed
 from ...platforms.fsync import sync_directory, sync_file
 from ...platforms.users import get_shared_mode, get_user
 from .. import native
-from ..security.keys import CLIENT, PRIVATE
+from . import session_files
 
-FORMAT: Final = "1\n"
+FORMAT: Final = "2\n"
 """The version of this layout. The databases have versions of their own."""
+
+_READABLE_FORMATS: Final = (b"1\n", FORMAT.encode())
+
+GROUP_READ: Final = 0o040
+GROUP_WRITE: Final = 0o060
+
+_ENTRIES: Final = (
+    ".gitignore *.tmp clock data format id keys node.json node.lock node.log retired sessions sockets start.lock stop"
+)
 
 POLL_S: Final = 0.01
 
@@ -37,35 +45,12 @@ class AbandonedDirectory(UnusableDirectory):
 
 
 class NodeRecord(NamedTuple):
-    """Where a node is running."""
+    """Describes the running node."""
 
     endpoint: str
+    """Its loopback address, or "" if it listens on the directory's sockets."""
     pid: int
-    host: str
-    boot: str
-    """Identifies the running kernel, which containers share. Empty except on Linux."""
-    network: str
-    """Identifies the loopback interface within that kernel. Empty except on Linux."""
-
-    @classmethod
-    def for_this_process(cls, endpoint: str = "") -> Self:
-        boot = network = ""
-        with suppress(OSError):
-            network = str(Path("/proc/self/ns/net").readlink())
-        with suppress(OSError):
-            boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
-        return cls(endpoint, os.getpid(), socket.gethostname(), boot, network)
-
-    def is_reachable(self) -> bool:
-        """Return whether this process shares the node's loopback interface, as far as can be told."""
-        here = self.for_this_process()
-        same_kernel = self.boot == here.boot if self.boot and here.boot else self.host == here.host
-        return same_kernel and (self.network == here.network or not (self.network and here.network))
-
-    def is_on_this_host(self) -> bool:
-        """Return whether the node ran on this host, possibly in another container or before a reboot."""
-        here = self.for_this_process()
-        return self.host == here.host or self.boot == here.boot != ""
+    """For operators only, since the node may be in another container."""
 
 
 class LocalDirectory:
@@ -73,7 +58,10 @@ class LocalDirectory:
         self.path = path
         self.data = path / "data"
         self.keys = path / "keys"
-        self.client_key = self.keys / f"{CLIENT}{PRIVATE}"
+        self.sockets = path / "sockets"
+        self.sessions = path / session_files.FOLDER
+        self.clock_file = path / "clock"
+        self.identity_file = path / "id"  # tells the directory from a later one at its path, whose tokens start over
         self.log_file = path / "node.log"
         self.format_file = path / "format"  # written once `data` is complete
         self.node_lock = path / "node.lock"  # held for the life of the node
@@ -109,17 +97,28 @@ class LocalDirectory:
         if (self.path / "node.db").exists():
             raise UnusableDirectory(f"{self.path} is the --data of a node; use its address, or another directory")
         if self.format_file.exists():
-            if retry_while_open(self.format_file.read_bytes) != FORMAT.encode():
+            if retry_while_open(self.format_file.read_bytes) not in _READABLE_FORMATS:
                 raise UnusableDirectory(f"{self.path} was written by a newer release of lessor; upgrade this one")
             with suppress(PermissionError):  # only the node's user can look inside
-                if not any(self.data.iterdir() if self.data.exists() else ()):
+                if not any(path.suffix == ".db" for path in (self.data.iterdir() if self.data.exists() else ())):
                     raise UnusableDirectory(
                         f"{self.path} has lost its data; put {self.data} back, or stop every program that uses the "
                         "directory and delete it, which makes fencing tokens start over"
                     )
 
+    def ignore_in_git(self) -> None:
+        """Name the files rather than `*`, because the directory may hold a user's files too."""
+        if not os.path.lexists(path := self.path / ".gitignore"):
+            self.write(path, "".join(f"/{name}\n" for name in _ENTRIES.split()))
+
+    def is_group_writable(self) -> bool:
+        """Return whether every member of the directory's group may run its node."""
+        return bool(get_shared_mode(self.path.stat().st_mode) & stat.S_IWGRP)
+
     def find_owner(self) -> tuple[int, int]:
         """Return the user and group to run the node as. Root must not leave files that lock the application out."""
+        if get_user()[0] != 0 and self.is_group_writable():
+            return get_user()
         if self.node_lock.exists():
             info = self.node_lock.lstat()
             if info.st_uid == 0 != self.path.stat().st_uid:  # the owner could plant links for root to follow
@@ -136,6 +135,13 @@ class LocalDirectory:
     def is_serving(self) -> bool:
         """Return whether the record is that of a live node, rather than left over from a crash."""
         return is_locked(self.record_file)
+
+    def read_identity(self) -> str:
+        """Return the directory's identity, or "" if it has none yet."""
+        try:
+            return retry_while_open(self.identity_file.read_text)
+        except FileNotFoundError:
+            return ""
 
     def read_record(self) -> NodeRecord | None:
         try:
@@ -169,23 +175,49 @@ class LocalDirectory:
         wait_until_closed(self.log_file)  # so that the caller can delete the directory
         return True
 
-    def share(self, path: Path) -> None:
-        """Let the directory's group read a file if, and only if, the directory has the setgid bit."""
-        info = self.path.stat()
-        is_shared = info.st_mode & stat.S_ISGID
-        if is_shared and path.stat().st_gid != info.st_gid:
-            os.chown(path, -1, info.st_gid)
-        path.chmod((0o750 if path.is_dir() else 0o640) & (0o770 if is_shared else 0o700))
+    def share(self, path: Path, for_clients: int = 0) -> None:
+        """Give the directory's group its access to a file or folder, unless that is a link or belongs to someone else.
 
-    def write(self, path: Path, text: str, *, shared: bool = False) -> None:
+        If the group may write to the directory, it gets full access. If the directory only has the setgid bit, it gets
+        `for_clients`. Other users never get any. Do not pass an open database: this would drop its locks.
+        """
+        if sys.platform == "win32":
+            return
+        try:
+            fd = native.open_fd(path, os.O_RDONLY | O_NOFOLLOW | O_NONBLOCK)
+        except OSError:
+            return
+        try:
+            self.share_open(fd, for_clients)
+        finally:
+            native.close(fd)
+
+    def share_open(self, fd: int, for_clients: int = 0) -> None:
+        """Like `share`, for a file that is open."""
+        if sys.platform == "win32":
+            return
+        top, info = self.path.stat(), os.fstat(fd)
+        is_folder = stat.S_ISDIR(info.st_mode)
+        if get_user()[0] not in (0, info.st_uid) or (info.st_nlink != 1 and not is_folder):
+            return
+        group = GROUP_WRITE if top.st_mode & stat.S_IWGRP else for_clients if top.st_mode & stat.S_ISGID else 0
+        if group and info.st_gid != top.st_gid:
+            try:
+                os.fchown(fd, -1, top.st_gid)
+            except PermissionError:  # the directory's owner need not be a member of its group
+                group = 0
+        if is_folder:
+            group = stat.S_IXUSR | (group and group | stat.S_IXGRP | stat.S_ISGID)
+        os.fchmod(fd, 0o600 | group)
+
+    def write(self, path: Path, text: str, *, for_clients: int = 0) -> None:
         """Replace a file atomically and durably."""
-        temporary = path.with_name(f".{path.name}.{os.urandom(4).hex()}")
+        temporary = path.with_name(f"{path.name}.{os.urandom(4).hex()}.tmp")
         with temporary.open("xb") as file:
             file.write(text.encode())
             file.flush()
+            self.share_open(file.fileno(), for_clients)
             sync_file(file.fileno())
-        if shared:
-            self.share(temporary)
         retry_while_open(lambda: temporary.replace(path))
         sync_directory(self.path)
 

@@ -8,6 +8,7 @@ import errno
 import hashlib
 import logging
 import os
+import signal
 import socket
 import struct
 import sys
@@ -30,7 +31,7 @@ class PathLock(Protocol):
         """Say how to free a lock that is taken."""
 
     def exit_but_keep(self, seconds: float, message: str, status: int) -> NoReturn:
-        """End all threads and close all files at once, but keep the lock for `seconds` more."""
+        """End this process, whose node has stopped, but keep the lock for `seconds` more."""
 
 
 def make_path_lock(path: Path) -> PathLock:
@@ -55,7 +56,7 @@ class _SocketLock:
                     raise
                 return False
             listener.listen(socket.SOMAXCONN)
-            os.set_inheritable(listener.detach(), True)
+            listener.detach()
         return True
 
     def explain_override(self) -> str:
@@ -68,8 +69,12 @@ class _SocketLock:
         return "kill the old node"
 
     def exit_but_keep(self, seconds: float, message: str, status: int) -> NoReturn:
-        program = f"import sys, time; print(sys.argv[1], file=sys.stderr); time.sleep({seconds}); sys.exit({status})"
-        os.execv(sys.executable, [sys.executable, "-P", "-S", "-c", program, message])  # noqa: S606 - our own code
+        # No other program can be run instead: it may have been deleted along with the directory.
+        for signum in (signal.SIGTERM, signal.SIGINT):
+            signal.signal(signum, signal.SIG_DFL)
+        _report(message)
+        time.sleep(seconds)
+        os._exit(status)
 
 
 class _FileLock:
@@ -110,9 +115,13 @@ class _FileLock:
                 os.write(self._fd, f"{now} {now + seconds} ".encode())
         except OSError as error:
             message += f" has failed: {error.strerror}"
-        with suppress(OSError):
-            os.write(2, f"{message}\n".encode(errors="replace"))
+        _report(message)
         os._exit(status)
+
+
+def _report(message: str) -> None:
+    with suppress(OSError):
+        os.write(2, f"{message}\n".encode(errors="replace"))
 
 
 def _includes_now(interval: bytes) -> bool:

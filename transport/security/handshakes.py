@@ -80,7 +80,7 @@ class HandshakeTracker:
                     f"{self._endpoint} rejected the key of {key.name!r} in {key.path}: the key is unknown or "
                     "has been removed"
                 )
-            case zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL if not self._is_probing:
+            case zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL if not self._is_probing and self._endpoint.startswith("tcp://"):
                 self._failures += 1
                 if self._credentials is not None and self._failures < len(self._credentials.service_keys):
                     self.is_diagnosing = True  # the next service key may work

@@ -97,13 +97,16 @@ def resolve_resources(options: argparse.Namespace) -> None:
     ]
 
 
-def acquire_and_run(options: argparse.Namespace, callback: LeaseCallback) -> int:
-    """Wait for the lease, run the callback, release the lease, and return the exit code."""
+def acquire_and_run(options: argparse.Namespace, callback: LeaseCallback, *, for_children: bool = False) -> int:
+    """Wait for the lease, run the callback, release the lease, and return the exit code.
+
+    `for_children` means that other processes do the work, so the death of this one does not show that it has stopped.
+    """
     # Block the signals before the client starts its threads. They inherit the mask, so only this thread gets signals.
     signals = SignalReceiver(FORWARDED)
     PROGRESS_LOG.disabled = True  # these commands print their own progress messages
     try:
-        return _acquire_and_run(options, signals, callback)
+        return _acquire_and_run(options, signals, callback, for_children=for_children)
     except Refused as error:
         # Avoid exit code 1, which could be mistaken for the exit code of the command that `lessor lock` runs.
         print_error(get_command_name(options), explain_error(error) + suggest_path(error, options))
@@ -113,8 +116,11 @@ def acquire_and_run(options: argparse.Namespace, callback: LeaseCallback) -> int
         signals.restore()
 
 
-def _acquire_and_run(options: argparse.Namespace, signals: SignalReceiver, callback: LeaseCallback) -> int:
+def _acquire_and_run(
+    options: argparse.Namespace, signals: SignalReceiver, callback: LeaseCallback, *, for_children: bool
+) -> int:
     with connect_client(options, holder=options.holder) as client:
+        client._connection.protocol.ends_with_process = not for_children  # noqa: SLF001 - not for applications
         acquisition = Acquisition(client, options, signals)
         signal_exit_code = wait_for_lease(acquisition, signals, options)
         if signal_exit_code:

@@ -132,7 +132,9 @@ def run(options: argparse.Namespace) -> int:
     resolve_resources(options)
     resolve_markers(options)  # the leases with which --min-hold records the job's last start
     error_code = _check_command(options.command_line[0])
-    return error_code or acquire_and_run(options, lambda lease, signals: run_under_lease(lease, options, signals))
+    return error_code or acquire_and_run(
+        options, lambda lease, signals: run_under_lease(lease, options, signals), for_children=True
+    )
 
 
 def _check_command(command: str) -> int:

@@ -1,0 +1,73 @@
+"""The Unix sockets inside a local directory. Their file permissions are the only access control."""
+
+import _socket
+import os
+import sys
+import weakref
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import Final
+
+from ...core.effects import Role
+from ...core.endpoints import UNIX_SCHEME
+from .. import native
+
+PATH_BYTES_MAX: Final = 103
+"""The longest path of a socket that both Linux and macOS accept."""
+
+_GATEWAY: Final = Role.GATEWAY.name.lower()
+
+
+class _Alias(str):  # noqa: SLOT000 - it needs weak references
+    """An address that names its folder through a descriptor, which stays open for as long as this object lives."""
+
+
+def find_address(folder: Path) -> str:
+    """Return the address of the gateway's socket in `folder`, or "" if this platform cannot spell it."""
+    if sys.platform == "win32":
+        return ""
+    path = str(folder / _GATEWAY)
+    if len(os.fsencode(path)) <= PATH_BYTES_MAX and os.fsencode(path) == path.encode(errors="replace"):
+        return UNIX_SCHEME + path
+    if not Path("/proc/self/fd").is_dir():
+        return ""
+    fd = native.open_fd(folder, os.O_RDONLY)
+    alias = _Alias(f"{UNIX_SCHEME}/proc/self/fd/{fd}/{_GATEWAY}")
+    weakref.finalize(alias, _close, fd, os.getpid()).atexit = False
+    return alias
+
+
+def _close(fd: int, pid: int) -> None:
+    if os.getpid() == pid:  # a daemonized child may have reused the number
+        native.close(fd)
+
+
+def list_paths(folder: Path) -> list[Path]:
+    return [folder / role.name.lower() for role in (Role.GATEWAY, Role.FEED)]
+
+
+def clear(folder: Path) -> None:
+    """Delete the sockets of a node that has stopped, since some backup tools fail on them."""
+    for path in list_paths(folder):
+        with suppress(OSError):
+            path.unlink()
+
+
+def can_listen(address: str) -> bool:
+    """Return whether the file system can hold a socket. Some that virtual machines share with their host cannot."""
+    if sys.platform == "win32" or not address:
+        return False
+    with suppress(OSError), closing(_socket.socket(_socket.AF_UNIX)) as listener:
+        listener.bind(address.removeprefix(UNIX_SCHEME))
+        listener.listen()
+        probe(address)
+        return True
+    return False
+
+
+def probe(address: str) -> None:
+    """Raise OSError unless something listens at the address."""
+    assert sys.platform != "win32"
+    with closing(_socket.socket(_socket.AF_UNIX)) as connection, suppress(BlockingIOError):  # its backlog is full
+        connection.setblocking(False)
+        connection.connect(address.removeprefix(UNIX_SCHEME))
