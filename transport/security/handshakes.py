@@ -3,6 +3,9 @@
 ZeroMQ handshakes fail silently. Only the socket's monitor reports the failure, and often without a cause, because the
 peer may have hung up first. In that case we probe the port directly: its ZMTP 3.1 greeting names its security
 mechanism.
+
+A load balancer also hangs up, when it picks a dead node. A probe would then use up the next node's turn in a round
+robin, every time, and that node may be the leader. A client therefore just reconnects after the first few hang-ups.
 """
 
 import _socket
@@ -13,6 +16,7 @@ from typing import Final
 
 import zmq
 
+from ...core import limits
 from .. import native
 from .keys import Credentials
 
@@ -24,6 +28,9 @@ PROBE_INTERVAL_S: Final = 0.5
 WRONG_KEY_PROBES: Final = 3
 """How many probes in a row, each after a failed handshake, must find a node before the service key is blamed. A load
 balancer also hangs up when it has no node to offer, and the probe that follows may reach one."""
+
+DEAD_NODES_MAX: Final = limits.NODES_MAX // 2
+"""How many dead nodes in a row a load balancer can pick while the cluster has a leader."""
 
 MECHANISM_MISMATCH: Final = int(zmq.Event.PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH)
 CRYPTOGRAPHIC_ERROR: Final = int(zmq.Event.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC)
@@ -54,13 +61,15 @@ def _read_mechanism(connection: _socket.socket) -> str:
 class HandshakeTracker:
     """Tracks the handshakes of one outgoing connection."""
 
-    def __init__(self, endpoint: str, credentials: Credentials | None) -> None:
+    def __init__(self, endpoint: str, credentials: Credentials | None, *, may_be_balanced: bool = False) -> None:
         self.refusal = ""
         """Why the peer is refusing the connection, if known."""
         self.is_diagnosing = False
         """Whether the cause of a failed handshake is still being determined."""
         self._endpoint = endpoint
         self._credentials = credentials
+        key_count = len(credentials.service_keys) if credentials else 1
+        self._failures_to_probe = key_count + (DEAD_NODES_MAX if may_be_balanced else 0)
         self._is_probing = False
         self._probed_at = -PROBE_INTERVAL_S
         self._failures = 0
@@ -82,8 +91,8 @@ class HandshakeTracker:
                 )
             case zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL if not self._is_probing and self._endpoint.startswith("tcp://"):
                 self._failures += 1
-                if self._credentials is not None and self._failures < len(self._credentials.service_keys):
-                    self.is_diagnosing = True  # the next service key may work
+                if self._failures < self._failures_to_probe:
+                    self.is_diagnosing = True  # the next node or the next service key may work
                 elif time.monotonic() - self._probed_at >= PROBE_INTERVAL_S:
                     self.is_diagnosing = self._is_probing = True
                     try:
