@@ -49,7 +49,7 @@ class AcceptorShell(Shell):
         members: tuple[int, ...],
         directory: DataDirectory,
         saved_state: SavedState,
-        before_entry: Callable[[], None] | None = None,
+        before_entry: Callable[[int], None] | None = None,
     ) -> None:
         super().__init__(supervisor, links)
         self.port = port
@@ -58,6 +58,8 @@ class AcceptorShell(Shell):
         self._before_entry = before_entry
         self.applied_upto, self.snapshot_upto, self.version, self.membership, _ = saved_state
         self.journal: Journal | None = None
+        self.stored_upto = 0
+        """The last slot that the node had when it started."""
         self.commit_ms = Histogram(LATENCY_BOUNDS_MS)
         """Commit latency, including the fsync."""
         self._recent_commits_us: deque[int] = deque(maxlen=LATENCY_WINDOW)
@@ -66,6 +68,7 @@ class AcceptorShell(Shell):
         """Open the journal and restore the core from it. Return the promised ballot."""
         self.journal = self.directory.open_journal()
         state = self.journal.reconcile(self.journal.load(), self.applied_upto, self.snapshot_upto)
+        self.stored_upto = max(self.applied_upto, state.truncated_upto, *(vote.slot for vote in state.votes))
         headers, admission = self.links.headers, self.links.admission
         load_peer_positions(headers, state.peer_positions, self.membership, state.promised, admission.incarnation_of)
         self.core = RollbackCheckingAcceptor(
@@ -105,8 +108,8 @@ class AcceptorShell(Shell):
 
     def commit(self, writes: Sequence[Any]) -> None:
         assert self.journal is not None
-        if self._before_entry is not None and WriteVote in map(type, writes):
-            self._before_entry()
+        if self._before_entry and (slots := [write.vote.slot for write in writes if type(write) is WriteVote]):
+            self._before_entry(max(slots))
         started_ns = awake_ns()
         self.journal.commit(writes)
         elapsed_us = (awake_ns() - started_ns) // 1_000

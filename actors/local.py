@@ -1,15 +1,19 @@
 """What a node does to serve a local directory: own it, announce itself there, relay what the kernel knows, and exit."""
 
 import json
+import logging
 import os
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
+import zmq
+
 from ..core.effects import Role
-from ..core.endpoints import LOOPBACK
+from ..core.endpoints import LOOPBACK, for_role
 from ..core.gateway import DeadClient, HostReport
 from ..core.state.restore import max_lease_lifetime_ms
 from ..platforms.file_locks import lock, try_lock
@@ -32,10 +36,13 @@ from ..transport.local.directory import (
 from ..transport.local.downtime import DowntimeClock
 from ..transport.local.path_lock import make_path_lock
 from ..transport.ports import reserve_base_port
+from .acceptor import AcceptorShell
 from .base import Shell
 from .gateway import GatewayShell
 from .learner import LearnerShell
 from .node import LocalConfig, Node
+
+log = logging.getLogger(__name__)
 
 NODE_ID: Final = 1
 
@@ -59,6 +66,7 @@ class LocalHost:
         self._directory = directory
         self._idle_timeout_s = idle_timeout_s
         self._path_lock = make_path_lock(directory.path)
+        self._acceptor: AcceptorShell | None = None
         self._learner: LearnerShell | None = None
         self._gateway: GatewayShell | None = None
         self._inodes: dict[Path, int] = {}
@@ -106,8 +114,8 @@ class LocalHost:
     def _create_files(self) -> None:
         directory = self._directory
         directory.ignore_in_git()
-        for folder in (directory.data, directory.sessions, directory.sockets):
-            folder.mkdir(mode=0o700, exist_ok=True)
+        directory.data.mkdir(mode=0o700, exist_ok=True)
+        self._create_folders()
         if not directory.read_identity():
             identity = loopback.derive_identity(directory) or os.urandom(16).hex()
             directory.write(directory.identity_file, identity, for_clients=GROUP_READ)
@@ -115,6 +123,11 @@ class LocalHost:
         if directory.format_file.exists():  # an older release must stay away from now on, since it keeps no clock file
             self._write_format()
         session_files.remove_unsealed(directory.sessions)
+
+    def _create_folders(self) -> None:
+        for folder, access in ((self._directory.sessions, GROUP_WRITE), (self._directory.sockets, GROUP_READ)):
+            folder.mkdir(mode=0o700, exist_ok=True)
+            self._directory.share(folder, access)
 
     def _write_format(self) -> None:
         path = self._directory.format_file
@@ -124,9 +137,8 @@ class LocalHost:
     def _share_files(self) -> None:
         """Apply the directory's permissions, which may have changed since the last start."""
         directory, marker = self._directory, self._directory.data / GROUP_MARKER
-        for path in (directory.format_file, directory.identity_file, directory.sockets):
+        for path in (directory.format_file, directory.identity_file):
             directory.share(path, GROUP_READ)
-        directory.share(directory.sessions, GROUP_WRITE)
         for path in (directory.clock_file, directory.data, directory.start_lock, directory.log_file):
             directory.share(path)
         if directory.is_group_writable() and not directory.data.is_symlink():
@@ -157,23 +169,22 @@ class LocalHost:
     def announce(self, node: Node) -> None:
         """Tell the node what has happened without it, and then let clients find it."""
         directory = self._directory
+        for role in (Role.ACCEPTOR, Role.LEARNER, Role.GATEWAY):
+            node.request_report(role, self._observe)
+        _wait_for(lambda: None not in (self._acceptor, self._learner))
+        assert self._acceptor is not None
         self._reported = session_files.find_dead(directory.sessions)
-        node.report(HostReport(self._list_dead(), self._clock.measure_ms()))
-        node.request_report(Role.LEARNER, self._observe)
-        node.request_report(Role.GATEWAY, self._observe)
-        deadline = time.monotonic() + TIMEOUT_S
-        while not (self._learner and self._has_applied_reports()):
-            if time.monotonic() > deadline:
-                raise UnusableDirectory(f"the node has written nothing in {TIMEOUT_S} s; check the disk")
-            time.sleep(READY_POLL_S)
+        node.report(HostReport(self._list_dead(), self._clock.measure_ms(self._acceptor.stored_upto)))
+        _wait_for(self._has_applied_reports)
+        if get_user()[0] == 0 and directory.is_group_writable() and directory.path.stat().st_gid:
+            log.warning(
+                "the group of %s can plant links for root to follow; chown -R it to another user", directory.path
+            )
         watched = (directory.node_lock, directory.identity_file, directory.data / "lock")
         with directory.explain_errors():
             self._inodes = {path: path.stat().st_ino for path in watched}
             self._write_format()
-            record = NodeRecord("" if self.config.socket else node.endpoints, os.getpid())
-            directory.write(directory.record_file, json.dumps(record._asdict()), for_clients=GROUP_READ)
-            self._record_fd = retry_while_open(lambda: os.open(directory.record_file, os.O_RDWR))
-            lock(self._record_fd)
+            self._write_record(node)
         with Path(os.devnull).open("wb") as null:
             os.dup2(null.fileno(), 1)
         self._used_at = time.monotonic()
@@ -191,11 +202,31 @@ class LocalHost:
                 node.report(HostReport(self._list_dead()))
         if directory.stop_file.exists() or directory.retired_file.exists():
             return "request"
-        sockets = unix_sockets.list_paths(directory.sockets) if self.config.socket else []
-        for path in (directory.record_file, directory.sessions, *sockets):  # the next node makes them again
-            if not path.exists():
-                return f"the deletion of {path}"
+        with suppress(OSError):  # the next poll tries again, or finds that the whole directory is gone
+            self._repair(node)
         return "its idle timeout" if 0 < self._idle_timeout_s < time.monotonic() - self._used_at else ""
+
+    def _repair(self, node: Node) -> None:
+        """Put back deleted files. Exiting would free the path, although the rest may be about to be deleted too."""
+        directory = self._directory
+        if not (directory.sessions.exists() and directory.sockets.exists()):
+            self._create_folders()
+        if self.config.socket and not all(map(Path.exists, unix_sockets.list_paths(directory.sockets))):
+            address = unix_sockets.find_address(directory.sockets)
+            for role in (Role.GATEWAY, Role.LEARNER):
+                node.request_report(role, partial(_listen_again, address))
+        if not directory.record_file.exists():
+            self._write_record(node)
+
+    def _write_record(self, node: Node) -> None:
+        self.withdraw()
+        path, record = (
+            self._directory.record_file,
+            NodeRecord("" if self.config.socket else node.endpoints, os.getpid()),
+        )
+        self._directory.write(path, json.dumps(record._asdict()), for_clients=GROUP_READ)
+        self._record_fd = retry_while_open(lambda: os.open(path, os.O_RDWR))
+        lock(self._record_fd)
 
     def _list_dead(self) -> tuple[DeadClient, ...]:
         return tuple(DeadClient(*attachment) for attachment in self._reported)
@@ -204,13 +235,15 @@ class LocalHost:
         return self._gateway is not None and self._gateway.core.has_applied_reports
 
     def _observe(self, shell: Shell) -> None:
-        if isinstance(shell, GatewayShell):
-            self._gateway = shell
-            return
-        assert isinstance(shell, LearnerShell)
-        self._learner, state = shell, shell.core.state
-        if len(state.open_sessions) or len(state.claims) or state.header.last_session != self._last_session:
-            self._used_at, self._last_session = time.monotonic(), state.header.last_session
+        match shell:
+            case AcceptorShell():
+                self._acceptor = shell
+            case GatewayShell():
+                self._gateway = shell
+            case LearnerShell():
+                self._learner, state = shell, shell.core.state
+                if len(state.open_sessions) or len(state.claims) or state.header.last_session != self._last_session:
+                    self._used_at, self._last_session = time.monotonic(), state.header.last_session
 
     def is_deleted(self) -> bool:
         """Return whether the directory has been deleted or replaced since the node began to serve. Thread-safe."""
@@ -244,6 +277,22 @@ class LocalHost:
         unix_sockets.clear(directory.sockets)
         with directory.explain_errors():
             directory.remove(directory.record_file)
+
+
+def _listen_again(address: str, shell: Shell) -> None:
+    with suppress(zmq.ZMQError):
+        if isinstance(shell, GatewayShell):
+            shell.port.bind(address)
+        elif isinstance(shell, LearnerShell):
+            shell.feed.socket.bind(for_role(address, Role.FEED))
+
+
+def _wait_for(condition: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not condition():
+        if time.monotonic() > deadline:
+            raise UnusableDirectory(f"the node has made no progress in {TIMEOUT_S} s; check the disk")
+        time.sleep(READY_POLL_S)
 
 
 def _retry(attempt: Callable[[], bool]) -> bool:

@@ -71,8 +71,8 @@ class LocalConfig:
 
     socket: str
     """The address of the gateway's Unix socket, or "" to listen on TCP."""
-    before_entry: Callable[[], None]
-    """Called before entries are written to the journal."""
+    before_entry: Callable[[int], None]
+    """Called before entries are written to the journal, with the last of their slots."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,7 +154,7 @@ class Node:
         settings = NodeSettings(
             config.node,
             config.cluster,
-            release.VERSION,
+            release.__version__,
             config.endpoints,
             config.strict,
             self.directory.incarnation,

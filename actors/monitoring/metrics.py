@@ -23,8 +23,6 @@ from ..gateway import GatewayShell
 from ..learner import LearnerShell
 from ..links import NodeCounters
 
-"""The text format that all Prometheus versions support. Our names and labels do not require a newer one."""
-
 GAUGES: Final = {
     "disk_free_bytes": ("disk_free_bytes", "Free space on the node's data disk."),
     "connections_open": ("connections", "Open connections from clients and other nodes."),
@@ -64,6 +62,7 @@ class Metrics(Collector):
     """Collects one node's metrics."""
 
     content_type: Final = "text/plain; version=0.0.4; charset=utf-8"
+    """The text format that all Prometheus versions support. Our names and labels do not require a newer one."""
 
     def __init__(
         self, counters: NodeCounters, roles: Mapping[Role, Any], get_conditions: Callable[[], Sequence[Condition]]
@@ -81,7 +80,7 @@ class Metrics(Collector):
         return generate_latest(self._registry)
 
     def collect(self) -> Iterator[Metric]:
-        yield _gauge("info", "The node's lessor version.", 1, version=release.VERSION)
+        yield _gauge("info", "The node's lessor version.", 1, version=release.__version__)
         conditions = self._get_conditions()
         ready = not any(map(prevents_readiness, conditions))
         yield _gauge("ready", "Whether the node is ready according to /readyz: 1 or 0.", ready)

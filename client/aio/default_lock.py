@@ -170,3 +170,7 @@ def try_lock(
             cancel_on_loss=cancel_on_loss,  # asyncio only
         )
     )
+
+
+# Pickles name a function by its module, and release 0.5.0 has these in `default_client`.
+lock.__module__ = try_lock.__module__ = f"{__package__}.default_client"

@@ -385,8 +385,8 @@ class LeaseClient(AdminClient):
 
         The previous owner is notified of the takeover. Other clients see no change: the grant and its token stay the
         same. Either stop using a lease once you have handed over its ticket, or take over only from a process that has
-        died. The previous owner is normally notified immediately. Otherwise it believes that it holds the lease until
-        its next renewal fails or it reaches its deadline.
+        died; on a local directory, only a detached lease survives that. The previous owner is normally notified
+        immediately. Otherwise it believes that it holds the lease until its next renewal fails or its deadline passes.
 
         `max_hold` is measured from the takeover. If the call is interrupted, the lease is released.
 

@@ -30,14 +30,15 @@ def build_isolated_command(packages: Iterable[str], *arguments: str) -> list[str
     """
     specs = [find_spec(package) for package in (__name__.partition(".")[0], *packages)]
     homes = [Path(spec.origin).absolute().parents[1] for spec in specs if spec is not None and spec.origin]
-    installed = [Path(entry).absolute() for entry in sys.path if entry and _has_distributions(entry)]
-    path = list(dict.fromkeys(map(str, homes + installed)))
+    entries = [Path(entry).absolute() for entry in sys.path if entry]
+    kept = [entry for entry in entries if entry in homes or _has_distributions(entry)]
+    path = list(dict.fromkeys(map(str, [home for home in homes if home not in kept] + kept)))
     return [_find_interpreter(), "-P", "-S", "-c", _RUN_CLI.format(path), "lessor", *arguments]
 
 
-def _has_distributions(folder: str) -> bool:
+def _has_distributions(folder: Path) -> bool:
     with suppress(OSError):
-        return any(path.suffix == ".dist-info" for path in Path(folder).iterdir())
+        return any(path.suffix == ".dist-info" for path in folder.iterdir())
     return False
 
 

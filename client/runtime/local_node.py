@@ -66,14 +66,17 @@ def _try_to_find(directory: LocalDirectory, known: Location | None, deadline: fl
     directory.prepare()
     if not directory.is_running():
         _start(directory, deadline)
+        if known is not None:
+            return None  # check the identity again
     if not directory.is_serving() or (record := directory.read_record()) is None:
         return None
+    identity = known.identity if known else _identify(directory)
     try:
         if record.endpoint:
             loopback.check_endpoint(directory, record.endpoint)
             if known is not None:  # the last connection failed
                 loopback.probe(record.endpoint)
-            return Location(record.endpoint, loopback.read_key(directory), _identify(directory))
+            return Location(record.endpoint, loopback.read_key(directory), identity)
         if not (address := unix_sockets.find_address(directory.sockets)):
             raise UnusableDirectory(f"this process cannot use the sockets in {directory.sockets}; try a shorter path")
         unix_sockets.probe(address)
@@ -83,7 +86,7 @@ def _try_to_find(directory: LocalDirectory, known: Location | None, deadline: fl
             f"the node of {directory.path} is running, but cannot be reached from here ({error.strerror or error}). "
             f"Its clients must share {shared} with it; across hosts or virtual machines, use `lessor serve` instead"
         ) from None
-    return Location(address, None, _identify(directory))
+    return Location(address, None, identity)
 
 
 def _identify(directory: LocalDirectory) -> str:

@@ -112,9 +112,11 @@ class AcquireTable:
                 self.update(status)
 
     def restart_timeouts(self) -> None:
-        """Start over the timeouts of claims that are not queued yet, at most a request timeout after their calls."""
+        """Start over the timeouts of claims that were never queued, at most a request timeout after their calls."""
         for acquire in self._pending.values():
-            if acquire.deadline_ms is None or not acquire.operation.wait_ms or acquire.claim or acquire.withdrawing:
+            if acquire.deadline_ms is None or acquire.began_ms is None:
+                continue
+            if acquire.withdrawing or not acquire.operation.wait_ms:
                 continue
             waited_ms = min(self._timers.now_ms - acquire.began_ms, self._requests.request_timeout_ms)
             step_ms, acquire.postponed_ms = waited_ms - acquire.postponed_ms, waited_ms
@@ -212,7 +214,7 @@ class AcquireTable:
             elif result.phase == HELD:
                 self._on_granted(acquire, result)
             else:
-                acquire.claim = result.claim
+                acquire.claim, acquire.began_ms = result.claim, None
                 acquire.waiters_ahead = result.waiters_ahead
                 self.waiting[result.claim] = acquire
                 call = acquire.call

@@ -11,6 +11,7 @@ from ..shared.acquire_options import AcquireOptions, parse_acquire_options
 from ..shared.client_ref import ClientRef
 from ..shared.waiting import Wait
 from .client import Client
+from .default_lock import lock, try_lock  # noqa: F401 - for pickles
 from .lease import Lease
 from .lease_client import LeaseClient
 from .task_id import current_task_id

@@ -150,3 +150,7 @@ def try_lock(
     if callable(cast("object", name)):
         raise BadRequest("try_lock is not a decorator; pass the name itself, or use lessor.recipes.singleton")
     return TryLock(lock(name, ttl, timeout=timeout, data=data, max_hold=max_hold, on_lost=on_lost, keeper=keeper))
+
+
+# Pickles name a function by its module, and release 0.5.0 has these in `default_client`.
+lock.__module__ = try_lock.__module__ = f"{__package__}.default_client"

@@ -17,8 +17,6 @@ For everything else, `connect` returns a client. This one talks to a node in the
 import atexit
 import sys
 
-from .core.release import VERSION as _VERSION
-
 TYPE_CHECKING = False  # recognized by type checkers, and avoids importing `typing`
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -80,12 +78,11 @@ if TYPE_CHECKING:
     from .client.sync.watch import Watch
     from .client.views import Description, Lapse, LeaseView
     from .core.errors import Corrupt, ForeignDatabase
+    from .core.release import __version__ as __version__
     from .core.wire.events import DATA_CHANGED, DELETED, OWNERS_CHANGED, Event
     from .core.wire.resources import Mode, Resource
     from .storage.failures import DirectoryInUse, StorageFailed
     from .transport.ports import AddressInUse
-
-__version__ = _VERSION
 
 __all__ = [
     "DATA_CHANGED",
@@ -198,6 +195,7 @@ _LAZY_IMPORTS = {
     "client.shared.configuration": "configure",
     "client.sync.watch": "Watch",
     "core.errors": "Corrupt ForeignDatabase",
+    "core.release": "__version__",
     "core.wire.events": "DATA_CHANGED DELETED OWNERS_CHANGED Event",
     "core.wire.resources": "Mode Resource",
     "storage.failures": "DirectoryInUse StorageFailed",

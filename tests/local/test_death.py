@@ -155,7 +155,6 @@ def test_a_damaged_file_frees_no_lock(spawn, survives, directory, tmp_path, dama
         shutil.move(shutil.copy2(path, tmp_path), path)
     else:
         shutil.rmtree(directory.sessions)
-        until(lambda: not directory.is_running(), "the node makes way for one with that folder")
     assert survives()
 
 

@@ -25,16 +25,17 @@ from ..support.waiting import until
         (("", 100), ("", 130), 30),
         (("a", 100), ("", 130), 30),
         (("", 100), ("a", 130), 30),
-        (("a", -1), ("b", 130), 0),
+        (("a", 100), ("a", 99), 0),
     ],
 )
 def test_the_downtime_is_a_lower_bound(noted, now, expected):
-    assert measure_downtime_ns(format_note(*noted), *now) == expected
+    assert measure_downtime_ns(format_note(5, *noted), 5, *now) == expected
+    assert not any(measure_downtime_ns(format_note(5, *noted), slot, *now) for slot in (4, 6))
 
 
-@pytest.mark.parametrize("note", [b"", b"1 a\n", bytes(64), b"\xff" * 64, format_note("a", 1) + b"x"])
+@pytest.mark.parametrize("note", [b"", b"5 1 a\n", bytes(96), b"\xff" * 96])
 def test_a_damaged_note_proves_nothing(note):
-    assert measure_downtime_ns(note, "a", 10**15) == 0
+    assert measure_downtime_ns(note, 5, "a", 10**15) == 0
 
 
 def test_a_boot_id_that_a_container_has_mounted_proves_no_reboot(tmp_path, monkeypatch):
@@ -65,6 +66,17 @@ def test_a_lease_ages_without_a_node_but_not_twice(directory, endpoint, is_kille
     assert 2 <= read_age() <= (time.monotonic() - began) * 1.01
     stop()
     assert 2 <= read_age() <= (time.monotonic() - began) * 1.01
+
+
+def test_a_note_from_before_the_last_entry_ends_no_lease(directory, endpoint):
+    with lessor.connect(endpoint, request_timeout=60) as client:
+        client.ping()
+        slot, _, boot = directory.clock_file.read_text().split(" ", 2)
+        lease = client.acquire("job", ttl=600, detached=True, auto_renew=False)
+    directory.stop()
+    directory.clock_file.write_bytes(format_note(int(slot), boot.strip(), -(10**13)))  # as in a slow copy
+    with lessor.connect(endpoint, request_timeout=60) as client:
+        assert client.validate(lease.token)
 
 
 def test_a_time_namespace_that_is_ahead_ends_no_lease(directory, endpoint):

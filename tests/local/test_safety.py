@@ -15,7 +15,7 @@ import zmq
 
 import lessor
 from lessor.cli.app import main
-from lessor.client.runtime import interpreter
+from lessor.client.runtime import interpreter, local_node
 from lessor.core.effects import Role
 from lessor.core.endpoints import for_role
 from lessor.platforms.file_locks import is_locked
@@ -53,7 +53,9 @@ def test_no_node_serves_a_deleted_directory_while_its_leases_may_be_held(directo
         try:
             os.kill(pid, signal.SIGSTOP)  # so that it cannot notice
             if is_replaced:
-                shutil.copytree(directory.path.rename(tmp_path / "old"), directory.path, ignore=lambda *_: ["sockets"])
+                shutil.copytree(
+                    directory.path.rename(tmp_path / "old"), directory.path, ignore=lambda *_: ["node.sockets"]
+                )
             else:
                 shutil.rmtree(directory.path)
             with pytest.raises(lessor.Unavailable, match="deleted or replaced"):
@@ -139,8 +141,44 @@ def test_a_node_that_is_alive_but_unreachable_gives_an_error_and_no_second_node(
         assert directory.read_record().pid == pid
     finally:
         os.kill(pid, signal.SIGCONT)
-    until(lambda: not directory.is_running(), "the node makes way for one with a socket")
+    until((directory.sockets / "gateway").exists, "the node makes its socket again")
     assert take(endpoint) == 2
+
+
+def test_a_slow_deletion_leaves_the_path_reserved(directory, endpoint):
+    with lessor.connect(endpoint, request_timeout=60) as client:
+        client.acquire("job", ttl=120, detached=True)
+    pid = directory.read_record().pid
+    try:
+        for path in (directory.sockets, directory.sessions, directory.record_file):
+            path.rename(directory.path / f"old-{path.name}")
+            until(path.exists, "the node puts it back")
+        with lessor.connect(endpoint, request_timeout=60) as client, client.watch("other") as watch:
+            watch.next(0.1)
+            assert watch._source.feed._subscriber.wait_connected(30_000)
+        assert directory.read_record().pid == pid
+        shutil.rmtree(directory.path.rename(directory.path.with_name("old")))
+        with pytest.raises(lessor.Unavailable, match="deleted or replaced"):
+            take(endpoint)
+    finally:
+        with suppress(ProcessLookupError):
+            os.kill(pid, signal.SIGKILL)
+
+
+def test_a_client_refuses_a_directory_that_is_replaced_while_it_starts_the_node(directory, endpoint, monkeypatch):
+    start = local_node._start
+
+    def replace_and_start(*arguments):
+        shutil.rmtree(directory.path)
+        directory.prepare()
+        start(*arguments)
+
+    with lessor.connect(endpoint, request_timeout=60, auto_ping=False) as client:
+        client.acquire("job").release()
+        monkeypatch.setattr(local_node, "_start", replace_and_start)
+        directory.stop()
+        with pytest.raises(lessor.KeyRefused, match="deleted or replaced"):
+            client.acquire("job")
 
 
 def test_a_long_path_works_and_leaks_no_descriptor(tmp_path, monkeypatch):
@@ -194,7 +232,7 @@ def is_admitted(address, credentials, kind):
 def test_without_sockets_every_port_needs_a_key_that_other_users_cannot_read(directory, endpoint, tmp_path):
     (directory.sockets / "gateway").mkdir(mode=0o755, parents=True)  # no socket can be made here
     take(endpoint)
-    assert [path for path in directory.path.iterdir() if path.stat().st_mode & 0o077] == []
+    assert [path for path in directory.path.iterdir() if path.stat().st_mode & 0o077] == [directory.path / ".gitignore"]
     address, key = directory.read_record().endpoint, loopback.read_key(directory)
     stranger, _ = make_key(tmp_path, "client", services=read_service_keys(directory.keys)[0])
     assert is_admitted(for_role(address, Role.FEED), key, zmq.SUB)
@@ -219,7 +257,7 @@ def list_shared(directory, bits):
     reachable += [
         child for path in reachable if path.is_dir() and path.stat().st_mode & 0o011 for child in path.iterdir()
     ]
-    return {path.name for path in reachable if path.stat().st_mode & bits}
+    return {path.name for path in reachable if path.stat().st_mode & bits} - {".gitignore"}
 
 
 def test_the_group_gets_what_the_directory_gives_it_and_others_get_nothing(directory, endpoint):
@@ -234,9 +272,9 @@ def test_the_group_gets_what_the_directory_gives_it_and_others_get_nothing(direc
     directory.path.mkdir()
     assert restart_with(0o755) == (set(), set())
     readable, writable = restart_with(0o2750)
-    assert writable == {"sessions", "gateway", "feed"}
-    assert readable == writable | {"format", "id", "node.lock", "node.json", "sockets"}
-    assert restart_with(0o770)[1] >= {"node.lock", "start.lock", "node.log", "clock", "lock", "journal.db-wal"}
+    assert writable == {"node.sessions", "gateway", "feed"}
+    assert readable == writable | {"format", "node.id", "node.lock", "node.json", "node.sockets"}
+    assert restart_with(0o770)[1] >= {"node.lock", "start.lock", "node.log", "node.clock", "lock", "journal.db-wal"}
     assert restart_with(0o700) == (set(), set())
 
 

@@ -1,6 +1,7 @@
-"""A directory of format 1 changes nodes under a client of this release."""
+"""Release 0.5.0 and this one side by side."""
 
 import os
+import pickle
 import subprocess
 import sys
 from pathlib import Path
@@ -13,6 +14,14 @@ from ..support.releases import import_release
 from ..support.waiting import until
 
 pytestmark = pytest.mark.deep
+
+
+@pytest.mark.parametrize(("package", "api"), [("sync", lessor), ("aio", lessor.aio)])
+def test_lock_functions_keep_their_names_in_pickles(package, api):
+    for name in ("lock", "try_lock"):
+        assert pickle.dumps(getattr(api, name), 0).startswith(
+            f"clessor.client.{package}.default_client\n{name}\n".encode()
+        )
 
 
 def test_a_client_keeps_its_lease_from_the_old_node_to_the_new_one(directory, endpoint, tmp_path):

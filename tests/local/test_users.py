@@ -67,6 +67,15 @@ def test_members_take_turns_at_running_the_node(shared, mode):
     assert "warning" not in shared.log_file.read_text()
 
 
+def test_root_runs_no_node_where_a_member_could_plant_links(shared):
+    os.chown(shared.path, 0, GROUP)
+    shared.path.chmod(0o2770)
+    assert [take(user, shared) for user in (0, MEMBER)] == ["1", "2"]
+    assert Path(f"/proc/{shared.read_record().pid}").stat().st_uid != 0
+    shared.stop()
+    assert take(MEMBER, shared) == "3"
+
+
 def test_a_group_that_cannot_write_uses_the_node_but_cannot_start_it(shared):
     shared.path.chmod(0o2750)
     assert [take(user, shared) for user in (OWNER, MEMBER, 0, OWNER)] == ["1", "2", "3", "4"]

@@ -121,7 +121,7 @@ def test_of_a_node_that_fails(lessor_node, monkeypatch):
 """
     )
     assert counts == {"passed": 3, "failed": 2, "errors": 2}, output
-    assert "ImportError: lessor.testing requires the server extra; in a clone" in output
+    assert "ImportError: lessor.testing requires the server extra (" in output
     assert 'pip install ".[testing]"' in output
     assert "ZeroDivisionError" in output
     assert "nodes must be between 1 and 9, got 0" in output

@@ -27,8 +27,11 @@ GROUP_READ: Final = 0o040
 GROUP_WRITE: Final = 0o060
 
 _ENTRIES: Final = (
-    ".gitignore *.tmp clock data format id keys node.json node.lock node.log retired sessions sockets start.lock stop"
+    ".gitignore *.tmp data format keys node.clock node.id node.json node.lock node.log node.sessions node.sockets "
+    "retired start.lock stop"
 )
+
+_NOBODY: Final = 65534
 
 POLL_S: Final = 0.01
 
@@ -58,10 +61,12 @@ class LocalDirectory:
         self.path = path
         self.data = path / "data"
         self.keys = path / "keys"
-        self.sockets = path / "sockets"
+        self.sockets = path / "node.sockets"
         self.sessions = path / session_files.FOLDER
-        self.clock_file = path / "clock"
-        self.identity_file = path / "id"  # tells the directory from a later one at its path, whose tokens start over
+        self.clock_file = path / "node.clock"
+        self.identity_file = (
+            path / "node.id"
+        )  # tells the directory from a later one at its path, whose tokens start over
         self.log_file = path / "node.log"
         self.format_file = path / "format"  # written once `data` is complete
         self.node_lock = path / "node.lock"  # held for the life of the node
@@ -109,7 +114,7 @@ class LocalDirectory:
     def ignore_in_git(self) -> None:
         """Name the files rather than `*`, because the directory may hold a user's files too."""
         if not os.path.lexists(path := self.path / ".gitignore"):
-            self.write(path, "".join(f"/{name}\n" for name in _ENTRIES.split()))
+            self.write(path, "".join(f"/{name}\n" for name in _ENTRIES.split()), is_public=True)
 
     def is_group_writable(self) -> bool:
         """Return whether every member of the directory's group may run its node."""
@@ -125,6 +130,8 @@ class LocalDirectory:
                 raise UnusableDirectory(f"{self.path} has files of root but another owner; run chown -R on it")
         elif get_user()[0] == 0:
             info = self.path.stat()
+            if info.st_uid == 0 != info.st_gid and self.is_group_writable():  # so could a member
+                return _NOBODY, info.st_gid
         else:
             return get_user()
         return info.st_uid, info.st_gid
@@ -210,13 +217,15 @@ class LocalDirectory:
             group = stat.S_IXUSR | (group and group | stat.S_IXGRP | stat.S_ISGID)
         os.fchmod(fd, 0o600 | group)
 
-    def write(self, path: Path, text: str, *, for_clients: int = 0) -> None:
+    def write(self, path: Path, text: str, *, for_clients: int = 0, is_public: bool = False) -> None:
         """Replace a file atomically and durably."""
         temporary = path.with_name(f"{path.name}.{os.urandom(4).hex()}.tmp")
         with temporary.open("xb") as file:
             file.write(text.encode())
             file.flush()
             self.share_open(file.fileno(), for_clients)
+            if is_public and sys.platform != "win32":
+                os.fchmod(file.fileno(), 0o644)
             sync_file(file.fileno())
         retry_while_open(lambda: temporary.replace(path))
         sync_directory(self.path)

@@ -1,7 +1,8 @@
 """Measures how long a local directory has been without a node, as far as the kernel can prove it.
 
 The node notes the time since boot before every log entry, so no lease was granted or renewed after that time. The note
-needs no sync: a crash of the process loses nothing, and after a crash of the machine, an older note is still safe.
+needs no sync: a crash of the process loses nothing, and a lost note only loses time.
+It names the entry's slot, and counts only if the journal ends there: a copy, or another kind of node, may have more.
 """
 
 import os
@@ -13,27 +14,27 @@ from typing import Final
 from ...platforms.files import O_BINARY, O_NOFOLLOW
 from ..clock import continuous_ns
 
-_NOTE_BYTES: Final = 64
+_NOTE_BYTES: Final = 96
 
 _BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 _TIME_OFFSETS: Final = Path("/proc/self/timens_offsets")
 
 
-def measure_downtime_ns(note: bytes, boot: str, now_ns: int) -> int:
-    """Return a lower bound on the time since a note was written. `boot` is "" if it is unknown."""
+def measure_downtime_ns(note: bytes, last_slot: int, boot: str, now_ns: int) -> int:
+    """Return a lower bound on the time since the entry in `last_slot` was written. `boot` is "" if it is unknown."""
     try:
-        noted_time, noted_boot = note.decode("ascii").removesuffix("\n").split(" ", 1)
-        noted_ns, noted_boot = int(noted_time), noted_boot.strip()
+        slot, time, noted_boot = note.decode("ascii").split(" ", 2)
+        noted_slot, noted_ns, noted_boot = int(slot), int(time), noted_boot.strip()
     except ValueError:
         return 0
-    if len(note) != _NOTE_BYTES or noted_ns < 0:
+    if len(note) != _NOTE_BYTES or noted_slot != last_slot:
         return 0
-    has_rebooted = now_ns < noted_ns or (boot and noted_boot and boot != noted_boot)
-    return now_ns if has_rebooted else now_ns - noted_ns  # if a reboot goes unnoticed, this is less than the uptime
+    has_rebooted = boot != noted_boot if boot and noted_boot else now_ns < noted_ns
+    return now_ns if has_rebooted else max(0, now_ns - noted_ns)  # after an unnoticed reboot, less than the uptime
 
 
-def format_note(boot: str, now_ns: int) -> bytes:
-    return f"{now_ns} {boot}".ljust(_NOTE_BYTES - 1).encode() + b"\n"
+def format_note(slot: int, boot: str, now_ns: int) -> bytes:
+    return f"{slot} {now_ns} {boot}".ljust(_NOTE_BYTES - 1).encode() + b"\n"
 
 
 class DowntimeClock:
@@ -42,19 +43,20 @@ class DowntimeClock:
     def __init__(self, path: Path) -> None:
         self._boot, self._offset_ns = _read_boot_id(), _read_clock_offset_ns()
         self._fd = os.open(path, os.O_RDWR | os.O_CREAT | O_BINARY | O_NOFOLLOW, 0o600)
-        self._previous_note = os.read(self._fd, _NOTE_BYTES + 1)
+        self._previous_note = os.read(self._fd, _NOTE_BYTES)
 
-    def measure_ms(self) -> int:
-        """Return the time since the last entry of the previous node. Call this before serving any client."""
+    def measure_ms(self, last_slot: int) -> int:
+        """Return the time since the last entry that earlier nodes wrote. Call this before serving any client."""
         if self._offset_ns is None:
             return 0
-        return measure_downtime_ns(self._previous_note, self._boot, continuous_ns() - self._offset_ns) // 1_000_000
+        now_ns = continuous_ns() - self._offset_ns
+        return measure_downtime_ns(self._previous_note, last_slot, self._boot, now_ns) // 1_000_000
 
-    def record(self) -> None:
-        """Note that a log entry is about to be written."""
-        now_ns = -1 if self._offset_ns is None else continuous_ns() - self._offset_ns
-        os.lseek(self._fd, 0, os.SEEK_SET)
-        os.write(self._fd, format_note(self._boot, now_ns))
+    def record(self, slot: int) -> None:
+        """Note that the entries up to `slot` are about to be written."""
+        if self._offset_ns is not None:
+            os.lseek(self._fd, 0, os.SEEK_SET)
+            os.write(self._fd, format_note(slot, self._boot, continuous_ns() - self._offset_ns))
 
 
 def _read_boot_id() -> str:

@@ -16,7 +16,7 @@ from ...platforms.file_locks import try_lock, unlock
 from ...platforms.files import O_BINARY, O_NOFOLLOW, O_NONBLOCK
 from .. import native
 
-FOLDER: Final = "sessions"
+FOLDER: Final = "node.sessions"
 
 _NAME: Final = re.compile(r"([0-9]{1,18})-([0-9]{1,18})-([0-9]{1,19})")
 
