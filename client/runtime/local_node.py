@@ -16,7 +16,7 @@ from ...transport import native
 from ...transport.local import loopback, unix_sockets
 from ...transport.local.detach import spawn_detached
 from ...transport.local.directory import POLL_S, TIMEOUT_S, AbandonedDirectory, LocalDirectory, UnusableDirectory
-from ..sansio.protocol import Location
+from ...transport.local.location import Location
 from .interpreter import build_isolated_command
 
 LOG_BYTES_MAX: Final = 1 << 20

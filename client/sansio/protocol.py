@@ -12,13 +12,14 @@
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any
 from weakref import WeakValueDictionary
 
 from ...core.errors import LessorError
 from ...core.wire.commands import DEFAULT_NAMESPACE, Claim, HolderOperation, Operation, Ping
 from ...core.wire.requests import Notice
 from ...core.wire.results import ClaimPhase, Pong, SessionClosed
+from ...transport.local.location import Location
 from ...transport.security.keys import Credentials
 from ..clock import Anchor
 from ..errors import SessionStolen, to_error
@@ -34,15 +35,6 @@ from .redial import to_address
 from .requests import REQUEST_TIMEOUT_MS, Packet, RequestHooks, RequestTable
 from .session import CLOSED, Session, SessionManager, SessionTicket
 from .timers import Timers
-
-
-class Location(NamedTuple):
-    """How to reach the node of a local directory."""
-
-    address: str
-    credentials: Credentials | None
-    identity: str
-    """Identifies the directory. A new one at the same path would issue the same tokens again."""
 
 
 @dataclass(slots=True)

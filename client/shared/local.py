@@ -7,12 +7,12 @@ from typing import Final
 from ...core.errors import LessorError
 from ...transport import native
 from ...transport.local.endpoint import find_directory
+from ...transport.local.location import Location
 from ..clock import now_ms
 from ..errors import KeyRefused
-from ..sansio.protocol import Location
 from .credentials import KeyFile
 
-POLL_MS: Final = 5
+POLL_MS: Final = 2
 """How often an engine checks whether its lookup has finished."""
 
 RETRY_MS: Final = 1000

@@ -4,9 +4,10 @@ from contextlib import suppress
 from pathlib import Path
 
 from ...core.wire.commands import derive_proof
+from ...transport.local.location import Location
 from ...transport.local.session_files import FOLDER, SessionFile, close_inherited_files
 from ..runtime.process import register_fork_hook
-from ..sansio.protocol import Location, Protocol
+from ..sansio.protocol import Protocol
 from ..sansio.session import Session
 
 register_fork_hook(close_inherited_files)
