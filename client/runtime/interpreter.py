@@ -10,7 +10,11 @@ from typing import Final
 
 from ...core.errors import LessorError
 
-_RUN_CLI: Final = "import sys; sys.path += {!a}; del sys.argv[0]; from lessor.cli.main import main; sys.exit(main())"
+_RUN_CLI: Final = (
+    "import site, sys; sys.path += {!a}; del sys.argv[0]; site.execsitecustomize(); "
+    "from lessor.cli.main import main; sys.exit(main())"
+)
+"""It runs the installation's `sitecustomize`, but no `.pth` files, which add the folders of editable applications."""
 
 
 class NoInterpreter(LessorError):
