@@ -351,8 +351,9 @@ class Protocol:
         self._requests.handle_disconnect(endpoint, refusal)
 
     def handle_abandoned_directory(self, endpoint: str, now_ms: int, reason: str) -> None:
-        """Fail all callers, including the queued ones, because the node of a local directory will not come back."""
+        """Give up all leases and callers, even queued ones, because a local directory's node will not come back."""
         self.now_ms = now_ms
+        self.mark_leases_lost(reason, Loss.REPLACED)  # another node may be granting them
         self._acquires.fail_waiting(reason)
         self.handle_disconnect(endpoint, now_ms, reason)
 

@@ -1,14 +1,17 @@
 """Keeps a file locked for the session of a client on a local directory, so that its death frees its locks."""
 
-from contextlib import suppress
+import logging
 from pathlib import Path
 
 from ...core.wire.commands import derive_proof
 from ...transport.local.location import Location
 from ...transport.local.session_files import FOLDER, SessionFile, close_inherited_files
+from ..runtime.engine_log import log_from_engine
 from ..runtime.process import register_fork_hook
 from ..sansio.protocol import Protocol
 from ..sansio.session import Session
+
+log = logging.getLogger(__name__)
 
 register_fork_hook(close_inherited_files)
 
@@ -32,9 +35,14 @@ class Presence:
         self._remove()
         self._session, self._node = session, protocol.local_node
         if session is not None:
-            with suppress(OSError):  # a node of release 0.5.0 has no such folder
-                attachment = session.number, session.ticket.attach, derive_proof(session.ticket.key)
+            attachment = session.number, session.ticket.attach, derive_proof(session.ticket.key)
+            try:
                 self._file = SessionFile(self._folder, attachment)
+            except FileNotFoundError:
+                pass  # a node of release 0.5.0 has no such folder
+            except OSError as error:
+                text = "cannot create a file in %s (%s), so if this process dies, its locks last until they expire"
+                log_from_engine(log, logging.WARNING, text, self._folder, error.strerror)
 
     def close(self) -> None:
         if self._file is not None and self._protocol.is_close_unconfirmed:

@@ -1,5 +1,6 @@
 """On a local directory, the death of a process frees its locks, and nothing else does."""
 
+import errno
 import os
 import shutil
 import signal
@@ -183,6 +184,28 @@ def test_lessor_lock_keeps_its_lock_for_what_the_command_has_started(spawn, surv
     command = [sys.executable, "-m", "lessor", "lock", "job", "--endpoints", endpoint, "--ttl", "1h"]
     kill(spawn.command([*command, "--request-timeout", "60", "--", "sh", "-c", "sleep 300 & echo ready; wait"]))
     assert survives()
+
+
+def test_lessor_lock_leaves_the_queue_if_it_is_killed_while_waiting(client, endpoint):
+    client.acquire("job", ttl=3600)
+    command = [sys.executable, "-m", "lessor", "lock", "job", "--endpoints", endpoint, "--request-timeout", "60"]
+    with subprocess.Popen([*command, "--", "true"]) as waiter, client.watch(since=client.revision()) as watch:
+        try:
+            until(lambda: len(client.describe("job")) == 2, "it waits")
+        finally:
+            kill(waiter)
+        while (event := watch.next(60)).kind not in ("session_closed", "session_expired"):
+            pass
+    assert "died" in event.why
+
+
+def test_a_client_warns_if_its_death_cannot_be_proven(client, caplog, monkeypatch):
+    def refuse(*_):
+        raise OSError(errno.EROFS, "Read-only file system")
+
+    monkeypatch.setattr("lessor.client.shared.presence.SessionFile", refuse)
+    assert client.acquire("job").held
+    until(lambda: "its locks last until they expire" in caplog.text, "the warning")
 
 
 def test_a_closed_client_leaves_no_file(directory, endpoint):

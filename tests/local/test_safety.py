@@ -181,6 +181,26 @@ def test_a_client_refuses_a_directory_that_is_replaced_while_it_starts_the_node(
             client.acquire("job")
 
 
+@pytest.mark.parametrize("name", ["stop", "node.json", "keys/id", "data/lock"])
+def test_a_users_files_are_left_alone(directory, endpoint, name):
+    (path := directory.path / name).parent.mkdir(0o755, parents=True)
+    path.write_text("mine")
+    with pytest.raises(lessor.KeyRefused, match="give it its own directory"):
+        take(endpoint)
+    assert [path.name for path in directory.path.iterdir()] == [name.partition("/")[0]]
+    assert path.read_text() == "mine"
+
+
+def test_a_holder_loses_its_lease_once_it_finds_the_directory_deleted(directory, endpoint):
+    with lessor.connect(endpoint, request_timeout=60) as client:
+        lease = client.acquire("job", ttl=3600)
+        pid = directory.read_record().pid
+        directory.path.rename(directory.path.with_name("old"))
+        os.kill(pid, signal.SIGKILL)
+        until(lambda: not lease.held, "the loss")
+        assert "deleted or replaced" in lease.why_lost
+
+
 def test_a_long_path_works_and_leaks_no_descriptor(tmp_path, monkeypatch):
     monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "60")
     directory = LocalDirectory(tmp_path.resolve() / ("long" * 40) / "späť")

@@ -63,7 +63,9 @@ def test_members_take_turns_at_running_the_node(shared, mode):
             assert "stopped" in run_as(other, "-m", "lessor", "local", "stop", shared.path).stdout
         else:
             subprocess.run(["kill", "-9", str(shared.read_record().pid)], check=True)
-    assert "Permission denied" in take(STRANGER, shared)
+    assert f"belongs to user {MEMBER}, and this is user {STRANGER}" in take(STRANGER, shared).replace(
+        str(OWNER), str(MEMBER)
+    )
     assert "warning" not in shared.log_file.read_text()
 
 

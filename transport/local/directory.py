@@ -27,7 +27,7 @@ GROUP_READ: Final = 0o040
 GROUP_WRITE: Final = 0o060
 
 _ENTRIES: Final = (
-    ".gitignore *.tmp data format keys node.clock node.id node.json node.lock node.log node.sessions node.sockets "
+    ".gitignore node.*.tmp data format keys node.clock node.id node.json node.lock node.log node.sessions node.sockets "
     "retired start.lock stop"
 )
 
@@ -79,11 +79,21 @@ class LocalDirectory:
     def explain_errors(self) -> Iterator[None]:
         try:
             yield
+        except PermissionError as error:
+            raise UnusableDirectory(f"cannot use {self.path}: {error.strerror}; {self._explain_access()}") from None
         except OSError as error:
-            owner = "its owner (the administrator, if it was created in an elevated terminal)"
-            owner = owner if sys.platform == "win32" else "its owner"
-            hint = f"; run as {owner}, or choose another directory" if isinstance(error, PermissionError) else ""
-            raise UnusableDirectory(f"cannot use the directory {self.path}: {error}{hint}") from None
+            raise UnusableDirectory(f"cannot use the directory {self.path}: {error}") from None
+
+    def _explain_access(self) -> str:
+        if sys.platform == "win32":
+            return "run as its owner (the administrator, if it was created in an elevated terminal)"
+        path = next(path for path in (self.node_lock, self.path, *self.path.parents) if os.path.lexists(path))
+        if (owner := path.lstat().st_uid) == get_user()[0]:
+            return "check the modes and owners of the files in it, and that this user may run Python"
+        return (
+            f"{path} belongs to user {owner}, and this is user {get_user()[0]}. Run chown -R on the directory, or let "
+            "a group that both are in write to it (see docs/local.md)"
+        )
 
     def prepare(self) -> None:
         """Create the directory if necessary, and raise `UnusableDirectory` if it must not be used."""
@@ -101,7 +111,9 @@ class LocalDirectory:
             raise AbandonedDirectory(f"{self.path} was retired; set the endpoints to the cluster that replaced it")
         if (self.path / "node.db").exists():
             raise UnusableDirectory(f"{self.path} is the --data of a node; use its address, or another directory")
-        if self.format_file.exists():
+        if not self.format_file.exists():
+            self._check_for_foreign_files()
+        else:
             if retry_while_open(self.format_file.read_bytes) not in _READABLE_FORMATS:
                 raise UnusableDirectory(f"{self.path} was written by a newer release of lessor; upgrade this one")
             with suppress(PermissionError):  # only the node's user can look inside
@@ -110,6 +122,17 @@ class LocalDirectory:
                         f"{self.path} has lost its data; put {self.data} back, or stop every program that uses the "
                         "directory and delete it, which makes fencing tokens start over"
                     )
+
+    def _check_for_foreign_files(self) -> None:
+        """Refuse a directory in which a first node would overwrite, hide or restrict a user's files."""
+        taken = [path for path in (self.keys, self.record_file, self.stop_file) if os.path.lexists(path)]
+        if self.data.exists() and not (self.data / "node.db").exists() and any(self.data.iterdir()):
+            taken.append(self.data)
+        if taken and not self.node_lock.exists():  # last, since a node that is starting makes this file first
+            raise UnusableDirectory(
+                f"lessor needs the name {taken[0]}, which is taken; give it its own directory, such as "
+                f"local:{self.path / 'locks'}"
+            )
 
     def ignore_in_git(self) -> None:
         """Name the files rather than `*`, because the directory may hold a user's files too."""
@@ -177,10 +200,14 @@ class LocalDirectory:
         deadline = time.monotonic() + TIMEOUT_S
         while self.is_running() and (retire or self.stop_file.exists()):  # the next node removes the file
             if time.monotonic() > deadline:
-                raise UnusableDirectory(f"the node has not stopped; kill the process named in {self.record_file}")
+                raise UnusableDirectory(f"the node has not stopped in {TIMEOUT_S} s; {self._explain_kill()}")
             native.sleep(POLL_S)
         wait_until_closed(self.log_file)  # so that the caller can delete the directory
         return True
+
+    def _explain_kill(self) -> str:
+        record = self.read_record()
+        return "kill it" if record is None else f"kill it (process {record.pid}, in the container where it runs)"
 
     def share(self, path: Path, for_clients: int = 0) -> None:
         """Give the directory's group its access to a file or folder, unless that is a link or belongs to someone else.
@@ -219,7 +246,7 @@ class LocalDirectory:
 
     def write(self, path: Path, text: str, *, for_clients: int = 0, is_public: bool = False) -> None:
         """Replace a file atomically and durably."""
-        temporary = path.with_name(f"{path.name}.{os.urandom(4).hex()}.tmp")
+        temporary = path.with_name(f"node.{os.urandom(4).hex()}.tmp")
         with temporary.open("xb") as file:
             file.write(text.encode())
             file.flush()

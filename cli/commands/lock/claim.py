@@ -14,6 +14,7 @@ from ....client.resources import units
 from ....client.sync.client import Lease
 from ....core.errors import LessorError
 from ....core.wire.resources import Mode, Resource
+from ....transport.local.endpoint import find_directory
 from ... import exit_codes
 from ...connection import connect_client
 from ...errors import explain_error
@@ -120,7 +121,6 @@ def _acquire_and_run(
     options: argparse.Namespace, signals: SignalReceiver, callback: LeaseCallback, *, for_children: bool
 ) -> int:
     with connect_client(options, holder=options.holder) as client:
-        client._connection.protocol.ends_with_process = not for_children  # noqa: SLF001 - not for applications
         acquisition = Acquisition(client, options, signals)
         signal_exit_code = wait_for_lease(acquisition, signals, options)
         if signal_exit_code:
@@ -135,6 +135,8 @@ def _acquire_and_run(
         assert isinstance(outcome, Lease)
         for warning in acquisition.warnings:
             report(get_command_name(options), warning)
+        if for_children and find_directory(options.endpoints):
+            client.session_ticket()  # from now on, the session outlives this process
         code = callback(outcome, signals)
         if outcome.held and code != exit_codes.LEASE_LOST:
             release(outcome, get_command_name(options))
