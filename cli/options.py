@@ -2,9 +2,10 @@
 
 import argparse
 from collections.abc import Callable
+from functools import partial
 
 from ..client.durations import parse_seconds
-from ..core.endpoints import DEFAULT_ENDPOINTS, DEFAULT_PORT
+from ..core.endpoints import DEFAULT_ENDPOINTS, DEFAULT_PORT, split_url
 from ..core.errors import BadRequest
 from ..core.wire.commands import DEFAULT_NAMESPACE
 from ..transport.local.endpoint import parse_endpoints
@@ -78,9 +79,18 @@ def non_empty_str(text: str) -> str:
     return decode_argument(text)
 
 
+class EndpointList(list[str]):
+    """Parsed endpoints."""
+
+    def __init__(self, text: str) -> None:
+        endpoints, self.namespace = split_url(text)
+        super().__init__(parse_endpoints(endpoints))
+        self.url = text if self.namespace else ""
+
+
 def endpoint_list(text: str) -> list[str]:
     try:
-        return parse_endpoints(text)
+        return EndpointList(decode_argument(text) if split_url(text)[1] else text)
     except BadRequest as error:
         raise argparse.ArgumentTypeError(str(error)) from None
 
@@ -108,9 +118,10 @@ def add_endpoints(parser: Parser) -> None:
         parse=endpoint_list,
         default=[DEFAULT_ENDPOINTS],
         default_text=DEFAULT_ENDPOINTS,
-        help=f"comma-separated client endpoints of the nodes, as HOST:PORT, or HOST for port {DEFAULT_PORT}; "
-        "or local:DIR for a node on this host that starts on demand",
+        help=f"the nodes and the namespace, as lessor://HOST:PORT,HOST:PORT/NAMESPACE (the port defaults to "
+        f"{DEFAULT_PORT}); only the nodes, as HOST:PORT,HOST:PORT; or local:DIR for a node on this host",
     )
+    parser.add_check(partial(_apply_url, parser))
     parser.option(
         "--key",
         metavar="FILE",
@@ -118,6 +129,15 @@ def add_endpoints(parser: Parser) -> None:
         default_text="none",
         help="the private key, if the nodes require authentication",
     )
+
+
+def _apply_url(parser: Parser, options: argparse.Namespace) -> None:
+    """Take the namespace from the URL, unless the command line has one."""
+    in_url = getattr(options.endpoints, "namespace", None)
+    if in_url and hasattr(options, "namespace") and "namespace" not in options.on_command_line:
+        if parser.is_set_elsewhere("--namespace") and options.namespace != in_url:
+            parser.error(f"--endpoints names the namespace {in_url!r}, but --namespace is {options.namespace!r}")
+        options.namespace = in_url
 
 
 def add_request_timeout(parser: Parser, default: float) -> None:
@@ -133,7 +153,11 @@ def add_request_timeout(parser: Parser, default: float) -> None:
 
 def add_namespace(parser: Parser) -> None:
     parser.option(
-        "--namespace", metavar="NAME", parse=non_empty_str, default=DEFAULT_NAMESPACE, help="use this namespace"
+        "--namespace",
+        metavar="NAME",
+        parse=non_empty_str,
+        default=DEFAULT_NAMESPACE,
+        help="use this namespace instead of the URL's",
     )
 
 

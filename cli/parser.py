@@ -334,6 +334,10 @@ class Parser(argparse.ArgumentParser):
         can_replace_all = missing == [option for option in self._options if option.unless]
         self.error(f"missing {', '.join(flags)}" + (f"; or pass {missing[0].unless}" if can_replace_all else ""))
 
+    def is_set_elsewhere(self, flag: str) -> bool:
+        """Return whether a resolved option comes from the environment or the configuration file."""
+        return flag in self._origins
+
     def get_config_path(self, args: argparse.Namespace) -> str:
         """Return the configuration file named on the command line or in the environment, or "" if there is none."""
         path = getattr(args, "config", _UNSET)

@@ -25,6 +25,8 @@ DEFAULT_PORT: Final = 7411
 DEFAULT_ENDPOINTS: Final = f"tcp://127.0.0.1:{DEFAULT_PORT}"
 """Where the CLI and singleton jobs connect unless they are given endpoints, and where `lessor serve --dev` listens."""
 
+URL_EXAMPLE: Final = "lessor://h1:7411,h2:7411,h3:7411/shop"
+
 _IP_ADDRESS: Final = re.compile(r"[0-9A-Fa-f:.]+(%[0-9A-Za-z]+)?")
 _HOST: Final = re.compile(rf"[0-9A-Za-z][0-9A-Za-z._-]*|\[?{_IP_ADDRESS.pattern}\]?")
 """A host name, or an IPv4 or IPv6 address. ZeroMQ rejects most other strings only when it tries to connect."""
@@ -40,6 +42,8 @@ def normalize(text: str) -> str:
         return text
     scheme, separator, address = text.partition("://") if "://" in text else ("tcp", "", text)
     address = address.removesuffix("/").rstrip()
+    if scheme.lower() == "lessor" or (scheme.lower() == "tcp" and "/" in address):
+        raise BadRequest(f"a namespace needs one URL for all nodes, such as {URL_EXAMPLE}, got {_quote(text)}")
     # A lone number is meant as a port, but the resolver would read it as an IPv4 address.
     if scheme.lower() != "tcp" or not address or address.removeprefix(":").isdigit():
         raise BadRequest(f"an endpoint must look like tcp://HOST:PORT, HOST:PORT or HOST, got {_quote(text)}")
@@ -77,6 +81,23 @@ def is_valid(endpoint: str) -> bool:
     except BadRequest:
         return False
     return True
+
+
+def split_url(text: str) -> tuple[str, str | None]:
+    """Split a `lessor://` URL into its endpoints and its namespace, if any. Other text has no namespace.
+
+    The path is not percent-decoded, so that it means the same as in the tooz driver.
+
+    >>> split_url("lessor://h1:7411,h2/shop"), split_url("h1:7411")
+    (('h1:7411,h2', 'shop'), ('h1:7411', None))
+    """
+    scheme, separator, rest = text.strip().partition("://")
+    if not separator or scheme.lower() != "lessor":
+        return text, None
+    endpoints, _, path = rest.partition("/")
+    if not endpoints.strip() or "@" in endpoints or "," in path or "?" in rest or "#" in rest:
+        raise BadRequest(f"a URL must look like {URL_EXAMPLE}, with no user or options, got {_quote(text)}")
+    return endpoints, path.strip("/") or None
 
 
 def parse_list(endpoints: str) -> list[str]:

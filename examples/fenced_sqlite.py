@@ -50,8 +50,8 @@ def main() -> int:
 
 def parse_args() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    endpoints = os.environ.get("LESSOR_ENDPOINTS", "tcp://127.0.0.1:7411")
-    parser.add_argument("--endpoints", default=endpoints, help="comma-separated node endpoints [LESSOR_ENDPOINTS]")
+    endpoints = os.environ.get("LESSOR_ENDPOINTS", "lessor://127.0.0.1:7411/examples")
+    parser.add_argument("--endpoints", default=endpoints, help="the nodes and the namespace [LESSOR_ENDPOINTS]")
     parser.add_argument("--database", default="fenced.sqlite3", help="database file (default: %(default)s)")
     parser.add_argument("--ttl", type=float, default=5, help="lease TTL in seconds (default: %(default)s)")
     parser.add_argument(

@@ -22,7 +22,7 @@ async def main(args: argparse.Namespace) -> None:
     assert task is not None
     for signum in (signal.SIGINT, signal.SIGTERM):
         asyncio.get_running_loop().add_signal_handler(signum, task.cancel)
-    async with lessor.aio.connect(args.endpoints, args.namespace) as client:
+    async with lessor.aio.connect(args.endpoints) as client:
         try:
             await asyncio.gather(campaign(client, args), observe(client, args.election))
         except asyncio.CancelledError:
@@ -56,9 +56,8 @@ async def observe(client: lessor.aio.Client, name: str) -> None:
 
 def parse_args() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    endpoints = os.environ.get("LESSOR_ENDPOINTS", "tcp://127.0.0.1:7411")
-    parser.add_argument("--endpoints", default=endpoints, help="comma-separated node endpoints [LESSOR_ENDPOINTS]")
-    parser.add_argument("--namespace", default="default", help="namespace to use (default: %(default)s)")
+    endpoints = os.environ.get("LESSOR_ENDPOINTS", "lessor://127.0.0.1:7411/examples")
+    parser.add_argument("--endpoints", default=endpoints, help="the nodes and the namespace [LESSOR_ENDPOINTS]")
     parser.add_argument("--election", default="primary", help="election name (default: %(default)s)")
     parser.add_argument(
         "--value",

@@ -22,7 +22,7 @@ def main() -> int:
     """Work whenever the lock is held, until Ctrl-C or SIGTERM."""
     args = parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with lessor.connect(args.endpoints, args.namespace) as client:
+    with lessor.connect(args.endpoints) as client:
         try:
             while True:
                 work_while_locked(client, args.semaphore, args.ttl)
@@ -55,9 +55,8 @@ def log(message: str) -> None:
 
 def parse_args() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    endpoints = os.environ.get("LESSOR_ENDPOINTS", "tcp://127.0.0.1:7411")
-    parser.add_argument("--endpoints", default=endpoints, help="comma-separated node endpoints [LESSOR_ENDPOINTS]")
-    parser.add_argument("--namespace", default="default", help="namespace to use (default: %(default)s)")
+    endpoints = os.environ.get("LESSOR_ENDPOINTS", "lessor://127.0.0.1:7411/examples")
+    parser.add_argument("--endpoints", default=endpoints, help="the nodes and the namespace [LESSOR_ENDPOINTS]")
     parser.add_argument("--semaphore", default="my-lock", help="lock name (default: %(default)s)")
     parser.add_argument("--ttl", type=float, default=10, help="lease TTL in seconds (default: %(default)s)")
     return parser.parse_args()

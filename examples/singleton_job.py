@@ -27,7 +27,7 @@ def main() -> int:
     args = parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        with lessor.connect(args.endpoints, args.namespace) as client:
+        with lessor.connect(args.endpoints) as client:
 
             @client.singleton(args.job, timeout=args.wait, min_hold=args.min_hold, ttl=args.ttl)
             def job() -> None:
@@ -49,9 +49,8 @@ def main() -> int:
 
 def parse_args() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    endpoints = os.environ.get("LESSOR_ENDPOINTS", "tcp://127.0.0.1:7411")
-    parser.add_argument("--endpoints", default=endpoints, help="comma-separated node endpoints [LESSOR_ENDPOINTS]")
-    parser.add_argument("--namespace", default="default", help="namespace to use (default: %(default)s)")
+    endpoints = os.environ.get("LESSOR_ENDPOINTS", "lessor://127.0.0.1:7411/examples")
+    parser.add_argument("--endpoints", default=endpoints, help="the nodes and the namespace [LESSOR_ENDPOINTS]")
     parser.add_argument("--job", default="nightly-report", help="job name (default: %(default)s)")
     parser.add_argument(
         "--wait", type=float, default=0, help="how long to wait for other hosts, in seconds (default: %(default)s)"

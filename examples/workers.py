@@ -24,7 +24,7 @@ def main() -> int:
     args = parse_args()
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     names = [f"{args.semaphore_prefix}{number}" for number in range(1, args.tasks + 1)]
-    with lessor.connect(args.endpoints, args.namespace) as client:
+    with lessor.connect(args.endpoints) as client:
         try:
             take_tasks(client, names, args.capacity, args.ttl)
         except KeyboardInterrupt:
@@ -61,9 +61,8 @@ def log(message: str) -> None:
 
 def parse_args() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    endpoints = os.environ.get("LESSOR_ENDPOINTS", "tcp://127.0.0.1:7411")
-    parser.add_argument("--endpoints", default=endpoints, help="comma-separated node endpoints [LESSOR_ENDPOINTS]")
-    parser.add_argument("--namespace", default="default", help="namespace to use (default: %(default)s)")
+    endpoints = os.environ.get("LESSOR_ENDPOINTS", "lessor://127.0.0.1:7411/examples")
+    parser.add_argument("--endpoints", default=endpoints, help="the nodes and the namespace [LESSOR_ENDPOINTS]")
     parser.add_argument(
         "--semaphore-prefix", default="job-", help="task name prefix, followed by 1, 2, … (default: %(default)s)"
     )

@@ -9,7 +9,7 @@ from ..actors.node import NodeConfig
 from ..client.ops.status import ClusterStatus
 from ..client.shared.client import IMPLICIT_NAMESPACE, Options
 from ..client.shared.lease import BaseLease
-from ..client.shared.settings import Settings, resolve
+from ..client.shared.settings import current_settings, resolve
 from ..client.sync.client import Client, connect
 from ..client.views import LeaseView
 from ..core import limits
@@ -93,7 +93,7 @@ class Cluster:
         The namespace defaults to that of `lessor.lock`, so that the client contends with the code under test.
         """
         if namespace is IMPLICIT_NAMESPACE:
-            namespace = resolve(Settings()).namespace or namespace
+            namespace = resolve(current_settings()).namespace or namespace
         options.setdefault("key", self.key)  # ignore LESSOR_KEY
         client = connect(self.endpoints, namespace, **options)
         self._clients.append(client)

@@ -8,7 +8,9 @@ from dataclasses import dataclass
 from ..client.aio.client import Client, connect
 from ..client.errors import ServiceBusy
 from ..client.shared.client import join_endpoints
+from ..client.shared.settings import check_agreement, find_endpoints
 from ..core import limits
+from ..core.wire.commands import DEFAULT_NAMESPACE
 from ..transport.local.endpoint import parse_endpoints
 
 log = logging.getLogger("lessor.web.errors")
@@ -29,8 +31,12 @@ class ClientPool:
     """Opens clients on demand, replaces failed ones, and evicts the least recently used idle client when full."""
 
     def __init__(self, endpoints: str | Sequence[str] | None) -> None:
-        connect(endpoints, "default")  # only validates the endpoints: no socket is opened until the first request
-        self.endpoints = parse_endpoints(join_endpoints(endpoints))
+        connect(endpoints, DEFAULT_NAMESPACE)  # only validates them: no socket is opened until the first request
+        text, in_url = find_endpoints(None if endpoints is None else join_endpoints(endpoints))
+        check_agreement(in_url)
+        self.endpoints = parse_endpoints(text or "")
+        self.namespace = in_url or DEFAULT_NAMESPACE
+        """For requests that name none."""
         self._entries: dict[str, _PoolEntry] = {}
 
     @asynccontextmanager

@@ -12,8 +12,16 @@ from django.core.signals import setting_changed
 from django.db import connections, router
 
 from ...client.errors import BadRequest
+from ...client.shared.client import join_endpoints
 from ...client.shared.configuration import configure
-from ...client.shared.settings import NAMESPACE_VARIABLE, current_settings, resolve, store_settings
+from ...client.shared.settings import (
+    NAMESPACE_VARIABLE,
+    check_agreement,
+    current_settings,
+    find_endpoints,
+    resolve,
+    store_settings,
+)
 from .connection import guard_for
 from .internals import check_internals
 
@@ -24,7 +32,7 @@ class LessorConfig(AppConfig):
 
     def ready(self) -> None:
         if hasattr(settings, "LESSOR"):  # otherwise the project may have called `configure` itself
-            _configure(settings.LESSOR)
+            _configure(settings.LESSOR, may_override_url=False)
         setting_changed.connect(_on_setting_changed)
         checks.register(_check_databases)  # not with the database tag, which a plain `check` may skip
         checks.register(_check_namespace)
@@ -60,16 +68,20 @@ def _check_databases(**_: object) -> list[Any]:
 def _on_setting_changed(*, setting: str, value: object, **_: object) -> None:
     if setting == "LESSOR":
         store_settings(None)  # a test replaces them on purpose
-        _configure({} if value is None else value)
+        _configure({} if value is None else value, may_override_url=True)
 
 
-def _configure(options: object) -> None:
+def _configure(options: object, *, may_override_url: bool) -> None:
     known = [name.upper() for name in inspect.signature(configure).parameters]
     if not isinstance(options, Mapping):
-        raise ImproperlyConfigured('LESSOR must be a dict, such as {"ENDPOINTS": "tcp://127.0.0.1:7411"}')
+        raise ImproperlyConfigured('LESSOR must be a dict, such as {"ENDPOINTS": "lessor://127.0.0.1:7411/shop"}')
     if unknown := [key for key in options if key not in known]:
         raise ImproperlyConfigured(f"LESSOR has the unknown key {unknown[0]!r}; the keys are {', '.join(known)}")
     try:
         configure(**{key.lower(): value for key, value in options.items()})
+        if (namespace := options.get("NAMESPACE")) and not may_override_url:
+            endpoints = options.get("ENDPOINTS")
+            in_url = find_endpoints(None if endpoints is None else join_endpoints(endpoints))[1]
+            check_agreement(in_url, "NAMESPACE", namespace)
     except BadRequest as error:
         raise ImproperlyConfigured(f"LESSOR: {error}") from None

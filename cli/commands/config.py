@@ -4,6 +4,7 @@ import argparse
 from collections.abc import Iterable
 from typing import Final
 
+from ...core.endpoints import split_url
 from ...core.errors import BadRequest
 from .. import exit_codes
 from ..command_tree import CommandNode, build_command_tree
@@ -78,6 +79,9 @@ def run(options: argparse.Namespace) -> int:
 
 def _list_options(command: CommandNode, config: ConfigFile | None) -> list[Row]:
     settings = command.parser.effective_settings(config)
+    endpoints, namespace = settings.get("endpoints"), settings.get("namespace")
+    if endpoints and namespace and namespace.origin == DEFAULT_ORIGIN and (in_url := split_url(endpoints.text)[1]):
+        settings["namespace"] = Setting(in_url, endpoints.origin)
     return [(command.full_name, option, setting) for option, setting in settings.items() if option != "config"]
 
 

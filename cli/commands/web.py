@@ -100,7 +100,7 @@ def run(options: argparse.Namespace) -> int:
         from ...web.auth import read_token
     token = read_token(options.access_token_file)
     app = make_app(
-        options.endpoints,
+        getattr(options.endpoints, "url", "") or options.endpoints,
         origins=options.origin,
         abandon_timeout=options.default_abandon_timeout / 1000,
         stats_interval=options.stats_interval,

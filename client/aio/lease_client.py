@@ -22,11 +22,12 @@ from ..sansio.resume import LeaseResumer
 from ..sansio.watch import WatchState
 from ..shared import telemetry
 from ..shared.acquire_options import AcquireOptions, parse_acquire_options, parse_lease_terms
-from ..shared.client import IMPLICIT_NAMESPACE, ClientConfig
+from ..shared.client import IMPLICIT_NAMESPACE, ClientConfig, SessionOptions
 from ..shared.client_ref import ClientRef, EventLoop
 from ..shared.connection import to_deadline, with_deadline
 from ..shared.lease import records_to_renew, validate_leases
 from ..shared.notify import check_on_lost, wrap_callback
+from ..shared.settings import track_implicit_client
 from ..shared.waiting import Wait
 from ..states import LeaseState
 from ..ticket import Ticket, parse_ticket
@@ -60,9 +61,9 @@ class LeaseClient(AdminClient):
         """Create a client. It connects on first use.
 
         Args:
-            endpoints: the node endpoints, as a list or a comma-separated string such as
-                `tcp://127.0.0.1:7411,tcp://127.0.0.1:7421`. Defaults to the LESSOR_ENDPOINTS environment variable.
-            namespace: the namespace in which names are resolved. Unlike `lessor.lock`, this ignores LESSOR_NAMESPACE.
+            endpoints: a URL with the nodes and the namespace, such as `lessor://h1:7411,h2:7411,h3:7411/shop`. A list
+                of nodes or `local:DIR` works too. Defaults to the LESSOR_ENDPOINTS environment variable.
+            namespace: the namespace in which names are resolved. Defaults to that of the URL, or else to "default".
             holder: the holder name that other clients see. Defaults to host:pid.
             session_timeout: how long the service keeps the session alive without hearing from this client.
             request_timeout: how long to wait for each response, unless the call is given a `timeout`.
@@ -79,19 +80,13 @@ class LeaseClient(AdminClient):
         Raises:
             BadRequest: an argument is invalid.
         """
+        options = SessionOptions.pick(locals())
         self._config = config = ClientConfig(
-            endpoints,
-            namespace,
-            holder=holder,
-            session_timeout=session_timeout,
-            request_timeout=request_timeout,
-            description=description,
-            detect_deadlocks=detect_deadlocks,
-            session=session,
-            auto_ping=auto_ping,
-            key=key,
+            endpoints, namespace, options, key=key, session=session, auto_ping=auto_ping
         )
         connection = AsyncConnection(make_protocol=config.make_protocol, request_timeout_ms=config.request_timeout_ms)
+        if config.follows_environment:
+            track_implicit_client(connection, config.namespace)
         super().__init__(connection, config.namespace)
         self._watches = WatchSet()
 

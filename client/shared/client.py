@@ -2,12 +2,15 @@
 
 import os
 import socket
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import fields
 from functools import lru_cache
 from random import random
-from typing import Any, Final, TypedDict, TypeVar
+from typing import Any, Final, Self, TypedDict, TypeVar
 
 from ...core import limits
+from ...core.endpoints import split_url
+from ...core.value import frozen
 from ...core.wire.commands import DEFAULT_NAMESPACE, Claim, OpenSession
 from ...core.wire.labels import add_label
 from ...core.wire.resources import Resource
@@ -20,7 +23,7 @@ from ..sansio.protocol import Protocol
 from ..sansio.session import parse_session_ticket
 from .acquire_options import AcquireOptions
 from .credentials import KeyFile, find_key_file, load_credentials
-from .settings import ENDPOINTS_VARIABLE, Settings, resolve
+from .settings import ENDPOINTS_HINT, ENDPOINTS_VARIABLE, Settings, find_endpoints, resolve
 
 L = TypeVar("L")
 
@@ -31,6 +34,25 @@ class _ImplicitNamespace(str):
 
 IMPLICIT_NAMESPACE: Final[str] = _ImplicitNamespace(DEFAULT_NAMESPACE)
 """The default of the `namespace` argument. It equals "default", but can be told apart from an explicit "default"."""
+
+
+@frozen
+class SessionOptions:
+    """The options that all entry points share, and that travel with a pickled function. `ClientConfig` checks them."""
+
+    holder: str | None
+    session_timeout: Duration
+    request_timeout: Duration
+    description: str
+    detect_deadlocks: bool
+
+    @classmethod
+    def pick(cls, arguments: Mapping[str, Any]) -> Self:
+        """Take the options from a function's arguments. Its signature has to spell them out for `help` and editors."""
+        return cls(*[arguments[field.name] for field in fields(cls)])
+
+    def to_pairs(self) -> tuple[tuple[str, Any], ...]:
+        return tuple([(field.name, getattr(self, field.name)) for field in fields(self)])
 
 
 class Options(TypedDict, total=False):
@@ -60,32 +82,34 @@ class ClientConfig:
         self,
         endpoints: str | Sequence[str] | None,
         namespace: str,
+        options: SessionOptions,
         *,
-        holder: str | None,
-        session_timeout: Duration,
-        request_timeout: Duration,
-        description: str,
-        detect_deadlocks: bool,
-        session: str | None,
-        auto_ping: bool,
         key: KeyFile,
+        session: str | None = None,
+        auto_ping: bool = True,
     ) -> None:
+        text = None if endpoints is None else join_endpoints(endpoints)
+        self.follows_environment = namespace is IMPLICIT_NAMESPACE and not (text and split_url(text)[1])
         if namespace is IMPLICIT_NAMESPACE:
-            namespace = resolve(Settings(), inherit_namespace=False).namespace or DEFAULT_NAMESPACE
-        self.namespace, self._holder, self._description, session = normalize((namespace, holder, description, session))
-        check_flag("detect_deadlocks", detect_deadlocks)
+            namespace = resolve(Settings(text), inherit_namespace=False).namespace or DEFAULT_NAMESPACE
+        self.namespace, self._holder, self._description, session = normalize(
+            (namespace, options.holder, options.description, session)
+        )
+        check_flag("detect_deadlocks", options.detect_deadlocks)
         check_flag("auto_ping", auto_ping)
-        self.detect_deadlocks = detect_deadlocks
+        self.detect_deadlocks = options.detect_deadlocks
         self._auto_ping = auto_ping
         self._session_timeout_ms = to_milliseconds(
-            session_timeout, "session timeout", limits.SESSION_TIMEOUT_MS_MIN, limits.SESSION_TIMEOUT_MS_MAX
+            options.session_timeout, "session timeout", limits.SESSION_TIMEOUT_MS_MIN, limits.SESSION_TIMEOUT_MS_MAX
         )
         check_operation(
             OpenSession(bytes(limits.SESSION_KEY_BYTES), self._session_timeout_ms, self._description, self.namespace)
         )
         check_operation(Claim(self.namespace, (Resource(("x",)),), self.holder, b"", 0, 0, detached=False))
-        self.endpoints = parse_endpoints(join_endpoints(endpoints))
-        self.request_timeout_ms = to_milliseconds(request_timeout, "request timeout", 1)
+        if (text := find_endpoints(text)[0]) is None:
+            raise BadRequest(f"no endpoints: pass them to connect() or set {ENDPOINTS_VARIABLE}, {ENDPOINTS_HINT}")
+        self.endpoints = parse_endpoints(text)
+        self.request_timeout_ms = to_milliseconds(options.request_timeout, "request timeout", 1)
         self._key_file = "" if find_directory(self.endpoints) else find_key_file(key)  # a directory has its own
         self._credentials = load_credentials(self._key_file)
         self.on_session_end: list[Callable[[str], None]] = []
@@ -94,26 +118,21 @@ class ClientConfig:
             if ticket.namespace != self.namespace:
                 raise BadRequest(f"the session belongs to namespace {ticket.namespace!r}, not {self.namespace!r}")
             self._session_timeout_ms = ticket.timeout_ms
+        self._options = SessionOptions(  # plain values, since the caller's may not be picklable
+            self._holder,
+            self._session_timeout_ms / 1000,
+            self.request_timeout_ms / 1000,
+            self._description,
+            self.detect_deadlocks,
+        )
 
     @property
     def holder(self) -> str:
         return self._holder if self._holder is not None else _default_holder(os.getpid())
 
-    def to_settings(self) -> dict[str, Any]:
-        """Return the fields of the `Settings` with which another process can create an equivalent client."""
-        options = {
-            "holder": self._holder,
-            "session_timeout": self._session_timeout_ms / 1000,
-            "request_timeout": self.request_timeout_ms / 1000,
-            "description": self._description,
-            "detect_deadlocks": self.detect_deadlocks,
-        }
-        return {
-            "endpoints": ",".join(self.endpoints),
-            "namespace": self.namespace,
-            "key": self._key_file,
-            "options": tuple(options.items()),
-        }
+    def to_settings(self) -> Settings:
+        """Return the settings with which another process can create an equivalent client."""
+        return Settings(",".join(self.endpoints), self.namespace, self._key_file, self._options.to_pairs())
 
     def make_protocol(self) -> Protocol:
         """Create a protocol. Only the first one takes over the given `session`; a forked child opens its own."""
@@ -170,14 +189,7 @@ def _generate_key() -> bytes:
 
 
 def join_endpoints(endpoints: object) -> str:
-    """Return the `endpoints` argument as a comma-separated string. None stands for LESSOR_ENDPOINTS."""
-    if endpoints is None:
-        endpoints = resolve(Settings()).endpoints
-        if endpoints is None:
-            raise BadRequest(
-                f"no endpoints: pass them to connect() or set {ENDPOINTS_VARIABLE}, for example to "
-                "tcp://127.0.0.1:7411, where `lessor serve --dev` listens"
-            )
+    """Return the `endpoints` argument as a comma-separated string or a URL."""
     if isinstance(endpoints, str):
         return pin_directory(normalize(endpoints))
     if not isinstance(endpoints, Sequence) or not all(isinstance(endpoint, str) for endpoint in endpoints):

@@ -9,7 +9,7 @@ from typing import Any, Generic, Protocol, TypeVar
 from ..errors import BadRequest
 from .client import ClientConfig
 from .connection import BaseConnection
-from .settings import ENDPOINTS_VARIABLE, Settings, current_settings, resolve
+from .settings import ENDPOINTS_HINT, ENDPOINTS_VARIABLE, Settings, current_settings, resolve
 from .task_leases import default_protocols
 
 
@@ -54,7 +54,7 @@ class ClientRef(Generic[C_co]):
     def __getstate__(self) -> tuple[type[C_co], Settings, bool]:
         """Send settings instead of the client, so that the receiver uses the same cluster and namespace."""
         if self._client is not None:
-            return self._class, Settings(**self._client._config.to_settings()), True  # noqa: SLF001 - package-private
+            return self._class, self._client._config.to_settings(), True  # noqa: SLF001 - package-private
         settings = self.settings
         return self._class, replace(settings, sender_namespace=resolve(settings).namespace), self._explicit
 
@@ -86,10 +86,7 @@ class ClientRef(Generic[C_co]):
             client = None
         if client is None:
             if settings.endpoints is None:
-                raise BadRequest(
-                    f"no endpoints: set {ENDPOINTS_VARIABLE} or call lessor.configure(), for example with "
-                    "tcp://127.0.0.1:7411, where `lessor serve --dev` listens"
-                )
+                raise BadRequest(f"no endpoints: set {ENDPOINTS_VARIABLE} or call lessor.configure(), {ENDPOINTS_HINT}")
             if self._sender_settings is not None:
                 _received_settings.add(settings)
             drop_outdated_clients()

@@ -1,17 +1,16 @@
 """`lessor.configure`, which validates and stores the settings of the default client."""
 
 from collections.abc import Sequence
-from typing import Any
 
 from ...core import limits
-from ...core.endpoints import DEFAULT_ENDPOINTS
+from ...core.endpoints import DEFAULT_ENDPOINTS, split_url
 from ...core.wire.commands import DEFAULT_NAMESPACE
 from ...core.wire.validation import check_flag
 from ..durations import Duration
 from ..normalization import normalize
-from .client import ClientConfig, join_endpoints
+from .client import ClientConfig, SessionOptions, join_endpoints
 from .credentials import KeyFile, find_key_file
-from .settings import Settings, store_settings
+from .settings import Settings, check_agreement, store_settings
 from .telemetry import set_enabled
 
 
@@ -29,34 +28,31 @@ def configure(
 ) -> None:
     """Configure the default client, which `lessor.lock`, `lessor.aio.lock` and locked transactions use.
 
-    Call this once, when the program starts. It does not connect. A later call replaces all settings for the locks that
-    are acquired after it, and logs a warning if it omits the endpoints or namespace of an earlier one. See `Client` for
-    the arguments; `endpoints`, `namespace` and `key` default to LESSOR_ENDPOINTS, LESSOR_NAMESPACE and LESSOR_KEY. A
-    `singleton` without a client also uses these settings, but not LESSOR_NAMESPACE.
+    Call this once, when the program starts. It does not connect. See `Client` for the arguments; `endpoints`,
+    `namespace` and `key` default to LESSOR_ENDPOINTS, its URL or LESSOR_NAMESPACE, and LESSOR_KEY. A `singleton`
+    without a client also uses these settings, but not LESSOR_NAMESPACE.
+
+    A later call applies to the locks that are acquired after it. Without `endpoints`, it keeps the earlier endpoints,
+    and the namespace and key unless it has its own. It replaces everything else.
 
     With `telemetry=True`, every client in this process reports its waits, holds and losses to OpenTelemetry.
 
     Raises:
         BadRequest: an argument is invalid, or `telemetry` is set without the `lessor[opentelemetry]` extra.
     """
+    options = SessionOptions.pick(locals())
     check_flag("telemetry", telemetry)
-    endpoints = None if endpoints is None else join_endpoints(endpoints)
-    options: dict[str, Any] = {
-        "holder": holder,
-        "session_timeout": session_timeout,
-        "request_timeout": request_timeout,
-        "description": description,
-        "detect_deadlocks": detect_deadlocks,
-    }
+    if endpoints is not None:
+        endpoints, in_url = split_url(join_endpoints(endpoints))
+        if namespace is None:
+            check_agreement(namespace := in_url)
     # The key is not read yet, because build steps import the program too, on machines that do not have it.
     ClientConfig(
         DEFAULT_ENDPOINTS if endpoints is None else endpoints,
         DEFAULT_NAMESPACE if namespace is None else namespace,
+        options,
         key="",
-        session=None,
-        auto_ping=True,
-        **options,
     )
     path = None if key is None else find_key_file(key)
     set_enabled(enabled=telemetry)
-    store_settings(Settings(endpoints, normalize(namespace), path, tuple(options.items())))
+    store_settings(Settings(endpoints, normalize(namespace), path, options.to_pairs()))

@@ -73,6 +73,10 @@ class BaseConnection:
         check_fork()
         return self._protocol
 
+    @property
+    def is_closed(self) -> bool:
+        return self._closed
+
     def check_open(self) -> None:
         """Raise ClientClosed if the client has been closed."""
         check_fork()

@@ -2,21 +2,26 @@
 
 import logging
 import os
+import weakref
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import lru_cache
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
+from ...core.endpoints import split_url
+from ...core.errors import BadRequest
 from ...core.value import frozen
 from ...core.wire.commands import DEFAULT_NAMESPACE
 from ...transport.local.endpoint import pin_directory
 
 ENDPOINTS_VARIABLE: Final = "LESSOR_ENDPOINTS"
-"""The environment variable that lists the nodes' endpoints."""
+"""The environment variable that names the nodes and, in a URL, the namespace."""
+
+ENDPOINTS_HINT: Final = "for example with lessor://127.0.0.1:7411/shop, where `lessor serve --dev` listens"
 
 NAMESPACE_VARIABLE: Final = "LESSOR_NAMESPACE"
-"""The environment variable that selects the namespace of the CLI and of the default client."""
+"""The environment variable that selects the namespace of the CLI and of the default client, unless a URL does."""
 
 KEY_VARIABLE: Final = "LESSOR_KEY"
 """The environment variable that holds the path of the client's private key file."""
@@ -41,64 +46,124 @@ class Settings:
         return {"endpoints": self.endpoints, "key": self.key, **namespace, **dict(self.options)}
 
 
+class _Closable(Protocol):
+    @property
+    def is_closed(self) -> bool: ...
+
+
+_CONFIGURED: Final = "lessor.configure() or Django's LESSOR setting"
+
 _configured: Settings | None = None
 _test_clusters: list[tuple[str, str]] = []
-_pin_once = lru_cache(16)(pin_directory)  # changing the working directory must not move the locks
+_implicit_clients: "weakref.WeakKeyDictionary[_Closable, str]" = weakref.WeakKeyDictionary()
+"""The connections of clients that were given no namespace, and the one that each got."""
+
+
+@lru_cache(16)  # changing the working directory must not move the locks
+def _split_variable(text: str) -> tuple[str, str | None]:
+    return split_url(pin_directory(text.strip()))
+
+
+def find_endpoints(given: str | None, default: str = "") -> tuple[str | None, str | None]:
+    """Return the endpoints that were given or else are in the environment, and the namespace in their URL."""
+    if given is not None:
+        return split_url(given)
+    endpoints, namespace = _split_variable(os.environ.get(ENDPOINTS_VARIABLE, default))
+    return endpoints or None, namespace
+
+
+def check_agreement(in_url: str | None, source: str = NAMESPACE_VARIABLE, selected: str | None = None) -> None:
+    """Raise `BadRequest` if a setting, by default the variable, selects another namespace than a URL does."""
+    selected = selected or os.environ.get(NAMESPACE_VARIABLE)
+    if in_url and selected and selected != in_url:
+        raise BadRequest(
+            f"the endpoints' URL names the namespace {in_url!r}, but {source} selects {selected!r}; remove one of them"
+        )
 
 
 def store_settings(settings: Settings | None) -> None:
-    """Replace the settings that were made in code. Warn if that moves the locks only because a setting is omitted."""
-    global _configured
-    previous, _configured = _configured, settings
-    if previous is None or settings is None:
+    """Replace the settings that were made in code. Without endpoints, they keep saying where the locks are."""
+    global _configured  # noqa: PLW0603 - per-process state
+    previous = _configured
+    if previous is not None and settings is not None and settings.endpoints is None:
+        namespace, key = settings.namespace or previous.namespace, settings.key
+        settings = Settings(previous.endpoints, namespace, previous.key if key is None else key, settings.options)
+    _configured = settings
+    if settings is None:
         return
-    resolved = resolve(settings)
-    for name in ("endpoints", "namespace"):
-        dropped = getattr(previous, name)
-        if getattr(settings, name) is None and dropped not in (None, getattr(resolved, name)):
-            log.warning(
-                "configuring lessor again has dropped the %s %r, so new locks do not exclude those that use it; pass "
-                "all settings in one call to lessor.configure() or, in Django, put them all in the LESSOR setting",
-                name,
-                dropped,
-            )
+    if previous and not settings.namespace and previous.namespace not in (None, _find_default_namespace()[1]):
+        log.warning(
+            "configuring lessor again has dropped the namespace %r, so new locks do not exclude those that use it; "
+            "put it in the URL, as in lessor://HOST:PORT/NAMESPACE",
+            previous.namespace,
+        )
+    for reference in _implicit_clients.keyrefs():  # a copy, since other threads may be adding some
+        if (connection := reference()) is not None and not connection.is_closed:
+            _warn_if_ignored(_implicit_clients[connection])
+
+
+def track_implicit_client(connection: _Closable, namespace: str) -> None:
+    """Warn if a later `configure` selects another namespace than this client has found."""
+    _implicit_clients[connection] = namespace
 
 
 def resolve(given: Settings, *, inherit_namespace: bool = True, default_endpoints: str = "") -> Settings:
     """Fill in the endpoints, namespace and key that were not given. The endpoints stay None if there are none.
 
     Entry points that predate the namespace setting pass `inherit_namespace=False`, since following it would move the
-    locks of existing programs. They get "default", and a warning if the default client uses another namespace.
+    locks of existing programs. Without a URL they get "default", and a warning if the default client does not.
     """
+    endpoints, in_url = find_endpoints(given.endpoints, default_endpoints)
     namespace = given.namespace
     if namespace is None:
-        sources = {
-            "lessor.configure() or Django's LESSOR setting": current_settings().namespace,
-            "the process that sent this function": given.sender_namespace,
-            NAMESPACE_VARIABLE: os.environ.get(NAMESPACE_VARIABLE),
-        }
-        source, namespace = next(((each, value) for each, value in sources.items() if value), ("", DEFAULT_NAMESPACE))
-        if not inherit_namespace and namespace != DEFAULT_NAMESPACE:
-            _warn_ignored(source, namespace)
+        source, namespace = _choose_namespace(given, in_url)
+        if not inherit_namespace and in_url is None:
+            if namespace != DEFAULT_NAMESPACE:
+                _warn_ignored(source, namespace, DEFAULT_NAMESPACE)
             namespace = DEFAULT_NAMESPACE
-    return Settings(
-        (_pin_once(os.environ.get(ENDPOINTS_VARIABLE, default_endpoints).strip()) or None)
-        if given.endpoints is None
-        else given.endpoints,
-        namespace,
-        os.environ.get(KEY_VARIABLE, "") if given.key is None else given.key,
-        given.options,
-    )
+        if not inherit_namespace and not (in_url and given.endpoints):  # a URL in the call is a deliberate choice
+            _warn_if_ignored(namespace)
+    key = os.environ.get(KEY_VARIABLE, "") if given.key is None else given.key
+    return Settings(endpoints, namespace, key, given.options)
+
+
+def _choose_namespace(given: Settings, in_url: str | None) -> tuple[str, str]:
+    """Return what selects the namespace for settings that have none, and that namespace."""
+    sender = "the process that sent this function"
+    if in_url is not None:
+        check_agreement(in_url)
+        if given.sender_namespace not in (None, DEFAULT_NAMESPACE):  # "default" may only mean that it had no settings
+            check_agreement(in_url, sender, given.sender_namespace)
+        return ENDPOINTS_VARIABLE, in_url
+    if namespace := current_settings().namespace:
+        return _CONFIGURED, namespace
+    if given.sender_namespace:
+        return sender, given.sender_namespace
+    return NAMESPACE_VARIABLE, os.environ.get(NAMESPACE_VARIABLE) or DEFAULT_NAMESPACE
+
+
+def _find_default_namespace() -> tuple[str, str]:
+    """Return what selects the default client's namespace, and that namespace."""
+    with suppress(BadRequest):  # the default client reports that when it is used
+        settings = current_settings()
+        if settings.namespace:
+            return _CONFIGURED, settings.namespace
+        return _choose_namespace(settings, find_endpoints(settings.endpoints)[1])
+    return "", DEFAULT_NAMESPACE
+
+
+def _warn_if_ignored(used: str) -> None:
+    source, namespace = _find_default_namespace()
+    if namespace != used and (namespace != DEFAULT_NAMESPACE or source == _CONFIGURED):
+        _warn_ignored(source, namespace, used)
 
 
 @lru_cache(16)  # warn once, not for every client
-def _warn_ignored(source: str, namespace: str) -> None:
+def _warn_ignored(source: str, namespace: str, used: str) -> None:
     log.warning(
-        "%s selects the namespace %r, but this client uses 'default', so its locks do not exclude those of "
-        "lessor.lock(); give the client a namespace, as in connect(namespace=...), or pass one to lessor.configure() "
-        "for a singleton without a client",
-        source,
-        namespace,
+        "%s selects the namespace %r, but this client uses %r, so its locks do not exclude those of lessor.lock(); "
+        "set only %s=lessor://HOST:PORT/%s, or give the client a namespace, as in connect(namespace=...)",
+        *(source, namespace, used, ENDPOINTS_VARIABLE, namespace),
     )
 
 
@@ -107,7 +172,8 @@ def current_settings(fallback: Settings | None = None) -> Settings:
     settings = _configured or fallback or Settings()
     if _test_clusters:
         endpoints, key = _test_clusters[-1]
-        return replace(settings, endpoints=endpoints, key=key)
+        namespace = settings.namespace or find_endpoints(settings.endpoints)[1]
+        return replace(settings, endpoints=endpoints, namespace=namespace, key=key)
     return settings
 
 

@@ -10,6 +10,7 @@ from contextlib import closing, nullcontext
 from types import SimpleNamespace
 
 import pytest
+from django.apps import apps
 from django.core.exceptions import ImproperlyConfigured
 from django.core.handlers.base import BaseHandler
 from django.core.management import call_command
@@ -182,6 +183,20 @@ def test_settings_configure_the_default_client(alias, default_node):
     for invalid in ("tcp://127.0.0.1:1", {"endpoints": "tcp://127.0.0.1:1"}, {"SESSION_TIMEOUT": "soon"}):
         with pytest.raises(ImproperlyConfigured), override_settings(LESSOR=invalid):
             pass
+
+
+@pytest.mark.parametrize("in_variable", [False, True])
+def test_a_namespace_setting_must_agree_with_the_url(alias, default_node, monkeypatch, in_variable):
+    url = default_node.endpoints.replace("tcp:", "lessor:") + "/shop"
+    monkeypatch.setenv("LESSOR_ENDPOINTS", url if in_variable else "")
+    options = {} if in_variable else {"ENDPOINTS": url}
+    with override_settings(LESSOR=options), lessor.lock("x") as lease:
+        assert lease.namespace == "shop"
+    with override_settings(LESSOR=options | {"NAMESPACE": "test-1"}):
+        with lessor.lock("x") as lease:
+            assert lease.namespace == "test-1", "a test may override it"
+        with pytest.raises(ImproperlyConfigured, match="'shop', but NAMESPACE selects 'test-1'"):
+            apps.get_app_config("lessor").ready()
 
 
 def test_a_name_function_works_on_class_based_views(alias, observer):

@@ -14,7 +14,7 @@ from typing import Any
 from ..support.project import ROOT, name_of
 
 _BLOCK_OR_HEADING = re.compile(r"^```(\w*)\n(.*?)^```$|^#+ ([^\n]+)$", re.DOTALL | re.MULTILINE)
-_ENDPOINTS = re.compile(r"tcp://[\w.]+:74\d1(,tcp://[\w.]+:74\d1)*")
+_ENDPOINTS = re.compile(r"tcp://[\w.]+:74\d1(,tcp://[\w.]+:74\d1)*|lessor://[\w.:,]+(/\w+)?")
 
 
 @dataclass(frozen=True)

@@ -79,7 +79,7 @@ def terminal(tmp_path: Path) -> Iterator[Terminal]:
 
 def with_ports(text: str, endpoints: dict[int, str]) -> str:
     text = text.replace("serve --dev", f"serve --dev --port {endpoints[1].rpartition(':')[2]}")
-    return re.sub(r"tcp://127\.0\.0\.1:74(\d)1", lambda match: endpoints[int(match[1])], text)
+    return re.sub(r"127\.0\.0\.1:74(\d)1", lambda match: endpoints[int(match[1])].removeprefix("tcp://"), text)
 
 
 def test_the_tutorial_works_as_written(terminal: Terminal, tmp_path: Path) -> None:

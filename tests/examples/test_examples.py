@@ -132,7 +132,7 @@ def test_the_next_process_starts_after_the_ttl_when_the_holder_is_killed(start: 
 
 
 def test_the_example_waits_again_after_its_lock_was_broken(start: Start, node: Embedded) -> None:
-    child = start("lock", "--namespace", "n")
+    child = start("lock", "--endpoints", f"{node.endpoints.replace('tcp:', 'lessor:')}/n")
     child.prints("working with token 1")
     with lessor.connect(node.endpoints, "n") as client:
         client.break_lease(1, "a test")
@@ -241,8 +241,8 @@ def test_candidates_lead_in_turn_and_all_observe_the_leader(start: Start) -> Non
 
 
 FLAGS = {
-    "lock": "--endpoints --namespace --semaphore",
-    "workers": "--endpoints --namespace --semaphore-prefix --tasks --capacity",
+    "lock": "--endpoints --semaphore",
+    "workers": "--endpoints --semaphore-prefix --tasks --capacity",
     "singleton_job": "--endpoints --job --wait --min-hold",
     "leader": "--endpoints --election --value",
 }

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 import yaml
 
-from lessor.core.endpoints import parse_list
+from lessor.core.endpoints import parse_list, split_url
 
 from ..support.waiting import until
 from .recipe import SOON_S, Recipe, check_turns
@@ -25,7 +25,7 @@ def container_command(site: Recipe, manifest: str) -> str:
     assert all(isinstance(arg, str) for arg in container["command"]), "YAML reads some arguments as numbers or flags"
     (variable,) = container["env"]
     assert variable["name"] == "LESSOR_ENDPOINTS"
-    assert len(parse_list(variable["value"])) == 3
+    assert len(parse_list(split_url(variable["value"])[0])) == 3
     site.commands.append(shlex.join(container["command"]))
     return site.commands[-1]
 

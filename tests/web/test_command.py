@@ -18,6 +18,7 @@ from lessor.core.extras import explain_install
 from ..cli.commands import CliResult, finish, lessor_process, read_until, run_main
 from ..support.progress import without_progress
 from ..support.sockets import HOST, free_port
+from .conftest import WebClient
 from .helpers import acquire_lock, run_web_process
 
 pytestmark = pytest.mark.system
@@ -37,6 +38,17 @@ def test_a_signal_stops_the_server_cleanly_and_its_locks_stay_held(service: str,
     with lessor.connect(service, "ended") as operator:
         assert [lease.token for lease in operator.describe("x")] == [token]
         operator.release(token)
+
+
+def test_requests_without_a_namespace_use_that_of_the_url(service: str) -> None:
+    url = service.replace("tcp:", "lessor:") + "/from-url"
+    with run_web_process(url, "--port", "0") as (_, address), lessor.connect(url) as client:
+        web = WebClient(int(address.rpartition(":")[2]))
+        assert web.request("POST", "/api/leases", {"name": "x", "ttl": 600})[0] == 201
+        assert client.try_acquire("x") is None
+        assert web.request("POST", "/api/leases", {"name": "x", "ttl": 600, "namespace": "another"})[0] == 201
+        for path in ("/api/name?name=x", "/api/timeline?name=x"):
+            assert b'"from-url"' in web.request("GET", path)[2]
 
 
 def test_a_lock_outlives_a_killed_process_for_its_abandon_timeout(service: str) -> None:

@@ -42,7 +42,7 @@ class EventStreams:
             ServiceBusy: too many streams are open.
             Unavailable: the nodes do not respond.
         """
-        namespace, path = parse_target(request)
+        namespace, path = parse_target(request, self._clients.namespace)
         since = _parse_since(request)
         all_namespaces = path is None and "namespace" not in request.query_params
         name = None if all_namespaces else path or ()

@@ -58,6 +58,8 @@ class InspectionApi:
 
     def handler(self, view: View) -> Callable[[Request], Awaitable[Response]]:
         async def handle(request: Request) -> Response:
+            request.state.lessor_namespace = self._clients.namespace
+
             async def fetch() -> tuple[Json, float]:
                 async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
                     inspector = Inspector(client)
@@ -191,7 +193,7 @@ def _parse_scope(request: Request) -> Scope:
 
 def _parse_location(request: Request) -> tuple[str, tuple[str, ...]]:
     """Return the namespace and the path. If neither is given, the namespace is "", which selects all of them."""
-    namespace, path = parse_target(request)
+    namespace, path = parse_target(request, request.state.lessor_namespace)
     if not namespace:
         raise BadRequest("a namespace must not be empty")
     return namespace if path or "namespace" in request.query_params else "", path or ()

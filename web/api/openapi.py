@@ -259,7 +259,8 @@ ACQUIRE_BODY: Final[Schema] = {
                 "additionalProperties": False,
             },
         },
-        "namespace": INPUT_NAMESPACE | {"default": "default"},
+        "namespace": INPUT_NAMESPACE
+        | {"description": "Defaults to the one in the server's URL, or else to `default`."},
         "ttl": TTL,
         "timeout": DURATION | {"minimum": 0, "maximum": limits.WEB_WAIT_MS_MAX / 1000, "default": 0},
         "holder": _name_schema(limits.HOLDER_BYTES_MAX),

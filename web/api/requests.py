@@ -11,7 +11,6 @@ from ...client.durations import parse_seconds
 from ...client.resources import read, units, write
 from ...core import limits
 from ...core.errors import BadRequest
-from ...core.wire.commands import DEFAULT_NAMESPACE
 from ...core.wire.resources import Resource
 
 
@@ -65,7 +64,7 @@ async def read_json_body(request: Request, *allowed_fields: str) -> dict[str, An
     return body
 
 
-async def parse_acquire_params(request: Request) -> AcquireParams:
+async def parse_acquire_params(request: Request, default_namespace: str) -> AcquireParams:
     body = await read_json_body(
         request, "name", "path", "resources", "mode", "namespace", "ttl", "timeout", "holder", "data"
     )
@@ -74,7 +73,7 @@ async def parse_acquire_params(request: Request) -> AcquireParams:
     if not 0 <= timeout <= limits.WEB_WAIT_MS_MAX / 1000:
         raise BadRequest(f"timeout must be between 0 and {limits.WEB_WAIT_MS_MAX / 1000:g} seconds, got {timeout!r}")
     return AcquireParams(
-        namespace=get_string(body, "namespace", DEFAULT_NAMESPACE),
+        namespace=get_string(body, "namespace", default_namespace),
         resources=resources,
         ttl=get_seconds(body, "ttl"),
         timeout=timeout,
@@ -83,7 +82,7 @@ async def parse_acquire_params(request: Request) -> AcquireParams:
     )
 
 
-def parse_target(request: Request) -> tuple[str, tuple[str, ...] | None]:
+def parse_target(request: Request, default_namespace: str) -> tuple[str, tuple[str, ...] | None]:
     """Return the namespace and the path from the query string.
 
     The path is given as `?name=x` or `?path=users&path=42`. It is None if neither is present.
@@ -92,7 +91,7 @@ def parse_target(request: Request) -> tuple[str, tuple[str, ...] | None]:
     names, path = query.getlist("name"), query.getlist("path")
     if len(names) > 1 or (names and path):
         raise BadRequest("specify either one name (?name=x) or a path (?path=users&path=42)")
-    return get_query_param(request, "namespace", DEFAULT_NAMESPACE), tuple(names or path) or None
+    return get_query_param(request, "namespace", default_namespace), tuple(names or path) or None
 
 
 def get_query_param(request: Request, name: str, default: str) -> str:

@@ -89,7 +89,7 @@ class HttpApi:
 
     async def acquire(self, request: Request) -> Response:
         """Acquire a lease, or replay the earlier grant for the same idempotency key."""
-        params, key = await parse_acquire_params(request), parse_idempotency_key(request)
+        params, key = await parse_acquire_params(request, self._clients.namespace), parse_idempotency_key(request)
         run_acquire = partial(_cancel_on_disconnect, request)
         lease: Lease | LeaseView
         async with self._clients.borrow(params.namespace) as client:
@@ -134,7 +134,7 @@ class HttpApi:
 
     async def describe_name(self, request: Request) -> Response:
         """Return a name's holders, its waiters, and anything else that blocks it."""
-        namespace, path = parse_target(request)
+        namespace, path = parse_target(request, self._clients.namespace)
         async with self._clients.borrow(namespace) as client:
             description = await client.about(path or ())
         return JSONResponse(serialize_name(namespace, path or (), description))

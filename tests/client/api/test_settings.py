@@ -1,11 +1,18 @@
 """Every entry point either uses the configured namespace or warns, wherever the setting came from."""
 
 import asyncio
+import dataclasses
+import inspect
+import pickle
+import re
+import weakref
 
 import pytest
 
 import lessor
+from lessor.cli.app import main
 from lessor.client.shared import settings
+from lessor.client.shared.client import Options, SessionOptions
 
 
 def lock(_):
@@ -47,14 +54,140 @@ def test_a_namespace_is_never_ignored_silently(lessor_node, monkeypatch, caplog,
     assert lessor_node.client("default").namespace == "default"
 
 
-@pytest.mark.parametrize("name", ["endpoints", "namespace"])
-def test_configuring_again_never_moves_the_locks_silently(monkeypatch, caplog, name):
+@pytest.fixture
+def url(node, monkeypatch):
     monkeypatch.setattr(settings, "_configured", None)
-    first, second = ("tcp://127.0.0.1:1", "tcp://127.0.0.1:2") if name == "endpoints" else ("first", "second")
-    monkeypatch.setenv(f"LESSOR_{name.upper()}", first)
-    lessor.configure(**{name: first})
-    lessor.configure(request_timeout=2)  # the environment has the same value
-    lessor.configure(**{name: second})
+    monkeypatch.setattr(settings, "_implicit_clients", weakref.WeakKeyDictionary())
+    monkeypatch.delenv("LESSOR_NAMESPACE", raising=False)
+    settings._warn_ignored.cache_clear()
+    return node.endpoints.replace("tcp://", "lessor://") + "/shop"
+
+
+@pytest.fixture(scope="module")
+def node():
+    with lessor.embedded() as node:
+        yield node
+
+
+DEFAULTS = [FOLLOW[0], FOLLOW[1], *JOBS, lambda _: lessor.default_client()]
+CLIENTS = [lessor.connect, lessor.Client, lessor.aio.connect, lessor.aio.Client]
+
+
+@pytest.mark.parametrize("source", ["variable", "code"])
+def test_whatever_finds_the_cluster_finds_the_namespace(url, monkeypatch, caplog, source):
+    if source == "variable":
+        monkeypatch.setenv("LESSOR_ENDPOINTS", url)
+    else:
+        lessor.configure(url)
+    arguments = () if source == "variable" else (url,)
+    assert {entry(None).namespace for entry in DEFAULTS} == {"shop"}
+    assert {create(*arguments).namespace for create in CLIENTS} == {"shop"}
+    assert {create(*arguments, namespace="default").namespace for create in CLIENTS} == {"default"}
+    assert lessor.connect([url]).namespace == "shop"
+    with settings.use_test_cluster(url.removesuffix("/shop").replace("lessor:", "tcp:"), ""):
+        assert {entry(None).namespace for entry in DEFAULTS} == {"shop"}
     assert not caplog.text
-    lessor.configure(request_timeout=2)
-    assert f"dropped the {name} {second!r}" in caplog.text
+
+
+def test_a_setting_that_contradicts_the_url_is_an_error(url, monkeypatch):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", url)
+    monkeypatch.setenv("LESSOR_NAMESPACE", "other")
+    entries = [*DEFAULTS[:-1], lambda _: lessor.connect(), lessor.connect, lessor.configure]
+    for entry in entries:
+        with pytest.raises(lessor.BadRequest, match="'shop', but LESSOR_NAMESPACE selects 'other'"):
+            entry(url)
+    assert lessor.connect(namespace="mine").namespace == "mine"
+    monkeypatch.setenv("LESSOR_NAMESPACE", "shop")
+    assert lock(None).namespace == "shop"
+
+
+def test_a_pickled_lock_keeps_the_namespace_of_the_url(url, monkeypatch):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", url)
+    sent = pickle.dumps(lessor.lock("x"))
+    monkeypatch.setenv("LESSOR_ENDPOINTS", url.removesuffix("/shop"))
+    with pickle.loads(sent) as lease:
+        assert lease.namespace == "shop"
+    monkeypatch.setenv("LESSOR_ENDPOINTS", url + "ping")
+    with pytest.raises(lessor.BadRequest, match="the process that sent this function selects 'shop'"):
+        pickle.loads(sent).acquire()
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "lessor://",
+        "lessor:///shop",
+        "lessor://h1/shop,h2",
+        "lessor://h1/shop,lessor://h2/shop",
+        "h1,lessor://h2/shop",
+        "lessor://h1/shop?timeout=5",
+        "lessor://me@h1/shop",
+        "tcp://h1:7411/shop",
+    ],
+)
+def test_a_malformed_url_shows_a_good_one(text):
+    for call in (lessor.connect, lessor.configure):
+        with pytest.raises(lessor.BadRequest, match="lessor://h1:7411,h2:7411,h3:7411/shop"):
+            call(text)
+
+
+@pytest.mark.parametrize("text", [" LESSOR://h1,[::1]:7421/shop/ ", "lessor://h1:7411, [::1]:7421/shop"])
+def test_spellings_of_a_url(url, text):
+    client = lessor.connect(text)
+    assert (client._config.endpoints, client.namespace) == (["tcp://h1:7411", "tcp://[::1]:7421"], "shop")
+
+
+def test_configuring_other_options_keeps_the_locks_where_they_are(url, monkeypatch, caplog):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", "tcp://127.0.0.1:1")
+    monkeypatch.setenv("LESSOR_KEY", "missing.key")
+    lessor.configure(url, key="")
+    lessor.configure(telemetry=False, holder="second")
+    lease = lock(None)
+    assert (lease.namespace, lease.holder) == ("shop", "second")
+    lessor.configure(namespace="other")
+    assert lock(None).namespace == "other"
+    assert not caplog.text
+    lessor.configure("tcp://127.0.0.1:2")
+    assert "dropped the namespace 'other'" in caplog.text
+
+
+def test_a_client_that_was_made_before_configure_is_warned_about(url, node, monkeypatch, caplog):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", node.endpoints)
+    with lessor.connect() as closed:
+        pass
+    deliberate = lessor.connect(namespace="default"), lessor.connect(url)
+    lessor.configure(namespace="first")
+    assert not caplog.text, (closed, deliberate)
+    lessor.configure(node.endpoints, "default")
+    with lessor.connect():
+        lessor.configure(namespace="second")
+    assert "selects the namespace 'second', but this client uses 'default'" in caplog.text
+
+
+def test_every_signature_has_the_shared_options():
+    names = [field.name for field in dataclasses.fields(SessionOptions)]
+    signatures = [inspect.signature(call).parameters for call in (lessor.Client, lessor.aio.Client, lessor.configure)]
+    assert len({tuple(parameters[name].default for name in names) for parameters in signatures}) == 1
+    assert set(Options.__annotations__) == set(signatures[0]) - {"endpoints", "namespace"}
+
+
+def test_the_cli_takes_the_namespace_from_the_url(url, node, monkeypatch, tmp_path, capsys):
+    def run(*arguments):
+        try:
+            code = main(list(arguments))
+        except SystemExit as error:
+            code = error.code
+        return code, "".join(capsys.readouterr())
+
+    (config := tmp_path / "lessor.toml").write_text(f'endpoints = "{url}"\n')
+    with lessor.connect(url) as client, client.lock("in-shop"):
+        assert "in-shop" in run("ls", "--endpoints", url)[1]
+        assert "in-shop" in run("ls", "--config", str(config))[1]
+        assert "in-shop" not in run("ls", "--endpoints", url, "--namespace", "default")[1]
+    assert re.search(r"namespace +shop", run("config", "show", "ls", "--config", str(config))[1])
+    assert run("status", "--endpoints", url)[0] == 0
+    config.write_text(f'endpoints = "{url}"\nnamespace = "other"\n')
+    monkeypatch.setenv("LESSOR_ENDPOINTS", url)
+    code, output = run("ls", "--config", str(config))
+    assert code == 2
+    assert "names the namespace 'shop', but --namespace is 'other'" in output
