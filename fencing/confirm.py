@@ -6,7 +6,7 @@ from typing import Protocol
 
 from ..core.errors import BadRequest, LessorError
 from ..core.wire.resources import WRITE, Resource, covers
-from .gate import GuardBusy, StaleToken, namespace_prefix
+from .gate import GuardBusy, StaleToken, escape_marker, namespace_prefix
 
 Name = str | tuple[str, ...]
 """A lock's name, its `resource_of`, or its path."""
@@ -111,7 +111,9 @@ def _is_exclusive_lock_on(resource: Resource, lock: Name) -> bool:
         return covers(resource, Resource(lock, WRITE))
     # A string may be a plain name or a joined path. It is never split, because a lock on "users" does not exclude the
     # holder of the plain name "users/42".
-    return resource.mode == WRITE and (not resource.path or "/".join(resource.path) == lock)
+    return resource.mode == WRITE and (
+        not resource.path or escape_marker("/".join(resource.path)) == escape_marker(lock)
+    )
 
 
 def _describe(resource: Resource) -> str:

@@ -14,7 +14,7 @@ Dialect = Literal["sqlite", "postgresql", "mariadb"]
 FLOOR: Final = ""
 
 MARKER: Final = "/\U0010ffff".encode()
-"""The suffix of a marker row (see `paths`). It ends in the last code point, which Unicode reserves for such uses."""
+"""The suffix of a marker row (see `paths`). It ends in the last code point; see `escape_marker`."""
 _IS_MARKER: Final = f"token = 0 AND RIGHT(name, {len(MARKER)}) = X'{MARKER.hex()}'"
 
 READ: Final = "SELECT token FROM {table} WHERE name = {name}"

@@ -104,7 +104,15 @@ def resource_of(lease: HasToken) -> str:
     >>> resource_of(SimpleNamespace(namespace="default", name="reports/nightly", token=7))
     'default/reports/nightly'
     """
-    return f"{namespace_prefix(lease.namespace)}{lease.name}"
+    return namespace_prefix(lease.namespace) + escape_marker(lease.name)
+
+
+def escape_marker(name: str) -> str:
+    """Replace U+10FFFF with a control character, which no name contains.
+
+    The rows below a path must sort before its marker (see `dialects.MARKER`), or a parent would overlook them.
+    """
+    return name.replace("\U0010ffff", "\x7f")
 
 
 def namespace_prefix(namespace: str) -> str:

@@ -17,7 +17,7 @@ from .confirm import TokenNotHeld
 from .connections import DbApiConnection, NoTransaction
 from .dialects import DELETE_MARKER, FLOOR, MARKER, READ, Dialect
 from .driver_errors import StaleSnapshot
-from .gate import StaleToken, namespace_prefix, reject_if_stale, validate
+from .gate import StaleToken, escape_marker, namespace_prefix, reject_if_stale, validate
 from .sql import Paramstyle, SqlGuard
 
 INDEX: Final = "lessor_fencing_paths"
@@ -35,7 +35,7 @@ class Fence(NamedTuple):
 
     @property
     def name(self) -> str:
-        return namespace_prefix(self.namespace) + "/".join(self.path)  # as in `resource_of`
+        return namespace_prefix(self.namespace) + escape_marker("/".join(self.path))  # as in `resource_of`
 
     @property
     def ancestors(self) -> dict[str, str]:
