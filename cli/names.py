@@ -81,14 +81,18 @@ def format_path(path: Path) -> str:
     >>> [format_path(path) for path in ((), ("a/b",), ("users", "42"), ("a/b", "c"))]
     ['/', 'a/b', '/users/42', '/a\\/b/c']
     """
-    if len(path) == 1:
-        return printable(path[0])
-    return printable("/" + "/".join(segment.replace("\\", "\\\\").replace("/", "\\/") for segment in path))
+    return printable(_join(path))
 
 
 def quote_path(path: Path) -> str:
     """Format a path for use in a message."""
-    return repr(format_path(path)) if path else "the whole namespace"
+    return repr(_join(path)) if path else "the whole namespace"
+
+
+def _join(path: Path) -> str:
+    if len(path) == 1:
+        return path[0]
+    return "/" + "/".join(segment.replace("\\", "\\\\").replace("/", "\\/") for segment in path)
 
 
 def path_fields(options: argparse.Namespace) -> dict[str, Any]:

@@ -14,6 +14,7 @@ from ..client.ops.formatting import format_duration as format_duration  # noqa: 
 from ..client.ops.formatting import pluralize as pluralize  # noqa: PLC0414
 from ..client.ops.serialization import decode_text
 from ..core.errors import BadRequest
+from ..core.text import printable as printable  # noqa: PLC0414
 from . import exit_codes
 from .options import get_command_name
 from .tables import format_table
@@ -38,15 +39,6 @@ def print_error(command: str, text: str) -> None:
     """Print `lessor COMMAND: text` to stderr. Write errors are ignored."""
     with suppress(OSError):
         print(f"lessor {command}: {text}", file=sys.stderr, flush=True)
-
-
-def printable(text: str) -> str:
-    r"""Escape control characters, so that untrusted text cannot manipulate the terminal.
-
-    >>> printable("ends"), printable("\x1b[31m")
-    ('ends', "'\\x1b[31m'")
-    """
-    return text if text.isprintable() else repr(text)
 
 
 def format_data(data: bytes) -> str:

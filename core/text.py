@@ -1,4 +1,4 @@
-"""Decodes text files that people edit by hand, such as configuration, key and token files."""
+"""Text for people: decodes the files that they edit by hand, and escapes what they could not see."""
 
 from typing import Final
 
@@ -15,3 +15,14 @@ def decode_file(data: bytes, errors: str = "strict") -> str:
     text = data[len(bom) :].decode(encoding, errors)
     # Text pasted from a web page often contains non-breaking spaces, and no setting needs one.
     return text.replace("\r\n", "\n").replace("\r", "\n").replace("\u00a0", " ")
+
+
+def printable(text: str) -> str:
+    r"""Quote and escape text with control or invisible characters, which could manipulate a terminal or mislead.
+
+    The result depends on Python's Unicode tables, so it is only for display.
+
+    >>> print(printable("ends"), printable("\x1b[31m"), printable("10\u202fAM"))
+    ends '\x1b[31m' '10\u202fAM'
+    """
+    return text if text.isprintable() else repr(text)

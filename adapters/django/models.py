@@ -5,6 +5,7 @@ from typing import Any
 from django.db import models
 from django.db.models.signals import pre_save
 
+from ...core.text import printable
 from ...fencing.gate import NAME_BYTES_MAX
 from ...fencing.sql import TABLE
 
@@ -41,7 +42,7 @@ class Fence(models.Model):
         default_permissions = ()
 
     def __str__(self) -> str:
-        return f"{self.name}: {self.token}"
+        return f"{printable(self.name)}: {self.token}"
 
 
 def _ignore_fixture_row(*, instance: Any, raw: bool, using: str, **_: object) -> None:

@@ -208,7 +208,7 @@ def format_rights(rule: KeyRule) -> str:
 def _format_right(right: KeyRight) -> str:
     if right.namespace is None:
         return f"{right.right} everywhere"
-    return f"{right.right} /{printable('/'.join(right.path))} in {printable(right.namespace)}"
+    return f"{right.right} {printable('/' + '/'.join(right.path))} in {printable(right.namespace)}"
 
 
 def run_allow(options: argparse.Namespace) -> int:

@@ -8,11 +8,12 @@ import types
 import pytest
 
 import lessor
-from lessor.cli import exit_codes, names, options, output, parser, tables
+from lessor.cli import exit_codes, names, options, parser, tables
 from lessor.cli.app import build_parser
 from lessor.cli.options import duration, positive_int
 from lessor.cli.parser import boolean, env_var_for, split_command
 from lessor.client import durations
+from lessor.core import text as core_text
 
 from ..support.parsers import COMMANDS, PARSERS, commands
 from .commands import Run
@@ -305,7 +306,7 @@ def test_names_can_be_mixed_with_options() -> None:
     assert (namespace.name, namespace.value) == ("x", "value")
 
 
-@pytest.mark.parametrize("module", [durations, options, output, names, parser, tables])
+@pytest.mark.parametrize("module", [durations, options, core_text, names, parser, tables])
 def test_the_docstring_examples_are_correct(module: types.ModuleType) -> None:
     results = doctest.testmod(module)
     assert results.attempted

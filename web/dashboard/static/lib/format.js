@@ -54,7 +54,16 @@ export function formatTime(timeMs) {
 
 /** Format a single-segment path as a plain name, and any other path as /users/42. */
 export function formatPath(path) {
-  return path.length === 1 ? path[0] : `/${path.join("/")}`;
+  return escapeInvisible(path.length === 1 ? path[0] : `/${path.join("/")}`);
+}
+
+/** Escape what would make two names look alike or reorder the text around them, in the notation of the CLI. */
+function escapeInvisible(text) {
+  return text.replace(/(?! )[\p{C}\p{Z}]/gu, (character) => {
+    const code = character.codePointAt(0);
+    const [prefix, digits] = code > 0xffff ? ["U", 8] : code > 0xff ? ["u", 4] : ["x", 2];
+    return `\\${prefix}${code.toString(16).padStart(digits, "0")}`;
+  });
 }
 
 /** Format the mode of a lease or an interval: write, read, observe or 2 units. */
