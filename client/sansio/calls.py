@@ -50,6 +50,7 @@ class Call:
     data_bytes: int = 0
     data_in_flight: int = 0  # including its own, when it was admitted to the window
     copies_sent: int = 0  # attempts that may have reached a node
+    copies_refused: int = 0  # those of them that a node is known not to have executed
     extended_copies: int = 0  # attempts with optional fields, which an older release cannot decode
     extended_version: int = 0  # the state version that the last of those needed
     rejections: int = 0  # rejections that those fields may have caused
@@ -82,4 +83,4 @@ class Call:
     def reset(self) -> None:
         """Drop the request's number and its record of sent copies, so that it can restart in a new session."""
         self.renumber()
-        self.copies_sent = 0
+        self.copies_sent = self.copies_refused = 0

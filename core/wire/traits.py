@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple
 from . import access, inspection
 from . import commands as c
 from . import versions as v
+from .names import is_printable
 from .resources import ALL_FREE
 
 
@@ -142,10 +143,27 @@ def downgrade(operation: c.Operation, version: int) -> c.Operation:
     return replace(operation, **changes)
 
 
+def has_unicode_name(operation: Any) -> bool:
+    """Return whether an operation has a name that needs `UNICODE_NAMES`.
+
+    Inspections are exempt: they only filter by name, and clients take their rejection to mean a cluster before 0.3.0.
+    """
+    match operation:
+        case c.Transact(checks, steps):
+            return any(map(has_unicode_name, (*checks, *steps)))
+        case c.Claim(resources=parts) | access.Allow(grants=parts) | access.Revoke(grants=parts):
+            return any(map(has_unicode_name, parts))
+        case _:
+            return not all(map(is_printable, getattr(operation, "path", ())))
+
+
 def required_version(operation: c.Operation, *, restricted: bool) -> int:
     """Return the lowest state version whose log may contain this operation. `restricted` is as in `Command`."""
     version = max(
-        TRAITS[type(operation)].since, optional_fields_version(operation), v.ACCESS_CONTROL if restricted else v.FIRST
+        TRAITS[type(operation)].since,
+        optional_fields_version(operation),
+        v.ACCESS_CONTROL if restricted else v.FIRST,
+        v.UNICODE_NAMES if has_unicode_name(operation) else v.FIRST,
     )
     match operation:
         case c.Transact(_, steps):

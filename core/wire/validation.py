@@ -61,26 +61,12 @@ from .commands import (
     Withdraw,
 )
 from .inspection import CLAIM_STATES, SORT_ORDERS, ListBlockers, ReadActivity, ReadTimeline, Scope, Search
+from .names import has_control_character, is_printable
 from .resources import ALL_FREE, WRITE, Mode, Resource, drop_covered
 from .results import RECORD_KINDS
 
 KEY_NAME_PATTERN: Final = re.compile(r"[0-9A-Za-z][0-9A-Za-z._@-]{0,63}")
 """Valid key names. They are also used as file names."""
-
-_UNPRINTABLE: Final = (
-    "["
-    "\x00-\x1f\x7f-\xa0\xad\u0600-\u0605\u061c\u06dd\u070f\u0890\u0891\u08e2\u1680\u180e\u2000-\u200f\u2028-\u202f"
-    "\u205f-\u2064\u2066-\u206f\u3000\ud800-\uf8ff\ufdd0-\ufdef\ufeff\ufff9-\ufffb\ufffe\uffff"
-    "\U000110bd\U000110cd\U00013430-\U00013438\U0001bca0-\U0001bca3\U0001d173-\U0001d17a\U000e0001"
-    "\U000e0020-\U000e007f\U000efffe-\U0010ffff"
-    + "".join(f"{chr(plane + 0xFFFE)}{chr(plane + 0xFFFF)}" for plane in range(0x10000, 0xE0000, 0x10000))
-    + "]"
-)
-"""Control and format characters, separators other than space, surrogates, private-use characters and noncharacters.
-
-The ranges are spelled out from Unicode 14, because Python's tables vary by version and all nodes and clients must
-accept the same names. Code points unassigned in Unicode 14 are accepted, since a later version may define them. The
-pattern takes milliseconds to compile, so it is compiled on first use."""
 
 
 def check_operation(operation: Operation) -> None:
@@ -188,7 +174,7 @@ def _check_search(search: Search) -> None:
     _check_page(search.namespace, search.cursor, search.limit)
     _check_number("session", search.session)
     if search.text != "":
-        _check_text("the search text", search.text, limits.NAME_BYTES_MAX)
+        _check_name("the search text", search.text)
     if search.holder != "":
         check_holder(search.holder)
     if search.mode != "":
@@ -421,7 +407,7 @@ def check_path(path: tuple[str, ...]) -> None:
     if len(path) > limits.PATH_SEGMENTS_MAX:
         raise BadRequest(f"a path must have at most {limits.PATH_SEGMENTS_MAX} segments, got {len(path)}")
     for segment in path:
-        _check_text("a name", segment, limits.NAME_BYTES_MAX)
+        _check_name("a name", segment)
     if len(path) > 1 and (size := sum(len(segment.encode()) for segment in path)) > limits.PATH_BYTES_MAX:
         raise BadRequest(f"a path must have at most {limits.PATH_BYTES_MAX} bytes in UTF-8, got {size}")
 
@@ -456,9 +442,25 @@ def _check_data(data: Any) -> None:
         raise BadRequest(f"data must have at most {limits.DATA_BYTES_MAX} bytes, got {len(data)}")
 
 
+def _check_name(label: str, name: Any) -> None:
+    """Validate text that may come from an application's users, such as a file name."""
+    if type(name) is str and 0 < len(name) <= limits.NAME_BYTES_MAX and name.isascii() and name.isprintable():
+        return
+    _check_size(label, name, limits.NAME_BYTES_MAX)
+    if has_control_character(name):
+        raise BadRequest(f"{label} must not contain control characters: {name[:40]!r}")
+
+
 def _check_text(label: str, text: Any, bytes_max: int) -> None:
+    """Validate text that a programmer or operator chooses. Every release displays some of it without escaping."""
     if type(text) is str and 0 < len(text) <= bytes_max and text.isascii() and text.isprintable():
         return
+    _check_size(label, text, bytes_max)
+    if not is_printable(text):
+        raise BadRequest(f"{label} must be printable: {text[:40]!r}")
+
+
+def _check_size(label: str, text: Any, bytes_max: int) -> None:
     if not isinstance(text, str):
         raise BadRequest(f"{label} must be text, got {type(text).__name__}")
     if not text:
@@ -469,8 +471,6 @@ def _check_text(label: str, text: Any, bytes_max: int) -> None:
         raise BadRequest(f"{label} must be valid Unicode text") from None
     if size > bytes_max:
         raise BadRequest(f"{label} must have at most {bytes_max} bytes in UTF-8, got {size}")
-    if re.search(_UNPRINTABLE, text):
-        raise BadRequest(f"{label} must be printable: {text[:40]!r}")
 
 
 def _check_choice(label: str, choice: Any, choices: Collection[str]) -> None:

@@ -100,5 +100,9 @@ HOST_REPORTS: Final = 7
 DEADLOCKS_IGNORE_DOOMED: Final = 7
 """Deadlock detection ignores the claims that an unfinished sweep is going to end."""
 
+UNICODE_NAMES: Final = 7
+"""A name may contain any character but a control character. An older node would store such a name, but as the leader
+it would reject every request for it, even the retry of one that has been executed."""
+
 LATEST: Final = 7
 """The newest version that this release supports."""

@@ -10,9 +10,11 @@ import lessor
 from lessor.adapters.fences import Fences, make_guard
 from lessor.adapters.transactions import TransactionLeases
 from lessor.fencing import GuardBusy, SqlGuard, StaleSnapshot, StaleToken, resource_of
+from lessor.fencing.confirm import confirm
 from lessor.fencing.paths import Fence
 
 from ..support import databases
+from ..support.names import UNICODE_NAME
 from ..support.waiting import until
 from .stacks import open_stack
 
@@ -250,6 +252,22 @@ def test_an_older_snapshot_never_overwrites_a_relative(site, transaction, name, 
         with pytest.raises(Exception, match="serialize"):  # noqa: PT012
             transaction.write(balance + 1)
             transaction.commit()
+
+
+@pytest.mark.parametrize("segment", [UNICODE_NAME, "\U0010ffff", "\U0010ffffx"], ids=["mixed", "marker", "past marker"])
+def test_a_parent_sees_a_child_of_any_name(site, transaction, observer, monkeypatch, segment):
+    supersede_before_the_fence(site, observer, monkeypatch, ("account", segment))
+    with pytest.raises(StaleToken):
+        transaction.lock("account", ttl=600)
+
+
+def test_a_guard_and_an_adapter_share_the_row_of_any_name(site, observer):
+    with closing(site.database.connect()) as connection:
+        with observer.lock(UNICODE_NAME) as old:
+            confirm(observer, resource_of(old), old.token, 0)
+        site.deposit(UNICODE_NAME).result(60)
+        with pytest.raises(StaleToken):
+            site.guard.admit(connection, resource_of(old), old.token)
 
 
 def test_siblings_neither_wait_for_nor_abort_each_other(site, transaction):

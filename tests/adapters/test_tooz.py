@@ -22,6 +22,7 @@ from lessor.transport.packets import decode_packet
 
 from ..docs.manual import example
 from ..support.children import read_program
+from ..support.names import UNICODE_NAME
 from ..support.project import ROOT
 from ..support.timeouts import escalating_timeouts, extended_close_timeouts
 from ..support.waiting import until
@@ -113,6 +114,14 @@ def test_an_invalid_url_is_refused(url: str, text: str) -> None:
 def test_names_must_be_text(start: Start) -> None:
     with pytest.raises(ToozError, match=r"names must be UTF-8, got b'\\xff'"):
         start("one").create_group(b"\xff").get()
+
+
+def test_locks_and_groups_may_have_invisible_characters(start: Start) -> None:
+    coordinator, name = start("one"), UNICODE_NAME.encode()
+    coordinator.create_group(name).get()
+    assert list(coordinator.get_groups().get()) == [name]
+    with coordinator.get_lock(name):
+        assert not start("other").get_lock(name).acquire(blocking=False)
 
 
 def test_a_coordinator_must_be_started_first(node: Embedded) -> None:

@@ -548,7 +548,7 @@ def test_leases_are_listed_by_name_by_namespace_and_all(juju: User) -> None:
     ("name", "holder", "ttl_ms", "text"),
     [
         ("", "redis/0", 60_000, "a name must not be empty"),
-        ("re\ndis", "redis/0", 60_000, "a name must be printable"),
+        ("re\ndis", "redis/0", 60_000, "a name must not contain control characters"),
         ("redis", "", 60_000, "a holder's name must not be empty"),
         ("redis", "redis\t0", 60_000, "a holder's name must be printable"),
         ("redis", "redis/0", 99, "ttl must be between 0.1 s"),

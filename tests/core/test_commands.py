@@ -172,11 +172,23 @@ def test_a_string_must_not_be_empty(case: tuple[str, Any, int]) -> None:
 
 
 @EACH_TEXT
-@pytest.mark.parametrize("text", ["a\nb", "\0", "tab\t", "\x1b[31m", "\x7f", "\u202eb", "\u2028", "\ufeff"])
-def test_a_string_must_be_printable(case: tuple[str, Any, int], text: str) -> None:
+@pytest.mark.parametrize("text", ["a\nb", "\0", "tab\t", "\x1b[31m", "\x7f", "\x85"])
+def test_a_string_must_not_contain_control_characters(case: tuple[str, Any, int], text: str) -> None:
     field, operation, _ = case
-    with pytest.raises(BadRequest, match=f"{field} must be printable"):
+    rule = "not contain control characters" if field == "a name" else "be printable"
+    with pytest.raises(BadRequest, match=f"{field} must {rule}"):
         check_operation(operation(text))
+
+
+@EACH_TEXT
+@pytest.mark.parametrize("text", ["\u202eb", "\u2028", "\ufeff"])
+def test_only_a_name_may_contain_invisible_characters(case: tuple[str, Any, int], text: str) -> None:
+    field, operation, _ = case
+    if field == "a name":
+        check_operation(operation(text))
+    else:
+        with pytest.raises(BadRequest, match=f"{field} must be printable"):
+            check_operation(operation(text))
 
 
 @EACH_TEXT
@@ -225,7 +237,7 @@ def test_a_path_may_reach_its_limits(path: tuple[str, ...]) -> None:
         (("x" * 1024,) * 4 + ("x",), "a path must have at most 4096 bytes in UTF-8, got 4097"),
         (("é" * 512,) * 4 + ("x",), "a path must have at most 4096 bytes in UTF-8, got 4097"),
         (("a", ""), "a name must not be empty"),
-        (("a", "b\n"), "a name must be printable"),
+        (("a", "b\n"), "a name must not contain control characters"),
         (("a", "x" * 1025), "a name must have at most 1024 bytes in UTF-8, got 1025"),
     ],
 )

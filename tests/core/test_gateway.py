@@ -11,6 +11,7 @@ from lessor.core.effects import ClientConnection
 from lessor.core.gateway import ClientMessage
 from lessor.core.paxos.membership import Membership
 from lessor.core.wire import versions
+from lessor.core.wire.access import Allow, Grant, Revoke, Right
 from lessor.core.wire.codec import decode
 from lessor.core.wire.commands import (
     AttachSession,
@@ -20,15 +21,20 @@ from lessor.core.wire.commands import (
     ListClaims,
     OpenSession,
     Operation,
+    PathIsFree,
+    Pin,
     Ping,
+    ReadEvents,
     Release,
     Renew,
     RenewMany,
     ResizeSemaphore,
+    Transact,
 )
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.inspection import NOT_UPGRADED, ListBlockers
 from lessor.core.wire.messages import Applied, Leadership, Submit, Summary, Tick
+from lessor.core.wire.names import NAME_NEEDS_UPGRADE
 from lessor.core.wire.requests import (
     Announce,
     Busy,
@@ -49,6 +55,7 @@ from lessor.core.wire.results import (
 )
 
 from ..support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, claim, request, status
+from ..support.names import UNICODE_NAME
 
 LISTING = ListClaims("default", 0, 10)
 
@@ -353,6 +360,38 @@ def test_a_new_leader_catches_up_before_it_calls_the_cluster_too_old(leader: Gat
     assert leader.send_requests(query) == [(ALICE, Busy(1))]
     leader.step(Summary(2, 2, 1, 0, 0, 0, 0, version=3, term=OWN_BALLOT))
     assert leader.send_requests(query) == [(ALICE, Rejected(1, NOT_UPGRADED))]
+
+
+UNICODE_PATH = ("upload", UNICODE_NAME)
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        dataclasses.replace(claim(), resources=(Resource(("a",)), Resource(UNICODE_PATH))),
+        Pin("default", UNICODE_PATH, "e"),
+        ReadEvents("default", UNICODE_PATH, below=False, after=0, limit=1),
+        Transact((PathIsFree("default", UNICODE_PATH),), ()),
+        Transact((), (Pin("default", UNICODE_PATH, "e"),)),
+        Allow("alice", b"", (Grant(Right.HOLD, "default", UNICODE_PATH),)),
+        Revoke("alice", b"", (Grant(Right.HOLD, "default", UNICODE_PATH),)),
+    ],
+    ids=lambda operation: type(operation).__name__,
+)
+def test_a_name_that_an_older_leader_would_reject_needs_the_upgrade(
+    leader: GatewayHarness, operation: Operation
+) -> None:
+    def send(version: int, term: Ballot) -> list:
+        leader.step(Summary(1, 1, 1, 0, 0, 0, 0, version=version, term=term))
+        return [message for _, message in leader.send_requests(request(1, operation=operation))]
+
+    assert send(6, OWN_BALLOT) == [Busy(1)], "a new cluster is about to upgrade"
+    leader.now_ms += limits.UPGRADE_WAIT_MS
+    assert send(6, Ballot(1, 1)) == [Busy(1)], "the upgrade may be in the log"
+    assert send(6, OWN_BALLOT) == [Rejected(1, NAME_NEEDS_UPGRADE)]
+    assert not leader.submitted
+    assert send(versions.UNICODE_NAMES, OWN_BALLOT) == []
+    assert len(leader.submitted) == 1
 
 
 def test_a_response_reports_the_version_in_which_its_request_was_executed(leader: GatewayHarness) -> None:  # P3

@@ -1,6 +1,5 @@
 """Validation of caller input: a field of the wrong type is refused by name."""
 
-import re
 import sys
 import unicodedata
 from dataclasses import fields, replace
@@ -40,8 +39,9 @@ from lessor.core.wire.commands import (
     UpdateSemaphore,
     Validate,
 )
+from lessor.core.wire.names import has_control_character, is_printable
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.validation import _UNPRINTABLE, check_operation, check_resource, check_transaction_part
+from lessor.core.wire.validation import check_operation, check_resource, check_transaction_part
 
 A: Final = ("default", ("a",))
 
@@ -127,25 +127,34 @@ def test_only_checks_and_steps_can_be_in_a_transaction(part: Any) -> None:
             check_transaction_part(part, kinds)
 
 
-def test_the_rule_for_names_does_not_depend_on_the_python_version() -> None:
+def test_the_rule_for_printable_text_does_not_depend_on_the_python_version() -> None:
     """Every accepted character is printable in this Python, and every refused one is not.
 
     The remaining accepted ones are unassigned in Unicode 14, or are later format characters.
     """
-    unprintable = re.compile(_UNPRINTABLE)
     for code in range(sys.maxunicode + 1):
         letter = chr(code)
-        refused = unprintable.search(letter) is not None
+        refused = not is_printable(letter)
         assert not (refused and letter.isprintable()), hex(code)
         if not refused and not letter.isprintable():
             category = unicodedata.category(letter)
             assert category == "Cn" or (category == "Cf" and unicodedata.unidata_version > "14.0.0"), hex(code)
 
 
-@pytest.mark.parametrize("name", ["a\nb", "\u200b", "\ue000", "\U0010fffe", "\u2028", "a\x00", "\uffff", "\U0003ffff"])
-def test_an_unprintable_name_is_refused(name: str) -> None:
-    with pytest.raises(BadRequest, match="must be printable"):
-        check_operation(Describe("default", (name,)))
+def test_names_exclude_exactly_the_control_characters() -> None:
+    letters = list(map(chr, range(sys.maxunicode + 1)))
+    controls = {letter for letter in letters if unicodedata.category(letter) == "Cc"}
+    assert all(map(has_control_character, controls))
+    others = "".join([letter for letter in letters if letter not in controls and not "\ud800" <= letter <= "\udfff"])
+    for start in range(0, len(others), 256):
+        check_operation(Describe("default", (others[start : start + 256],)))
+
+
+@pytest.mark.parametrize("text", ["a\nb", "\u200b", "\ue000", "\U0010fffe", "\u2028", "a\x00", "\uffff", "\U0003ffff"])
+def test_other_text_must_be_printable(text: str) -> None:
+    for operation in (Describe(text, ("a",)), Pin(*A, text), Break(1, text), OpenSession(bytes(16), 10_000, text, "n")):
+        with pytest.raises(BadRequest, match="must be printable"):
+            check_operation(operation)
 
 
 def test_a_name_with_a_character_of_a_newer_unicode_is_accepted() -> None:

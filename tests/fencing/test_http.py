@@ -36,6 +36,7 @@ from lessor.fencing import (
 )
 
 from ..support.http_servers import asgi_server, wsgi_server
+from ..support.names import UNICODE_NAME
 from .conftest import Overtake
 
 WRITE = """
@@ -351,3 +352,10 @@ def test_lease_of_gets_the_full_decoded_path() -> None:
     app = SimpleNamespace(app=lambda environ, start_response: [b"ok"]).app
     assert FencingMiddleware(app, TokenGate(), lease_of=lease_of)(environ, lambda *_: None) == [b"ok"]
     assert calls == [("PUT", "/app/é")]
+
+
+def test_the_header_carries_a_name_with_invisible_characters() -> None:
+    presented = Presented("default", UNICODE_NAME, 7)
+    (value,) = token_headers(presented).values()
+    assert value.isascii()
+    assert parse_token(value) == presented

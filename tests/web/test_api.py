@@ -6,6 +6,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any
+from urllib.parse import urlencode
 
 import pytest
 from starlette.routing import Route
@@ -14,6 +15,7 @@ import lessor
 from lessor.core import limits
 from lessor.web import make_app
 
+from ..support.names import UNICODE_NAME
 from ..support.sockets import HOST
 from ..support.waiting import until
 from .conftest import WebClient
@@ -261,3 +263,12 @@ def test_the_openapi_spec_covers_every_route_and_response_key(
     check(lease, {"$ref": "/Lease"})
     check(call_api(web, "DELETE", f"/api/leases/{lease['token']}"), {"$ref": "/Released"})
     check(call_api(web, "DELETE", f"/api/leases/{2**70}", expected_status=400), {"$ref": "/Error"})
+
+
+def test_a_name_with_invisible_characters_stays_exact(web: WebClient) -> None:
+    lease = call_api(web, "POST", "/api/leases", {"name": UNICODE_NAME, "ttl": 600}, 201)
+    assert lease["path"] == [UNICODE_NAME]
+    assert call_api(web, "GET", f"/api/name?{urlencode({'path': UNICODE_NAME})}")["path"] == [UNICODE_NAME]
+    found = call_api(web, "GET", f"/api/leases?{urlencode({'search': UNICODE_NAME})}")["leases"]
+    assert [row["token"] for row in found] == [lease["token"]]
+    call_api(web, "DELETE", f"/api/leases/{lease['token']}")

@@ -14,6 +14,7 @@ import lessor
 from lessor.web.api.cache import TtlCache
 from lessor.web.dashboard.pages import PAGES
 
+from ..support.names import ESCAPED_NAME, UNICODE_NAME
 from ..support.project import ROOT, SETUPTOOLS
 from ..support.waiting import until
 from .browser import CHROMIUM, CONTROL, SHIFT, Page, launch_browser
@@ -467,6 +468,16 @@ def test_sessions_semaphores_namespaces_and_the_cluster_have_pages(page: Page, v
 
 
 # All pages.
+
+
+@pytest.mark.deep
+def test_invisible_characters_in_a_name_are_escaped(page: Page, visit: Visit, connect: Connect) -> None:
+    connect("uploader").acquire(UNICODE_NAME)
+    visit(f"leases?{urlencode({'search': UNICODE_NAME})}")
+    page.wait_for("#list", ESCAPED_NAME)
+    page.click("#list a[href^=lock]")
+    page.wait_for("#holders", "uploader")
+    assert (page.text("#name"), page.evaluate("document.title")) == (ESCAPED_NAME, f"{ESCAPED_NAME} – lessor")
 
 
 @pytest.mark.deep

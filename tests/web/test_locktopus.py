@@ -16,6 +16,7 @@ import lessor
 from lessor.core import limits
 from lessor.testing import Cluster
 
+from ..support.names import UNICODE_NAME
 from ..support.sockets import free_port
 from ..support.waiting import until
 from .conftest import WebClient
@@ -323,3 +324,10 @@ def test_locks_and_queue_positions_survive_leader_failover(
         cluster.kill_leader()
         assert release(holder) == "ready"
         assert receive(waiter)["state"] == "acquired"
+
+
+def test_a_segment_may_have_invisible_characters(web: WebClient) -> None:
+    with web.websocket() as first, web.websocket() as second:
+        assert lock(first, ("write", [UNICODE_NAME])) == "acquired" or receive(first)["state"] == "acquired"
+        assert lock(second, ("write", [UNICODE_NAME])) == "enqueued"
+        assert (release(second), release(first)) == ("ready", "ready")  # a disconnect would keep the lock for a while

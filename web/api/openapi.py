@@ -23,15 +23,15 @@ TTL: Final[Schema] = DURATION | {"minimum": limits.TTL_MS_MIN / 1000, "maximum":
 UNITS: Final[Schema] = INTEGER | {"minimum": 1, "maximum": limits.SEMAPHORE_LIMIT_MAX}
 
 
-def _name_schema(max_bytes: int) -> Schema:
+def _name_schema(max_bytes: int, characters: str = "Printable characters only") -> Schema:
     return STRING | {
         "minLength": 1,
         "maxLength": max_bytes,
-        "description": f"Printable characters only, at most {max_bytes} bytes in UTF-8.",
+        "description": f"{characters}, at most {max_bytes} bytes in UTF-8.",
     }
 
 
-SEGMENT: Final = _name_schema(limits.NAME_BYTES_MAX)
+SEGMENT: Final = _name_schema(limits.NAME_BYTES_MAX, "Any text without control characters")
 INPUT_PATH: Final[Schema] = PATH | {"items": SEGMENT}
 INPUT_NAMESPACE: Final = _name_schema(limits.NAMESPACE_BYTES_MAX)
 

@@ -48,7 +48,7 @@ INVALID_ACQUIRES = [
     pytest.param({"name": ""}, "must not be empty", id="no name"),
     pytest.param({"name": LONG}, "1024 bytes", id="long name"),
     pytest.param({"name": "é" * 513}, "1024 bytes in UTF-8, got 1026", id="long name in UTF-8"),
-    pytest.param({"name": "a\nb"}, "printable", id="unprintable name"),
+    pytest.param({"name": "a\nb"}, "control characters", id="name with a control character"),
     pytest.param({"name": "\ud800"}, "valid Unicode", id="name that is no text"),
     pytest.param({"name": 5}, "a string, got int", id="name that is a number"),
     pytest.param({"name": None}, "a string, got NoneType", id="name that is None"),
@@ -108,7 +108,9 @@ def test_an_invalid_timeout_is_refused(client: Client, timeout: Any, text: str) 
         pass
 
 
-@pytest.mark.parametrize(("name", "text"), [("", "empty"), (LONG, "1024"), ("\0", "printable"), (5, "string, got int")])
+@pytest.mark.parametrize(
+    ("name", "text"), [("", "empty"), (LONG, "1024"), ("\0", "control characters"), (5, "string, got int")]
+)
 def test_describe_refuses_an_invalid_name(client: Client, name: Any, text: str) -> None:
     with pytest.raises(BadRequest, match=text):
         client.describe(name)

@@ -1,0 +1,143 @@
+"""Any text without control characters is a name, through every part of the client."""
+
+import asyncio
+import importlib
+from contextlib import ExitStack
+
+import pytest
+
+import lessor
+import lessor.aio
+from lessor.actors.node import Node, NodeConfig
+from lessor.core import limits
+from lessor.fencing import resource_of
+
+from ...support.keyed import keyed
+from ...support.names import ESCAPED_NAME, UNICODE_NAME
+from ...support.releases import COMMITS, import_release
+from ...support.sockets import free_endpoints
+from ...support.upgrades import wait_for_upgrade
+
+PATH = ("upload", UNICODE_NAME)
+FILE_NAMES = [
+    "Screenshot at 10.00.00\u202fAM.png",
+    "\u5c71\u7530\u3000\u592a\u90ce.pdf",
+    "\u0645\u06cc\u200c\u0631\u0648\u0645.txt",
+    "10\u00a0kg.csv",
+]
+
+
+def test_names_are_exact(client):
+    names = [*FILE_NAMES, "10 kg.csv", "10kg.csv", "\xe9", "e\u0301", "x", "x\u200b", "\ufeffx", "x\u3000", "\u3000"]
+    for name in names:
+        assert client.acquire(("upload", name), timeout=0).path == ("upload", name)
+    assert sorted(lease.path[1] for lease in client.leases()) == sorted(names)
+
+
+def test_the_first_request_of_a_new_cluster_may_have_such_a_name():
+    async def main(endpoints):
+        async with lessor.aio.connect(endpoints, request_timeout=60) as client, client.lock(PATH) as lease:
+            assert lease.path == PATH
+            assert await client.try_acquire("upload") is None
+
+    with lessor.embedded() as node:
+        asyncio.run(main(node.endpoints))
+
+
+RECIPES = {
+    "reentrant_lock": lambda client: client.reentrant_lock(PATH).acquire(),
+    "cached_lock": lambda client: client.cached_lock(PATH).__enter__(),
+    "semaphore": lambda client: client.semaphore(PATH, 2).acquire(),
+    "election": lambda client: client.election(PATH).campaign(),
+    "barrier": lambda client: client.barrier(PATH, 1).wait(60),
+    "double_barrier": lambda client: client.double_barrier(PATH, 1).enter(60),
+    "gate": lambda client: client.gate(PATH).shut(),
+    "party": lambda client: client.party(PATH).join(),
+    "group": lambda client: client.group(PATH).create(),
+    "workers": lambda client: client.workers([PATH], 1).take(60),
+    "singleton": lambda client: client.singleton(PATH, min_hold=60)(lambda: None)(),
+}
+
+
+@pytest.mark.parametrize("recipe", RECIPES)
+def test_recipes(client, recipe):
+    with client.watch(PATH, below=True) as watch:
+        _kept = RECIPES[recipe](client)
+        assert next(iter(watch)).path[:2] == PATH
+
+
+def test_stored_objects_and_tickets(client):
+    client.create_semaphore((UNICODE_NAME, "pool"), 2)
+    client.pin(PATH, "entity")
+    lease = client.acquire(PATH, ttl=600, detached=True)
+    client.write_register(PATH, b"value", lease.token)
+    assert [semaphore.path for semaphore in client.semaphores()] == [(UNICODE_NAME, "pool")]
+    assert [record.path for record in (*client.pins(), *client.registers())] == [PATH, PATH]
+    assert client.read_register(PATH).data == b"value"
+    assert client.resume(lease.ticket()).path == PATH
+
+
+def test_messages_escape_the_name(client):
+    with client.lock(PATH) as lease, pytest.raises(lessor.AcquireTimeout) as raised:
+        client.acquire(PATH, timeout=0)
+    for text in (str(raised.value), repr(lease), str(lessor.fencing.StaleToken(resource_of(lease), 1, 2))):
+        assert text.isprintable()
+        assert ESCAPED_NAME[:20] in text
+
+
+def test_a_right_covers_exactly_its_name(tmp_path):
+    with keyed(tmp_path, 1) as cluster:
+        with lessor.connect(cluster.connect_to, key=cluster.key("alice"), request_timeout=60) as operator:
+            key = cluster.make_unknown_key("carol")
+            public = key.with_suffix(".pub").read_text().split()[0]
+            operator.allow_key("carol", public, right="hold", namespace="default", under=UNICODE_NAME)
+            rules = operator.keys()
+            assert [right.path for rule in rules for right in rule.rights] == [(UNICODE_NAME,)]
+        assert cluster.take(UNICODE_NAME, key)
+        with pytest.raises(lessor.NotAllowed):
+            cluster.take(UNICODE_NAME.strip(), key)
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("release", COMMITS)
+def test_an_older_client_copes_with_the_name(client, node, release, tmp_path):
+    old_lessor = importlib.import_module(import_release(release, tmp_path))
+    with (
+        old_lessor.connect(node.endpoints, client.namespace, request_timeout=60) as old,
+        old.watch("upload", below=True) as watch,
+    ):
+        lease = client.acquire(PATH, ttl=600)
+        client.write_register(PATH, b"value", lease.token)
+        client.pin(PATH, "entity")
+        assert next(iter(watch)).path == PATH
+        records = [*old.leases(), *old.pins(), *old.registers("upload", data=True), old.validate(lease.token)]
+        assert [record.path for record in records] == [PATH] * 4
+        with pytest.raises(old_lessor.AcquireTimeout):
+            old.acquire("upload", timeout=0)
+        with pytest.raises(old_lessor.BadRequest, match="must be printable"):
+            old.acquire(PATH)
+        old.break_lease(lease.token, "by its token")
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("release", COMMITS)
+def test_the_name_is_rejected_until_the_last_older_node_is_replaced(release, tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "UPGRADE_WAIT_MS", 0)
+    old = importlib.import_module(f"{import_release(release, tmp_path / 'release')}.actors.node")
+    endpoints = free_endpoints(3)
+    with ExitStack() as stack:
+        for node in (1, 2):
+            stack.enter_context(Node(NodeConfig(node, endpoints, tmp_path / str(node)))).start()
+        client = stack.enter_context(lessor.connect(list(endpoints.values()), request_timeout=60))
+        with old.Node(old.NodeConfig(3, endpoints, tmp_path / "3")) as old_node:
+            old_node.start()
+            client.acquire("plain").release()
+            with pytest.raises(lessor.BadRequest, match=r"has not finished upgrading|must be printable"):
+                client.acquire(PATH, timeout=60)  # the message depends on which release leads
+        with pytest.raises(lessor.BadRequest, match="has not finished upgrading"):
+            client.acquire(PATH, timeout=60)
+        stack.enter_context(Node(NodeConfig(3, endpoints, tmp_path / "3"))).start()
+        wait_for_upgrade(endpoints.values())
+        with client.lock(PATH, timeout=60) as lease:
+            assert lease.path == PATH
+        client.close()
