@@ -2,15 +2,26 @@
 
 from abc import ABC, abstractmethod
 from types import TracebackType
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ..runtime.with_statement import CallSite, ExitDescriptor, WithStatement
+from ..shared.holds import Holds
 from ..shared.wrong_api import AsyncOnly
 from .lease import Lease
 
 
 class BaseLock(AsyncOnly, ABC):
     """Passes the same `WithStatement` to both ends of an `async with` block, wherever each of them runs."""
+
+    def __init__(self) -> None:
+        self._holds: Holds[Lease] = Holds()
+
+    def __getstate__(self) -> dict[str, Any]:
+        """Leave the leases behind. Dask and Ray pickle a decorated function together with its lock."""
+        return {name: value for name, value in vars(self).items() if name != "_holds"}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state, _holds=Holds())
 
     async def __aenter__(self) -> Lease:
         """Wait for the lock and return its lease.

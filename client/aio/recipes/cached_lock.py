@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
 from types import TracebackType
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeVar, cast
 
 from ....core.wire.commands import FOREVER
 from ...clock import now_ms
@@ -16,6 +16,7 @@ from ...sansio.acquire import WITHDRAW_GRACE_MS
 from ...sansio.lease_cache import LeaseCache, Turn
 from ...shared import task_leases
 from ...shared.acquire_options import AcquireOptions, parse_acquire_options
+from ...shared.holds import Hold
 from ...shared.lease import was_released
 from ...shared.recipes import check_name_and_ttl
 from ...shared.waiting import Wait
@@ -31,30 +32,26 @@ WAIT_SLICE_MS: Final = 1_000
 """How often a caller that waits for its turn checks that the client is still usable."""
 
 
-class _Block(Turn):
+class _Block(Hold[Lease], Turn):
     """One execution of an `async with` statement."""
 
-    __slots__ = ("__weakref__", "cache", "call_site", "lease", "owner", "task_id")
-    lease: Lease
-
-    def __init__(self, cache: LeaseCache[Lease], call_site: CallSite) -> None:
+    def __init__(self, cache: LeaseCache[Lease], call_site: CallSite, *, manual: bool) -> None:
+        super().__init__(current_task_id(), call_site, manual=manual)
         self.wake = None
         self.cache = cache
-        self.call_site = call_site
-        self.task_id = current_task_id()
         self.owner: object = None  # aborts the block if it can no longer be exited
 
     def is_running_in(self, task_id: int) -> bool:
         """Return whether the caller is inside this block. One that it merely entered may be exited from elsewhere."""
-        return self.task_id == task_id and WithStatement.is_on_stack(self.call_site)
+        return self.task_id == task_id and self.call_site is not None and WithStatement.is_on_stack(self.call_site)
 
-    def blocking_leases(self) -> list[Lease]:
-        """Return the lease if the current task is executing this block. Between blocks, it yields to any waiter."""
-        return [self.lease] if self.cache.first is self and WithStatement.is_on_stack(self.call_site) else []
+    def leave(self, *, failed: bool) -> None:
+        self.exited = True
+        self.cache.leave(self, now_ms(), failed=failed)
+        self.owner = None
 
     def abort(self, _reference: object = None) -> None:
-        self.cache.leave(self, now_ms(), failed=True)
-        self.owner = None
+        self.leave(failed=True)
 
 
 class CachedLock(BaseLock):
@@ -102,18 +99,14 @@ class CachedLock(BaseLock):
         """
         check_name_and_ttl(name, ttl)
         options: AcquireOptions[Lease] = parse_acquire_options(name, ttl, timeout, allow_async=True)
+        super().__init__()
         self._client = client._ref()  # noqa: SLF001 - package-private
         self._options = replace(options, outlives_task=True)
         self._idle_ms, self._tenure_ms = to_milliseconds(idle, "idle"), to_milliseconds(tenure, "tenure")
         self._key = (options.resources[0].path, options.ttl_ms, self._idle_ms, self._tenure_ms)
-        self._manual_blocks: list[_Block] = []  # entered by calling `__aenter__` directly
 
     def __repr__(self) -> str:
         return f"<CachedLock {self._name}>"
-
-    def __getstate__(self) -> dict[str, Any]:
-        """Leave the leases behind. Dask and Ray pickle a decorated function together with its lock."""
-        return vars(self) | {"_manual_blocks": []}
 
     def __call__(self, function: F) -> F:
         """Decorate a function so that every call holds this lock."""
@@ -131,7 +124,7 @@ class CachedLock(BaseLock):
         if cache is None:  # if two threads each create one, the service still lets only one hold the lease
             cache = LeaseCache(protocol, idle_ms=self._idle_ms, tenure_ms=self._tenure_ms, run_soon=connection.run_soon)
             cache = protocol.lease_caches.setdefault(self._key, cache)
-        block, start_ms = _Block(cache, call_site), now_ms()
+        block, start_ms = _Block(cache, call_site, manual=statement.manual), now_ms()
         try:
             block.owner = connection.call_on_collect(self if statement.manual else statement, block.abort)
             cache.join(block)
@@ -141,14 +134,13 @@ class CachedLock(BaseLock):
             lease = cache.reuse(now_ms())
             if lease is None or was_released(lease):
                 lease = await self._replace_lease(client, cache, start_ms, waited=waited)
-            block.lease, statement.entry = lease, block
+            block.grant(lease)
+            statement.entry = block
             task_leases.register(block.task_id, block)
-            if statement.manual:
-                self._manual_blocks.append(block)
+            if statement.manual:  # any other block is found through its statement
+                self._holds.add(block)
         except BaseException:
             block.abort()
-            if block in self._manual_blocks:
-                self._manual_blocks.remove(block)
             raise
         else:  # no calls follow, so a signal handler cannot raise and leak the turn
             return lease
@@ -166,24 +158,22 @@ class CachedLock(BaseLock):
             LeaseLost: the lease was lost inside the block.
             LockMisused: this was called directly, and the lock has not been entered.
         """
-        block: _Block | None = statement.entry
         try:
-            if block is None:
-                if not self._manual_blocks:
-                    raise LockMisused(f"{self._name} was not entered through this lock, or has already been exited")  # noqa: TRY301
-                block = self._manual_blocks.pop()
+            block = self._find_for_exit(statement)
             lease = block.lease
             lost = None if lease.held else lease._error_if_lost_before("the `with` block ended")  # noqa: SLF001 - package-private
-            block.cache.leave(block, now_ms(), failed=error is not None)
-            block.owner = None
-        except BaseException:  # a signal handler may have raised before the next turn was woken
-            if block is not None:
-                block.abort()
+            block.leave(failed=error is not None)
+        except BaseException as failure:  # a signal handler may have raised before the next turn was woken
+            if statement.entry is not None or not isinstance(failure, LockMisused):
+                self._find_for_exit(statement).abort()
             raise
         finally:
             statement.entry = None
         if lost is not None and error is None:
             raise lost
+
+    def _find_for_exit(self, statement: WithStatement) -> _Block:
+        return cast("_Block", self._holds.find_for_exit(statement, current_task_id, self._options.resources))
 
     async def _wait_for_turn(self, client: LeaseClient, block: _Block, start_ms: int) -> None:
         cache, connection, wait_ms = block.cache, client._connection, self._options.wait_ms  # noqa: SLF001 - package-private

@@ -1,15 +1,14 @@
-"""Rules shared by the blocking and the asyncio recipes: each task's last lease, tasks to try, deadlines."""
+"""Rules shared by the blocking and the asyncio recipes: tasks to try, deadlines."""
 
 import random
 from dataclasses import dataclass, field
-from operator import attrgetter
 from typing import Any
 
 import pytest
 
 from lessor import BadRequest
 from lessor.client.sansio.watch import Missed
-from lessor.client.shared.recipes import Deadline, LeaseStack, TaskAllocator
+from lessor.client.shared.recipes import Deadline, TaskAllocator
 from lessor.core.wire.events import Event
 
 
@@ -19,7 +18,6 @@ class Task:
 
     name: str
     held: bool = True
-    gone: bool = False
     path: tuple[str, ...] = field(init=False)
 
     def __post_init__(self) -> None:
@@ -89,57 +87,6 @@ def test_a_task_lost_before_it_was_handed_out_is_tried_again() -> None:
 def test_a_share_without_tasks_or_capacity_is_refused(names: list[str], capacity: Any) -> None:
     with pytest.raises(BadRequest):
         TaskAllocator(names, capacity)
-
-
-def pop(stack: LeaseStack[Task], task_id: int) -> Task:
-    entry = stack.last_unscoped(task_id)
-    stack.leave(entry)
-    return entry.lease
-
-
-def leave_with(stack: LeaseStack[Task], task_id: int) -> Task:
-    entry = stack.last_scoped(task_id)
-    stack.leave(entry)
-    return entry.lease
-
-
-def test_each_task_has_its_own_last_lease() -> None:
-    a, b, c = Task("a"), Task("b"), Task("c")
-    stack: LeaseStack[Task] = LeaseStack(is_released=attrgetter("gone"))
-    for task_id, lease in ((1, a), (2, b), (1, c)):
-        stack.push(task_id, lease)
-    assert (stack.top(1), stack.top(2), stack.top(3)) == (c, b, None)
-    assert [pop(stack, 1), pop(stack, 1)] == [c, a]
-    with pytest.raises(BadRequest):
-        pop(stack, 1)
-    assert pop(stack, 2) is b, "nobody else has taken it"
-
-
-def test_leases_released_directly_are_forgotten() -> None:
-    """P10: otherwise each `with pool.acquire()` would leave an entry behind."""
-    stack: LeaseStack[Task] = LeaseStack(is_released=attrgetter("gone"))
-    first = Task("first")
-    stack.push(1, first)
-    for task_id in range(1, 100):
-        last = Task("last")
-        stack.push(task_id, last)
-        last.gone = True
-    assert stack.top(1) is first
-    assert len(stack._entries) <= 2
-    assert pop(stack, 1) is first
-
-
-def test_a_with_block_is_left_only_by_its_own_end() -> None:
-    outer, inner, acquired = Task("outer"), Task("inner"), Task("acquired")
-    stack: LeaseStack[Task] = LeaseStack(is_released=attrgetter("gone"))
-    stack.push(1, outer, scoped=True)
-    stack.push(1, inner, scoped=True)
-    stack.push(1, acquired)
-    inner.gone = True
-    assert [pop(stack, 1), stack.top(1)] == [acquired, outer]
-    with pytest.raises(BadRequest):
-        pop(stack, 1)
-    assert [leave_with(stack, 1), leave_with(stack, 2)] == [inner, outer]
 
 
 def test_a_deadline_is_shared_by_all_waits() -> None:
