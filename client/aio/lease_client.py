@@ -20,7 +20,7 @@ from ..runtime.process import pickling_error
 from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms, Waiting
 from ..sansio.resume import LeaseResumer
 from ..sansio.watch import WatchState
-from ..shared import telemetry
+from ..shared import task_leases, telemetry
 from ..shared.acquire_options import AcquireOptions, parse_acquire_options, parse_lease_terms
 from ..shared.client import IMPLICIT_NAMESPACE, ClientConfig, SessionOptions
 from ..shared.client_ref import ClientRef, EventLoop
@@ -719,9 +719,21 @@ class LeaseClient(AdminClient):
         wait: Wait | None = None,
     ) -> Lease:
         """Acquire a lease. If `on_acquired` fails or is interrupted, the lease is released."""
+        wait = wait or Wait()
+        wait.enclosing = self._check_nesting(options)
         lease = await self._claim(options, on_acquired=on_acquired, wait=wait, required=True)
         assert lease is not None
         return lease
+
+    def _check_nesting(self, options: AcquireOptions[Lease]) -> task_leases.EnclosingLeases | None:
+        """Return the leases that the caller would hold while it waits, or raise LockMisused if they block the claim."""
+        enclosing = task_leases.find_enclosing(current_task_id(), self.namespace, options.wait_ms)
+        if enclosing is not None:
+            protocol = self._connection.protocol
+            # An explicit client that asks for deadlock detection gets the service's report of the cycle instead.
+            if not self._config.detect_deadlocks or options.outlives_task or protocol in task_leases.default_protocols:
+                enclosing.check(protocol, options.resources)
+        return enclosing
 
     async def _try_acquire(
         self,

@@ -19,7 +19,6 @@ from ...shared.acquire_options import AcquireOptions, parse_acquire_options
 from ...shared.holds import Hold
 from ...shared.lease import was_released
 from ...shared.recipes import check_name_and_ttl
-from ...shared.waiting import Wait
 from ..base_lock import BaseLock
 from ..lease import Lease
 from ..lease_client import LeaseClient
@@ -180,8 +179,7 @@ class CachedLock(BaseLock):
         first = cache.first
         if isinstance(first, _Block) and first is not block and first.is_running_in(block.task_id):
             raise LockMisused(f"{self._name} is already held by the caller; a cached lock cannot be nested")
-        if enclosing := task_leases.find_enclosing(block.task_id, client.namespace, wait_ms):
-            enclosing.check(cache.protocol, self._options.resources)  # the blocks ahead may be waiting for the caller
+        client._check_nesting(self._options)  # noqa: SLF001 - the blocks ahead may be waiting for the caller
         latch = connection.make_latch()
         block.wake = latch.open
         while cache.first is not block:
@@ -201,13 +199,12 @@ class CachedLock(BaseLock):
             cache.keep(lease, lease._record, now_ms())  # noqa: SLF001 - package-private
 
         options, deadline_ms = self._options, start_ms + self._options.wait_ms
-        enclosing = task_leases.find_enclosing(current_task_id(), client.namespace, options.wait_ms)
         while True:
             cache.discard()
             if options.wait_ms not in (0, FOREVER):
                 options = replace(options, wait_ms=max(1, deadline_ms - now_ms()))
             try:
-                lease = await client._acquire(options, on_acquired=keep, wait=Wait(enclosing=enclosing))  # noqa: SLF001 - package-private
+                lease = await client._acquire(options, on_acquired=keep)  # noqa: SLF001 - package-private
             except Unavailable as error:
                 if not waited or now_ms() < deadline_ms:
                     raise
