@@ -17,6 +17,14 @@ def current_task_id() -> int:
     return task_id
 
 
+def current_task() -> object:
+    """Return an object that lives as long as the current task, or None outside a task."""
+    try:
+        return asyncio.current_task()
+    except RuntimeError:
+        return None
+
+
 def client_scope() -> asyncio.AbstractEventLoop:
     """Return what the tasks that can share a client have in common: their event loop."""
     return running_loop()

@@ -3,11 +3,18 @@
 import functools
 import logging
 import sys
+import threading
 
+from ..runtime.green import spawned_greenlet
 from ..runtime.task_ids import current_thread_id
 from ..shared.client_ref import EventLoop
 
 current_task_id = current_thread_id
+
+
+def current_task() -> object:
+    """Return an object that lives as long as the current thread or greenlet."""
+    return spawned_greenlet() or threading.current_thread()
 
 
 def client_scope() -> EventLoop | None:
