@@ -54,20 +54,7 @@ class _NamedByArguments:
         """Never called. Without it, the statement would fail with a less helpful error."""
 
 
-@overload
-def lock(
-    name: Callable[..., ResourceSpec],
-    ttl: Duration | None = ...,
-    *,
-    timeout: Duration | None = ...,
-    data: bytes = ...,
-    max_hold: Duration | None = ...,
-    on_lost: LossAction[Lease] | None = ...,
-    keeper: Literal["process"] | None = ...,
-    cancel_on_loss: bool = ...,  # asyncio only
-) -> Callable[[F], F]: ...
-
-
+# The order matters to Jedi, which would otherwise pick the `Callable` overload for a plain name.
 @overload
 def lock(
     name: ResourceSpec,
@@ -80,6 +67,20 @@ def lock(
     keeper: Literal["process"] | None = ...,
     cancel_on_loss: bool = ...,  # asyncio only
 ) -> Lock: ...
+
+
+@overload
+def lock(
+    name: Callable[..., ResourceSpec],
+    ttl: Duration | None = ...,
+    *,
+    timeout: Duration | None = ...,
+    data: bytes = ...,
+    max_hold: Duration | None = ...,
+    on_lost: LossAction[Lease] | None = ...,
+    keeper: Literal["process"] | None = ...,
+    cancel_on_loss: bool = ...,  # asyncio only
+) -> Callable[[F], F]: ...
 
 
 def lock(

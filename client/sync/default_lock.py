@@ -54,19 +54,7 @@ class _NamedByArguments:
         """Never called. Without it, the statement would fail with a less helpful error."""
 
 
-@overload
-def lock(
-    name: Callable[..., ResourceSpec],
-    ttl: Duration | None = ...,
-    *,
-    timeout: Duration | None = ...,
-    data: bytes = ...,
-    max_hold: Duration | None = ...,
-    on_lost: LossAction[Lease] | None = ...,
-    keeper: Literal["process"] | None = ...,
-) -> Callable[[F], F]: ...
-
-
+# The order matters to Jedi, which would otherwise pick the `Callable` overload for a plain name.
 @overload
 def lock(
     name: ResourceSpec,
@@ -78,6 +66,19 @@ def lock(
     on_lost: LossAction[Lease] | None = ...,
     keeper: Literal["process"] | None = ...,
 ) -> Lock: ...
+
+
+@overload
+def lock(
+    name: Callable[..., ResourceSpec],
+    ttl: Duration | None = ...,
+    *,
+    timeout: Duration | None = ...,
+    data: bytes = ...,
+    max_hold: Duration | None = ...,
+    on_lost: LossAction[Lease] | None = ...,
+    keeper: Literal["process"] | None = ...,
+) -> Callable[[F], F]: ...
 
 
 def lock(
