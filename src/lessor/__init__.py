@@ -17,7 +17,8 @@ For everything else, `connect` returns a client. This one talks to a node in the
 import atexit
 import sys
 
-TYPE_CHECKING = False  # recognized by type checkers, and avoids importing `typing`
+# Type checkers recognize the name, so `typing` need not be imported. Without the annotation, Jedi skips the block.
+TYPE_CHECKING: bool = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from pathlib import Path
