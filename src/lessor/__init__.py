@@ -1,9 +1,20 @@
 """lessor: a distributed lock and lease service.
 
-Set LESSOR_ENDPOINTS or call `configure`, and take a lock:
+Most programs need only one of these calls:
 
-    with lessor.lock("nightly-report", timeout=10) as lease:
-        print(lease.token)
+    A lock                       with lessor.lock(name) as lease:
+    A lock only if it is free    with lessor.try_lock(name) as lease:  # None if it is taken
+    A lock around a transaction  locked_transaction(name)              # lessor.adapters.django
+                                 lock_transaction(session, name)       # lessor.adapters.sqlalchemy
+    A scheduled job              @lessor.recipes.singleton(name, min_hold=60)
+    A leader                     with lessor.lock(name, on_lost="kill"):
+    A limit on concurrency       with lessor.lock(lessor.units(name, 1, limit=4)):
+
+None of them needs a client. Name the nodes and the namespace in the environment, or pass the URL to `configure`:
+
+    LESSOR_ENDPOINTS=lessor://h1:7411,h2:7411,h3:7411/shop
+
+For asyncio, use the same calls from `lessor.aio` and `lessor.recipes.aio`. For the arguments, see `help(lessor.lock)`.
 
 For everything else, `connect` returns a client. This one talks to a node in the same process:
 
