@@ -1,14 +1,20 @@
 # Generated from client/aio/default_client.py by tools/make_blocking.py: edit that file, then run `make format`.
 """The default client, which is created on first use."""
 
+import functools
+import inspect
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Any, Final
 
+from ...core.endpoints import DEFAULT_ENDPOINTS
 from ...core.wire.resources import Resource
 from ..durations import Duration
+from ..errors import BadRequest
 from ..shared import task_leases
 from ..shared.acquire_options import AcquireOptions, parse_acquire_options
 from ..shared.client_ref import ClientRef
+from ..shared.settings import current_settings, resolve
 from ..shared.waiting import Wait
 from .client import Client
 from .default_lock import lock, try_lock  # noqa: F401 - for pickles
@@ -16,12 +22,15 @@ from .lease import Lease
 from .lease_client import LeaseClient
 from .task_id import current_task_id
 
-_OWN_ATTRIBUTES: Final = frozenset({*vars(Client), "lock", "read_lock", "write_lock", "lock_all", "close", "_ref"})
-"""Whatever creates a lock or a recipe, so that these refer to the default client and not to one pooled client."""
+_INHERITED: Final = ("lock", "read_lock", "write_lock", "lock_all")
+"""Like the recipes, these must run on the default client, so that what they create follows later settings."""
 
 
 class _DefaultClient(Client):
-    """Forwards each call to the current pooled client, so that it never keeps settings that have been replaced."""
+    """Forwards each call to the current pooled client, so that it never keeps settings that have been replaced.
+
+    Looking up a public attribute needs neither endpoints nor an event loop, because `hasattr` and mocks do so.
+    """
 
     def __init__(self) -> None:
         pass
@@ -32,16 +41,45 @@ class _DefaultClient(Client):
     def __reduce__(self) -> tuple[Callable[[], Client], tuple[()]]:  # type: ignore[override]
         return default_client, ()
 
-    def __getattribute__(self, name: str) -> Any:
-        if name.startswith("__") or name in _OWN_ATTRIBUTES or name in vars(self):
-            return super().__getattribute__(name)
-        return getattr(ClientRef(LeaseClient).get(), name)
+    def __getattr__(self, name: str) -> Any:
+        if name == "namespace":
+            return _get_or_preview_client().namespace
+        if name in ("_config", "_connection"):
+            return getattr(self._ref().get(), name)
+        raise AttributeError(f"the default client has no attribute {name!r}")
+
+    @property
+    def holder(self) -> str:
+        return _get_or_preview_client().holder
 
     def close(self) -> None:
         """Do nothing, because closing would release the locks of the whole process."""
 
     def _ref(self) -> ClientRef[LeaseClient]:
         return ClientRef(LeaseClient)
+
+
+def _get_or_preview_client() -> LeaseClient:
+    """Return the pooled client or, if there can be none yet, one with the same settings that must never connect."""
+    try:
+        return ClientRef(LeaseClient).get()
+    except (BadRequest, RuntimeError):  # no endpoints, or no event loop
+        settings = resolve(current_settings())
+        return LeaseClient(**replace(settings, endpoints=settings.endpoints or DEFAULT_ENDPOINTS).to_arguments())
+
+
+def _forward(method: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a method that runs wholly on one pooled client, even if the settings change during the call."""
+
+    def call(_: Client, /, *args: Any, **kwargs: Any) -> Any:
+        return getattr(ClientRef(LeaseClient).get(), method.__name__)(*args, **kwargs)
+
+    return functools.wraps(method)(call)
+
+
+for _name, _method in inspect.getmembers_static(LeaseClient, inspect.isfunction):
+    if not (_name.startswith("__") or _name in _INHERITED or _name in vars(_DefaultClient)):
+        setattr(_DefaultClient, _name, _forward(_method))
 
 
 def default_client() -> Client:

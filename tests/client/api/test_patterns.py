@@ -1,7 +1,10 @@
 """`try_lock`, `default_client` and the timeout of a reentrant lock, in both APIs."""
 
 import asyncio
+import inspect
 from contextlib import ExitStack
+from types import SimpleNamespace
+from unittest import mock
 
 import pytest
 
@@ -101,6 +104,51 @@ def test_a_default_client_from_import_time_excludes_later_locks(monkeypatch, nod
             assert default.try_acquire("x") is None
             assert not asyncio.run(try_acquire())
             assert election.try_campaign() is None
+
+
+@pytest.mark.parametrize("api", [lessor, lessor.aio])
+@pytest.mark.parametrize("has_endpoints", [False, True])
+def test_the_default_client_can_be_mocked_without_endpoints_or_a_loop(monkeypatch, client, api, has_endpoints):
+    if not has_endpoints:
+        monkeypatch.setenv("LESSOR_ENDPOINTS", "")
+    default = api.default_client()
+    assert all(hasattr(default, name) for name in dir(client) if not name.startswith("_"))
+    assert not hasattr(default, "no_such_method")
+    assert (default.namespace, default.holder) == (client.namespace, api.connect("tcp://127.0.0.1:1").holder)
+
+    with mock.patch.object(default, "describe") as describe, mock.patch.object(default, "namespace", "other"):
+        assert (default.describe, default.namespace) == (describe, "other")
+        assert isinstance(describe, mock.AsyncMock) == (api is lessor.aio)
+    assert list(inspect.signature(default.describe).parameters) == ["name", "timeout"]
+
+    module = SimpleNamespace(locks=default)
+    for autospec in (None, True):
+        with mock.patch.object(module, "locks", autospec=autospec) as locks:
+            assert isinstance(locks.lock("x"), mock.Mock)
+
+
+@pytest.mark.parametrize("api", [lessor, lessor.aio])
+def test_a_call_that_overlaps_configure_stays_on_one_client(monkeypatch, client, node, api):
+    pooled_class, users = api.Client.__base__, []
+
+    def record(name):
+        method = getattr(pooled_class, name)
+
+        def reconfigure(self, *args):
+            users.append(self._connection)
+            lessor.configure(node.endpoints, f"moved-{len(users)}")
+            return method(self, *args)
+
+        monkeypatch.setattr(pooled_class, name, reconfigure)
+
+    record("_fetch_claims")
+    record("_fetch_remaining_claims")
+    describe = api.default_client().describe
+    with client.lock("x") as lease:
+        for tokens in ([lease.token], []):  # the second call follows the new settings
+            views = describe("x") if api is lessor else asyncio.run(describe("x"))
+            assert [view.token for view in views] == tokens
+    assert users[0] is users[1] is not users[2] is users[3]
 
 
 def test_a_job_without_a_name_says_so():
