@@ -24,6 +24,7 @@ _DICT_READERS: Final = ("copy", "get", "items", "keys", "values")
 
 class Forwarding(Enum):
     UNKNOWN = auto()
+    NO_SOURCE = auto()  # as in a frozen program, or one that is read from standard input
     POSITIONAL = auto()  # the wrapper may add or remove keyword arguments
     ALL = auto()
 
@@ -48,7 +49,13 @@ def get_forwarding(wrapper: object) -> Forwarding:
 
 @lru_cache(maxsize=256)  # Django's `method_decorator` decorates anew for each call
 def _analyze(code: CodeType, callee: str) -> Forwarding:
-    if (definition := _parse(code)) is None:
+    try:
+        definition = _parse(code)
+    except OSError:  # a lambda is not analyzed even with its source
+        return Forwarding.UNKNOWN if code.co_name == "<lambda>" else Forwarding.NO_SOURCE
+    except Exception:  # noqa: BLE001 - the source may have been replaced with anything
+        return Forwarding.UNKNOWN
+    if definition is None:
         return Forwarding.UNKNOWN
     parameters = definition.args
     positional = [each.arg for each in parameters.posonlyargs + parameters.args]
@@ -70,11 +77,10 @@ def _analyze(code: CodeType, callee: str) -> Forwarding:
 
 
 def _parse(code: CodeType) -> ast.FunctionDef | ast.AsyncFunctionDef | None:
-    with suppress(Exception):  # the source may be missing, or may have been replaced with anything
-        # A closure is always indented, and dedenting fails on multi-line strings.
-        match ast.parse(f"if True:\n{inspect.getsource(code)}").body:
-            case [ast.If(body=[ast.FunctionDef() | ast.AsyncFunctionDef() as node])] if node.name == code.co_name:
-                return node
+    # A closure is always indented, and dedenting fails on multi-line strings.
+    match ast.parse(f"if True:\n{inspect.getsource(code)}").body:
+        case [ast.If(body=[ast.FunctionDef() | ast.AsyncFunctionDef() as node])] if node.name == code.co_name:
+            return node
     return None
 
 

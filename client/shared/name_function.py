@@ -1,6 +1,7 @@
 """Computes a lock's name from the arguments of the function that the lock decorates."""
 
 import inspect
+import warnings
 from collections.abc import Callable
 from functools import partial
 from inspect import BoundArguments, Parameter, Signature
@@ -14,6 +15,7 @@ N = TypeVar("N")
 
 _VARIADIC: Final = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 _POSITIONAL: Final = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
+_TRANSPARENT: Final = (Forwarding.ALL,)
 
 
 class NameFunction(Generic[N]):
@@ -23,16 +25,22 @@ class NameFunction(Generic[N]):
     Only a function without named parameters, such as `lambda *args: args`, receives all arguments.
 
     Another decorator between the lock and the function may supply or consume arguments, which shifts the positional
-    ones and overrides defaults. A call is refused if that could affect the name.
+    ones and overrides defaults. A call is refused if that could affect the name. If only missing source code stands in
+    the way, the call goes on with a warning, so that a program that works still does when it is shipped as bytecode.
     """
 
-    def __init__(self, compute: Callable[..., N], function: Callable[..., object]) -> None:
+    _fallback: "NameFunction[N] | None" = None
+    """Assumes that the wrappers without source pass on their arguments."""
+
+    def __init__(
+        self, compute: Callable[..., N], function: Callable[..., object], skip: tuple[Forwarding, ...] = _TRANSPARENT
+    ) -> None:
         self._compute = compute
         self._function_name = getattr(function, "__qualname__", "the function")
-        layers = _get_layers(function)
+        layers = _get_layers(function, skip)
         *self._wrappers, self._signature = map(_get_signature, layers)
         self._keeps_positions = all(get_forwarding(each) is Forwarding.POSITIONAL for each in layers[:-1])
-        parameters = _get_signature(_get_layers(compute)[-1]).parameters.values()
+        parameters = _get_signature(_get_layers(compute, skip)[-1]).parameters.values()
         self._wanted = [each for each in parameters if each.kind not in _VARIADIC]
         self._takes_all = bool(parameters) and not self._wanted
         order = _positional_names(self._signature)
@@ -43,6 +51,9 @@ class NameFunction(Generic[N]):
             for each in self._wanted:
                 if each.name not in available and each.default is each.empty:
                     raise self._missing_error(each.name)
+        lenient = (Forwarding.ALL, Forwarding.NO_SOURCE)
+        if self._wrappers and self._same_order and len(_get_layers(function, lenient)) < len(layers):
+            self._fallback = NameFunction(compute, function, lenient)
 
     def __call__(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> N:
         if self._takes_all:
@@ -56,7 +67,7 @@ class NameFunction(Generic[N]):
             if each.name not in values:
                 declared = each.name in self._signature.parameters
                 if (declared and self._wrappers) or (args and self._anonymous):
-                    raise self._uncertain_error(each.name)
+                    return self._assume_or_refuse(each.name, args, kwargs)
                 if declared or each.default is each.empty:
                     raise self._missing_error(each.name)
             value = values.get(each.name, each.default)
@@ -88,11 +99,20 @@ class NameFunction(Generic[N]):
             f"({', '.join(self._signature.parameters)}) did not get; its parameters are matched by name"
         )
 
-    def _uncertain_error(self, name: str) -> BadRequest:
-        return BadRequest(
-            f"the name function needs the argument {name!r}, but another decorator of {self._function_name} may supply "
-            f"or shift arguments; pass {name}= by keyword, or put the lock's decorator directly above the function"
+    def _assume_or_refuse(self, name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> N:
+        """Handle a call in which a wrapper may change the argument `name`."""
+        problem = f"the name function needs the argument {name!r}, but another decorator of {self._function_name}"
+        advice = f"pass {name}= by keyword, or put the lock's decorator directly above the function"
+        if self._fallback is None or _bind(self._signature, args, kwargs) is None:
+            raise BadRequest(f"{problem} may supply or shift arguments; {advice}")
+        result = self._fallback(args, kwargs)
+        warnings.warn(
+            f"{problem} has no source code to check; if it supplies or shifts arguments, the wrong name is locked; "
+            f"{advice}",
+            RuntimeWarning,
+            stacklevel=4,
         )
+        return result
 
 
 def _bind(signature: Signature, args: tuple[Any, ...], kwargs: dict[str, Any]) -> BoundArguments | None:
@@ -106,19 +126,19 @@ def _positional_names(signature: Signature) -> list[str]:
     return [each.name for each in signature.parameters.values() if each.kind in _POSITIONAL]
 
 
-def _get_layers(function: Callable[..., object]) -> list[Callable[..., object]]:
+def _get_layers(function: Callable[..., object], skip: tuple[Forwarding, ...]) -> list[Callable[..., object]]:
     """Return the wrappers that may change a call's arguments, outermost first, followed by the function itself."""
     if isinstance(function, partial):  # Django's `method_decorator` makes one claim to wrap the unbound method
-        return [partial(each, *function.args, **function.keywords) for each in _get_layers(function.func)]
+        return [partial(each, *function.args, **function.keywords) for each in _get_layers(function.func, skip)]
     if isinstance(function, MethodType):
-        return [MethodType(each, function.__self__) for each in _get_layers(function.__func__)]
+        return [MethodType(each, function.__self__) for each in _get_layers(function.__func__, skip)]
     if (wrapped := getattr(function, "__wrapped__", None)) is None:
         call = type(function).__call__
-        return _get_layers(MethodType(call, function)) if hasattr(call, "__wrapped__") else [function]
-    if get_forwarding(function) is Forwarding.ALL:
-        return _get_layers(wrapped)
+        return _get_layers(MethodType(call, function), skip) if hasattr(call, "__wrapped__") else [function]
+    if get_forwarding(function) in skip:
+        return _get_layers(wrapped, skip)
     # A `__signature__` may have been copied from the wrapped function, so it says nothing about the wrapper.
-    return [_take_anything if hasattr(function, "__signature__") else function, *_get_layers(wrapped)]
+    return [_take_anything if hasattr(function, "__signature__") else function, *_get_layers(wrapped, skip)]
 
 
 def _get_signature(function: Callable[..., object]) -> Signature:
