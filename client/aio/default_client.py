@@ -10,16 +10,13 @@ from ...core.endpoints import DEFAULT_ENDPOINTS
 from ...core.wire.resources import Resource
 from ..durations import Duration
 from ..errors import BadRequest
-from ..shared import task_leases
 from ..shared.acquire_options import AcquireOptions, parse_acquire_options
 from ..shared.client_ref import ClientRef
 from ..shared.settings import current_settings, resolve
-from ..shared.waiting import Wait
 from .client import Client
 from .default_lock import lock, try_lock  # noqa: F401 - for pickles
 from .lease import Lease
 from .lease_client import LeaseClient
-from .task_id import current_task_id
 
 _INHERITED: Final = ("lock", "read_lock", "write_lock", "lock_all")
 """Like the recipes, these must run on the default client, so that what they create follows later settings."""
@@ -102,6 +99,4 @@ async def acquire(resources: list[Resource], ttl: Duration | None, wait: Duratio
     """Acquire a lease with the default client, on behalf of an adapter."""
     client = ClientRef(LeaseClient).get()
     options: AcquireOptions[Lease] = parse_acquire_options(resources, ttl, wait, allow_async=True)
-    if enclosing := task_leases.find_enclosing(current_task_id(), client.namespace, options.wait_ms):
-        enclosing.check(client._connection.protocol, resources)  # noqa: SLF001 - package-private
-    return await client._acquire(options, wait=Wait(enclosing=enclosing))  # noqa: SLF001 - package-private
+    return await client._acquire(options)  # noqa: SLF001 - package-private
