@@ -8,7 +8,7 @@ from ..client.durations import parse_seconds
 from ..core.endpoints import DEFAULT_ENDPOINTS, DEFAULT_PORT, split_url
 from ..core.errors import BadRequest
 from ..core.wire.commands import DEFAULT_NAMESPACE
-from ..transport.local.endpoint import parse_endpoints
+from ..transport.local.endpoint import find_directory, parse_endpoints
 from ..transport.ports import parse_host
 from .parser import Commands, Parser
 from .process import decode_argument
@@ -85,7 +85,11 @@ class EndpointList(list[str]):
     def __init__(self, text: str) -> None:
         endpoints, self.namespace = split_url(text)
         super().__init__(parse_endpoints(endpoints))
-        self.url = text if self.namespace else ""
+
+    def to_argument(self) -> str | list[str]:
+        """Return what `connect` needs to find the same nodes and namespace."""
+        nodes = ",".join(self).replace("tcp://", "")
+        return f"lessor://{nodes}/{self.namespace}" if self.namespace else self
 
 
 def endpoint_list(text: str) -> list[str]:
@@ -132,10 +136,18 @@ def add_endpoints(parser: Parser) -> None:
 
 
 def _apply_url(parser: Parser, options: argparse.Namespace) -> None:
-    """Take the namespace from the URL, unless the command line has one."""
-    in_url = getattr(options.endpoints, "namespace", None)
+    """Take the namespace from the URL, unless the command line has one. A list of nodes keeps a URL's namespace."""
+    endpoints = options.endpoints
+    if not isinstance(endpoints, EndpointList) or find_directory(endpoints):
+        return
+    for setting in parser.list_settings("--endpoints"):
+        try:
+            endpoints.namespace = endpoints.namespace or split_url(setting.text)[1]
+        except BadRequest as error:
+            parser.error(f"{setting.origin}: {error}")
+    in_url = endpoints.namespace
     if in_url and hasattr(options, "namespace") and "namespace" not in options.on_command_line:
-        if parser.is_set_elsewhere("--namespace") and options.namespace != in_url:
+        if parser.list_settings("--namespace") and options.namespace != in_url:
             parser.error(f"--endpoints names the namespace {in_url!r}, but --namespace is {options.namespace!r}")
         options.namespace = in_url
 

@@ -5,7 +5,7 @@ import os
 import re
 import shutil
 import sys
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any, Final, NamedTuple, NoReturn
 
 from . import exit_codes
@@ -109,6 +109,7 @@ class Parser(argparse.ArgumentParser):
         self.examples = examples.strip()
         self._options: list[_Option] = []
         self._origins: dict[str, str] = {}  # by flag, for options set in the environment or the configuration file
+        self._config: ConfigFile | None = None
         self._checks: list[Callable[[argparse.Namespace], None]] = []
         self._positional_args: list[tuple[str, str]] = []  # (dest, metavar) pairs, starting with NAME
         self._dashed_name_usage = ""  # how to write a NAME that starts with a dash
@@ -305,6 +306,7 @@ class Parser(argparse.ArgumentParser):
         unset = []
         args.on_command_line = set()
         self._origins.clear()
+        self._config = config
         for option in self._options:
             if getattr(args, option.action.dest) is not _UNSET:
                 args.on_command_line.add(option.name)
@@ -334,9 +336,14 @@ class Parser(argparse.ArgumentParser):
         can_replace_all = missing == [option for option in self._options if option.unless]
         self.error(f"missing {', '.join(flags)}" + (f"; or pass {missing[0].unless}" if can_replace_all else ""))
 
-    def is_set_elsewhere(self, flag: str) -> bool:
-        """Return whether a resolved option comes from the environment or the configuration file."""
-        return flag in self._origins
+    def list_settings(self, flag: str) -> list[Setting]:
+        """In a check, return an option's settings in the environment and the file, even if they were overridden."""
+        return [
+            setting
+            for option in self._options
+            if flag == f"--{option.name}"
+            for setting in self._iter_settings(option, self._config)
+        ]
 
     def get_config_path(self, args: argparse.Namespace) -> str:
         """Return the configuration file named on the command line or in the environment, or "" if there is none."""
@@ -370,18 +377,17 @@ class Parser(argparse.ArgumentParser):
         return {f"--{option.name}": option.env_var for option in self._options if option.env_var}
 
     def _find_setting(self, option: _Option, config: ConfigFile | None) -> Setting | None:
+        return next(self._iter_settings(option, config), None)
+
+    def _iter_settings(self, option: _Option, config: ConfigFile | None) -> Iterator[Setting]:
         """Look up an option in the environment, then in the configuration file."""
         text = os.environ.get(option.env_var, "") if option.env_var else ""
         # Ignore the NAME_PORT=tcp://… variable that Kubernetes injects for every service.
         if text and not (option.env_var.endswith("_PORT") and text.startswith("tcp://")):
-            return Setting(text, f"environment variable {option.env_var}")
-        if config is None:
-            return None
-        setting = config.get(self.command_name, option.name, shared=option.is_shared)
-        if setting is None:
-            return None
-        setting = Setting(setting.text, f"{setting.origin}: {option.name}")
-        return self._expand_path(setting) if option.action.metavar in ("DIR", "FILE") else setting
+            yield Setting(text, f"environment variable {option.env_var}")
+        if config and (setting := config.get(self.command_name, option.name, shared=option.is_shared)):
+            setting = Setting(setting.text, f"{setting.origin}: {option.name}")
+            yield self._expand_path(setting) if option.action.metavar in ("DIR", "FILE") else setting
 
     def _expand_path(self, setting: Setting) -> Setting:
         try:

@@ -61,7 +61,9 @@ def to_path(name: object) -> tuple[str, ...]:
     if isinstance(name, str):
         return (normalize(name),)
     if not isinstance(name, Sequence) or isinstance(name, bytes):
-        raise BadRequest(f"a name must be a string, got {type(name).__name__}; use a tuple of strings for a path")
+        raise BadRequest(
+            f"a name must be a string, got {type(name).__name__}; use str(), or a tuple of strings for a path"
+        )
     # Only a tuple may hold IDs. A list or a range of them is more likely to be meant as several names.
     return tuple([_to_segment(segment, allow_ids=isinstance(name, tuple)) for segment in name])
 

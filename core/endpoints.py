@@ -27,6 +27,11 @@ DEFAULT_ENDPOINTS: Final = f"tcp://127.0.0.1:{DEFAULT_PORT}"
 
 URL_EXAMPLE: Final = "lessor://h1:7411,h2:7411,h3:7411/shop"
 
+_TYPO_IN_PATH: Final = re.compile(r"""[\s/\\,:;#$%&"'{}]""")
+"""A typo would silently select another namespace. The tooz driver does not decode a %, so it would disagree too."""
+
+_SECRET: Final = re.compile(r"(?<=://).*(?=@)|(?<=\?).+", re.DOTALL)
+
 _IP_ADDRESS: Final = re.compile(r"[0-9A-Fa-f:.]+(%[0-9A-Za-z]+)?")
 _HOST: Final = re.compile(rf"[0-9A-Za-z][0-9A-Za-z._-]*|\[?{_IP_ADDRESS.pattern}\]?")
 """A host name, or an IPv4 or IPv6 address. ZeroMQ rejects most other strings only when it tries to connect."""
@@ -42,11 +47,12 @@ def normalize(text: str) -> str:
         return text
     scheme, separator, address = text.partition("://") if "://" in text else ("tcp", "", text)
     address = address.removesuffix("/").rstrip()
-    if scheme.lower() == "lessor" or (scheme.lower() == "tcp" and "/" in address):
+    if scheme.lower() == "lessor" or (scheme.lower() == "tcp" and "/" in address and "://" not in address):
         raise BadRequest(f"a namespace needs one URL for all nodes, such as {URL_EXAMPLE}, got {_quote(text)}")
+    hint = f"; a URL looks like {URL_EXAMPLE}" if scheme.lower() != "tcp" else ""
     # A lone number is meant as a port, but the resolver would read it as an IPv4 address.
     if scheme.lower() != "tcp" or not address or address.removeprefix(":").isdigit():
-        raise BadRequest(f"an endpoint must look like tcp://HOST:PORT, HOST:PORT or HOST, got {_quote(text)}")
+        raise BadRequest(f"an endpoint must look like tcp://HOST:PORT, HOST:PORT or HOST, got {_quote(text)}{hint}")
     if address.count(":") > 1 and _IP_ADDRESS.fullmatch(address) and not (separator and is_valid(f"tcp://{address}")):
         raise BadRequest(f"an IPv6 address must be in brackets, as in [::1]:{DEFAULT_PORT}, got {_quote(text)}")
     has_port = ":" in address and not address.endswith("]")
@@ -86,8 +92,6 @@ def is_valid(endpoint: str) -> bool:
 def split_url(text: str) -> tuple[str, str | None]:
     """Split a `lessor://` URL into its endpoints and its namespace, if any. Other text has no namespace.
 
-    The path is not percent-decoded, so that it means the same as in the tooz driver.
-
     >>> split_url("lessor://h1:7411,h2/shop"), split_url("h1:7411")
     (('h1:7411,h2', 'shop'), ('h1:7411', None))
     """
@@ -95,9 +99,16 @@ def split_url(text: str) -> tuple[str, str | None]:
     if not separator or scheme.lower() != "lessor":
         return text, None
     endpoints, _, path = rest.partition("/")
-    if not endpoints.strip() or "@" in endpoints or "," in path or "?" in rest or "#" in rest:
-        raise BadRequest(f"a URL must look like {URL_EXAMPLE}, with no user or options, got {_quote(text)}")
-    return endpoints, path.strip("/") or None
+    if not endpoints.strip() or "@" in rest or "?" in rest:
+        raise BadRequest(
+            f"a URL must look like {URL_EXAMPLE}, with no password (see LESSOR_KEY) or options, got {_quote(text)}"
+        )
+    if typo := _TYPO_IN_PATH.search(path := path.removesuffix("/")):
+        raise BadRequest(
+            f"a URL must look like {URL_EXAMPLE}, got {_quote(text)}; if the {typo[0]!r} is really part of the "
+            "namespace, pass that separately"
+        )
+    return endpoints, path or None
 
 
 def parse_list(endpoints: str) -> list[str]:
@@ -142,6 +153,7 @@ def _parse_positive_int(text: str, maximum: int) -> int | None:
 
 
 def _quote(text: str) -> str:
+    text = _SECRET.sub("…", text[: limits.ENDPOINT_BYTES_MAX * 8])  # a URL meant for Redis may have a password
     return repr(text if len(text) <= 80 else text[:80] + "…")
 
 

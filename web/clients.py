@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from ..client.aio.client import Client, connect
 from ..client.errors import ServiceBusy
 from ..client.shared.client import join_endpoints
-from ..client.shared.settings import check_agreement, find_endpoints
+from ..client.shared.settings import Settings, check_agreement, find_url_namespace, resolve
 from ..core import limits
 from ..core.wire.commands import DEFAULT_NAMESPACE
 from ..transport.local.endpoint import parse_endpoints
@@ -32,10 +32,11 @@ class ClientPool:
 
     def __init__(self, endpoints: str | Sequence[str] | None) -> None:
         connect(endpoints, DEFAULT_NAMESPACE)  # only validates them: no socket is opened until the first request
-        text, in_url = find_endpoints(None if endpoints is None else join_endpoints(endpoints))
-        check_agreement(in_url)
-        self.endpoints = parse_endpoints(text or "")
-        self.namespace = in_url or DEFAULT_NAMESPACE
+        text = None if endpoints is None else join_endpoints(endpoints)
+        check_agreement(in_url := find_url_namespace(text))
+        settings = resolve(Settings(text, in_url), inherit_namespace=False)
+        self.endpoints = parse_endpoints(settings.endpoints or "")
+        self.namespace = settings.namespace or DEFAULT_NAMESPACE
         """For requests that name none."""
         self._entries: dict[str, _PoolEntry] = {}
 

@@ -18,7 +18,7 @@ from ...client.shared.settings import (
     NAMESPACE_VARIABLE,
     check_agreement,
     current_settings,
-    find_endpoints,
+    find_url_namespace,
     resolve,
     store_settings,
 )
@@ -81,7 +81,7 @@ def _configure(options: object, *, may_override_url: bool) -> None:
         configure(**{key.lower(): value for key, value in options.items()})
         if (namespace := options.get("NAMESPACE")) and not may_override_url:
             endpoints = options.get("ENDPOINTS")
-            in_url = find_endpoints(None if endpoints is None else join_endpoints(endpoints))[1]
+            in_url = find_url_namespace(None if endpoints is None else join_endpoints(endpoints))
             check_agreement(in_url, "NAMESPACE", namespace)
     except BadRequest as error:
         raise ImproperlyConfigured(f"LESSOR: {error}") from None

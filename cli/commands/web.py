@@ -14,7 +14,7 @@ from ...transport.ports import format_listener_url, listen
 from .. import exit_codes
 from ..errors import guard_import
 from ..log import CommandLog, add_log_format
-from ..options import add_endpoints, bounded_int, host, non_empty_str, non_negative_int, port
+from ..options import EndpointList, add_endpoints, bounded_int, host, non_empty_str, non_negative_int, port
 from ..parser import Commands, Parser, env_var_for
 
 SUMMARY = "Serve a dashboard, an HTTP lease API for scripts, and a lock API for Locktopus clients."
@@ -100,7 +100,7 @@ def run(options: argparse.Namespace) -> int:
         from ...web.auth import read_token
     token = read_token(options.access_token_file)
     app = make_app(
-        getattr(options.endpoints, "url", "") or options.endpoints,
+        options.endpoints.to_argument() if isinstance(options.endpoints, EndpointList) else options.endpoints,
         origins=options.origin,
         abandon_timeout=options.default_abandon_timeout / 1000,
         stats_interval=options.stats_interval,

@@ -84,6 +84,10 @@ for _name, _method in inspect.getmembers_static(LeaseClient, inspect.isfunction)
         setattr(_DefaultClient, _name, _forward(_method))
 
 
+_DEFAULT_CLIENT: Final = _DefaultClient()
+"""One object, so that patching it reaches every caller."""
+
+
 def default_client() -> Client:
     """Return a client whose calls use the same settings and session as `lessor.aio.lock`.
 
@@ -92,7 +96,7 @@ def default_client() -> Client:
     It can be created at import time, since each call follows the settings at that moment, and raises BadRequest if they
     have no endpoints. The connection is shared, and `close` leaves it open.
     """
-    return _DefaultClient()
+    return _DEFAULT_CLIENT
 
 
 async def acquire(resources: list[Resource], ttl: Duration | None, wait: Duration | None) -> Lease:

@@ -10,7 +10,7 @@ from ..durations import Duration
 from ..normalization import normalize
 from .client import ClientConfig, SessionOptions, join_endpoints
 from .credentials import KeyFile, find_key_file
-from .settings import Settings, check_agreement, store_settings
+from .settings import Settings, check_agreement, find_url_namespace, store_settings
 from .telemetry import set_enabled
 
 
@@ -43,9 +43,10 @@ def configure(
     options = SessionOptions.pick(locals())
     check_flag("telemetry", telemetry)
     if endpoints is not None:
-        endpoints, in_url = split_url(join_endpoints(endpoints))
+        endpoints = join_endpoints(endpoints)
         if namespace is None:
-            check_agreement(namespace := in_url)
+            check_agreement(namespace := find_url_namespace(endpoints))
+        endpoints = split_url(endpoints)[0]
     # The key is not read yet, because build steps import the program too, on machines that do not have it.
     ClientConfig(
         DEFAULT_ENDPOINTS if endpoints is None else endpoints,

@@ -13,7 +13,7 @@ from ...core.endpoints import split_url
 from ...core.errors import BadRequest
 from ...core.value import frozen
 from ...core.wire.commands import DEFAULT_NAMESPACE
-from ...transport.local.endpoint import pin_directory
+from ...transport.local.endpoint import find_directory, pin_directory
 
 ENDPOINTS_VARIABLE: Final = "LESSOR_ENDPOINTS"
 """The environment variable that names the nodes and, in a URL, the namespace."""
@@ -70,6 +70,17 @@ def find_endpoints(given: str | None, default: str = "") -> tuple[str | None, st
         return split_url(given)
     endpoints, namespace = _split_variable(os.environ.get(ENDPOINTS_VARIABLE, default))
     return endpoints or None, namespace
+
+
+def find_url_namespace(endpoints: str | None) -> str | None:
+    """Return the namespace in these endpoints' URL or, failing that, in the variable's.
+
+    Otherwise a leftover list of nodes would part one process from the others. A local directory is a different service.
+    """
+    in_url = None if endpoints is None else split_url(endpoints)[1]
+    if in_url or (endpoints and find_directory([endpoints])):
+        return in_url
+    return split_url(os.environ.get(ENDPOINTS_VARIABLE, ""))[1]
 
 
 def check_agreement(in_url: str | None, source: str = NAMESPACE_VARIABLE, selected: str | None = None) -> None:
@@ -168,8 +179,12 @@ def _warn_ignored(source: str, namespace: str, used: str) -> None:
 
 
 def current_settings(fallback: Settings | None = None) -> Settings:
-    """Return the settings that were made in code. `fallback` applies if `configure` has not been called."""
+    """Return the settings that were made in code. `fallback` applies unless they say where the locks are."""
     settings = _configured or fallback or Settings()
+    if fallback is not None and settings.endpoints is settings.namespace is None and settings is not fallback:
+        settings = replace(
+            fallback, key=fallback.key if settings.key is None else settings.key, options=settings.options
+        )
     if _test_clusters:
         endpoints, key = _test_clusters[-1]
         namespace = settings.namespace or find_endpoints(settings.endpoints)[1]

@@ -55,7 +55,7 @@ class Deployment:
             (root / f"h{node}/etc/lessor/keys").mkdir(parents=True)
 
     def localize(self, text: str) -> str:
-        return re.sub(r"tcp://h(\d):7411", lambda match: self.endpoints[int(match[1])], text)
+        return re.sub(r"h(\d):7411", lambda match: self.endpoints[int(match[1])].removeprefix("tcp://"), text)
 
     def run_block(self, block: str) -> None:
         path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"

@@ -109,7 +109,7 @@ def test_an_endpoint_that_an_earlier_release_may_have_stored_is_unchanged(endpoi
         ("fd00::1:7411", "must be in brackets"),
         ("tcp://fd00::a", "must be in brackets"),
         ("h1:", "port of an endpoint"),
-        ("h1:7411/locks", "port of an endpoint"),
+        ("h1:7411/locks", "a namespace needs one URL"),
         ("h1 h2", "host of an endpoint"),
     ],
 )

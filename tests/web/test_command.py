@@ -13,7 +13,9 @@ from websockets.sync.client import connect
 import lessor
 from lessor.cli import exit_codes
 from lessor.cli.commands.web import check_exposure
+from lessor.client.shared.settings import _warn_ignored
 from lessor.core.extras import explain_install
+from lessor.web.clients import ClientPool
 
 from ..cli.commands import CliResult, finish, lessor_process, read_until, run_main
 from ..support.progress import without_progress
@@ -49,6 +51,15 @@ def test_requests_without_a_namespace_use_that_of_the_url(service: str) -> None:
         assert web.request("POST", "/api/leases", {"name": "x", "ttl": 600, "namespace": "another"})[0] == 201
         for path in ("/api/name?name=x", "/api/timeline?name=x"):
             assert b'"from-url"' in web.request("GET", path)[2]
+
+
+def test_a_list_of_nodes_keeps_the_namespace_of_a_url_and_warns_about_any_other(monkeypatch, caplog) -> None:
+    _warn_ignored.cache_clear()
+    monkeypatch.setenv("LESSOR_NAMESPACE", "shop")
+    assert ClientPool("127.0.0.1:1").namespace == "default"
+    assert "selects the namespace 'shop'" in caplog.text
+    monkeypatch.setenv("LESSOR_ENDPOINTS", "lessor://127.0.0.1:2/shop")
+    assert ClientPool("127.0.0.1:1").namespace == "shop"
 
 
 def test_a_lock_outlives_a_killed_process_for_its_abandon_timeout(service: str) -> None:

@@ -6,6 +6,7 @@ import inspect
 import pickle
 import re
 import weakref
+from unittest import mock
 
 import pytest
 
@@ -89,6 +90,30 @@ def test_whatever_finds_the_cluster_finds_the_namespace(url, monkeypatch, caplog
     assert not caplog.text
 
 
+def test_a_list_of_nodes_keeps_the_namespace_of_the_variable(url, node, monkeypatch, tmp_path, caplog):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", url)
+    for endpoints in (node.endpoints, url.removesuffix("/shop")):
+        lessor.configure(endpoints)
+        assert {entry(None).namespace for entry in DEFAULTS} == {"shop"}
+    assert not caplog.text
+    lessor.configure(f"local:{tmp_path}")
+    assert lessor.default_client().namespace == "default"
+
+
+@pytest.mark.parametrize(
+    "text", ["redis://:s3cret@h1/0", "lessor://:s3cret@h1/shop", "lessor://u:s3/cret@h1", "lessor://h1?password=s3cret"]
+)
+def test_an_error_hides_a_password(text):
+    with pytest.raises(lessor.BadRequest, match="lessor://h1:7411,h2") as caught:
+        lessor.connect(text)
+    assert "s3" not in str(caught.value)
+
+
+def test_a_patch_of_the_default_client_reaches_every_caller():
+    with mock.patch.object(lessor.default_client(), "describe", return_value="patched"):
+        assert lessor.default_client().describe("x") == "patched"
+
+
 def test_a_setting_that_contradicts_the_url_is_an_error(url, monkeypatch):
     monkeypatch.setenv("LESSOR_ENDPOINTS", url)
     monkeypatch.setenv("LESSOR_NAMESPACE", "other")
@@ -105,6 +130,7 @@ def test_a_pickled_lock_keeps_the_namespace_of_the_url(url, monkeypatch):
     monkeypatch.setenv("LESSOR_ENDPOINTS", url)
     sent = pickle.dumps(lessor.lock("x"))
     monkeypatch.setenv("LESSOR_ENDPOINTS", url.removesuffix("/shop"))
+    lessor.configure(telemetry=False)
     with pickle.loads(sent) as lease:
         assert lease.namespace == "shop"
     monkeypatch.setenv("LESSOR_ENDPOINTS", url + "ping")
@@ -123,6 +149,8 @@ def test_a_pickled_lock_keeps_the_namespace_of_the_url(url, monkeypatch):
         "lessor://h1/shop?timeout=5",
         "lessor://me@h1/shop",
         "tcp://h1:7411/shop",
+        "lesor://h1:7411/shop",
+        *(f"lessor://h1/{path}" for path in ("shop/0", "shop:7411", "$NS", 'shop"', " shop", "sh%6fp")),
     ],
 )
 def test_a_malformed_url_shows_a_good_one(text):
@@ -183,6 +211,7 @@ def test_the_cli_takes_the_namespace_from_the_url(url, node, monkeypatch, tmp_pa
     with lessor.connect(url) as client, client.lock("in-shop"):
         assert "in-shop" in run("ls", "--endpoints", url)[1]
         assert "in-shop" in run("ls", "--config", str(config))[1]
+        assert "in-shop" in run("ls", "--config", str(config), "--endpoints", node.endpoints)[1]
         assert "in-shop" not in run("ls", "--endpoints", url, "--namespace", "default")[1]
     assert re.search(r"namespace +shop", run("config", "show", "ls", "--config", str(config))[1])
     assert run("status", "--endpoints", url)[0] == 0
