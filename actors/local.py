@@ -152,7 +152,10 @@ class LocalHost:
     def _choose_socket(self) -> str:
         folder = self._directory.sockets
         unix_sockets.clear(folder)
-        address = unix_sockets.find_address(folder)
+        try:
+            address = unix_sockets.find_address(folder)
+        except OSError:
+            return ""
         is_usable = unix_sockets.can_listen(address)
         unix_sockets.clear(folder)
         return address if is_usable else ""

@@ -78,7 +78,7 @@ def _try_to_find(directory: LocalDirectory, known: Location | None, deadline: fl
                 loopback.probe(record.endpoint)
             return Location(record.endpoint, loopback.read_key(directory), identity)
         if not (address := unix_sockets.find_address(directory.sockets)):
-            raise UnusableDirectory(f"this process cannot use the sockets in {directory.sockets}; try a shorter path")
+            raise UnusableDirectory(f"the node of {directory.path} runs on another system; use `lessor serve` instead")
         unix_sockets.probe(address)
     except OSError as error:
         shared = "a network" if record.endpoint else "a kernel"

@@ -224,6 +224,21 @@ def test_a_long_path_works_and_leaks_no_descriptor(tmp_path, monkeypatch):
         directory.stop(retire=True)
 
 
+def test_macos_reaches_a_long_path_through_a_link_that_it_removes(tmp_path, monkeypatch, macos):
+    monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "60")
+    directory = LocalDirectory(tmp_path.resolve() / ("long" * 40))
+    try:
+        take(f"local:{directory.path}")
+        (link,) = re.findall(r"listens at ipc://(\S+)/gateway", directory.log_file.read_text())
+        ping = [sys.executable, "-m", "lessor", "ping", "--endpoints", f"local:{directory.path}"]
+        paths = os.pathsep.join([str(MACOS), *sys.path])
+        subprocess.run([*ping, "--request-timeout", "60"], env=os.environ | {"PYTHONPATH": paths}, check=True)
+        assert Path(link).readlink() == directory.sockets
+    finally:
+        directory.stop(retire=True)
+    until(lambda: not Path(link).is_symlink(), "the link is gone")
+
+
 def test_git_ignores_the_directory_but_not_a_users_files_in_it(directory, endpoint, tmp_path):
     if not shutil.which("git"):
         pytest.skip("needs git")

@@ -4,7 +4,9 @@ import _socket
 import os
 import sys
 import weakref
+from collections.abc import Callable
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -19,27 +21,32 @@ _GATEWAY: Final = Role.GATEWAY.name.lower()
 
 
 class _Alias(str):  # noqa: SLOT000 - it needs weak references
-    """An address that names its folder through a descriptor, which stays open for as long as this object lives."""
+    """An address that names its folder by a shorter path, which exists for as long as this object lives."""
 
 
 def find_address(folder: Path) -> str:
-    """Return the address of the gateway's socket in `folder`, or "" if this platform cannot spell it."""
+    """Return the address of the gateway's socket in `folder`, or "" if this platform has none, or raise OSError."""
     if sys.platform == "win32":
         return ""
     path = str(folder / _GATEWAY)
     if len(os.fsencode(path)) <= PATH_BYTES_MAX and os.fsencode(path) == path.encode(errors="replace"):
         return UNIX_SCHEME + path
-    if not Path("/proc/self/fd").is_dir():
-        return ""
-    fd = native.open_fd(folder, os.O_RDONLY)
-    alias = _Alias(f"{UNIX_SCHEME}/proc/self/fd/{fd}/{_GATEWAY}")
-    weakref.finalize(alias, _close, fd, os.getpid()).atexit = False
+    if Path("/proc/self/fd").is_dir():
+        fd = native.open_fd(folder, os.O_RDONLY)
+        short, remove = Path(f"/proc/self/fd/{fd}"), partial(native.close, fd)
+    else:
+        short = Path(f"/tmp/lessor-{os.urandom(12).hex()}")  # noqa: S108 - unguessable, and TMPDIR is long on macOS
+        short.symlink_to(folder)
+        remove = partial(short.unlink)
+    alias = _Alias(f"{UNIX_SCHEME}{short / _GATEWAY}")
+    weakref.finalize(alias, _remove_alias, remove, os.getpid())
     return alias
 
 
-def _close(fd: int, pid: int) -> None:
-    if os.getpid() == pid:  # a daemonized child may have reused the number
-        native.close(fd)
+def _remove_alias(remove: Callable[[], None], pid: int) -> None:
+    if os.getpid() == pid:  # not in a forked child, which may have reused the descriptor
+        with suppress(OSError):
+            remove()
 
 
 def list_paths(folder: Path) -> list[Path]:
