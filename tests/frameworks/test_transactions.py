@@ -35,9 +35,9 @@ class Account(Base):
 """
 
 
-def run(site, command):
+def run(site, command, *variables):
     site.commands.append(command)
-    process = site.start(command)
+    process = site.start(command, *variables)
     assert process.wait(SOON_S) == 0, site.read_output(process)
     return site.read_output(process)
 
@@ -50,7 +50,8 @@ def test_the_django_example_loses_no_deposit(recipe):
     site.write("shop/models.py", DJANGO_MODELS)
     site.write("shop/payments.py", "def charge(account_id, amount, *, idempotency_key): ...")
     site.write("run.py", DJANGO_RUN)
-    assert "balance 100\n" in run(site, "python manage.py shell -c 'import run'")
+    url = site.client._config.endpoints[0].replace("tcp:", "lessor:") + "/shop"
+    assert "balance 100\n" in run(site, "python manage.py shell -c 'import run'", {"LESSOR_ENDPOINTS": url})
     assert {event.namespace for event in site.client.events(since=0).events if event.kind == "granted"} == {"shop"}
 
 

@@ -137,11 +137,8 @@ def each(kinds):
 
 
 def list_forever_waits(api):
-    """Return every way to wait for "x" without a timeout, each through a new object."""
-    ways = {
-        "Client.acquire": lambda: api.client.acquire("x"),
-        "default Client.acquire": lambda: api.module.default_client().acquire("x"),
-    }
+    """Return every way for a lock object to wait for "x" without a timeout, each through a new one."""
+    ways = {}
     for kind, make in KINDS.items():
         ways[f"with {kind}"] = lambda make=make: api.inside(make(api))
         ways[f"@{kind}"] = lambda make=make: api.decorated(make(api), lambda _: True)
@@ -465,6 +462,16 @@ async def test_released_a_block_on_a_reentrant_locks_lease_ends_every_level(api)
     outer = await call(lock.acquire)
     await api.inside(await call(lock.acquire))
     assert not outer.held
+
+
+def test_released_a_client_may_wait_for_the_lease_of_its_own_block(lessor_node):
+    async def main():
+        async with lessor.aio.connect(lessor_node.endpoints) as client, client.lock("x"):
+            with pytest.raises(TimeoutError):
+                async with asyncio.timeout(0.05):
+                    await client.acquire("x")
+
+    asyncio.run(main())
 
 
 @scenario
