@@ -148,9 +148,9 @@ class IngressGuard:
         """The number of checks so far. It stops increasing when the reading thread stalls."""
         self._fds_to_recheck: list[int] = []
         self._round_robin: list[int] = []
-        self._epoll: Any = select.epoll() if sys.platform == "linux" and self.socket.addresses else None
+        self.port = _get_bound_port(socket)
+        self._epoll: Any = select.epoll() if sys.platform == "linux" and self.port else None
         self._spare = SpareDescriptor((self._monitor if self._epoll is None else self._epoll).fileno())
-        self.port = self.socket.addresses[0][1] if self.socket.addresses else 0
         self._admission = AdmissionControl(self.port, self.socket.listeners, peers_only=self.socket.peers_only)
         self._shortage_reported = False
         self.sender: Identity | None = None
@@ -442,6 +442,13 @@ class IngressGuard:
             self._admission.on_close(fd)
             self._counters.increment("connections_open", -1)
             self._counters.increment("connections_ended")
+
+
+def _get_bound_port(socket: Socket) -> int:
+    """Return the socket's TCP port, or 0 if it does not use TCP."""
+    endpoint = socket.getsockopt(zmq.LAST_ENDPOINT)
+    assert isinstance(endpoint, bytes)
+    return int(endpoint.rstrip(b"\0").rpartition(b":")[2]) if endpoint.startswith(b"tcp://") else 0
 
 
 def _reset(sock: BorrowedSocket) -> None:
