@@ -80,11 +80,9 @@ def non_empty_str(text: str) -> str:
 
 
 class EndpointList(list[str]):
-    """Parsed endpoints."""
+    """Parsed endpoints, and the namespace of their URL."""
 
-    def __init__(self, text: str) -> None:
-        endpoints, self.namespace = split_url(text)
-        super().__init__(parse_endpoints(endpoints))
+    namespace: str | None = None
 
     def to_argument(self) -> str | list[str]:
         """Return what `connect` needs to find the same nodes and namespace."""
@@ -94,9 +92,12 @@ class EndpointList(list[str]):
 
 def endpoint_list(text: str) -> list[str]:
     try:
-        return EndpointList(decode_argument(text) if split_url(text)[1] else text)
+        nodes, namespace = split_url(text)
+        endpoints = EndpointList(parse_endpoints(nodes))
     except BadRequest as error:
         raise argparse.ArgumentTypeError(str(error)) from None
+    endpoints.namespace = namespace and decode_argument(namespace)
+    return endpoints
 
 
 class Choice:
