@@ -120,7 +120,7 @@ class LocalHost:
             identity = loopback.derive_identity(directory) or os.urandom(16).hex()
             directory.write(directory.identity_file, identity, for_clients=GROUP_READ)
             sync_directory(directory.path.parent)
-        if directory.format_file.exists():  # an older release must stay away from now on, since it keeps no clock file
+        if directory.format_file.exists():  # before the state is upgraded, so that older clients get a clear error
             self._write_format()
         session_files.remove_unsealed(directory.sessions)
 
@@ -223,10 +223,8 @@ class LocalHost:
 
     def _write_record(self, node: Node) -> None:
         self.withdraw()
-        path, record = (
-            self._directory.record_file,
-            NodeRecord("" if self.config.socket else node.endpoints, os.getpid()),
-        )
+        path = self._directory.record_file
+        record = NodeRecord("" if self.config.socket else node.endpoints, os.getpid())
         self._directory.write(path, json.dumps(record._asdict()), for_clients=GROUP_READ)
         self._record_fd = retry_while_open(lambda: os.open(path, os.O_RDWR))
         lock(self._record_fd)

@@ -75,7 +75,7 @@ def find_endpoints(given: str | None, default: str = "") -> tuple[str | None, st
 def find_url_namespace(endpoints: str | None) -> str | None:
     """Return the namespace in these endpoints' URL or, failing that, in the variable's.
 
-    Otherwise a leftover list of nodes would part one process from the others. A local directory is a different service.
+    Otherwise a leftover list of nodes would move one process to another namespace. A local directory never inherits it.
     """
     in_url = None if endpoints is None else split_url(endpoints)[1]
     if in_url or (endpoints and find_directory([endpoints])):
