@@ -20,7 +20,7 @@ import sqlite_utils
 from sqlite_utils.migrations import Migrations
 
 from ..core.errors import Corrupt, ForeignDatabase, LessorError
-from ..core.wire.codec import dumps
+from ..core.wire.codec import INT_MAX, dumps
 from .failures import corruption_error, data_loss_error
 
 PAGE_BYTES: Final = 4096
@@ -235,8 +235,8 @@ class Database(ABC):
     # --- rows: read inside `reading` or a transaction, and write inside a transaction --------------------------------
 
     @abstractmethod
-    def rows(self, table: Table) -> Rows:
-        """Return all rows in key order. The caller verifies their checksums."""
+    def rows(self, table: Table, first: int = -INT_MAX - 1, last: int = INT_MAX) -> Rows:
+        """Return the rows with keys from `first` to `last`, in key order. The caller verifies their checksums."""
 
     @abstractmethod
     def last_key(self, table: Table) -> int:

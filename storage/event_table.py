@@ -1,24 +1,23 @@
-"""Persists recent events in `leases.db`, so that readers can resume from a revision after a restart.
+"""Persists events in `leases.db`, so that readers can resume from a revision after a restart.
 
 Events are written in the same transaction as the state, so the table ends at the saved revision and journal replay
 continues from there. The state does not depend on events: if a row is corrupt or missing, its events and all earlier
-ones are reported to readers as missed.
+ones are left to the archive, or else reported to readers as missed.
 """
 
 from bisect import bisect_left
 from collections.abc import Iterator
 from contextlib import closing
 from operator import attrgetter
-from typing import Final
+from typing import Final, NamedTuple
 
 import sqlite_utils
 
 from ..core import limits
-from ..core.errors import Malformed
 from ..core.state.history import History
-from ..core.wire.codec import dumps, from_list, loads, to_list
-from ..core.wire.events import EventOrRun, count_events, is_readable
-from .database import Database, Row, Table, checksum
+from ..core.wire.events import EventOrRun, count_events, decode_events, encode_events
+from . import event_archive
+from .database import Database, Row, Table, append_checksum, checksum
 
 EVENTS_PER_ROW: Final = 500
 """Maximum batch size. Compared with one event per row, batching takes a third of the time and half the space."""
@@ -32,37 +31,53 @@ def create(db: sqlite_utils.Database) -> None:
     db.table("events").create(columns, pk="last", not_null=columns.keys() - {"last"})
 
 
+class _Position(NamedTuple):
+    """The last revision in the table, and the head of the archive if it has been started."""
+
+    revision: int = 0
+    archive: event_archive.Head | None = None
+
+
 class EventTable:
-    """Mirrors a `History` in the table: appends new events and deletes those that the history no longer retains."""
+    """Mirrors the latest events of a `History` in the table, and copies them to the archive if the schema has one."""
 
     def __init__(self) -> None:
-        self._written_revision = 0
-        self._committed_revision = 0
+        self._written = self._committed = _Position()
 
-    def write(self, database: Database, history: History, count: int = limits.EVENTS_RETAINED) -> int:
+    def write(self, database: Database, history: History, count: int | None = None, *, archive: bool) -> int:
         """Write up to `count` new events or runs, and return the approximate growth of the write-ahead log."""
-        events = history.after(self._written_revision)[:count]
+        revision, head = self._written
+        if archive and head is None:  # start the archive with everything in memory
+            database.clear(_EVENTS)
+            revision, count = 0, None
+        events = history.after(revision)[:count]
         if not events:
             return 0
-        rows = list(map(_encode_row, _split(events)))
-        database.put_many(_EVENTS, rows)
-        self._written_revision = events[-1].revision
-        database.delete_upto(_EVENTS, self._written_revision - limits.EVENTS_RETAINED)
-        return sum(len(data) for _, _, data, _ in rows)
+        batches = [(items, encode_events(items)) for items in _split(events)]
+        database.put_many(_EVENTS, [append_checksum((items[-1].revision, len(items), data)) for items, data in batches])
+        revision = events[-1].revision
+        database.delete_upto(_EVENTS, revision - limits.EVENTS_RETAINED)
+        if archive:
+            head = head or event_archive.clear(database, events[0].revision - count_events(events[0]))
+            head = event_archive.append(database, head, batches)
+            history.archived_upto = revision
+        self._written = _Position(revision, head)
+        return (1 + archive) * sum(len(data) for _, data in batches)
 
-    def replace(self, database: Database, history: History) -> None:
-        """Replace the table's contents with the events in `history`."""
+    def replace(self, database: Database, history: History, revision: int, *, archive: bool) -> None:
+        """Replace the table and the archive with the events in `history`, which end at `revision`."""
         database.clear(_EVENTS)
-        self._written_revision = 0
-        self.write(database, history)
+        self._written = _Position(0, event_archive.clear(database, revision - len(history)) if archive else None)
+        history.archived_upto = revision - len(history) if archive else None
+        self.write(database, history, archive=archive)
 
     def on_commit(self) -> None:
-        self._committed_revision = self._written_revision
+        self._committed = self._written
 
     def on_rollback(self) -> None:
-        self._written_revision = self._committed_revision
+        self._written = self._committed
 
-    def load(self, database: Database, history: History, revision: int) -> None:
+    def load(self, database: Database, history: History, revision: int, *, archive: bool) -> None:
         """Restore `history` for a state that was saved at `revision`."""
         events: list[EventOrRun] = []
         with closing(database.rows(_EVENTS)) as rows:
@@ -72,7 +87,16 @@ class EventTable:
                     events.clear()
                 events += batch
         history.restore(events, revision)
-        self._written_revision = self._committed_revision = revision
+        head = event_archive.load(database, revision) if archive else None
+        history.archived_upto = None if head is None else revision
+        self._written = self._committed = _Position(revision, head)
+
+    def serve_reads(self, database: Database, history: History) -> None:
+        """Answer the history's requests for archived events."""
+        head = self._written.archive
+        while history.archive_reads:
+            read = history.archive_reads.pop()
+            read.batches = () if head is None else event_archive.read(database, head, read.after)
 
 
 def _split(items: list[EventOrRun]) -> Iterator[list[EventOrRun]]:
@@ -85,18 +109,7 @@ def _split(items: list[EventOrRun]) -> Iterator[list[EventOrRun]]:
         start = end
 
 
-def _encode_row(events: list[EventOrRun]) -> tuple[int, int, bytes, int]:
-    columns = (events[-1].revision, len(events), dumps(list(map(to_list, events))))
-    return (*columns, checksum(*columns))
-
-
 def _decode_row(row: Row) -> list[EventOrRun]:
     """Return the events in a row, or an empty list if the row is corrupt."""
     *columns, stored_checksum = row
-    if checksum(*columns) != stored_checksum:
-        return []
-    try:
-        events = list(map(from_list, loads(row[2])))
-    except Malformed:
-        return []
-    return events if all(map(is_readable, events)) else []
+    return (checksum(*columns) == stored_checksum and decode_events(row[2])) or []

@@ -228,8 +228,8 @@ class KeyValueDatabase(Database):
 
     # --- rows --------------------------------------------------------------------------------------------------------
 
-    def rows(self, table: Table) -> Generator[Row, None, None]:
-        for key, value in self._scan(table).items():
+    def rows(self, table: Table, first: int = 0, last: int = INT_MAX) -> Generator[Row, None, None]:
+        for key, value in self._scan(table, first, last).items():
             yield _decode_row(table, self._parse_key(table, key), value)
 
     def last_key(self, table: Table) -> int:

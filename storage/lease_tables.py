@@ -27,7 +27,7 @@ from ..core.wire.codec import dumps, from_list, loads, to_list
 from ..core.wire.commands import NamespaceConfig
 from ..core.wire.entries import INITIAL_MEMBERS, Members, Voter
 from ..core.wire.resources import Resource
-from . import event_table, interval_table
+from . import event_archive, event_table, interval_table
 from .database import (
     PAGE_BYTES,
     Database,
@@ -48,6 +48,7 @@ _REQUIRED_BY_VERSION: Final = {
     "m006_byte_quotas": versions.BYTE_QUOTAS,
     "m008_holders": versions.HOLDER_IDENTITY,
     "m009_backlog": versions.BOUNDED_WORK,
+    "m010_event_archive": versions.EVENT_ARCHIVE,
 }
 """The state version that requires each deferred migration. Below that version, a node can still be downgraded."""
 
@@ -220,6 +221,12 @@ def m009_backlog(db: sqlite_utils.Database) -> None:
     db.table("header").add_column("grant_from", int, not_null_default=0)
 
 
+@SCHEMA.migrations()
+def m010_event_archive(db: sqlite_utils.Database) -> None:
+    """Add the tables of older events."""
+    event_archive.create(db)
+
+
 class _HeaderCodec:
     """Row encoding for the header table."""
 
@@ -294,9 +301,15 @@ class _Format:
     """The codecs for all tables as of a given state version."""
 
     def __init__(
-        self, added: dict[str, dict[str, int | str]], *, has_intervals: bool, has_renewals: bool = False
+        self,
+        added: dict[str, dict[str, int | str]],
+        *,
+        has_intervals: bool,
+        has_renewals: bool = False,
+        has_archive: bool = False,
     ) -> None:
         self.has_intervals = has_intervals
+        self.has_archive = has_archive
         self.header = _HeaderCodec(added.get("header", {}))
         self.records = [
             _TableCodec(name, kind, _RECORD_COLUMNS[name], added.get(name, {})) for name, kind in RECORD_KINDS.items()
@@ -320,7 +333,8 @@ _FORMATS: Final = {
         _ADDED_COLUMNS | {"header": _VERSION_3_HEADER, "claims": {"owner": ""}}, has_intervals=True
     ),
     "m009_backlog": _Format(_ADDED_COLUMNS | {"header": _VERSION_3_HEADER}, has_intervals=True, has_renewals=True),
-    None: _Format(_ADDED_COLUMNS, has_intervals=True, has_renewals=True),
+    "m010_event_archive": _Format(_ADDED_COLUMNS, has_intervals=True, has_renewals=True),
+    None: _Format(_ADDED_COLUMNS, has_intervals=True, has_renewals=True, has_archive=True),
 }
 """The format to use, keyed by the database's pending migration."""
 
@@ -385,7 +399,7 @@ class LeaseTables(DatabaseClient):
             self._state.claims.renewals.insert(renewal)
         if database.upgraded:
             with database.reading():
-                self._events.load(database, self._state.history, header.revision)
+                self._events.load(database, self._state.history, header.revision, archive=self._format.has_archive)
                 if self._format.has_intervals:
                     self._intervals.load(database, self._state.intervals)
         return self._state
@@ -403,10 +417,7 @@ class LeaseTables(DatabaseClient):
         self._upgrade_if_needed(state)
         with self._database.transaction:
             self._write_changes(state, state.count_changes())
-            if self._database.upgraded:
-                self._uncommitted_bytes += self._events.write(self._database, state.history)
-            if self._format.has_intervals:
-                self._uncommitted_bytes += self._intervals.write(self._database, state.intervals)
+            self._write_history(state)
             self._format.header.write(self._database, state, self.snapshot_upto, self._rows_sum)
         bytes_committed = self._uncommitted_bytes + 4 * PAGE_BYTES
         self._events.on_commit()
@@ -424,10 +435,7 @@ class LeaseTables(DatabaseClient):
         self._upgrade_if_needed(state)
         with self._database.uncommitted:
             self._uncommitted.append(self._write_changes(state, count))
-            if self._database.upgraded:
-                self._uncommitted_bytes += self._events.write(self._database, state.history, count)
-            if self._format.has_intervals:
-                self._uncommitted_bytes += self._intervals.write(self._database, state.intervals, count)
+            self._write_history(state, count)
 
     def replace(self, state: StateMachine) -> None:
         """Replace the contents with a state restored from a snapshot. As in `save`, storage errors are fatal."""
@@ -440,7 +448,7 @@ class LeaseTables(DatabaseClient):
                 self._database.clear(codec.table)
                 self._database.put_many(codec.table, self._encode_rows(codec, state_tables[codec.name].records()))
             if self._database.upgraded:
-                self._events.replace(self._database, state.history)
+                self._events.replace(self._database, state.history, state.revision, archive=self._format.has_archive)
             if self._format.has_intervals:
                 self._intervals.replace(self._database, state.intervals)
             self._format.header.write(self._database, state, state.applied_upto, self._rows_sum)
@@ -450,6 +458,19 @@ class LeaseTables(DatabaseClient):
         self._state = state
         state.clear_changes()
         self._database.checkpoint()
+
+    def read_archive(self, state: StateMachine) -> None:
+        """Fetch the archived events that queries are waiting for. Raises the same errors as `save`."""
+        self._require_loaded(state)
+        with self._database.reading():
+            self._events.serve_reads(self._database, state.history)
+
+    def _write_history(self, state: StateMachine, count: int | None = None) -> None:
+        database, format_ = self._database, self._format
+        if database.upgraded:
+            self._uncommitted_bytes += self._events.write(database, state.history, count, archive=format_.has_archive)
+        if format_.has_intervals:
+            self._uncommitted_bytes += self._intervals.write(database, state.intervals, count)
 
     def _write_changes(self, state: StateMachine, count: int) -> dict[str, list[int]]:
         """Write the current values of up to `count` changed records, and return their IDs by table."""

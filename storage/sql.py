@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from typing import Any, Protocol
 
+from ..core.wire.codec import INT_MAX
 from .database import Database, Row, Rows, Table
 
 
@@ -38,10 +39,10 @@ class SqlDatabase(Database):
 
     connection: SqlConnection
 
-    def rows(self, table: Table) -> Rows:
-        return self.connection.execute(
-            f'SELECT {", ".join(_quote_columns(table))} FROM {table.name} ORDER BY "{table.key}"'
-        )
+    def rows(self, table: Table, first: int = -INT_MAX - 1, last: int = INT_MAX) -> Rows:
+        columns, key = ", ".join(_quote_columns(table)), f'"{table.key}"'
+        query = f"SELECT {columns} FROM {table.name} WHERE {key} BETWEEN ? AND ? ORDER BY {key}"
+        return self.connection.execute(query, (first, last))
 
     def last_key(self, table: Table) -> int:
         return int(self.connection.execute(f'SELECT coalesce(max("{table.key}"), 0) FROM {table.name}').fetchone()[0])

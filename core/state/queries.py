@@ -53,7 +53,7 @@ from .access import Visibility, all_visible
 from .blockers import BlockerSearch
 from .claims import Claims
 from .context import Context, Key
-from .history import History
+from .history import History, PageBuilder
 from .namespaces import Namespaces
 from .paging import claim_bytes, limit_by_paths, paginate, paginate_claims, slice_after
 from .pins import Pins
@@ -148,11 +148,10 @@ class Queries:
             case ReadRegisters():
                 return self._read_registers(query)
             case ReadEvents():
+                page = PageBuilder(query, can_see, self._meter)
+                yield from self.history.read_archive(page)
                 in_batch = sum(map(count_events, self._context.outcome.emitted))
-                page = self.history.page(query, self._context.header.revision, in_batch, can_see, self._meter)
-                self._meter.work += max(0, page.cursor - max(query.after, page.missed_upto))
-                self._meter.work += sum(ROW_COST + PATH_COST * len(event.others) for event in page.events)
-                return page
+                return self.history.page(page, self._context.header.revision, in_batch)
             case Search("namespaces"):
                 return self._search(query, *(yield from self._scan_namespaces(query.cursor)))
             case Search():

@@ -19,6 +19,8 @@ PATH_COST: Final = 3
 """Each path in such a row."""
 EXPANSION_COST: Final = 2
 """Decoding one event of a `RenewalRun`."""
+DECODING_COST: Final = 6
+"""Decoding and checking one event from the archive."""
 COPIES_PER_UNIT: Final = 50
 """Items that a built-in function copies for one unit."""
 

@@ -11,7 +11,7 @@ from ..errors import Malformed
 from ..value import value
 from .access import KeyName, PeerAddress
 from .causes import Cause
-from .codec import MaxBytes, MaxItems, from_list, loads, to_list, wire
+from .codec import MaxBytes, MaxItems, dumps, from_list, loads, to_list, wire
 from .commands import Holder, Namespace, Reason
 from .resources import Path
 
@@ -170,6 +170,20 @@ def expand_runs(items: Iterable[EventOrRun]) -> Iterator[Event]:
             yield from item.expand()
         else:
             yield item
+
+
+def encode_events(items: Iterable[EventOrRun]) -> bytes:
+    """Encode a batch of events for the disk."""
+    return dumps(list(map(to_list, items)))
+
+
+def decode_events(data: bytes) -> list[EventOrRun] | None:
+    """Reverse `encode_events`, or return None if the data is anything else."""
+    try:
+        items = list(map(from_list, loads(data)))
+    except (Malformed, TypeError):
+        return None
+    return items if all(map(is_readable, items)) else None
 
 
 def is_readable(item: object) -> bool:

@@ -104,5 +104,8 @@ UNICODE_NAMES: Final = 7
 """A name may contain any character but a control character. An older node would store such a name, but as the leader
 it would reject every request for it, even the retry of one that has been executed."""
 
+EVENT_ARCHIVE: Final = 7
+"""Nodes archive events on disk, in tables that older releases cannot open."""
+
 LATEST: Final = 7
 """The newest version that this release supports."""

@@ -130,8 +130,8 @@ def tombstone_survives_new_grant(_: Around, *__: Any) -> None:
 
 
 @patches(History, "page")
-def events_of_current_batch_missed(page: Around, self: History, query: Any, latest: int, *kwargs: Any) -> Any:
-    return page(self, query, latest, 0, *kwargs[1:])
+def events_of_current_batch_missed(page: Around, self: History, builder: Any, latest: int, _: int) -> Any:
+    return page(self, builder, latest, 0)
 
 
 @patches(StateMachine, "_add_grace")

@@ -32,7 +32,7 @@ def all_events(state: StateMachine) -> list[Event]:
 
 
 def read_events(state: StateMachine, after: int) -> EventPage:
-    return state.history.page(ReadEvents("", (), below=True, after=after, limit=9_999), state.revision)
+    return state.queries.evaluate(ReadEvents("", (), below=True, after=after, limit=9_999))
 
 
 def execute_sql(directory: DataDirectory, statement: str) -> int:

@@ -20,7 +20,7 @@ from lessor.core.errors import Corrupt, ForeignDatabase
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.codec import INT_MAX, dumps, loads
-from lessor.core.wire.events import Event
+from lessor.core.wire.events import Event, encode_events
 from lessor.core.wire.messages import Truncate, WritePromise
 from lessor.storage import event_table, store_connection
 from lessor.storage.database import append_checksum
@@ -37,7 +37,8 @@ from .stores import MemoryStore
 
 BOB = Identity("lessor", 2, (1, 2, 3))
 HISTORY = tuple(
-    b"lessor/leases/%s/" % name for name in (b"events", b"intervals", b"notable_intervals", b"clock_samples")
+    b"lessor/leases/%s/" % name
+    for name in (b"events", b"archive", b"archive_head", b"intervals", b"notable_intervals", b"clock_samples")
 )
 """The state does not depend on these tables, so damage to them only shortens the history."""
 WRITER = b"lessor/control/writer"
@@ -122,7 +123,7 @@ def test_the_largest_row_fits_in_a_value() -> None:
     paths = [("x" * (limits.CLAIM_PATHS_BYTES_MAX // limits.RESOURCES_PER_CLAIM_MAX),)] * limits.RESOURCES_PER_CLAIM_MAX
     name, text = "x" * limits.HOLDER_BYTES_MAX, "x" * limits.DETAIL_BYTES_MAX
     event = Event(*[INT_MAX] * 3, "x" * 32, name, paths[0], *[INT_MAX] * 3, name, INT_MAX, tuple(paths), text)
-    assert 1.5 * len(dumps(event_table._encode_row([event] * event_table.EVENTS_PER_ROW))) < VALUE_BYTES_MAX
+    assert 1.5 * len(encode_events([event] * event_table.EVENTS_PER_ROW)) < VALUE_BYTES_MAX
 
 
 def test_a_newer_format_is_refused(path: Path, store: MemoryStore, tmp_path: Path) -> None:

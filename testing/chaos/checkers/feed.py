@@ -5,6 +5,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from typing import Final
 
+from ....core import limits
 from ..config import OBSERVER_PREFIX, is_probe
 from ..history import (
     OK,
@@ -150,7 +151,10 @@ def _find_unexplained_grants(events: list[FeedEvent], acquires: list[Acquire]) -
 
 
 def check_completeness(history: list[Record]) -> Verdict:
-    """Check that all observers receive the same events, once and in order, except in reported gaps."""
+    """Check that all observers receive the same events, once and in order, except in reported gaps.
+
+    An observer that fell far behind may also lack renewals, which are not archived.
+    """
     events_by_observer: dict[str, list[FeedEvent]] = {
         record.process: [] for record in select(history, ProcessExit) if record.process.startswith(OBSERVER_PREFIX)
     }
@@ -170,11 +174,13 @@ def check_completeness(history: list[Record]) -> Verdict:
             if _payload(first) != _payload(event):
                 message = f"{observer} and {first.observer} received different events for revision {event.revision}"
                 violations.append(Violation(0.0, message))
+    archived_upto = max(by_revision, default=0) - limits.EVENTS_RETAINED
     for observer, events in events_by_observer.items():
         violations += [
             Violation(0.0, f"{observer} never received revision {revision} ({by_revision[revision].event})")
             for revision in by_revision.keys() - {event.revision for event in events}
             if not any(gap.first <= revision <= gap.last for gap in gaps[observer])
+            and not (by_revision[revision].event == "renewed" and revision <= archived_upto)
         ]
     if any(not gaps[observer] for observer in events_by_observer):
         violations += _find_unpublished(history, by_revision)

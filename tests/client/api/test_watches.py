@@ -358,19 +358,36 @@ def test_events_survive_a_restart_of_the_node(tmp_path: Path) -> None:
 def test_discarded_events_are_reported_as_missed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Also after a restart."""
     monkeypatch.setattr(limits, "EVENTS_RETAINED", 4)
+    monkeypatch.setattr(limits, "EVENT_ARCHIVE_BYTES_MAX", 0)
     port = free_port()
     with lessor.embedded(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
         for _ in range(4):
             client.acquire("x").release()
         last = client.revision()
-        with client.watch("x", since=1) as watch:
-            assert next_events(watch, 1) == [Missed(2, last - 4)]
-            assert kinds(watch, 4) == ["granted", "released"] * 2
     with lessor.embedded(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
         now = client.revision()
         assert now > last, "the session of the first client has ended"
         with client.watch("x", since=1) as watch:
             assert next_events(watch, 1) == [Missed(2, now - 4)]
+            assert kinds(watch, 3) == ["released", "granted", "released"]
+
+
+def test_a_watch_resumes_from_the_archive(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only old renewals are left out, and they are no gap."""
+    monkeypatch.setattr(limits, "EVENTS_RETAINED", 4)
+    port = free_port()
+    with lessor.embedded(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
+        for _ in range(4):
+            lease = client.acquire("x", 600, auto_renew=False)
+            for _ in range(5):
+                lease.renew()
+            lease.release()
+    with (
+        lessor.embedded(tmp_path, port) as node,
+        lessor.connect(node.endpoints) as client,
+        client.watch("x", since=0) as watch,
+    ):
+        assert kinds(watch, 10) == ["granted", "released"] * 3 + ["granted", "renewed", "renewed", "released"]
 
 
 @pytest.mark.deep

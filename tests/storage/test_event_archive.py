@@ -1,0 +1,236 @@
+"""Events that have left memory: a reader gets every one but renewals, or is told which ones it has missed."""
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from lessor.core import limits
+from lessor.core.state.machine import StateMachine
+from lessor.core.wire import versions
+from lessor.core.wire.codec import dumps
+from lessor.core.wire.commands import ReadEvents
+from lessor.core.wire.events import Event, RenewalRun, expand_runs
+from lessor.storage import event_archive, event_table
+from lessor.storage.lease_tables import LeaseTables
+
+from ..support.history_generator import HistoryGenerator
+from ..support.lease_tables import replay
+from .stores import on_each_store
+
+RETAINED = 20
+
+
+@pytest.fixture(autouse=True)
+def small_limits(monkeypatch):
+    monkeypatch.setattr(limits, "EVENTS_RETAINED", RETAINED)
+    monkeypatch.setattr(limits, "LIST_SEARCH_MAX", 30)
+    monkeypatch.setattr(event_table, "EVENTS_PER_ROW", 7)
+    monkeypatch.setattr(event_archive, "READ_BYTES", 600)
+    monkeypatch.setattr(event_archive, "_FIRST_WINDOW", 4)
+
+
+class Node:
+    """Lease tables, and a record of everything that has happened."""
+
+    def __init__(self, directory, rng):
+        self.directory, self.rng = directory, rng
+        self.events: list[Event] = []
+        self.tables: LeaseTables = directory.open_lease_tables()
+        self.state = self.tables.load()
+        self.state.header.version, self.state.header.cluster = versions.LATEST, 2**60
+        self.tables.replace(self.state)
+
+    def emit(self, count, renewals=0.5):
+        for _ in range(count):
+            revision, rng = self.state.revision, self.rng
+            namespace, name = rng.choice(("shop", "billing")), rng.choice(("orders", "orders-old", "report"))
+            if rng.random() >= renewals:
+                kind = rng.choice(("granted", "released", "expired"))
+                item = Event(revision + 1, 1, 1, kind, namespace, (name, str(revision)), 1, 1, 1, "shop", 0)
+            elif (size := rng.choice((1, 3, 25))) == 1:
+                item = Event(revision + 1, 1, 1, "renewed", namespace, (name,), 1, 1, 1, "", 0)
+            else:
+                item = RenewalRun(
+                    revision + size, size, 1, 1, 1, 0, 0, "", dumps([[1, 1, namespace, "", [name]]] * size)
+                )
+            self.state.header.revision = item.revision
+            self.state.history.add([item])
+            self.events += expand_runs([item])
+
+    def save(self):
+        self.tables.save(self.state)
+
+    def restart(self, statement=None):
+        self.tables.close()
+        if statement:
+            with closing(sqlite3.connect(self.directory.path / "leases.db")) as shell, shell:
+                assert shell.execute(statement).rowcount == 1
+        self.tables = self.directory.open_lease_tables()
+        self.state = self.tables.load()
+        del self.events[self.state.revision :]
+
+    def follow(self, after, namespace="", path=(), *, limit=9, between_slices=lambda: None, can_see=lambda *_: True):
+        """Read pages for as long as a client does. Check them, and return the revisions reported as missed."""
+        start, delivered, missed = after, [], set()
+        while True:
+            query = ReadEvents(namespace, path, below=True, after=after, limit=limit)
+            for _, page in self.state.queries.run(query, can_see):
+                self.tables.read_archive(self.state)
+                if page is None:
+                    between_slices()
+            assert all(event.revision > page.missed_upto for event in page.events)
+            missed |= set(range(after + 1, page.missed_upto + 1))
+            delivered += page.events
+            is_last = not page.events and page.cursor - after < limits.LIST_SEARCH_MAX
+            after = page.cursor
+            if is_last:
+                break
+        assert after == self.state.revision, "the reader believed that it had caught up"
+        revisions = {event.revision for event in delivered}
+        assert delivered == [
+            event
+            for event in self.events[start:]
+            if event.concerns(namespace, path, below=True)
+            and can_see(event.namespace, event.path)
+            and event.revision not in missed
+            and (event.kind != "renewed" or event.revision in revisions or event.revision > after - RETAINED)
+        ]
+        return missed
+
+
+@pytest.fixture
+def node(directory, rng):
+    node = Node(directory, rng)
+    yield node
+    node.tables.close()
+
+
+@on_each_store
+def test_a_reader_misses_only_renewals_across_saves_and_crashes(node, rng):
+    for _ in range(40):
+        node.emit(rng.choice((1, 5, 40)), renewals=rng.choice((0, 0.5, 1)))
+        rng.choice((node.save, node.save, node.restart, lambda: node.tables.save_partial(node.state, 3)))()
+        query = rng.choice((("", ()), ("shop", ()), ("billing", ("orders",)), ("nobody", ())))
+        assert not node.follow(rng.randint(0, node.state.revision), *query, limit=rng.choice((2, 500)))
+    assert not node.follow(0, can_see=lambda namespace, _: namespace == "shop")
+
+
+def test_events_may_leave_memory_while_a_page_is_read(node):
+    node.emit(60)
+    node.save()
+    rounds = iter(range(30))
+
+    def more_events():
+        if next(rounds, None) is not None:
+            node.emit(4)
+            node.save()
+
+    revision = node.state.revision
+    assert not node.follow(0, between_slices=more_events)
+    assert node.state.revision > revision
+
+
+def test_memory_keeps_only_the_latest_and_the_unsaved_events(node):
+    """P10."""
+    node.emit(100, renewals=0)
+    assert len(node.state.history.after(0)) == 100
+    node.save()
+    node.emit(1, renewals=0)
+    assert len(node.state.history.after(0)) == RETAINED
+
+
+def test_renewals_take_no_space(node):
+    node.emit(200, renewals=1)
+    node.save()
+    assert list(node.tables._database.rows(event_archive._BATCHES)) == []
+    assert not node.follow(0)
+
+
+@on_each_store
+def test_the_oldest_events_are_deleted_and_reported_as_missed(node, monkeypatch):
+    """P10."""
+    monkeypatch.setattr(limits, "EVENT_ARCHIVE_BYTES_MAX", 4_000)
+    for round_ in range(30):
+        node.emit(200 if round_ == 20 else 12)
+        node.save()
+        if round_ % 7 == 0:
+            node.restart()
+        rows = list(node.tables._database.rows(event_archive._BATCHES))
+        size = sum(event_archive.ROW_BYTES + len(row[3]) for row in rows)
+        assert size <= 4_000
+    assert size > 3_500
+    assert node.follow(0) == set(range(1, rows[0][1] + 1)) != set()
+
+
+@pytest.mark.parametrize("index", [0, 3, -1])
+@pytest.mark.parametrize(
+    "damage",
+    [
+        "UPDATE archive SET after = after - 1 WHERE last = {}",
+        "UPDATE archive SET events = x'80' WHERE last = {}",
+        "DELETE FROM archive WHERE last = {}",
+    ],
+)
+def test_a_damaged_row_is_reported_as_missed(node, damage, index):
+    node.emit(50)
+    node.save()
+    last, after, *_ = list(node.tables._database.rows(event_archive._BATCHES))[index]
+    node.emit(30, renewals=1)
+    node.save()
+    node.restart(damage.format(last))
+    for namespace in ("", "nobody"):  # a gap also covers earlier revisions in which the page found nothing
+        missed = node.follow(0, namespace)
+        assert missed >= set(range(after + 1, last + 1))
+        assert max(missed) == last
+
+
+@pytest.mark.parametrize("is_stale", [False, True])
+def test_a_damaged_head_restarts_the_archive(node, is_stale):
+    """A head from an earlier save would pass off all later events as renewals."""
+    node.emit(50)
+    node.save()
+    [(_, *old)] = node.tables._database.rows(event_archive._HEAD)
+    node.emit(50)
+    node.save()
+    stale = f"UPDATE archive_head SET (start, start_offset, last, last_offset, upto, checksum) = {tuple(old)}"
+    node.restart(stale if is_stale else "DELETE FROM archive_head")
+    lost_upto = node.state.revision - RETAINED
+    assert node.follow(0) == set(range(1, lost_upto + 1))
+    for _ in range(3):
+        node.save()
+        node.emit(30)
+    assert not node.follow(lost_upto)
+
+
+@on_each_store
+def test_a_snapshot_restarts_the_archive(node):
+    node.emit(50)
+    node.save()
+    node.emit(50)
+    recent = node.state.history.after(0)
+    node.state = StateMachine.restore(node.state.snapshot())
+    node.state.history.restore(recent, node.state.revision)
+    lost_upto = node.state.revision - RETAINED
+    node.tables.replace(node.state)
+    node.emit(50)
+    node.save()
+    node.restart()
+    assert 0 < max(node.follow(0)) <= lost_upto
+
+
+@on_each_store
+def test_the_archive_starts_with_the_upgrade(directory):
+    """Until then, the previous release can still open the tables."""
+    with directory.open_lease_tables() as tables:
+        state = tables.load()
+        replay(state, HistoryGenerator(3, versions.EVENT_ARCHIVE - 1).generate(80))
+        tables.save(state)
+        assert (tables._database.pending_migration, state.history.archived_upto) == ("m010_event_archive", None)
+        state.header.version = versions.EVENT_ARCHIVE
+        tables.save(state)
+    with directory.open_lease_tables() as tables:
+        loaded = tables.load()
+        assert loaded.history.archived_upto == state.revision > RETAINED
+        assert loaded.history.after(0) == state.history.after(0)
+        assert event_archive.load(tables._database, state.revision).start == state.revision - RETAINED
