@@ -51,7 +51,6 @@ class PageBuilder:
         self._size = self._missed_upto = 0
         self._is_closed = False
 
-    @property
     def is_full(self) -> bool:
         is_large = len(self._events) >= self._query.limit or self._size >= limits.PAGE_BYTES_FOR_CLIENTS
         return is_large or self._is_closed
@@ -67,7 +66,7 @@ class PageBuilder:
 
     def skip_gap(self, last: int) -> None:
         """Report the events up to `last` as missed. A gap precedes a page's events, so it may have to end the page."""
-        if last <= self.cursor or self.is_full:
+        if last <= self.cursor or self.is_full():
             return
         if self._events:
             self._is_closed = True
@@ -78,7 +77,7 @@ class PageBuilder:
         """Advance to revision `last`, or until the page is full."""
         query = self._query
         for event in events:
-            if self.is_full or event.revision > last:
+            if self.is_full() or event.revision > last:
                 break
             if event.revision <= self.cursor:
                 continue
@@ -92,7 +91,7 @@ class PageBuilder:
                 self._size += sum(len(segment.encode()) for path in paths for segment in path) + len(event.why.encode())
                 self._size += FRAME_BYTES * len(event.others)  # many short paths are slow to encode
                 self.meter.work += ROW_COST + PATH_COST * len(event.others)
-        if not self.is_full:
+        if not self.is_full():
             self.cursor = max(self.cursor, last)
 
     def build(self, latest: int) -> EventPage:
@@ -157,7 +156,7 @@ class History:
         """Fill the page with events that are no longer in memory. More of them may be evicted at each yield."""
         if self.archived_upto is None:
             return
-        while page.cursor < self._evicted_upto(self.archived_upto) and page.revisions_left > 0 and not page.is_full:
+        while page.cursor < self._evicted_upto(self.archived_upto) and page.revisions_left > 0 and not page.is_full():
             self.archive_reads.append(read := ArchiveRead(page.cursor))
             page.meter.work += limits.QUERY_WORK_PER_TURN  # pays for the read, and ends the turn so that it can happen
             yield
@@ -165,7 +164,7 @@ class History:
                 # Stop where memory begins, because only memory has the renewals.
                 evicted_upto = self._evicted_upto(self.archived_upto)
                 self._scan_batch(page, batch, min(batch.last, evicted_upto))
-                if page.is_full or batch.last >= evicted_upto:
+                if page.is_full() or batch.last >= evicted_upto:
                     break
                 if page.meter.work >= limits.QUERY_WORK_PER_TURN:
                     yield
@@ -175,7 +174,7 @@ class History:
     @staticmethod
     def _scan_batch(page: PageBuilder, batch: ArchivedBatch, last: int) -> None:
         page.skip_gap(min(batch.after, last))
-        if page.is_full:
+        if page.is_full():
             return
         events = decode_events(batch.events) if page.may_match(batch.events) else []
         if events is None:
@@ -194,7 +193,7 @@ class History:
             page.skip_gap(self._evicted_upto(latest - in_batch))
         last = page.cursor + page.revisions_left
         for item in islice(self._items, self._find_after(page.cursor), None):
-            if page.is_full or page.cursor >= last:
+            if page.is_full() or page.cursor >= last:
                 break
             events: Iterable[Event] = ()
             if not isinstance(item, RenewalRun):

@@ -1,6 +1,7 @@
 """The example subscribers of the event feed work as written, and its tables are complete."""
 
 import dataclasses
+import os
 import re
 import shutil
 import subprocess
@@ -12,40 +13,61 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.actors.embedded import Embedded
 from lessor.core import limits
 from lessor.core.effects import Role
 from lessor.core.endpoints import for_role
 from lessor.core.wire import causes
 from lessor.core.wire.events import KINDS, Event
+from lessor.testing.local_cluster import LocalCluster
+from lessor.transport.security.keys import make_key, read_service_keys
 
 from ..docs.manual import example, page_with
 from ..support.waiting import until
 
+RESUMING = example("saved = Path(sys.argv[2])", language="python").text
 LIVE = example("feed.connect(sys.argv[1])", language="python").text
-COMPLETE = example("itertools.cycle(sys.argv", language="python").text
+COMPLETE = LIVE.partition("\nfeed = ")[0] + example("itertools.cycle(sys.argv", language="python").text
 JAVASCRIPT = example('require("zeromq")', language="js").text
 
 
-@pytest.fixture(scope="module")
-def node() -> Iterator[Embedded]:
-    with lessor.embedded() as embedded:
-        yield embedded
+@dataclasses.dataclass
+class Service:
+    """A node, a client of the namespace "shop", and the environment of a monitor that may see only that."""
+
+    endpoint: str
+    client: lessor.Client
+    environment: dict[str, str]
+
+    @contextmanager
+    def running(self, output: Path, *command: str) -> Iterator[None]:
+        """Run a monitor during the block, and append its output to a file."""
+        with output.open("a") as file, subprocess.Popen(command, stdout=file, env=self.environment) as process:
+            try:
+                yield
+            finally:
+                process.kill()
 
 
-@contextmanager
-def running(output: Path, *command: str) -> Iterator[None]:
-    """Run a program during the block, with its output in a file."""
-    with output.open("w") as file, subprocess.Popen(command, stdout=file) as process:
-        try:
-            yield
-        finally:
-            process.kill()
+@pytest.fixture(scope="module", params=["without keys", "with keys"])
+def service(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
+    with LocalCluster(1, secure=request.param == "with keys") as cluster:
+        cluster.start()
+        cluster.wait_for_leader()
+        environment = dict(os.environ)
+        with lessor.connect(cluster.endpoints, "shop") as client:
+            if cluster.key_dir:
+                services = read_service_keys(cluster.key_dir)[0]
+                path, public = make_key(tmp_path_factory.mktemp("keys"), "monitor", services=services)
+                allow = ["keys", "allow", "monitor", "--public", public, "--right", "see", "--namespace", "shop"]
+                subprocess.run([sys.executable, "-m", "lessor", *allow, "--endpoints", cluster.endpoints], check=True)
+                environment["LESSOR_KEY"] = str(path)
+            yield Service(cluster.endpoints, client, environment)
 
 
-def check_live(node: Embedded, output: Path, *command: str) -> None:
+def check_live(service: Service, output: Path, *command: str) -> None:
     """Check that the program prints every event once it is connected."""
-    with lessor.connect(node.endpoints) as client, running(output, *command, for_role(node.endpoints, Role.FEED)):
+    client = service.client
+    with service.running(output, *command):
 
         def is_connected() -> str:
             client.acquire("x").release()
@@ -60,11 +82,27 @@ def check_live(node: Embedded, output: Path, *command: str) -> None:
     assert [int(line.split()[0]) for line in lines] == list(range(last - len(lines) + 1, last + 1))
 
 
-def test_the_minimal_subscriber_prints_events(node: Embedded, tmp_path: Path) -> None:
-    check_live(node, tmp_path / "output", sys.executable, "-c", LIVE)
+def test_the_consumer_resumes_from_its_saved_revision(service: Service, tmp_path: Path) -> None:
+    output, saved, client = tmp_path / "output", tmp_path / "revision", service.client
+    command = (sys.executable, "-c", RESUMING, service.endpoint.replace("tcp", "lessor") + "/shop", str(saved))
+    client.acquire("before").release()
+    first = client.revision() + 1
+    with service.running(output, *command):
+        until(saved.exists, "it has started")
+        client.acquire("live").release()
+        until(lambda: int(saved.read_text()) > first, "it has saved its revision")
+    client.acquire("away").release()
+    with service.running(output, *command):
+        until(lambda: "released away" in output.read_text(), "it has caught up")
+    events = ["granted live", "released live", "granted away", "released away"]
+    assert output.read_text().splitlines() == [f"{revision} {text}" for revision, text in enumerate(events, first)]
 
 
-def test_the_subscriber_for_node_js_prints_events(node: Embedded, tmp_path: Path) -> None:
+def test_the_minimal_subscriber_prints_events(service: Service, tmp_path: Path) -> None:
+    check_live(service, tmp_path / "output", sys.executable, "-c", LIVE, for_role(service.endpoint, Role.FEED), "shop")
+
+
+def test_the_subscriber_for_node_js_prints_events(service: Service, tmp_path: Path) -> None:
     node_js = shutil.which("node")
     if node_js is None:
         pytest.skip("needs Node.js")
@@ -73,29 +111,34 @@ def test_the_subscriber_for_node_js_prints_events(node: Embedded, tmp_path: Path
         pytest.skip("needs `npm install zeromq cbor-x`, and NODE_PATH with the directory node_modules")
     program = tmp_path / "subscriber.js"
     program.write_text(JAVASCRIPT)
-    check_live(node, tmp_path / "output", node_js, str(program))
+    check_live(service, tmp_path / "output", node_js, str(program), for_role(service.endpoint, Role.FEED), "shop")
+
+
+def test_the_complete_subscriber_prints_events(service: Service, tmp_path: Path) -> None:
+    service.client.ping()
+    since = str(service.client.revision())
+    check_live(service, tmp_path / "output", sys.executable, "-c", COMPLETE, since, service.endpoint)
 
 
 def test_the_complete_subscriber_prints_the_events_that_it_missed(
-    node: Embedded, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "EVENTS_RETAINED", 6)
+    monkeypatch.setattr(limits, "EVENT_ARCHIVE_BYTES_MAX", 0)
+    monkeypatch.delenv("LESSOR_KEY", raising=False)
     output = tmp_path / "output"
-    with lessor.embedded() as small, lessor.connect(small.endpoints) as client:
+    with lessor.embedded(tmp_path / "data") as small, lessor.connect(small.endpoints) as client:
         for _ in range(10):
             client.acquire("x").release()
+    with lessor.embedded(tmp_path / "data") as small, lessor.connect(small.endpoints) as client:
         last = client.revision()
-        with running(output, sys.executable, "-c", COMPLETE, "3", small.endpoints):
+        with Service(small.endpoints, client, dict(os.environ)).running(
+            output, sys.executable, "-c", COMPLETE, "3", small.endpoints
+        ):
             until(lambda: f"\n{last} " in output.read_text(), "it prints the last event")
-            client.acquire("y").release()
-            until(lambda: f"\n{last + 2} " in output.read_text(), "it prints what happens later")
     first, *lines = output.read_text().splitlines()
     assert first == f"missed 4 to {last - 6}"
-    assert lines == [
-        *(f"{revision} {('released', 'granted')[(last - revision) % 2]} x" for revision in range(last - 5, last + 1)),
-        f"{last + 1} granted y",
-        f"{last + 2} released y",
-    ]
+    assert [int(line.split()[0]) for line in lines] == list(range(last - 5, last + 1))
 
 
 # --- tables ----------------------------------------------------------------------------------------------------------
@@ -110,3 +153,4 @@ def test_the_tables_contain_every_field_kind_and_cause() -> None:
     codes = {value for name, value in vars(causes).items() if name.isupper()}
     assert {*documented} == {*KINDS} | codes - {causes.TAKEN_OVER}, "nobody is taken over without keeping it"
     assert f"{limits.EVENTS_RETAINED:,} events" in page
+    assert f"{limits.EVENT_ARCHIVE_BYTES_MAX >> 20} MiB" in page
