@@ -138,6 +138,11 @@ def _on_claims(
             yield Requirement(Right.SEE if observes else right, claim.namespace, resource.path, since=since)
 
 
+def may_hold(grants: Sequence[Grant], claim: ClaimLike, version: int) -> bool:
+    """Return whether the grants allow all of a claim's paths to be held."""
+    return all(_is_met(grants, requirement, version) for requirement in _on_claims(Right.HOLD, (claim,)))
+
+
 def _on_path(right: Right) -> Declaration:
     return lambda operation, _: (Requirement(right, operation.namespace, operation.path),)
 

@@ -30,6 +30,7 @@ from ..wire.access import (
 )
 from ..wire.codec import decode, encode
 from ..wire.results import NOT_ALLOWED, TOO_MANY, Done, Failed, Result
+from .backlog import Backlog
 from .claims import Claims
 from .context import Context, failed
 from .records import ClaimRecord, RegisterRecord
@@ -96,13 +97,16 @@ class _StateLookup(Lookup):
 class AccessControl:
     """Maintains and enforces the access rules, which are stored as registers in the `RULES_NAMESPACE` namespace."""
 
-    def __init__(self, context: Context, registers: Registers, claims: Claims, sessions: Sessions) -> None:
+    def __init__(
+        self, context: Context, registers: Registers, claims: Claims, sessions: Sessions, backlog: Backlog
+    ) -> None:
         self.rules: dict[str, AccessRule] = {}
         """Rules by key name. The dict is replaced rather than mutated, so other threads can read it safely."""
         self._context = context
         self._table = registers.table
         self._claims = claims
         self._sessions = sessions
+        self._backlog = backlog
 
     def restore(self) -> None:
         """Load the rules from the restored registers."""
@@ -116,6 +120,7 @@ class AccessControl:
 
     def _set_rules(self, rules: dict[str, AccessRule]) -> None:
         self.rules = rules
+        self._context.grants = {name: rule.grants for name, rule in rules.items()}
         self._context.quotas = {name: rule.quota for name, rule in rules.items() if rule.quota != NO_QUOTA}
         self._context.byte_quotas = {name: limit for name, rule in rules.items() if (limit := _byte_quota(rule))}
 
@@ -170,7 +175,10 @@ class AccessControl:
         if len(keys) > limits.KEYS_PER_NAME_MAX or len(grants) > limits.GRANTS_PER_KEY_MAX:
             return failed(TOO_MANY, "key_rules", limits.KEYS_PER_NAME_MAX, limits.GRANTS_PER_KEY_MAX)
         quota, bytes_max = _merge_quota(old.quota, operation.quota), _merge(old.bytes_max, operation.bytes_max)
-        return self._put(operation.name, AccessRule(keys, grants, quota, bytes_max), "key_allowed")
+        result = self._put(operation.name, AccessRule(keys, grants, quota, bytes_max), "key_allowed")
+        if self._grants(operation.name) != old.grants:
+            self._backlog.on_rights_added(operation.name)
+        return result
 
     def revoke(self, operation: Revoke) -> Result:
         """Remove a key or rights from a rule. If neither is specified, delete the whole rule."""
@@ -180,7 +188,10 @@ class AccessControl:
         keys = tuple([key for key in old.keys if key != operation.key])
         grants = tuple([grant for grant in old.grants if grant not in operation.grants])
         rule = replace(old, keys=keys, grants=grants) if operation.key or operation.grants else NO_RULE
-        return self._put(operation.name, rule, "key_revoked")
+        result = self._put(operation.name, rule, "key_revoked")
+        if self._grants(operation.name) != old.grants:
+            self._backlog.cancel_revoked_waits(operation.name)
+        return result
 
     def _put(self, name: str, rule: AccessRule, kind: str) -> Result:
         if rule == self.rules.get(name):

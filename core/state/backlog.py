@@ -5,6 +5,7 @@ replicated state, and the following batches resume it:
 - A deadline stays due. Until it fires, its lease or session is as valid as before, so nothing ends early (P4).
 - The end of a session or a forced deletion becomes a `Sweep`. Its claims are doomed: they cannot be granted or used,
   but block other claims until the sweep reaches them (P3).
+- A revocation becomes a `Sweep` of the key's waiting claims. Those that it may not hold are doomed in the same way.
 - A run of grants sets `StateHeader.grant_from`. The waiters keep their places, so nobody overtakes them (P7).
 
 Skipping a stale entry of an index must cost no budget, because a restored node has no such entries (P1).
@@ -15,6 +16,7 @@ from dataclasses import replace
 
 from .. import limits
 from ..wire import causes, versions
+from ..wire.access import RULES_NAMESPACE
 from .claims import Claims
 from .context import Context
 from .namespaces import Namespaces
@@ -68,6 +70,20 @@ class Backlog:
             sweep = replace(sweep, lock_delay_ms=max(delay_ms, earlier.lock_delay_ms))
         self._start(sweep)
 
+    def cancel_revoked_waits(self, key_name: str) -> None:
+        """Cancel the waiting claims that a key may no longer hold.
+
+        Observers stay: they hold nothing, and a client takes the end of one to mean that the name is free.
+        """
+        header = self._context.header
+        if header.version >= versions.REVOKED_WAITS and key_name in self._claims.count_by_owner:
+            self._start(Sweep(causes.RIGHT_REVOKED, 0, RULES_NAMESPACE, (key_name,), header.last_claim))
+
+    def on_rights_added(self, key_name: str) -> None:
+        """Serve the waiters whose turn came while they were doomed by a revocation that has now been undone."""
+        if (RULES_NAMESPACE, (key_name,)) in self._claims.sweeps:
+            self._context.header.grant_from = 1
+
     def resume(self) -> None:
         """Do one entry's share of the work. Sweeps take turns, so that a large one does not hold up the others."""
         context, sweeps = self._context, self._claims.sweeps
@@ -77,7 +93,7 @@ class Backlog:
             if target not in self._remaining:
                 self._remaining[target] = self._list_claims(sweep)
             is_done = self._run(sweep, self._remaining[target])
-            del sweeps[target]
+            sweep = sweeps.pop(target)
             if is_done:
                 del self._remaining[target]
             else:
@@ -115,7 +131,9 @@ class Backlog:
         if sweep.session:
             numbers = sorted(self._sessions[sweep.session].claims)
             return [n for n in reversed(numbers) if claims[n].token] + [n for n in numbers if not claims[n].token]
-        if sweep.cause == causes.NAMESPACE_DROPPED:
+        if sweep.cause == causes.RIGHT_REVOKED:
+            numbers = [number for number, claim in claims.items() if not claim.token and claim.owner == sweep.path[0]]
+        elif sweep.cause == causes.NAMESPACE_DROPPED:
             numbers = [number for number, claim in claims.items() if claim.namespace == sweep.namespace]
         else:
             queues = self._claims.queues.get(sweep.namespace)
@@ -124,6 +142,8 @@ class Backlog:
 
     def _run(self, sweep: Sweep, remaining: list[int], *, can_pause: bool = True) -> bool:
         """Work through `remaining` while the budget lasts, and return whether the sweep is complete."""
+        if sweep.cause == causes.RIGHT_REVOKED:
+            return self._review(sweep, remaining, can_pause=can_pause)
         context, claims = self._context, self._claims
         while remaining:
             claim = claims.by_number.get(remaining[-1])
@@ -143,4 +163,21 @@ class Backlog:
             kind = "session_expired" if sweep.cause == causes.SESSION_EXPIRED else "session_closed"
             cause = sweep.cause if sweep.cause in (causes.SESSION_ENDED, causes.HOLDER_DIED) else ""
             context.emit(kind, session=sweep.session, namespace=session.record.namespace, cause=cause)
+        return True
+
+    def _review(self, sweep: Sweep, remaining: list[int], *, can_pause: bool) -> bool:
+        """Like `_run`, for a revocation. It records its position, because the claims that it spares remain (P1)."""
+        context, claims = self._context, self._claims
+        while remaining:
+            claim = claims.by_number.get(remaining[-1])
+            if claim is not None and claims.sweeps.is_under_review(claim):
+                if can_pause and context.budget <= 0:
+                    claims.sweeps[target_of(sweep)] = replace(sweep, last_claim=claim.claim)
+                    return False
+                if claims.is_revoked(claim):
+                    claims.end(claim, "cancelled", sweep.cause, notify=True)
+                else:
+                    context.budget -= 1
+            remaining.pop()
+        context.budget -= 1
         return True

@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Literal
 
 from .. import limits
+from ..permissions import may_hold
 from ..wire import causes, versions
 from ..wire.commands import (
     FOREVER,
@@ -272,9 +273,9 @@ class Claims:
         return Renewed(claim.ends_at_ms)
 
     def renew_many(
-        self, operation: RenewMany, session: Session, may_hold: Callable[[ClaimRecord], bool] | None
+        self, operation: RenewMany, session: Session, may_renew: Callable[[ClaimRecord], bool] | None
     ) -> RenewedMany:
-        """Extend many grants with one run of events and one row to save. `may_hold` checks a restricted key's rights.
+        """Extend many grants with one run of events and one row to save. `may_renew` checks a restricted key's rights.
 
         The grants are in the requesting session or in none, so there is no holder to notify.
         """
@@ -296,7 +297,7 @@ class Claims:
                 or claim.ends_at_ms <= clock_ms  # overdue, so it may have no entry in the heap
                 or (self.sweeps and self.is_doomed(claim))
                 or not can_share_renewal(claim.resources)
-                or (may_hold is not None and not may_hold(claim))
+                or (may_renew is not None and not may_renew(claim))
             ):
                 skipped.append(token)
             elif claim.ends_at_ms < ends_at_ms:  # never shorten a lease (P4)
@@ -707,7 +708,14 @@ class Claims:
         sweep = self.sweeps.get(claim.session)
         if sweep is not None and not (claim.token and self.outlives_session(claim, sweep.cause)):
             return True
-        return self.sweeps.find_deletion(claim) is not None
+        return self.sweeps.find_deletion(claim) is not None or self.is_revoked(claim)
+
+    def is_revoked(self, claim: ClaimRecord) -> bool:
+        """Return whether a claim is waiting for something that its key has lost the right to hold."""
+        context = self._context
+        return self.sweeps.is_under_review(claim) and not may_hold(
+            context.grants.get(claim.owner, ()), claim, context.header.version
+        )
 
     # --- lookups -----------------------------------------------------------------------------------------------------
 

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field, replace
 
 from .. import limits
 from ..wire import versions
-from ..wire.access import NO_QUOTA, Quota
+from ..wire.access import NO_QUOTA, Grant, Quota
 from ..wire.codec import INT_MAX
 from ..wire.compat import downgrade_to_v1
 from ..wire.events import Event, EventOrRun, RenewalRun, expand_runs
@@ -49,6 +49,7 @@ class Context:
     key_name: str = ""  # name of the key that authenticated the current command
     address: str = ""  # the client's address, if events should include it
     owner: str = ""  # `key_name` if access rules restrict that key; new sessions and claims are charged to it
+    grants: dict[str, tuple[Grant, ...]] = field(default_factory=dict)  # by key name
     quotas: dict[str, Quota] = field(default_factory=dict)  # by key name; unlimited keys are omitted
     byte_quotas: dict[str, int] = field(default_factory=dict)  # keyed like `quotas`
     wall_ms: int = 0  # wall-clock time of the current entry; informational only

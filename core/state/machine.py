@@ -155,7 +155,7 @@ class StateMachine:
         )
         self.history = self.queries.history
         self.intervals = self.context.intervals
-        self.access = AccessControl(self.context, self.registers, self.claims, self.open_sessions)
+        self.access = AccessControl(self.context, self.registers, self.claims, self.open_sessions, self._backlog)
         self._space = SpaceChecker(
             self.context, self.claims, self.pins, self.registers, self.semaphores, self.access, self.tombstones
         )

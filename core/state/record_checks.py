@@ -143,7 +143,10 @@ def _check_queues(
             continue
         queue = queues.setdefault(claim.namespace, Queues())
         is_postponed = (
-            claim.session in sweeps or bool(sweeps.find_deletion(claim)) or 0 < header.grant_from <= claim.claim
+            claim.session in sweeps
+            or bool(sweeps.find_deletion(claim))
+            or sweeps.is_under_review(claim)
+            or 0 < header.grant_from <= claim.claim
         )
         _require(
             is_postponed or not queue.is_ready(claim.claim, claim.resources),

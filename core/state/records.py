@@ -37,6 +37,9 @@ from ..wire.results import Result
 class Sweep:
     """The job of ending all claims of a session, a semaphore or a namespace. See `backlog`.
 
+    After a revocation, it ends the waiting claims that a key may no longer hold. Its namespace and path are then those
+    of the key's rule, and `last_claim` falls as it proceeds.
+
     Attributes:
         cause: why they end. Empty for a session that its own client closed.
         last_claim: a deletion spares the claims that arrived after this one.

@@ -1,10 +1,11 @@
 """An index of the unfinished sweeps, which tells whether a claim is about to be ended by one. See `backlog`."""
 
 from ..wire import causes
+from ..wire.access import RULES_NAMESPACE
 from .records import ClaimRecord, Sweep
 
 Target = int | str | tuple[str, tuple[str, ...]]
-"""A session number, a namespace, or the namespace and path of a semaphore."""
+"""A session number, a namespace, or the namespace and path of a semaphore or an access rule."""
 
 
 def target_of(sweep: Sweep) -> Target:
@@ -24,3 +25,8 @@ class Sweeps(dict[Target, Sweep]):
                 if (sweep := self.get(target)) is not None and claim.claim <= sweep.last_claim:
                     return sweep
         return None
+
+    def is_under_review(self, claim: ClaimRecord) -> bool:
+        """Return whether a revocation has yet to check that a waiting claim's key may still hold it."""
+        sweep = self.get((RULES_NAMESPACE, (claim.owner,)))
+        return sweep is not None and claim.claim <= sweep.last_claim and not claim.token and not claim.watermark

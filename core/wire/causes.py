@@ -38,6 +38,8 @@ SEMAPHORE_DELETED: Final = "semaphore_deleted"
 # --- why a wait ended ---
 CANCELLED: Final = "cancelled"
 TIMED_OUT: Final = "timed_out"
+RIGHT_REVOKED: Final = "right_revoked"
+"""Its key lost the right to hold one of its paths."""
 FREE: Final = "free"
 """An observing claim found the path free."""
 HELD: Final = "held"

@@ -37,6 +37,7 @@ CAUSE_MESSAGES: Final = {
     causes.RESTORED: "the cluster was restored from a backup, and leases of the old one may still be held",
     causes.NAMESPACE_DROPPED: "its namespace was dropped",
     causes.SEMAPHORE_DELETED: "the semaphore was deleted",
+    causes.RIGHT_REVOKED: "its key may no longer hold it",
     causes.FREE: FREE_REASON,
     causes.HELD: "it is held",
 }

@@ -107,5 +107,8 @@ it would reject every request for it, even the retry of one that has been execut
 EVENT_ARCHIVE: Final = 7
 """Nodes archive events on disk, in tables that older releases cannot open."""
 
+REVOKED_WAITS: Final = 7
+"""Revoking a right cancels the key's waiting claims that needed it."""
+
 LATEST: Final = 7
 """The newest version that this release supports."""
