@@ -95,9 +95,11 @@ class Metrics(Collector):
         yield _counter("requests", "Requests that the node has served as leader.", gateway.core.response_count)
         yield _counter(
             "requests_busy",
-            "Requests rejected because too many were in flight, or a client exceeded its quota.",
+            "Requests answered as busy, because of load or a request quota. Clients retry them.",
             gateway.core.busy_count,
         )
+        refusals = {reason.value: count for reason, count in gateway.core.refusals.counts.items()}
+        yield _labeled_counter("requests_refused", "Requests that the node has refused, by reason.", "reason", refusals)
         yield _duration_histogram(
             "journal_commit", "Duration of journal commits, including the fsync.", acceptor.commit_ms
         )

@@ -40,6 +40,7 @@ class ConditionKind(enum.StrEnum):
     CATCHING_UP = enum.auto()
     OVERLOADED = enum.auto()
     EXPIRY_LAGGING = enum.auto()
+    QUOTA_REACHED = enum.auto()
     ADDRESS_MISMATCH = enum.auto()
     STATE_NEARLY_FULL = enum.auto()
     WAL_GROWING = enum.auto()

@@ -64,6 +64,7 @@ class Observations:
     listening: str = ""  # the addresses that it has bound
     busiest_clients: tuple[str, ...] = ()  # empty unless it has recently shed load
     backlog_ms: int = 0  # how long it has been working off a backlog as the leader
+    reached_quotas: tuple[tuple[str, str], ...] = ()  # (key name, quota) for which it has recently refused requests
 
 
 # --- one node --------------------------------------------------------------------------------------------------------
@@ -81,6 +82,7 @@ def diagnose_node(status: StatusResponse, observations: Observations) -> tuple[C
         hung = [node] if vitals.unresponsive else []
         conditions += _check_availability([status], hung, size=len(status.members) or 1, long_outage=vitals.long_outage)
         conditions += _check_progress(status, observations)
+        conditions += _check_quotas(node, observations.reached_quotas)
         conditions += _check_configuration(status, observations)
     return sort_by_severity(conditions)
 
@@ -139,6 +141,16 @@ def _check_progress(status: StatusResponse, observations: Observations) -> Itera
             0,
             f"the cluster was restored from a backup, so no leases will be granted for up to {seconds} s",
             "wait: clients may still hold leases from the old cluster until then",
+        )
+
+
+def _check_quotas(node: int, reached: Sequence[tuple[str, str]]) -> Iterator[Condition]:
+    if reached:
+        quotas = ", ".join([f"key {name!r} has reached its --{quota} quota" for name, quota in reached])
+        yield ConditionKind.QUOTA_REACHED.create(
+            node,
+            f"node {node} has recently refused requests: {quotas}",
+            "check the application for a leak or a busy loop, or raise the quota with `lessor keys allow`",
         )
 
 

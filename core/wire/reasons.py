@@ -83,8 +83,10 @@ _TEMPLATES: Final = {
     "version": "the register has version {a}",
     "key_names": "there are rules for {a} names: no more are allowed",
     "key_rules": "a name can have {a} keys and {b} rights",
-    "sessions_of_key": "{name} has as many sessions as its quota allows: {a}",
-    "claims_of_key": "{name} has as many claims as its quota allows: {a}",
+    "sessions_of_key": "{name} has as many sessions as its quota allows: {a}; "
+    "close unused clients, or raise the quota with `lessor keys allow --sessions`",
+    "claims_of_key": "{name} has as many claims as its quota allows: {a}; "
+    "release unused leases, or raise the quota with `lessor keys allow --claims`",
     "bytes_of_key": "{name} has stored {b} bytes, and {c} more would exceed its quota of {a}: "
     "erase registers, or raise the quota with `lessor keys allow --bytes`",
     "needs_see": "the key of this client may not see {location}" + _HOW_TO_ALLOW,

@@ -79,7 +79,7 @@ class Redirect:
     members: Annotated[tuple[Endpoint, ...], MaxItems(limits.NODES_MAX)] = ()
 
 
-@wire(113, added=1)
+@wire(113, added=2)
 @value
 class Busy:
     """The leader is overloaded, or the key is over its quota. The request had no effect, and can be retried (P10)."""
@@ -87,6 +87,8 @@ class Busy:
     number: int
     retry_after_ms: int = 0
     """How long to pause all new work, or 0 if only this request is affected. Needs a client of version 6 or later."""
+    requests_max: int = 0
+    """The key's quota of requests per second, if that is the reason. Needs a client of version 7 or later."""
 
 
 @wire(114)

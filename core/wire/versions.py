@@ -110,5 +110,11 @@ EVENT_ARCHIVE: Final = 7
 REVOKED_WAITS: Final = 7
 """Revoking a right cancels the key's waiting claims that needed it."""
 
+BLIND_LISTINGS: Final = 7
+"""A listing is refused, instead of being empty, if its key can see nothing of what it asks for."""
+
+QUOTA_IN_BUSY: Final = 7
+"""Clients can decode the quota that a `Busy` response names."""
+
 LATEST: Final = 7
 """The newest version that this release supports."""

@@ -96,7 +96,15 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} rejects {{ $value | humanize }} requests per second as busy."
-          description: The leader is overloaded, or a client exceeds its quota. Slow the client down, or add CPU.
+          description: The leader is overloaded, or a client exceeds its request quota. Slow the client down, or add CPU.
+
+      - alert: LessorRefusesRequests
+        expr: rate(lessor_requests_refused_total{reason=~"not_allowed|namespace_limit"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing requests: {{ $labels.reason }}."
+          description: A key lacks a right, which the node's log names, or a namespace has reached its limit on claims.
 
       - alert: LessorLeasesLost
         expr: max by (job) (sum by (job, instance) (increase(lessor_losses_total[5m]))) > 10 # every node counts them

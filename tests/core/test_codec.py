@@ -125,7 +125,7 @@ cause who address
 110 Request session number acked_below operation proof
 111 Response number clock_ms result cluster version
 112 Redirect number leader endpoint indefinite epoch members
-113 Busy number retry_after_ms
+113 Busy number retry_after_ms requests_max
 114 Rejected number reason
 115 Notice session clock_ms status cluster
 116 StatusRequest number

@@ -150,7 +150,8 @@ def test_leases_that_outlive_their_session_still_count() -> None:
         service.execute_as("ann", CloseSession(), session)
     session = service.open("ann").session
     refused = service.execute_as("ann", claim("z"), session)
-    assert format_reason(refused) == "'ann' has as many claims as its quota allows: 2"
+    assert format_reason(refused).startswith("'ann' has as many claims as its quota allows: 2")
+    assert "lessor keys allow --claims" in format_reason(refused)
     service.advance(60_000)
     assert service.execute_as("ann", claim("z"), session).token
 

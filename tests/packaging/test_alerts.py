@@ -35,6 +35,7 @@ TROUBLES = [
     ("LessorStateNearlyFull", "lessor_state_bytes", "500000000x30"),
     ("LessorDescriptorsShort", "process_open_fds", "900x30"),
     ("LessorRejectsRequests", "lessor_requests_busy_total", "0+6000x30"),
+    ("LessorRefusesRequests", 'lessor_requests_refused_total reason="not_allowed"', "0+1x30"),
     ("LessorLeasesLost", 'lessor_losses_total reason="expired"', "0x28 100 100"),
     ("LessorConditionPersists", 'lessor_condition name="overloaded"', " ".join("01" * 16)),
     *[

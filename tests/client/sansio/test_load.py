@@ -121,6 +121,7 @@ def test_callers_that_time_out_do_not_waste_a_request_quota(names):
         app.world.at(app.world.now + 20 * task, lambda task=task: app.acquire(task, app.client.release, wait_ms=2_000))
     app.world.run(6_000)
     assert app.measure(6_000)[0] >= 45, "a lock takes two requests, so the quota allows 60 at most"
+    assert any("quota of 20 requests per second" in str(error) for error in app.errors)
 
 
 @pytest.mark.parametrize("names", ["flat names", "paths"])
