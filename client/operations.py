@@ -531,9 +531,9 @@ def events_since(namespace: str, name: Name | None, revision: int, *, below: boo
     return PreparedRequest(operation, parse=parse)
 
 
-def latest_revision() -> PreparedRequest[Events]:
-    """Read the cluster's latest revision, without any events."""
-    return events_since("", None, _UNREACHABLE_REVISION, below=True)
+def latest_revision(namespace: str = "", name: Name | None = None, *, below: bool = True) -> PreparedRequest[Events]:
+    """Read the cluster's latest revision, without any events. It is refused if the key could see none for the name."""
+    return events_since(namespace, name, _UNREACHABLE_REVISION, below=below)
 
 
 # --- result parsers --------------------------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ receives them.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from typing import Any, Final, Protocol
 
 from .value import value
@@ -27,13 +28,17 @@ from .wire.resources import MARKER_SUFFIX, Mode, Resource, covers
 
 @value
 class Requirement:
-    """A right required as of state version `since`. With `anywhere`, a grant on any path in the namespace will do."""
+    """A right required as of state version `since`.
+
+    With `anywhere`, a grant below the path will do too. With `any_namespace`, so will a grant in any one namespace.
+    """
 
     right: Right
     namespace: str
     path: tuple[str, ...] = ()
     anywhere: bool = False
     since: int = versions.ACCESS_CONTROL
+    any_namespace: bool = False
 
 
 UNDECLARED: Final = Requirement(Right.OPERATE, ALL_NAMESPACES, since=versions.FIRST)
@@ -93,8 +98,11 @@ Declaration = Callable[[Any, Lookup], Iterable[Requirement]]
 def is_satisfied(grants: Sequence[Grant], requirement: Requirement) -> bool:
     return any(
         grant.right >= requirement.right
-        and grant.namespace in (ALL_NAMESPACES, requirement.namespace)
-        and (requirement.anywhere or requirement.path[: len(grant.path)] == grant.path)
+        and (grant.namespace in (ALL_NAMESPACES, requirement.namespace) or requirement.any_namespace)
+        and (
+            requirement.path[: len(grant.path)] == grant.path
+            or (requirement.anywhere and grant.path[: len(requirement.path)] == requirement.path)
+        )
         for grant in grants
     )
 
@@ -110,7 +118,7 @@ def _is_met(grants: Sequence[Grant], requirement: Requirement, version: int) -> 
     if requirement.since > version or is_satisfied(grants, requirement):
         return True
     job = find_job(requirement.path) if version >= versions.JOB_MARKER_RIGHTS else None
-    return job is not None and is_satisfied(grants, Requirement(requirement.right, requirement.namespace, job))
+    return job is not None and is_satisfied(grants, replace(requirement, path=job, anywhere=False))
 
 
 def list_requirements(message: object, lookup: Lookup = NO_STATE) -> Iterable[Requirement]:
@@ -217,6 +225,21 @@ def _transact(operation: commands.Transact, lookup: Lookup) -> Iterator[Requirem
         yield from list_requirements(part, lookup)
 
 
+def _listing(namespace: str, path: tuple[str, ...] = (), *, below: bool = True) -> Iterable[Requirement]:
+    """Require that the key may see some of a listing. Otherwise the listing would look empty, whatever is there."""
+    return (Requirement(Right.SEE, namespace, path, below, versions.BLIND_LISTINGS, namespace == ALL_NAMESPACES),)
+
+
+def _list_records(query: commands.ListRecords | inspection.Search, _: Lookup) -> Iterable[Requirement]:
+    """Sessions and namespaces have no path, so listing them takes a right on a whole namespace."""
+    is_lookup = isinstance(query, inspection.Search) and query.session
+    return _listing(query.namespace, below=bool(is_lookup) or query.kind not in ("sessions", "namespaces"))
+
+
+def _read_events(query: commands.ReadEvents, _: Lookup) -> Iterable[Requirement]:
+    return _listing(query.namespace, query.path, below=query.below) if query.namespace else _listing(ALL_NAMESPACES)
+
+
 def _operate(_message: object, _lookup: Lookup) -> Iterable[Requirement]:
     return (Requirement(Right.OPERATE, ALL_NAMESPACES),)
 
@@ -276,14 +299,14 @@ DECLARATIONS: Final[dict[type, Declaration]] = {
     commands.DescribeNamespace: _on_namespace(Right.SEE),
     # queries whose results are filtered by what the key may see
     commands.Validate: _any_key,
-    commands.ListClaims: _any_key,
-    commands.ListRecords: _any_key,
-    commands.ReadRegisters: _any_key,
-    commands.ReadEvents: _any_key,
-    inspection.Search: _any_key,
+    commands.ListClaims: lambda query, _: _listing(query.namespace),
+    commands.ListRecords: _list_records,
+    commands.ReadRegisters: lambda query, _: _listing(query.namespace, query.path),
+    commands.ReadEvents: _read_events,
+    inspection.Search: _list_records,
     inspection.ListBlockers: _any_key,
-    inspection.ReadTimeline: _any_key,
-    inspection.ReadActivity: _any_key,
+    inspection.ReadTimeline: lambda query, _: _listing(query.scope.namespace, query.scope.path),
+    inspection.ReadActivity: lambda query, _: _listing(query.scope.namespace, query.scope.path),
     # keys
     Allow: _operate,
     Revoke: _operate,

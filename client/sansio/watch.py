@@ -86,7 +86,9 @@ class WatchState:
         return self._cursor is not None
 
     def next_request(self) -> PreparedRequest[Events]:
-        return operations.latest_revision() if self._cursor is None else self._request_since(self._cursor)
+        if self._cursor is None:
+            return operations.latest_revision(self.namespace, self._name, below=self.below)
+        return self._request_since(self._cursor)
 
     def _request_since(self, revision: int) -> PreparedRequest[Events]:
         return operations.events_since(self.namespace, self._name, revision, below=self.below)

@@ -37,6 +37,7 @@ from lessor.core.wire.commands import (
     Validate,
 )
 from lessor.core.wire.events import AUDITED
+from lessor.core.wire.inspection import ReadTimeline, Scope, Search
 from lessor.core.wire.messages import Leadership
 from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Mode, Resource
@@ -58,17 +59,7 @@ from ..support.leases import StateDriver, replay_log, sample_history
 from ..support.operations import ALL_OPERATIONS
 
 OWN_SESSION = {"Withdraw", "CloseSession", "Ping", "Cancel", "KeepAlive", "RenewMany"}
-LISTINGS = {
-    "ListClaims",
-    "ListRecords",
-    "ReadEvents",
-    "ReadRegisters",
-    "Validate",
-    "Search",
-    "ListBlockers",
-    "ReadTimeline",
-    "ReadActivity",
-}
+LOOKUPS = {"Validate", "ListBlockers"}
 
 
 # --- matching grants -------------------------------------------------------------------------------------------------
@@ -89,9 +80,8 @@ def test_a_right_covers_a_path_and_everything_below_it() -> None:
         def covers(grant: Grant, need: Requirement = need) -> bool:
             if grant.namespace and grant.namespace != need.namespace:
                 return False
-            if need.anywhere or not grant.path:
-                return True
-            return "/".join((*need.path, "")).startswith("/".join((*grant.path, "")))
+            needed, granted = "/".join((*need.path, "")), "/".join((*grant.path, ""))
+            return needed.startswith(granted) or (need.anywhere and granted.startswith(needed))
 
         expected = any(covers(grant) and grant.right >= need.right for grant in grants)
         assert is_satisfied(grants, need) is expected
@@ -109,7 +99,7 @@ def test_without_a_right_no_operation_reads_or_changes_anything(operation: Opera
     name = type(operation).__name__
     refusal = rules.authorize("eve", operation)
     assert rules.authorize("nobody", operation) == refusal
-    if name in OWN_SESSION | LISTINGS:
+    if name in OWN_SESSION | LOOKUPS:
         assert refusal is None, "it concerns only the client's own session, or shows only what it may see"
     else:
         assert is_refused(refusal)
@@ -206,16 +196,39 @@ def test_listings_show_only_what_the_client_may_see() -> None:
     assert [(info.namespace, info.path) for info in claims] == [("n", ("a", "b"))]
     registers = service.execute_as("ann", ListRecords("registers", "", 0, 100)).records
     assert [record.path for record in registers] == [("a", "b")]
-    assert service.execute_as("ann", ListRecords("sessions", "", 0, 100)).records == ()
-    assert service.execute_as("ann", ListRecords("namespaces", "", 0, 100)).records == ()
     events = service.execute_as("ann", ReadEvents("", (), below=True, after=0, limit=100)).events
     assert {(event.namespace, event.path) for event in events} == {("n", ("a", "b"))}
     assert [service.execute_as("ann", Validate(token)) == NotHeld() for token in (1, 2)] == [False, True]
-    assert service.execute_as("eve", ListClaims("", 0, 100)).claims == ()
     assert len(service.execute(0, ListClaims("", 0, 100)).claims) == 4
     assert len(service.execute(0, ListRecords("registers", "", 0, 100)).records) == 3, (
         "rules are no registers to clients"
     )
+
+
+@pytest.mark.parametrize(
+    ("query", "can_see_some"),
+    [
+        (ListClaims("", 0, 100), True),
+        (ListClaims("n", 0, 100), True),
+        (ListClaims("m", 0, 100), False),
+        (ListRecords("pins", "n", 0, 100), True),
+        (ListRecords("sessions", "", 0, 100), False),
+        (ListRecords("namespaces", "", 0, 100), False),
+        (Search("sessions", "session", namespace="n"), False),
+        (Search("sessions", "session", session=1), True),
+        (ReadEvents("n", ("a",), below=True, after=0, limit=100), True),
+        (ReadEvents("n", ("a",), below=False, after=0, limit=100), False),
+        (ReadEvents("n", ("a", "b.started"), below=False, after=0, limit=100), True),
+        (ReadEvents("n", ("a", "c"), below=True, after=0, limit=100), False),
+        (ReadRegisters("n", ("a", "b", "c"), with_data=False, after=0), True),
+        (ReadRegisters("n", ("z",), with_data=False, after=0), False),
+        (ReadTimeline(Scope("m", (), 1_000), 1), False),
+    ],
+)
+def test_a_listing_that_could_show_nothing_is_refused(query: Operation, *, can_see_some: bool) -> None:
+    service = Service()
+    assert is_refused(service.execute_as("ann", query)) is not can_see_some
+    assert is_refused(service.execute_as("eve", query))
 
 
 # --- managing rules --------------------------------------------------------------------------------------------------

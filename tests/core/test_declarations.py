@@ -31,7 +31,7 @@ OPERATIONS: list[tuple[Any, Right | None]] = [
     (c.Withdraw((1,)), None),  # reaches only the client's own requests
     (c.RenewMany((1,), 30_000, 2, 0), None),  # skips what the key may not hold; see test_renew_many.py
     *((item, None) for item in (Search("claims", "name"), ListBlockers(1))),
-    *((kind(Scope(*AT, 9), 5), None) for kind in (ReadTimeline, ReadActivity)),
+    *((kind(Scope(*AT, 9), 5), SEE) for kind in (ReadTimeline, ReadActivity)),
     *((item, SEE) for item in (c.OpenSession(b"o" * 16, 9_000, "", "n"), c.Ping((1,)), c.DescribeNamespace("n"))),
     *((item, SEE) for item in (c.Describe(*AT), c.GetRegister(*AT), claim("x", mode=Mode.OBSERVE))),
     *((c.Transact((item,), ()), SEE) for item in (c.HeldBy(*AT, "h"), c.TokenHeld(1), c.PathIsFree(*AT))),

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from ....client.errors import ServiceBusy, Unavailable
+from ....client.errors import NotAllowed, ServiceBusy, Unavailable
 from ....client.ops.status import ClusterStatus, query_status
 from ....client.overview import LIST_LENGTH_MAX, Overview
 from ....client.sync.client import Client
@@ -58,7 +58,7 @@ class ClusterPoller:
             try:
                 self._overview = Inspector(self._client).overview()
                 rate = self._read_events()
-            except (Unavailable, ServiceBusy) as error:
+            except (Unavailable, ServiceBusy, NotAllowed) as error:
                 problem = str(error)
             else:
                 self._overview_at = time.monotonic()
