@@ -14,6 +14,7 @@ from ...client.errors import ServiceBusy, Unavailable
 from ...client.ops.serialization import serialize_event
 from ...client.ops.status import ClusterStatus, query_status
 from ...client.sansio.watch import Missed
+from ...client.shared import progress_log
 from ...client.sync.client import Client
 from ...client.sync.watch import Watch
 from ...core.wire.events import KINDS, Event
@@ -76,7 +77,8 @@ def register(commands: "Commands[Parser]") -> None:
         summary=SUMMARY,
         notes=f"{NOTES}\n{KINDS_HELP}\n{PATH_HELP}",
         examples=EXAMPLES,
-        codes="2 74 121 128+N",
+        codes="1 2 74 121 128+N",
+        failure="the key may see nothing of what is watched",
     )
     add_name_argument(parser, "print only events for this name", required=False)
     parser.switch("--below", help="include events for all paths below NAME")
@@ -123,6 +125,7 @@ def run(options: argparse.Namespace) -> int:
         if _is_session_event(kind) and not options.all:
             options.parser.error(f"--kind {kind} requires --all")
     path = () if options.name is None else get_path(options)
+    progress_log.log.disabled = True  # this command reports outages itself
     try:
         with connect_client(options) as client:
             monitor = OutageMonitor(client, options.endpoints)
@@ -135,6 +138,8 @@ def run(options: argparse.Namespace) -> int:
                 _follow(watch, monitor, path, options)
     except KeyboardInterrupt:
         return exit_codes.INTERRUPTED
+    finally:
+        progress_log.log.disabled = False
     raise AssertionError("a watch only ends on interrupt")
 
 
@@ -266,7 +271,7 @@ def _print_event(event: Event, options: argparse.Namespace, estimated_time: dt.d
         parts.append(printable(event.holder))
     if event.expires_at_ms:
         parts.append(f"for {format_duration((event.expires_at_ms - event.clock_ms) / 1000)}")
-    if event.session and not name:
+    if event.session and not (event.path or event.claim):
         parts.append(f"session {event.session}")
     if reason := format_reason(event):
         parts.append(f"({printable(reason)})")

@@ -14,6 +14,7 @@ from typing import Final, TypeVar
 from ...core import limits
 from ...core.wire.commands import Ping
 from ...core.wire.results import Pong
+from ..errors import KeyRefused
 from .acquire import AcquireTable
 from .calls import Call, ResultCallback, ResultOrError
 from .held_leases import HeldLeases
@@ -36,6 +37,7 @@ class PingScheduler:
     ) -> None:
         self.due_at_ms = 0
         self.in_flight = False
+        self.refusal = ""  # why the last ping failed, if the nodes rejected the client
         self._requests = requests
         self._timers = requests.timers
         self._session = session
@@ -116,6 +118,7 @@ class PingScheduler:
         def done(result: ResultOrError) -> None:
             self.in_flight = False
             self.schedule_next()
+            self.refusal = str(result) if isinstance(result, KeyRefused) else ""
             if isinstance(result, Pong):
                 self._on_pong(result, held)
                 contended = {status.claim for status in result.claims if status.contended}

@@ -178,6 +178,18 @@ class Protocol:
         """Return the pending requests, and the claims that are being withdrawn."""
         return [*self._requests.list_pending(), *self._session.withdrawals.list_calls()]
 
+    @property
+    def has_queued_claims(self) -> bool:
+        return bool(self._acquires.waiting)
+
+    @property
+    def queue_refusal(self) -> str:
+        """Why the nodes reject this client while it has queued claims, or "".
+
+        That does not end the waits, because a node that is starting or lagging rejects valid keys too.
+        """
+        return self._pings.refusal if self.has_queued_claims else ""
+
     def explain_delay(self, call: Call) -> str:
         return self._session.explain_delay(call)
 

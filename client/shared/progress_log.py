@@ -21,15 +21,19 @@ log = logging.getLogger(__name__)
 
 
 class ProgressLog:
-    """Warns about slow user requests. Background requests such as renewals are ignored, since no caller awaits them."""
+    """Warns about the slow requests that a caller awaits. For a queued caller, those are the pings."""
 
     def __init__(self) -> None:
         self._since_ms: int | None = None
         self._warn_after_ms = FIRST_WARNING_MS
         self._next_poll_ms = 0
+        self._was_refused = False
 
     def poll(self, protocol: Protocol, now_ms: int) -> None:
         """Log a warning if one is due."""
+        if (refusal := protocol.queue_refusal) and not self._was_refused:
+            log_from_engine(log, logging.WARNING, "waiting for a lock, but %s; still trying", refusal)
+        self._was_refused = bool(refusal)
         if now_ms < self._next_poll_ms:
             return
         self._next_poll_ms = now_ms + FIRST_WARNING_MS // 4
@@ -53,10 +57,31 @@ class ProgressLog:
             )
 
 
+class WatchLog:
+    """Warns when a watch loses the service, and when it is back. Its requests may be too short for `ProgressLog`."""
+
+    def __init__(self, watched: str) -> None:
+        self._watched = watched
+        self._failing_since_ms: int | None = None
+        self._logged_error: type[Exception] | None = None
+
+    def record_failure(self, error: Exception, started_ms: int, now_ms: int) -> None:
+        """Record that a request made at `started_ms` has failed."""
+        if self._failing_since_ms is None:
+            self._failing_since_ms = started_ms
+        if type(error) is not self._logged_error and now_ms - self._failing_since_ms >= FIRST_WARNING_MS:
+            self._logged_error = type(error)
+            log_from_engine(log, logging.WARNING, "cannot watch %s: %s; still trying", self._watched, str(error))
+
+    def record_success(self) -> None:
+        if self._logged_error is not None:
+            log_from_engine(log, logging.WARNING, "watching %s again", self._watched)
+        self._failing_since_ms, self._logged_error = None, None
+
+
 def _find_oldest_call(protocol: Protocol) -> Call | None:
+    background = (Renew, RenewMany, Withdraw) if protocol.has_queued_claims else (Renew, RenewMany, Withdraw, Ping)
     pending = [
-        call
-        for call in protocol.list_calls()
-        if not call.abandoned and not isinstance(call.operation, Ping | Renew | RenewMany | Withdraw)
+        call for call in protocol.list_calls() if not call.abandoned and not isinstance(call.operation, background)
     ]
     return min(pending, key=lambda call: call.started_ms, default=None)

@@ -2,6 +2,7 @@
 """Watches: ordered streams of events."""
 
 import weakref
+from functools import cached_property
 from types import TracebackType
 from typing import Self
 
@@ -13,14 +14,16 @@ from ..errors import ClientClosed, ServiceBusy, Unavailable
 from ..runtime.process import register_fork_hook
 from ..sansio.calls import ResultCallback
 from ..sansio.watch import MIN_REQUEST_TIMEOUT_S, RETRY_S, WatchEvent
+from ..shared.progress_log import WatchLog
 from .watch_io import Closed, WatchIO
 
 
 class Watch(WatchIO):
     """An ordered stream of events for a name or prefix. Events that are no longer retained are reported as `Missed`.
 
-    A watch survives leader changes, node failures and outages of any length. It starts when it is entered or first
-    read. It should have only one reader, but any thread may close it.
+    A watch survives leader changes, node failures and outages of any length, and logs a warning when an outage begins
+    and ends. It does the same while the nodes reject its key. It starts when it is entered or first read. It should
+    have only one reader, but any thread may close it.
     """
 
     _next_poll_at = 0.0
@@ -45,6 +48,7 @@ class Watch(WatchIO):
 
         Raises:
             BadRequest: the name is invalid.
+            NotAllowed: the client's key may see nothing of what is watched.
             ClientClosed: the client was closed.
         """
         deadline = None if timeout is None else self._now() + to_milliseconds(timeout) / 1000
@@ -74,7 +78,7 @@ class Watch(WatchIO):
         """Start the watch, so that every later event is delivered.
 
         Raises:
-            Unavailable, ServiceBusy, BadRequest: see `Client.acquire`.
+            NotAllowed, Unavailable, ServiceBusy, BadRequest: see `Client.acquire`.
         """
         with self._reader_lock():
             try:
@@ -90,6 +94,10 @@ class Watch(WatchIO):
     ) -> None:
         self.close()
 
+    @cached_property
+    def _log(self) -> WatchLog:
+        return WatchLog(str(self._state))
+
     def _next(self, deadline: float | None) -> WatchEvent | None:
         feed = self._open()
         while True:
@@ -98,10 +106,14 @@ class Watch(WatchIO):
                 return event
             if self._closed:
                 raise self._close_error or Closed
+            if self._now() >= self._next_poll_at:
+                self._state.request_poll()
             if self._state.is_poll_due:
+                started_ms = now_ms()
                 try:
                     self._poll(deadline)
-                except (Unavailable, ServiceBusy):
+                except (Unavailable, ServiceBusy) as error:
+                    self._log.record_failure(error, started_ms, now_ms())
                     retry_at = self._now() + RETRY_S
                     self._sleep(feed, min(retry_at, deadline or retry_at))
                     if deadline is not None and self._now() >= deadline:
@@ -110,8 +122,6 @@ class Watch(WatchIO):
             if deadline is not None and self._now() >= deadline:
                 return None
             self._read_feed(feed, min(self._next_poll_at, deadline or self._next_poll_at))
-            if self._now() >= self._next_poll_at:
-                self._state.request_poll()
 
     def _poll(self, deadline: float | None = None) -> None:
         request = self._state.next_request()
@@ -132,6 +142,7 @@ class Watch(WatchIO):
             raise (self._close_error or Closed()) from None
         finally:
             self._interrupt = None
+        self._log.record_success()
         self._next_poll_at = self._now() + self._state.next_poll_interval()
 
 

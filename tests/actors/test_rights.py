@@ -2,7 +2,9 @@
 
 import json
 import logging
+import re
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -64,13 +66,13 @@ def test_a_key_without_rights_reads_and_changes_nothing(
             "create": lambda: eve.create_namespace("mine"),
             "allow": lambda: eve.allow_key("eve", right="operate"),
             "keys": eve.keys,
+            "leases": lambda: eve.leases(all_namespaces=True),
+            "sessions": lambda: eve.sessions(all_namespaces=True),
+            "events": lambda: eve.events(since=0),
         }
         for action, attempt in attempts.items():
             with pytest.raises(lessor.NotAllowed, match="the key of this client may not"):
                 pytest.fail(f"{action}: {attempt()}")
-        assert eve.leases(all_namespaces=True) == []
-        assert eve.sessions(all_namespaces=True) == []
-        assert eve.events(since=0).events == ()
         refused = transfer_leadership(single.endpoints[1], 0, 60)
         assert refused.response is None
         assert lease.held
@@ -131,6 +133,42 @@ def test_revoking_a_right_or_a_key_takes_effect_immediately(single: Keyed, opera
         assert operator.revoke_key("carl")
         with pytest.raises(lessor.KeyRefused, match="rejected the key of 'carl'"):
             carl.leases()
+
+
+def test_a_waiter_and_a_watch_outlast_a_restart_and_log_a_rejected_key(
+    single: Keyed, operator: lessor.Client, caplog: pytest.LogCaptureFixture
+) -> None:
+    key = register_key(single, operator, "wes", "hold")
+    public, blocker = key.with_suffix(".pub").read_text().split()[0], operator.acquire("queue", 600)
+    with (
+        ThreadPoolExecutor() as pool,
+        lessor.connect(single.connect_to, key=key, request_timeout=60) as wes,
+        wes.watch("queue") as watch,
+    ):
+        wait = pool.submit(wes.acquire, "queue")
+        assert watch.next(60).kind == "queued"
+        event = pool.submit(watch.next)
+        single.stop()
+        single.start()  # until it has loaded its data, the node rejects the key
+        operator.revoke_key("wes", public)
+        for start in ("waiting for a lock", "cannot watch 'queue'"):
+            until(lambda start=start: re.search(f"{start}.*rejected the key of 'wes'", caplog.text), start)
+        operator.allow_key("wes", public)
+        blocker.release()
+        assert wait.result(60).held
+        assert event.result(60)
+    operator.revoke_key("wes")
+
+
+def test_commands_that_can_see_nothing_say_so(
+    single: Keyed, operator: lessor.Client, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("LESSOR_KEY", str(register_key(single, operator, "ned")))
+    for command in ("ls", "watch", "top"):
+        result = run_main(capfd, command, "--endpoints", single.connect_to)
+        assert result.code == 1
+        assert "may not see" in " ".join((result.out + result.err).split())
+    operator.revoke_key("ned")
 
 
 def test_client_over_quota_is_refused_while_others_are_served(single: Keyed, operator: lessor.Client) -> None:
@@ -260,6 +298,8 @@ def test_rate_limit_throttles_only_the_offending_client(
             gil.acquire("slow", timeout=0).release()
             operator.acquire("fast", timeout=0).release()
         assert busy_count(single) > before
+    conditions = query_status([single.endpoints[1]], 60).conditions
+    assert any("key 'gil' has reached its --requests quota" in condition.cause for condition in conditions)
     operator.revoke_key("gil")
 
 

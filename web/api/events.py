@@ -10,15 +10,17 @@ from starlette.responses import ContentStream, Response, StreamingResponse
 from starlette.types import Receive, Scope, Send
 
 from ...client.aio.watch import Watch
-from ...client.errors import ClientClosed, ServiceBusy
-from ...client.sansio.watch import Missed
+from ...client.errors import LessorError, ServiceBusy
+from ...client.sansio.watch import Missed, WatchEvent
 from ...core import limits
 from ..clients import ClientPool
 from .requests import get_query_param, parse_target, parse_uint
 from .views import serialize_event, serialize_missed
 
 KEEPALIVE_INTERVAL_S: Final = 15
-"""How long a stream may be idle before a comment is sent to keep proxies from closing the connection."""
+"""How long a stream may be idle before a comment is sent to keep proxies from closing the connection.
+
+The comment also tells the subscriber that the stream is up to date, so it needs a fresh response from the cluster."""
 
 HEADERS: Final = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no"}
 """Disable compression and buffering in proxies such as nginx, since both delay events."""
@@ -39,6 +41,7 @@ class EventStreams:
 
         Raises:
             BadRequest: a parameter is invalid.
+            NotAllowed: the key may see nothing of what is asked for.
             ServiceBusy: too many streams are open.
             Unavailable: the nodes do not respond.
         """
@@ -56,8 +59,8 @@ class EventStreams:
             self._watches.add(watch)
             cleanup.callback(self._watches.discard, watch)
             await cleanup.enter_async_context(watch)
-            if since is not None:  # opening the watch sent no request, so check that the cluster is reachable
-                await client.revision()
+            if since is not None:  # opening the watch sent no request, so check that it can read
+                await watch._refresh()  # noqa: SLF001 - not part of the public API
             chunks = () if request.method == "HEAD" else self._stream(watch)
             return _EventStreamResponse(chunks, cleanup.pop_all())
 
@@ -71,9 +74,10 @@ class EventStreams:
         yield _format_checkpoint("watching", watch)
         while not self._stopped:
             try:
-                event = await watch.next(timeout=KEEPALIVE_INTERVAL_S)
-            except ClientClosed:
-                return  # the pooled client failed; the subscriber reconnects and gets a new one
+                event = await _read_event(watch)
+            except LessorError as error:
+                yield _format_error(error)
+                return  # the subscriber reconnects, and resumes after the last ID
             if watch.closed:
                 return
             if event is None:
@@ -96,6 +100,14 @@ class _EventStreamResponse(StreamingResponse):
             await super().__call__(scope, receive, send)
 
 
+async def _read_event(watch: Watch) -> WatchEvent | None:
+    """Return the next event, or None if the stream is idle and the cluster has just confirmed that."""
+    if (event := await watch.next(timeout=KEEPALIVE_INTERVAL_S)) is not None or watch.closed:
+        return event
+    await watch._refresh()  # noqa: SLF001 - not part of the public API
+    return await watch.next(timeout=0)
+
+
 def _parse_since(request: Request) -> int | None:
     """Return the revision to resume after. `Last-Event-ID` takes precedence: browsers reconnect to the original URL."""
     if last_event_id := request.headers.get("last-event-id"):
@@ -106,6 +118,12 @@ def _parse_since(request: Request) -> int | None:
 def _format_checkpoint(comment: str, watch: Watch) -> str:
     """Format a message that has an ID but no data. Subscribers see no event, but resume from this ID on reconnect."""
     return f": {comment}\nid: {watch.revision}\n\n"
+
+
+def _format_error(error: LessorError) -> str:
+    """Format the last message of a stream that cannot continue. Its data is the body of an HTTP error."""
+    body = {"error": str(error), "indefinite": False}
+    return f"event: error\ndata: {json.dumps(body)}\n\n"
 
 
 def _format_event(kind: str, revision: int, data: dict[str, Any]) -> str:

@@ -9,17 +9,23 @@ import pytest
 
 import lessor
 from lessor.client.sansio.calls import Call
-from lessor.client.shared.progress_log import ProgressLog
+from lessor.client.shared.progress_log import ProgressLog, WatchLog
 from lessor.core.wire.commands import OpenSession, Operation, Ping
 
 from ...support.sockets import free_port
+from ...support.waiting import until
 
 REQUEST = OpenSession(b"", 1, "", "")
 
 
-def client_with(calls: list[Call]) -> Any:
+def client_with(calls: list[Call], *, is_queued: bool = False) -> Any:
     return SimpleNamespace(
-        closed=False, endpoints=["tcp://h1:1", "tcp://h2:1"], list_calls=lambda: calls, explain_delay=lambda _: ""
+        closed=False,
+        has_queued_claims=is_queued,
+        queue_refusal="",
+        endpoints=["tcp://h1:1", "tcp://h2:1"],
+        list_calls=lambda: calls,
+        explain_delay=lambda _: "",
     )
 
 
@@ -61,6 +67,21 @@ def test_each_wait_is_logged_separately_and_fast_responses_are_not(caplog: pytes
 
 def test_background_requests_are_not_logged_as_waits(caplog: pytest.LogCaptureFixture) -> None:
     assert logged_after(client_with([sent_call(Ping(()), 10_000)]), ProgressLog(), caplog, 10_000, 99_000) == []
+
+
+def test_a_queued_waiter_logs_unanswered_pings(caplog: pytest.LogCaptureFixture) -> None:
+    protocol = client_with([sent_call(Ping((7,)), 10_000)], is_queued=True)
+    assert logged_after(protocol, ProgressLog(), caplog, 10_000, 40_000) == [1, 5, 25]
+
+
+def test_a_watch_logs_an_outage_and_its_end_but_not_a_leader_change(caplog: pytest.LogCaptureFixture) -> None:
+    watch_log, error = WatchLog("'x'"), lessor.Unavailable("no leader", indefinite=False)
+    for failures in (1, 10):
+        for started_ms in range(0, 500 * failures, 500):
+            watch_log.record_failure(error, started_ms, started_ms + 500)
+        watch_log.record_success()
+    until(lambda: len(caplog.messages) >= 2, "both messages")
+    assert sorted(caplog.messages) == ["cannot watch 'x': no leader; still trying", "watching 'x' again"]
 
 
 @pytest.mark.parametrize("awaited", [False, True], ids=["blocking", "asyncio"])
