@@ -28,6 +28,7 @@ from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import NotHeld
 from lessor.core.wire.traits import required_version
 
+from ..support.access import is_refused
 from ..support.history_generator import HistoryGenerator
 from ..support.timelines import Service
 
@@ -103,10 +104,13 @@ def test_rows_and_totals_include_only_what_a_key_may_see() -> None:
         service.acquire("anna", Resource(path, Mode.COUNT, 1, 1))
     totals = {"claims": 2, "queues": 1, "ephemeral_semaphores": 1}
     for kind, (sort, *_) in SORT_ORDERS.items():
-        everything, anns, eves = [search(service, Search(kind, sort), name) for name in ("", "ann", "eve")]
+        assert is_refused(service.query(Search(kind, sort), "eve"))
+        if kind in ("sessions", "namespaces"):  # they need a right on a whole namespace
+            assert is_refused(service.query(Search(kind, sort), "ann"))
+            continue
+        everything, anns = [search(service, Search(kind, sort), name) for name in ("", "ann")]
         assert everything.total > anns.total == len(anns.rows) == totals.get(kind, 0)
         assert "secret" not in repr(anns)
-        assert eves == Matches([], 0, None, 0)
 
 
 def test_a_semaphore_that_was_shrunk_far_below_its_use_can_be_sorted_by_fill() -> None:

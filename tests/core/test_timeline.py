@@ -14,6 +14,7 @@ from lessor.core.wire.commands import Break, ReadEvents
 from lessor.core.wire.inspection import Bucket, LeaderChange, ReadActivity, ReadTimeline, Scope
 from lessor.core.wire.resources import Mode, Resource
 
+from ..support.access import is_refused
 from ..support.snapshots import build_snapshot
 from ..support.timelines import EPOCH_MS, HOUR_MS, Service
 
@@ -196,7 +197,8 @@ def test_a_key_sees_only_its_own_paths() -> None:
     service.acquire("anna", "a/b/c", "secret")
     service.acquire("ben", "a")
     assert bars(service.timeline(key_name="ann")) == [("a/b/c", "anna", 5_000, 5_000, "")]
-    assert bars(service.timeline("secret", key_name="ann")) == bars(service.timeline(key_name="eve")) == []
+    assert is_refused(service.timeline("secret", key_name="ann"))
+    assert is_refused(service.timeline(key_name="eve"))
     assert service.timeline(key_name="ann").losses == ()
     assert service.query(ReadActivity(Scope("", (), HOUR_MS), 1), "ann").buckets == (Bucket(1, 0, 0, 0),)
     service.allow("eve", Right.SEE, "")
