@@ -215,6 +215,8 @@ class Node:
             applied_upto, _, _, membership, summary = saved_state
             if self._keys is not None:
                 self._keys.require_member_keys(membership.nodes, has_state=applied_upto > 0)
+            if self._authenticator is not None:
+                self._authenticator.serve()
             listening = ", ".join(format_address(*address) for address in self.addresses)
             self._launch(
                 Role.GATEWAY, GatewayShell, ports[Role.GATEWAY], membership, summary, listening, awaits_host=bool(local)

@@ -186,7 +186,7 @@ class Protocol:
     def queue_refusal(self) -> str:
         """Why the nodes reject this client while it has queued claims, or "".
 
-        That does not end the waits, because a node that is starting or lagging rejects valid keys too.
+        That does not end the waits, because a node that is lagging rejects new keys too.
         """
         return self._pings.refusal if self.has_queued_claims else ""
 

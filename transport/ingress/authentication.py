@@ -24,7 +24,7 @@ SILENT_LOG.setLevel(logging.CRITICAL + 1)
 
 
 class KeyAuthenticator(Authenticator):
-    """Starts running as soon as it is constructed. Call `stop` before terminating the context.
+    """Holds up handshakes until `serve` is called. Call `stop` before terminating the context.
 
     pyzmq's own thread is of no use, because it polls with the default event loop, which on Windows cannot do that.
     """
@@ -41,10 +41,13 @@ class KeyAuthenticator(Authenticator):
         self._thread = threading.Thread(target=self._run, name="lessor-keys", daemon=True)
         try:
             self.start()
-            self._thread.start()
         except BaseException:
             self.stop()
             raise
+
+    def serve(self) -> None:
+        """Start deciding. The keys stored in the cluster must have been loaded, or their clients would be rejected."""
+        self._thread.start()
 
     def stop(self) -> None:
         """Stop the thread and close the sockets. Idempotent."""
