@@ -67,8 +67,7 @@ def make_app(
         finally:
             if stats_task is not None:
                 stats_task.cancel()
-            await api.streams.stop()
-            await api.idempotency.stop()
+            await api.stop()
             locktopus.stop()
             await clients.close()
 
@@ -90,8 +89,8 @@ def make_app(
         lifespan=lifespan,
     )
     app.router.redirect_slashes = False
-    # Event streams never finish on their own, so a server must call this before it drains open requests.
-    app.state.stop = api.streams.stop
+    # Event streams and waits outlast a shutdown, so a server must call this before it drains open requests.
+    app.state.stop = api.stop
     return app
 
 

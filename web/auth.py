@@ -22,7 +22,7 @@ from ..core.errors import BadRequest
 from ..core.text import decode_file
 from ..transport.security.keys import FILE_BYTES_MAX, check_mode
 from .api.requests import get_string, read_json_body
-from .errors import error_response, reject
+from .errors import Unauthorized, error_response, reject
 
 log = logging.getLogger("lessor.web.access")
 
@@ -97,7 +97,7 @@ class Authenticator:
         try:
             token = get_string(await read_json_body(request, "token"), "token")
         except BadRequest as error:
-            return error_response(str(error), 400)
+            return error_response(error)
         if not _constant_time_equals(token.strip(), self._token):
             return self.reject_token(request)
         expiry = str(int(self._clock()) + limits.WEB_LOGIN_S_MAX)
@@ -162,7 +162,7 @@ class AuthMiddleware:
 
 
 def _unauthorized(message: str) -> Response:
-    return error_response(message, 401, headers={"WWW-Authenticate": "Bearer"})
+    return error_response(Unauthorized(message), {"WWW-Authenticate": "Bearer"})
 
 
 def _constant_time_equals(actual: str, expected: str) -> bool:

@@ -4,6 +4,7 @@ import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from itertools import chain
 
 from ..client.aio.client import Client, connect
 from ..client.errors import ServiceBusy
@@ -25,6 +26,10 @@ class _PoolEntry:
     def has_failed(self) -> bool:
         """Whether the client has failed. The pool never closes a client it still holds, so closed implies failed."""
         return self.client._connection.protocol.closed  # noqa: SLF001 - Client does not expose its state
+
+    @property
+    def has_session(self) -> bool:
+        return not self.has_failed and self.client._connection.protocol.session is not None  # noqa: SLF001 - likewise
 
 
 class ClientPool:
@@ -63,6 +68,14 @@ class ClientPool:
             yield entry.client
         finally:
             entry.refcount -= 1
+
+    def find_session(self, preferred: str | None = None) -> str | None:
+        """Return a namespace whose client has an open session, if any. A session can act on leases in any namespace."""
+        for namespace in chain((preferred,), reversed(self._entries)):
+            entry = self._entries.get(namespace or "")
+            if entry is not None and entry.has_session:
+                return namespace
+        return None
 
     async def close(self) -> None:
         """Close all clients. Detached leases remain held until their TTL expires."""

@@ -13,11 +13,10 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from starlette.datastructures import Headers
-from starlette.responses import PlainTextResponse
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from ..core.errors import BadRequest
-from .errors import reject
+from .errors import ForeignOrigin, error_response, reject
 
 DEFAULT_PORTS: Final = {"http": 80, "https": 443}
 _HOST_AND_PORT: Final = re.compile(r"(\[[0-9a-fA-F:.]+\]|[^:\[\]/@\s]+)(?::(\d{1,5}))?")
@@ -54,7 +53,7 @@ class CsrfMiddleware:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         if scope["type"] in ("http", "websocket") and (reason := self.rejection_reason(Headers(scope=scope))):
-            await reject(PlainTextResponse(f"{reason}\n", 403), scope, receive, send)
+            await reject(error_response(ForeignOrigin(reason)), scope, receive, send)
         else:
             await self._app(scope, receive, send)
 

@@ -15,6 +15,7 @@ from websockets.sync.client import ClientConnection, connect
 import lessor
 from lessor.core import limits
 from lessor.web import make_app
+from lessor.web.api import tokens
 
 from ..support.sockets import HOST, free_port
 from ..support.timeouts import extended_close_timeouts
@@ -55,7 +56,7 @@ class WebClient:
 
 
 class Server(uvicorn.Server):
-    """Closes event streams before draining open requests, as `lessor web` does."""
+    """Ends event streams and waits before draining open requests, as `lessor web` does."""
 
     async def shutdown(self, sockets: Any = None) -> None:
         await self.config.app.state.stop()  # type: ignore[union-attr]
@@ -97,6 +98,11 @@ def web(service: str, loop: str) -> Iterator[WebClient]:
 @pytest.fixture
 def serve(loop: str) -> Callable[..., "AbstractContextManager[WebClient]"]:
     return partial(run_app, loop=loop)
+
+
+@pytest.fixture(autouse=True)
+def patient_details(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(tokens, "DETAILS_TIMEOUT_S", 60)
 
 
 @pytest.fixture(autouse=True)

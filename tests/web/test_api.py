@@ -41,13 +41,20 @@ def test_a_lease_is_acquired_renewed_and_released_by_its_token(web: WebClient, c
     assert call_api(web, "DELETE", url) == {"released": False}
     for method, path in (("GET", url), ("POST", f"{url}/renew")):
         response = call_api(web, method, path, expected_status=404)
-        assert response == {"error": f"no lease is held with token {lease['token']}", "indefinite": False}
+        assert response == {
+            "error": f"no lease is held with token {lease['token']}: released",
+            "code": "not_held",
+            "indefinite": False,
+            "cause": "released",
+            "why": "released",
+        }
 
 
 def test_a_contended_acquire_fails_immediately_or_waits_for_its_timeout(web: WebClient, client: lessor.Client) -> None:
     with client.lock("x"):
         response = call_api(web, "POST", "/api/leases", {"name": "x", "ttl": 30}, 409)
         assert response["indefinite"] is False
+        assert response["code"] == "busy"
         assert "'x' is not free" in response["error"]
         grants: list[dict[str, Any]] = []
         body = {"name": "x", "ttl": 30, "timeout": 60}
@@ -106,6 +113,14 @@ def test_describing_a_name_and_listing_a_namespace(web: WebClient, client: lesso
         assert [lease["path"] for lease in listing["leases"]] == [["users", "42"]]
         assert call_api(web, "GET", "/api/leases?limit=1")["total"] == 2
     assert call_api(web, "GET", "/api/name?name=free")["leases"] == []
+
+
+def test_a_name_that_looks_like_a_path_gets_a_warning(web: WebClient, client: lessor.Client) -> None:
+    for target, count in (({"name": "account/42"}, 1), ({"path": ["account/42"]}, 0), ({"name": "account"}, 0)):
+        lease = call_api(web, "POST", "/api/leases", target | {"ttl": 600}, 201)
+        client.release(lease["token"])
+        assert ['["account", "42"]' in warning for warning in lease["warnings"]] == [True] * count
+    assert call_api(web, "GET", "/api/name?name=account/42")["warnings"]
 
 
 def test_the_list_of_nodes_shows_the_leader(web: WebClient) -> None:
@@ -170,7 +185,11 @@ def test_streams_are_limited_and_free_their_slots(serve: Any, service: str, monk
 
 
 def test_unknown_paths_and_methods_return_json_errors(web: WebClient) -> None:
-    assert call_api(web, "GET", "/api/leases/-1", expected_status=404) == {"error": "Not Found", "indefinite": False}
+    assert call_api(web, "GET", "/api/leases/-1", expected_status=404) == {
+        "error": "Not Found",
+        "code": "not_found",
+        "indefinite": False,
+    }
     status, headers, _ = web.request("PUT", "/api/leases")
     assert (status, sorted(headers["Allow"].split(", "))) == (405, ["GET", "HEAD", "POST"])
 
@@ -260,7 +279,7 @@ def test_the_openapi_spec_covers_every_route_and_response_key(
         client.unpin("x", "upgrade")
     check(read_events(web, f"/api/events?since={since}", 1)[0], {"$ref": "/Event"})
     lease = call_api(web, "POST", "/api/leases", {"name": "x", "ttl": 30}, 201)
-    check(lease, {"$ref": "/Lease"})
+    check(lease, {"$ref": "/Grant"})
     check(call_api(web, "DELETE", f"/api/leases/{lease['token']}"), {"$ref": "/Released"})
     check(call_api(web, "DELETE", f"/api/leases/{2**70}", expected_status=400), {"$ref": "/Error"})
 

@@ -10,10 +10,9 @@ from typing import Any
 import pytest
 
 import lessor
-from lessor.client.aio.client import Client
 from lessor.core import limits
-from lessor.web.api import idempotency
-from lessor.web.api.idempotency import IdempotencyStore
+from lessor.web.api import idempotency, key_records
+from lessor.web.api.key_records import KeyRecords
 from lessor.web.clients import ClientPool
 
 from ..support.sockets import HOST
@@ -56,24 +55,17 @@ def start_post(web: WebClient, key: str, body: dict[str, Any]) -> http.client.HT
     return connection
 
 
-def break_key_lock(service: str) -> None:
-    """Release the key lock of the in-flight request, as TTL expiry would when `lessor web` stalls or dies."""
-    with lessor.connect(service, idempotency.NAMESPACE) as operator:
-        for lease in operator.leases():
-            operator.release(lease.token)
-
-
-def test_a_retry_returns_the_grant_with_its_remaining_time(
-    web: WebClient, other: WebClient, key: str, client: lessor.Client
-) -> None:
+def test_a_retry_returns_the_grant_renewed(web: WebClient, other: WebClient, key: str, client: lessor.Client) -> None:
     status, first = post(web, key)
     assert (status, [resource["path"] for resource in first["resources"]]) == (201, [["x"]])
     until(lambda: client.describe("x")[0].expires_in < 599.9, "some of the ttl has passed")
     for server in (web, other):
+        revision = client.revision()
         status, headers, content = server.request("POST", "/api/leases", BODY, {"Idempotency-Key": key})
         replay = json.loads(content)
         assert (status, headers["Idempotent-Replayed"]) == (201, "true")
-        assert 0 < replay["expires_in"] < 599.9
+        assert 0 < replay["expires_in"] <= 600
+        assert server is other or "renewed" in [event.kind for event in client.events("x", since=revision).events]
         assert replay | {"expires_in": 0, "held_for": 0} == first | {"expires_in": 0, "held_for": 0}
 
 
@@ -94,7 +86,6 @@ def test_a_retry_does_not_queue_behind_its_original(
         with client.lock("x"):
             futures = [pool.submit(post, server, key, BODY | {"timeout": 60}) for server in (web, other)]
             until(lambda: sum(lease.waiting for lease in client.leases(all_namespaces=True)) == 2, "both wait")
-            assert len(client.describe("x")) == 2
         assert {future.result()[1]["token"] for future in futures} == {client.describe("x")[0].token}
 
 
@@ -111,6 +102,7 @@ def test_an_ended_grant_is_an_error(
     until(lambda: not client.leases(), "the lease has ended")
     status, error = post(other, key, body)
     assert (status, error["indefinite"], client.leases()) == (410, False, [])
+    assert (error["code"], error["cause"]) == ("grant_ended", end)
     assert f"token {token}" in error["error"]
 
 
@@ -141,7 +133,10 @@ def test_a_denial_does_not_use_up_the_key(web: WebClient, key: str, client: less
     assert post(web, key, BODY | {"ttl": 300})[0] == 201
 
 
-def test_a_request_that_disconnected_can_be_retried(web: WebClient, key: str, client: lessor.Client) -> None:
+def test_a_request_that_disconnected_can_be_retried(
+    web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(idempotency, "PLACE_KEPT_S", 0)
     body = BODY | {"timeout": 60}
     with client.lock("x"):
         connection = start_post(web, key, body)
@@ -162,40 +157,45 @@ def test_a_grant_that_a_killed_process_never_recorded_is_replaced(
         process.kill()
         process.wait()
         connection.close()
-    break_key_lock(service)
     status, lease = post(web, key, body | {"timeout": 0})
     assert status == 201
     assert [view.token for view in client.leases()] == [lease["token"]]
 
 
-def test_a_process_that_lost_the_key_lock_reports_no_grant(
-    service: str, web: WebClient, key: str, client: lessor.Client
-) -> None:
-    with ThreadPoolExecutor(1) as pool:
-        with client.lock("x"):
-            future = pool.submit(post, web, key, BODY | {"timeout": 60})
-            until(lambda: len(client.describe("x")) == 2, "the request is queued")
-            break_key_lock(service)
-        assert future.result()[0] == 504
-    assert client.leases() == []
-    assert post(web, key)[0] == 201
-
-
-def test_a_grant_survives_an_indefinite_register_write(
+def test_a_grant_that_another_process_has_released_is_not_reported(
     web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    write = Client.write_register
+    record, released = KeyRecords.record, []
 
-    async def lose_response(self: Client, name: Any, data: bytes, token: int) -> Any:
-        register = await write(self, name, data, token)
-        if json.loads(data)["token"]:
-            raise lessor.Unavailable("the leader died", indefinite=True)
-        return register
+    async def record_late(self: KeyRecords, aio_client: Any, state: Any, fingerprint: str, lease: Any) -> bool:
+        if not released:
+            released.append(lease.token)
+            await asyncio.to_thread(client.release, lease.token)
+        return await record(self, aio_client, state, fingerprint, lease)
 
-    monkeypatch.setattr(Client, "write_register", lose_response)
-    assert post(web, key) == (504, {"error": "the leader died", "indefinite": True})
+    monkeypatch.setattr(KeyRecords, "record", record_late)
+    token = post(web, key)[1]["token"]
+    assert [lease.token for lease in client.leases()] == [token] != released
+
+
+@pytest.mark.parametrize("is_written", [True, False])
+def test_a_retry_settles_an_indefinite_register_write(
+    web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch, *, is_written: bool
+) -> None:
+    record = KeyRecords.record
+
+    async def lose_response(*arguments: Any) -> bool:
+        if is_written:
+            await record(*arguments)
+        raise lessor.Unavailable("the leader died", indefinite=True)
+
+    monkeypatch.setattr(idempotency, "ORPHAN_AFTER_S", 0)
+    with monkeypatch.context() as patched:
+        patched.setattr(KeyRecords, "record", lose_response)
+        assert post(web, key) == (504, {"error": "the leader died", "code": "unavailable", "indefinite": True})
     (lease,) = client.leases()
-    assert post(web, key)[1]["token"] == lease.token
+    token = post(web, key)[1]["token"]
+    assert (token == lease.token, [view.token for view in client.leases()]) == (is_written, [token])
 
 
 def test_the_whole_namespace_can_be_acquired_with_a_key(web: WebClient, key: str) -> None:
@@ -212,7 +212,7 @@ def test_an_invalid_key_is_rejected(web: WebClient, invalid: str) -> None:
 def test_only_old_keys_of_ended_grants_are_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
     async def sweep(endpoints: str) -> None:
         clients = ClientPool(endpoints)
-        await IdempotencyStore(clients).sweep()
+        await KeyRecords(clients).sweep(key_records.NAMESPACE)
         await clients.close()
 
     with lessor.embedded() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
@@ -229,7 +229,7 @@ def test_only_old_keys_of_ended_grants_are_deleted(monkeypatch: pytest.MonkeyPat
 
 def test_keys_are_limited_and_requests_trigger_sweeps(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_KEYS_MAX", 1)
-    monkeypatch.setattr(idempotency, "SWEEP_INTERVAL_S", 0)
+    monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0)
     with lessor.embedded() as node, run_app(node.endpoints) as web:
         token = post(web, "first")[1]["token"]
         assert post(web, "first")[0] == 201
@@ -239,9 +239,7 @@ def test_keys_are_limited_and_requests_trigger_sweeps(monkeypatch: pytest.Monkey
         until(lambda: post(web, "second")[0] == 201, "the first key is deleted")
 
 
-def test_an_unusable_key_namespace_is_named_in_the_error() -> None:
+def test_a_short_maximum_ttl_in_the_key_namespace_does_no_harm() -> None:
     with lessor.embedded() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
-        client.create_namespace(idempotency.NAMESPACE, ttl_max=1)
-        status, error = post(web, "key")
-        assert (status, client.leases()) == (400, [])
-        assert "Idempotency-Key requires locks in namespace 'lessor-web'" in error["error"]
+        client.create_namespace(key_records.NAMESPACE, ttl_max=1)
+        assert post(web, "key")[0] == 201

@@ -1,106 +1,54 @@
-"""`Idempotency-Key` support: a retried acquire returns the original grant, whichever `lessor web` process handles it.
+"""`Idempotency-Key` support: a retried acquire continues the original, whichever `lessor web` process handles it.
 
-Each key has a lock and a fenced register in a dedicated namespace. While holding the lock, a request
+The requests for a key in one process share an *attempt*, which claims the lease with the key's marker as an extra
+resource, and records the grant (see `key_records`). Attempts of other processes for the same key are its *twins*.
 
-1. reads the register and, if it records a grant, replays that grant;
-2. records a pending attempt, identified by a unique resource path, called its marker;
-3. acquires the lease, with the marker as an extra resource;
-4. records the grant's token, and only then responds.
-
-Writes are fenced by the lock, so the register records at most one grant, and no other grant is ever reported. If a
-process dies between steps 3 and 4, the next attempt finds the orphaned grant by its marker and releases it. Adopting
-that grant would be unsafe: if the first process was merely partitioned, it would release the grant on reconnecting,
-while the caller was still relying on it.
+Invariants:
+- A grant is reported only once it is recorded, and a key records only one (P6).
+- A grant is released only while it is certainly unrecorded. A twin's grant is never adopted: if its process was merely
+  partitioned, it would release the grant on reconnecting, while the caller was still relying on it.
+- An attempt outlives its last request by `PLACE_KEPT_S`, so that a retry keeps its place in the queue (P7). Only the
+  first of several twins does so. A later twin therefore shows that a request is waiting in another process.
+- A grant is recorded only while a request is waiting for it. Otherwise it ends with its attempt, whatever its TTL.
 """
 
 import asyncio
 import hashlib
 import json
-import logging
-import math
 import re
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
-from contextlib import asynccontextmanager, suppress
-from dataclasses import asdict, dataclass, replace
-from typing import Any, Final, Self
+from contextlib import suppress
+from typing import Final
 
 from starlette.requests import Request
 
 from ...client.aio.client import Client, Lease
 from ...client.durations import ttl_to_milliseconds
-from ...client.errors import (
-    AcquireTimeout,
-    BadRequest,
-    LessorError,
-    NoSuchNamespace,
-    NotAllowed,
-    NotHeldError,
-    Refused,
-    ServiceBusy,
-    TransactionDeclined,
-    Unavailable,
-    VersionConflict,
-)
-from ...client.resources import read
+from ...client.errors import AcquireTimeout, BadRequest, LeaseLost, LessorError, ServiceBusy, Unavailable
 from ...client.views import LeaseView
 from ...core import limits
 from ..clients import ClientPool
+from ..errors import KeyReused, StillWaiting
+from .key_records import KeyRecords, KeyState
+from .markers import make_marker
 from .requests import AcquireParams
 
-NAMESPACE: Final = "lessor-web"
-"""The namespace for idempotency keys. In the lease's own namespace, their locks would conflict with a namespace-wide
-lock."""
+PLACE_KEPT_S: Final = 5.0
+"""How long a claim waits for a retry. This is also the longest that an abandoned wait can block a name."""
 
-MARKER_PREFIX: Final = ".idempotency"
-"""The first path segment of every marker. Markers are claimed in read mode, so they do not block other claims."""
+POLL_INTERVAL_S: Final = 1.0
+"""How often an attempt looks at its twins, while it has no request or is not the first."""
 
-SWEEP_INTERVAL_S: Final = 60
-SWEEP_BATCH_SIZE: Final = 32
-"""How many keys a sweep examines at once. Working concurrently lets it keep up with incoming requests."""
+ORPHAN_AFTER_S: Final = 3 * POLL_INTERVAL_S
+"""How long a twin may take to record its grant before its process is presumed dead."""
 
-LOCK_TTL_S: Final = limits.WEB_TTL_MS_MIN / 1000
-TAKEOVER_TIMEOUT_S: Final = LOCK_TTL_S + 5
-"""How long a retry waits, on top of its own timeout, for a dead process's lock and claim to go away."""
+SETTLE_TIMEOUT_S: Final = 15.0
+"""How long a request waits, beyond its own timeout, for a grant to be recorded or released."""
 
-POLL_INTERVAL_S: Final = 0.25
+STOP_TIMEOUT_S: Final = 1.0
+"""How long a shutdown waits for the attempts that are recording a grant."""
 
 KEY_PATTERN: Final = rf"[!#-~]([ !#-~]{{0,{limits.WEB_IDEMPOTENCY_KEY_CHARACTERS_MAX - 2}}}[!#-~])?"
-
-log = logging.getLogger("lessor.web.idempotency")
-
-AcquireRunner = Callable[[Coroutine[Any, Any, Lease]], Awaitable[Lease]]
-"""Awaits an acquire, and withdraws it if the HTTP client disconnects."""
-
-
-class KeyReused(Refused):
-    """The key was already used for a different request."""
-
-
-class GrantEnded(Refused):
-    """The lease granted for this key is no longer held."""
-
-
-@dataclass(frozen=True, slots=True)
-class KeyRecord:
-    """The value in a key's register. `token` is 0 while an attempt is pending. `time` is used only for expiry."""
-
-    fingerprint: str
-    marker: int
-    time: float
-    token: int = 0
-
-    @classmethod
-    def decode(cls, data: bytes) -> Self:
-        fields = json.loads(data)
-        return cls(fields["fingerprint"], fields["marker"], fields["time"], fields["token"])
-
-    def encode(self) -> bytes:
-        return json.dumps(asdict(self)).encode()
-
-    @property
-    def marker_path(self) -> tuple[str, str]:
-        return MARKER_PREFIX, str(self.marker)
 
 
 def parse_idempotency_key(request: Request) -> str | None:
@@ -117,178 +65,221 @@ def parse_idempotency_key(request: Request) -> str | None:
     return match[2]
 
 
-def is_marker(path: tuple[str, ...]) -> bool:
-    """Return whether `path` is a marker. Markers are internal, so responses omit them."""
-    return len(path) == 2 and path[0] == MARKER_PREFIX and path[1].isdigit()
+class _Attempt:
+    """The result of `task` is a new lease, the token of an earlier grant, or None if a new attempt is needed."""
+
+    def __init__(self, clients: ClientPool, records: KeyRecords, key: str, params: AcquireParams) -> None:
+        self.fingerprint = _compute_fingerprint(params)
+        self.may_wait = params.timeout > 0
+        self._records = records
+        self._key = key
+        self._params = params
+        self._requests = 0
+        self._wanted_at = time.monotonic()
+        self._is_stopping = self._is_recording = False
+        self._changed = asyncio.Event()
+        self.task = asyncio.create_task(self._run(clients))
+
+    async def wait(self, client: Client, deadline: float) -> Lease | int | None:
+        """Wait for the result on behalf of a request. Raise StillWaiting if the claim is queued at the deadline."""
+        self._requests += 1
+        self._changed.set()
+        try:
+            timeout = max(deadline - time.monotonic(), 0 if self.may_wait else POLL_INTERVAL_S)
+            while not (await asyncio.wait([self.task], timeout=timeout))[0]:
+                if await self._is_queued(client) and not self._is_recording and not self.task.done():
+                    raise StillWaiting(
+                        "the lease was not granted in time; to keep its place in the queue, repeat the request within "
+                        f"{PLACE_KEPT_S:g} seconds",
+                        indefinite=True,
+                    )
+                if time.monotonic() >= deadline + SETTLE_TIMEOUT_S:
+                    return None
+                timeout = POLL_INTERVAL_S / 4
+            return None if self.task.cancelled() else self.task.result()
+        finally:
+            self._requests -= 1
+            self._wanted_at = time.monotonic()
+            self._changed.set()
+
+    def stop(self) -> None:
+        self._is_stopping = True
+        self._changed.set()
+
+    async def _is_queued(self, client: Client) -> bool:
+        """Ask the cluster, so that an outage does not pass for a busy lock."""
+        try:
+            claims = await client.describe(make_marker(self._key))
+        except LessorError as error:
+            error.indefinite = True  # the attempt goes on
+            raise
+        # A claim on the whole namespace covers its marker, and so does not list it.
+        claims = self._select_twins(claims) or [claim for claim in claims if claim.waiting]
+        if not claims or not all(claim.waiting for claim in claims):
+            return False
+        return self._find_token(await self._records.read(client, self._key)) is None
+
+    async def _run(self, clients: ClientPool) -> Lease | int | None:
+        async with clients.borrow(self._params.namespace) as client:
+            state = await self._records.read(client, self._key)
+            if token := self._find_token(state):
+                return token
+            try:
+                return await self._claim(client, state, None if self.may_wait else 0)
+            except AcquireTimeout as error:
+                # The claim was denied, perhaps because of a twin.
+                twins = await self._list_twins(client)
+                if token := self._find_token(await self._records.read(client, self._key)):
+                    return token
+                if not twins:
+                    error.args = (str(error).replace(f", {'/'.join(state.marker.path)!r}", ""),)
+                    raise
+            return await self._claim(client, state, None)
+
+    async def _claim(self, client: Client, state: KeyState, wait_s: float | None) -> Lease | int | None:
+        """Claim the lease, and record it once a request is waiting for it. Otherwise withdraw or release it."""
+        acquire = asyncio.create_task(self._params.acquire(client, wait_s, state.marker))
+        acquire.add_done_callback(lambda _: self._changed.set())
+        may_be_recorded = False
+        try:
+            if not await self._await_delivery(client, state, acquire):
+                return None
+            try:
+                may_be_recorded = self._is_recording = True
+                may_be_recorded = await self._records.record(client, state, self.fingerprint, acquire.result())
+            except LessorError as error:
+                may_be_recorded = error.indefinite  # then a retry replays or releases the grant
+                if isinstance(error, AcquireTimeout):  # for the register's lock, not for the lease
+                    return None
+                raise
+            return acquire.result() if may_be_recorded else None
+        finally:
+            if not acquire.cancel() and acquire.exception() is None and not may_be_recorded:
+                await acquire.result().release(wait=False)
+
+    async def _await_delivery(self, client: Client, state: KeyState, acquire: "asyncio.Task[Lease]") -> bool:
+        """Wait until there is both a grant and a request for it. Return False to give up the claim."""
+        is_first = is_behind = False
+        while not self._is_stopping:
+            self._changed.clear()
+            lease = acquire.result() if acquire.done() else None
+            if lease and self._requests:
+                return True
+            if not self._requests and (is_behind or time.monotonic() - self._wanted_at >= PLACE_KEPT_S):
+                return False
+            if lease:
+                try:
+                    await lease.renew()  # its TTL may be shorter than the pause between two requests
+                except LeaseLost:
+                    return False
+            pause = min(POLL_INTERVAL_S, self._params.ttl / 3) if lease else POLL_INTERVAL_S
+            if not (self._requests or lease or is_first):
+                pause /= 20  # if it is behind a twin, it must not pass for a waiting request
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._changed.wait(), None if is_first and self._requests else pause)
+                continue
+            with suppress(Unavailable, ServiceBusy):  # the claim survives an outage
+                twins = await self._list_twins(client)
+                place = _find_own(twins, client)
+                is_behind = place > 0
+                # A grant in this session may be left over from an earlier attempt, so it proves nothing.
+                is_first = not is_behind and (twins[0].waiting if twins else not self._params.resources[0].path)
+                if is_behind and not await self._follow(client, state, twins[0]):
+                    return False
+                if not is_behind and len(twins) > 1:
+                    self._wanted_at = time.monotonic()
+                    if lease:
+                        return True
+        return False
+
+    async def _follow(self, client: Client, state: KeyState, first: LeaseView) -> bool:
+        """Release the first twin's grant if it is orphaned. Return False if a grant has been recorded."""
+        if first.waiting:
+            return True
+        if first.held_for >= ORPHAN_AFTER_S:
+            await self._records.release_unrecorded(client, state, first)
+        return (await self._records.read(client, self._key)).unchanged == state.unchanged
+
+    async def _list_twins(self, client: Client) -> list[LeaseView]:
+        return self._select_twins(await client.describe(make_marker(self._key)))
+
+    def _select_twins(self, claims: list[LeaseView]) -> list[LeaseView]:
+        """Return the claims for this key in queue order, including this attempt's own."""
+        marker = make_marker(self._key)
+        twins = [claim for claim in claims if any(resource.path == marker for resource in claim.resources)]
+        return sorted(twins, key=lambda claim: claim.claim)
+
+    def _find_token(self, state: KeyState) -> int | None:
+        if state.record is None:
+            return None
+        _check_same_request(state.record.fingerprint, self.fingerprint)
+        return state.record.token or None
 
 
-class IdempotencyStore:
-    """Stores idempotency keys in the cluster, where all `lessor web` processes share them."""
+class IdempotentAcquires:
+    """The attempts of this process."""
 
     def __init__(self, clients: ClientPool) -> None:
         self._clients = clients
-        self._key_count = 0  # an estimate: the count as of the last sweep, plus this process's changes since then
-        self._sweep_task: asyncio.Task[None] | None = None
-        self._last_sweep_at = -math.inf
+        self._records = KeyRecords(clients)
+        self._attempts: dict[tuple[str, str], _Attempt] = {}
 
-    async def acquire(
-        self, key: str, params: AcquireParams, client: Client, run_acquire: AcquireRunner
-    ) -> Lease | LeaseView:
-        """Acquire a new lease, or return a view of the lease already granted for `key`."""
+    async def acquire(self, key: str, params: AcquireParams) -> Lease | int:
+        """Acquire a new lease, or return the token that was already granted for `key`."""
         if len(params.resources) >= limits.RESOURCES_PER_CLAIM_MAX:
             raise BadRequest(
                 f"a request with an Idempotency-Key may have at most {limits.RESOURCES_PER_CLAIM_MAX - 1} resources"
             )
-        fingerprint, deadline = _compute_fingerprint(params), time.monotonic() + params.timeout
-        self._sweep_if_due()
-        async with (
-            self._clients.borrow(NAMESPACE) as key_client,
-            _lock_key(key_client, key, params.timeout, run_acquire) as lock,
-        ):
-            if register := await key_client.read_register(lock.path):
-                record = KeyRecord.decode(register.data)
-                if record.fingerprint != fingerprint:
-                    raise KeyReused("this Idempotency-Key was already used for a different request; use a new key")
-                if record.token:
-                    return await _replay(client, record.token)
-                await _clear_attempt(client, record, lock)
-            else:
-                if self._key_count >= limits.WEB_IDEMPOTENCY_KEYS_MAX:
-                    raise ServiceBusy(
-                        f"too many idempotency keys (limit {limits.WEB_IDEMPOTENCY_KEYS_MAX}); retry later"
-                    )
-                self._key_count += 1
-                record = KeyRecord(fingerprint, marker=lock.token, time=time.time())
-                await key_client.write_register(lock.path, record.encode(), lock.token)
-            marked_params = replace(
-                params,
-                resources=[*params.resources, read(*record.marker_path)],
-                timeout=max(0.0, deadline - time.monotonic()),
-            )
-            try:
-                lease = await run_acquire(marked_params.acquire(client))
-            except LessorError as error:
-                if not error.indefinite:  # nothing was granted, so the key can be used again
-                    with suppress(LessorError):
-                        await key_client.erase_register(lock.path, lock.token)
-                        self._key_count -= 1
-                # Hide the marker from the error message.
-                error.args = (str(error).replace(f", {'/'.join(record.marker_path)!r}", ""),)
-                raise
-            await _record_grant(key_client, record, lock, lease)
-            return lease
-
-    async def sweep(self) -> None:
-        """Delete keys that are past the retention period and whose lease has ended."""
-        async with self._clients.borrow(NAMESPACE) as key_client:
-            oldest_first = sorted(await key_client.registers(), key=lambda register: register.version)
-            self._key_count = len(oldest_first)
-            for start in range(0, len(oldest_first), SWEEP_BATCH_SIZE):
-                batch = oldest_first[start : start + SWEEP_BATCH_SIZE]
-                if not any(await asyncio.gather(*[self._expire(key_client, register.path) for register in batch])):
-                    return
+        deadline = time.monotonic() + params.timeout
+        async with self._clients.borrow(params.namespace) as client:
+            while time.monotonic() < deadline + SETTLE_TIMEOUT_S:
+                attempt = self._join(key, params)
+                try:
+                    if result := await attempt.wait(client, deadline):
+                        return result
+                except AcquireTimeout as error:
+                    if isinstance(error, StillWaiting) or attempt.may_wait or not params.timeout:
+                        raise  # otherwise the attempt was another request's, which would not wait
+        raise Unavailable("a request with this Idempotency-Key is still in progress; retry later", indefinite=True)
 
     async def stop(self) -> None:
-        """Cancel any sweep in progress."""
-        if self._sweep_task is not None:
-            self._sweep_task.cancel()
-            await asyncio.wait([self._sweep_task])
+        """Withdraw all claims, and release the grants that have not been recorded."""
+        attempts = list(self._attempts.values())
+        for attempt in attempts:
+            attempt.stop()
+        if attempts:
+            _, late = await asyncio.wait([attempt.task for attempt in attempts], timeout=STOP_TIMEOUT_S)
+            for task in late:
+                task.cancel()
+            await asyncio.gather(*late, return_exceptions=True)
+        await self._records.stop()
 
-    async def _expire(self, key_client: Client, path: tuple[str, ...]) -> bool:
-        """Delete a key if it has expired. Return False if it is too recent, in which case all later keys are too."""
-        register = await key_client.read_register(path)
-        if not register:
-            return True
-        record = KeyRecord.decode(register.data)
-        if time.time() < record.time + limits.WEB_IDEMPOTENCY_S:
-            return False
-        if record.token and await key_client.validate(record.token):
-            return True
-        if lock := await key_client.try_acquire(path, LOCK_TTL_S):
-            try:
-                with suppress(VersionConflict):  # a retry has just updated it
-                    await key_client.erase_register(path, lock.token, version=register.version)
-                    self._key_count -= 1
-            finally:
-                await lock.release()
-        return True
+    def _join(self, key: str, params: AcquireParams) -> _Attempt:
+        name = (params.namespace, key)
+        if (attempt := self._attempts.get(name)) is not None and not attempt.task.done():
+            _check_same_request(attempt.fingerprint, _compute_fingerprint(params))
+            return attempt
+        attempt = self._attempts[name] = _Attempt(self._clients, self._records, key, params)
 
-    def _sweep_if_due(self) -> None:
-        # Requests trigger sweeps, so a process that never sees a key needs no permissions in the key namespace.
-        is_idle = self._sweep_task is None or self._sweep_task.done()
-        if is_idle and time.monotonic() - self._last_sweep_at >= SWEEP_INTERVAL_S:
-            self._last_sweep_at = time.monotonic()
-            self._sweep_task = asyncio.create_task(self._sweep_in_background())
+        def forget(task: "asyncio.Task[Lease | int | None]") -> None:
+            if not task.cancelled():
+                task.exception()  # there may be no request to report it to
+            if self._attempts.get(name) is attempt:
+                del self._attempts[name]
 
-    async def _sweep_in_background(self) -> None:
-        try:
-            await self.sweep()
-        except LessorError as error:
-            log.warning("failed to delete expired idempotency keys, will retry: %s", error)
+        attempt.task.add_done_callback(forget)
+        return attempt
 
 
-@asynccontextmanager
-async def _lock_key(key_client: Client, key: str, timeout_s: float, run_acquire: AcquireRunner) -> AsyncIterator[Lease]:
-    """Hold a key's lock. Concurrent retries queue here rather than behind the lease that one of them acquires."""
-    path = ("idempotency", hashlib.sha256(key.encode()).hexdigest())
-    try:
-        lock = await run_acquire(key_client.acquire(path, LOCK_TTL_S, timeout=timeout_s + TAKEOVER_TIMEOUT_S))
-    except AcquireTimeout:
-        raise _in_progress_error() from None
-    except (BadRequest, NoSuchNamespace, NotAllowed) as error:
-        raise type(error)(f"Idempotency-Key requires locks in namespace {NAMESPACE!r}: {error}") from error
-    try:
-        yield lock
-    except (NotHeldError, TransactionDeclined) as error:
-        raise Unavailable("lost the lock on this Idempotency-Key; retry the request", indefinite=False) from error
-    finally:
-        with suppress(LessorError):  # the client keeps retrying, and the TTL is short
-            await lock.release()
+def _find_own(twins: list[LeaseView], client: Client) -> int:
+    """Return the place of this process's latest claim among the twins, or the last place if it has none yet."""
+    session = client._connection.protocol.session_number  # noqa: SLF001 - Client does not expose it
+    return max((place for place, twin in enumerate(twins) if twin.session == session), default=len(twins))
 
 
-async def _replay(client: Client, token: int) -> LeaseView:
-    lease = await client.validate(token)
-    if lease is None:
-        raise GrantEnded(f"the lease for this Idempotency-Key (token {token}) has ended; retry with a new key")
-    # The caller relies on `expires_in` just as it does for a new grant, so apply the same clock drift margin.
-    return replace(lease, expires_in=lease.expires_in * (1 - 2 * limits.CLOCK_RATE_DRIFT_PPM / 1e6))
-
-
-async def _clear_attempt(client: Client, record: KeyRecord, lock: Lease) -> None:
-    """Release any grant that an earlier attempt never reported, and wait for its claim to leave the queue."""
-    deadline = time.monotonic() + TAKEOVER_TIMEOUT_S
-    while claims := [
-        claim
-        for claim in await client.describe(record.marker_path)
-        if any(resource.path == record.marker_path for resource in claim.resources)
-    ]:
-        if time.monotonic() >= deadline:
-            raise _in_progress_error()
-        grant = next((claim for claim in claims if not claim.waiting), None)
-        if grant is None:
-            await asyncio.sleep(POLL_INTERVAL_S)
-            continue
-        try:
-            # The release must be fenced: if we have lost the lock, a later attempt may have reported this grant.
-            await client.transact(client.transaction().if_held(lock.token).release(grant.token))
-        except TransactionDeclined as error:
-            if error.part == "check":
-                raise
-
-
-async def _record_grant(key_client: Client, record: KeyRecord, lock: Lease, lease: Lease) -> None:
-    """Store the grant's token. If the write definitely failed, release the lease."""
-    record = replace(record, token=lease.token, time=time.time())
-    try:
-        await key_client.write_register(lock.path, record.encode(), lock.token)
-    except LessorError as error:
-        if not error.indefinite:  # otherwise the write may have succeeded, and a retry would then replay the grant
-            await lease.release()
-        raise
-
-
-def _in_progress_error() -> AcquireTimeout:
-    return AcquireTimeout("a request with this Idempotency-Key is still in progress; retry later", indefinite=True)
+def _check_same_request(fingerprint: str, other: str) -> None:
+    if fingerprint != other:
+        raise KeyReused("this Idempotency-Key was already used for a different request; use a new key")
 
 
 def _compute_fingerprint(params: AcquireParams) -> str:

@@ -9,15 +9,15 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from ...client.aio.inspector import Inspector
-from ...client.errors import LessorError
 from ...core import limits
 from ...core.errors import BadRequest, Malformed
 from ...core.wire.codec import decode, encode
 from ...core.wire.commands import DEFAULT_NAMESPACE
 from ...core.wire.inspection import SORT_ORDERS, Bound, ReadActivity, ReadTimeline, Scope, Search, SortKey
 from ..clients import ClientPool
+from ..errors import NotFound
 from .cache import Json, TtlCache
-from .idempotency import MARKER_PREFIX
+from .markers import MARKER_PREFIX
 from .requests import get_query_param, parse_target, parse_uint
 from .timeline_views import serialize_activity, serialize_timeline
 from .views import (
@@ -43,10 +43,6 @@ CACHE_TTL_PER_INTERVAL_S: Final = 0.000_3
 
 View = Callable[[Request, Inspector], Awaitable[tuple[Json, int]]]
 """Computes a response, and returns it with the number of holds and waits that the leader examined for it."""
-
-
-class NotFound(LessorError):
-    """The requested session or claim does not exist."""
 
 
 class InspectionApi:

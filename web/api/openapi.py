@@ -5,7 +5,8 @@ from typing import Any, Final
 from ...core import limits
 from ...core.wire.codec import INT_MAX
 from ...core.wire.inspection import CLAIM_STATES, SORT_ORDERS
-from .idempotency import KEY_PATTERN
+from ..errors import ERROR_KINDS
+from .idempotency import KEY_PATTERN, PLACE_KEPT_S
 from .inspection import DEFAULT_BUCKETS, DEFAULT_LANES, DEFAULT_WINDOW_S
 from .views import NAMESPACE_SETTINGS
 
@@ -14,12 +15,22 @@ Parameter = tuple[str, Schema, str]
 """A parameter's name, schema and description."""
 
 STRING: Final[Schema] = {"type": "string"}
-INTEGER: Final[Schema] = {"type": "integer"}
-NUMBER: Final[Schema] = {"type": "number"}
+INTEGER: Final[Schema] = {"type": "integer", "format": "int64"}
+NUMBER: Final[Schema] = {"type": "number", "format": "double"}
 BOOLEAN: Final[Schema] = {"type": "boolean"}
 PATH: Final[Schema] = {"type": "array", "items": STRING, "maxItems": limits.PATH_SEGMENTS_MAX}
-DURATION: Final[Schema] = {"type": ["number", "string"], "description": "Seconds, or a string such as `1m30s`."}
-TTL: Final[Schema] = DURATION | {"minimum": limits.TTL_MS_MIN / 1000, "maximum": limits.TTL_MS_MAX / 1000}
+
+
+def _duration(minimum_ms: int, maximum_ms: int) -> Schema:
+    seconds = NUMBER | {"minimum": minimum_ms / 1000, "maximum": maximum_ms / 1000}
+    return {"oneOf": [seconds, STRING], "description": "Seconds, or a string such as `1m30s`."}
+
+
+def _enum(*values: str) -> Schema:
+    return STRING | {"enum": list(values)}
+
+
+TTL: Final = _duration(limits.TTL_MS_MIN, limits.TTL_MS_MAX)
 UNITS: Final[Schema] = INTEGER | {"minimum": 1, "maximum": limits.SEMAPHORE_LIMIT_MAX}
 
 
@@ -53,16 +64,15 @@ def _ref(name: str) -> Schema:
 
 
 MODE: Final[Schema] = {
-    "description": "`write` is exclusive, and `read` is shared with other readers. An object requests semaphore "
-    "units; set `limit` to create the semaphore.",
+    "description": "`write`, the default, is exclusive, and `read` is shared with other readers. An object "
+    "requests semaphore units; set `limit` to create the semaphore.",
     "oneOf": [
-        {"enum": ["write", "read"]},
+        _enum("write", "read"),
         {"type": "object", "properties": {"units": UNITS, "limit": UNITS}, "additionalProperties": False},
     ],
-    "default": "write",
 }
 
-MODE_NAME: Final[Schema] = {"enum": ["write", "read", "count", "observe"]}
+MODE_NAME: Final[Schema] = _enum("write", "read", "count", "observe")
 NAME_FIELDS: Final = {"namespace": STRING, "name": STRING, "path": PATH}
 TIME_RANGE_FIELDS: Final = dict.fromkeys(
     ("start_ms", "end_ms", "now_ms", "history_start_ms", "notable_start_ms"), INTEGER
@@ -73,25 +83,34 @@ def _page(key: str, item: str) -> Schema:
     return _object(**{key: _array(_ref(item))}, total=INTEGER, next=_nullable(STRING))
 
 
+LEASE_FIELDS: Final[dict[str, Schema]] = {
+    "token": _nullable(INTEGER),
+    "name": STRING | {"description": "For display only. To refer to the same lock, send `path`."},
+    "path": PATH,
+    "namespace": STRING,
+    "holder": STRING,
+    "waiting": BOOLEAN,
+    "ttl": NUMBER,
+    "expires_in": NUMBER | {"description": "Counted from when the request was sent, so it includes any wait."},
+    "held_for": NUMBER,
+    "resources": _array(_object(path=PATH, mode=STRING, count=_nullable(INTEGER))),
+    "data": _nullable(STRING),
+    "data_base64": STRING,
+    "claim": INTEGER,
+    "session": _nullable(INTEGER),
+    "mode": MODE_NAME,
+    "units": _nullable(INTEGER),
+}
+
+ERROR_CODE: Final = STRING | {  # not an enum, or a generated client would reject the codes of later releases
+    "description": "\n".join(f"- `{kind.code}` ({kind.status}): {kind.meaning}." for kind in ERROR_KINDS.values())
+}
+
 SCHEMAS: Final[dict[str, Schema]] = {
-    "Lease": _object(
-        token=_nullable(INTEGER),
-        name=STRING,
-        path=PATH,
-        namespace=STRING,
-        holder=STRING,
-        waiting=BOOLEAN,
-        ttl=NUMBER,
-        expires_in=NUMBER,
-        held_for=NUMBER,
-        resources=_array(_object(path=PATH, mode=STRING, count=_nullable(INTEGER))),
-        data=_nullable(STRING),
-        data_base64=STRING,
-        claim=INTEGER,
-        session=_nullable(INTEGER),
-        mode=MODE_NAME,
-        units=_nullable(INTEGER),
-    ),
+    "Lease": _object(**LEASE_FIELDS),
+    "Grant": _object(**LEASE_FIELDS | {"token": INTEGER}, warnings=_array(STRING)),
+    "Renewal": _object(**LEASE_FIELDS | {"token": INTEGER})
+    | {"required": ["token", "expires_in"], "description": "Under load, it may have only the required fields."},
     "Leases": _page("leases", "Lease"),
     "Session": _object(
         session=INTEGER,
@@ -126,7 +145,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
     "Blocker": _object(
         depth=INTEGER,
         blocks=INTEGER,
-        reason={"enum": ["held", "capacity", "queued", "lock_delay", "hidden"]},
+        reason=_enum("held", "capacity", "queued", "lock_delay", "hidden"),
         text=STRING,
         namespace=STRING,
         name=_nullable(STRING),
@@ -140,7 +159,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
     ),
     "Blockers": _object(lease=_ref("Lease"), complete=BOOLEAN, blockers=_array(_ref("Blocker"))),
     "Interval": _object(
-        kind={"enum": ["hold", "wait"]},
+        kind=_enum("hold", "wait"),
         claim=INTEGER,
         token=_nullable(INTEGER),
         session=_nullable(INTEGER),
@@ -149,14 +168,14 @@ SCHEMAS: Final[dict[str, Schema]] = {
         units=_nullable(INTEGER),
         start_ms=INTEGER,
         end_ms=_nullable(INTEGER),
-        outcome=_nullable({"enum": ["released", "expired", "broken", "granted", "cancelled", "timed_out"]}),
+        outcome=_nullable(_enum("released", "expired", "broken", "granted", "cancelled", "timed_out")),
         why=STRING,
     ),
     "Lane": _object(
         **NAME_FIELDS, omitted=INTEGER, omitted_until_ms=_nullable(INTEGER), intervals=_array(_ref("Interval"))
     ),
     "Marker": _object(
-        kind={"enum": ["expired", "broken", "leader_changed"]},
+        kind=_enum("expired", "broken", "leader_changed"),
         time_ms=INTEGER,
         **{name: _nullable(schema) for name, schema in NAME_FIELDS.items()},
         holder=_nullable(STRING),
@@ -174,7 +193,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
         **dict.fromkeys(("grants_per_second", "wait_mean", "wait_max", "losses"), _array(_nullable(NUMBER))),
     ),
     "Finding": _object(
-        level={"enum": ["fault", "warning", "good"]},
+        level=_enum("fault", "warning", "good"),
         check=STRING,
         text=STRING,
         remedy=_nullable(STRING),
@@ -193,6 +212,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
         pins=_array(STRING),
         semaphore=_nullable(_object(limit=INTEGER, units=INTEGER, created=BOOLEAN)),
         register_version=_nullable(INTEGER),
+        warnings=_array(STRING),
     ),
     "Node": _object(
         endpoint=STRING,
@@ -235,13 +255,20 @@ SCHEMAS: Final[dict[str, Schema]] = {
     ),
     "Released": _object(released=BOOLEAN),
     "Broken": _object(broken=BOOLEAN),
-    "Error": _object(error=STRING, indefinite=BOOLEAN),
+    "Ready": _object(ready=BOOLEAN),
+    "Error": _object(
+        error=STRING,
+        code=ERROR_CODE,
+        indefinite=BOOLEAN | {"description": "Whether the request may have taken effect, or still may."},
+        cause=_nullable(STRING) | {"description": "For a lease that has ended, a code such as `expired`, if known."},
+        why=_nullable(STRING) | {"description": "The text for `cause`, or the reason for a break."},
+    )
+    | {"required": ["error", "code", "indefinite"]},
 }
 
 ACQUIRE_BODY: Final[Schema] = {
     "type": "object",
     "description": "Specify exactly one of `name`, `path` or `resources`. Each resource has its own `mode`.",
-    "oneOf": [{"required": [name]} for name in ("name", "path", "resources")],
     "required": ["ttl"],
     "additionalProperties": False,
     "properties": {
@@ -262,7 +289,7 @@ ACQUIRE_BODY: Final[Schema] = {
         "namespace": INPUT_NAMESPACE
         | {"description": "Defaults to the one in the server's URL, or else to `default`."},
         "ttl": TTL,
-        "timeout": DURATION | {"minimum": 0, "maximum": limits.WEB_WAIT_MS_MAX / 1000, "default": 0},
+        "timeout": _duration(0, limits.WEB_WAIT_MS_MAX),
         "holder": _name_schema(limits.HOLDER_BYTES_MAX),
         "data": STRING,
     },
@@ -279,7 +306,10 @@ REVISION: Final[Schema] = INTEGER | {"minimum": 0, "maximum": 10**18 - 1}
 IDEMPOTENCY_KEY_PARAM: Final = (
     "Idempotency-Key",
     STRING | {"pattern": f'^({KEY_PATTERN}|"{KEY_PATTERN}")$'},
-    "A retry with the same key returns the original grant, 410 if that lease has ended, or 422 if the request differs.",
+    (
+        "A retry with the same key returns the original grant, 410 if that lease has ended, or 422 if the request "
+        f"differs. A wait that is repeated within {PLACE_KEPT_S:g} seconds keeps its place in the queue."
+    ),
 )
 
 
@@ -302,7 +332,7 @@ def _listing_params(kind: str, searched: str) -> tuple[Parameter, ...]:
     return (
         NAMESPACE_PARAM,
         ("search", STRING, f"Return only results whose {searched} contains this text, ignoring case."),
-        ("sort", {"enum": ["", *orders], "default": orders[0]}, "The sort order. A leading `-` reverses it."),
+        ("sort", _enum("", *orders) | {"default": orders[0]}, "The sort order. A leading `-` reverses it."),
         ("limit", _count(limits.WEB_LEASES_MAX, limits.WEB_LEASES_MAX), "The maximum number of results."),
         ("cursor", STRING, "The `next` value of the previous page."),
     )
@@ -322,6 +352,7 @@ def build_spec() -> Schema:
         "paths": {
             "/api/leases": {
                 "get": _operation(
+                    "listLeases",
                     "List held leases and waiting claims, by default oldest first.",
                     "Leases",
                     query=(
@@ -329,16 +360,17 @@ def build_spec() -> Schema:
                         ("holder", STRING, "Return only the leases of this holder."),
                         (
                             "mode",
-                            {"enum": ["", *MODE_NAME["enum"]]},
+                            _enum("", *MODE_NAME["enum"]),
                             "Return only leases whose first resource has this mode.",
                         ),
-                        ("state", {"enum": ["", *CLAIM_STATES]}, "Return only held leases, or only waiting claims."),
+                        ("state", _enum("", *CLAIM_STATES), "Return only held leases, or only waiting claims."),
                         ("session", INTEGER | {"minimum": 1}, "Return only the leases of this session."),
                     ),
                 ),
                 "post": _operation(
+                    "acquireLease",
                     "Acquire a lease. Returns 409 if it is not granted within the timeout.",
-                    "Lease",
+                    "Grant",
                     headers=(IDEMPOTENCY_KEY_PARAM,),
                     body=ACQUIRE_BODY,
                     status=201,
@@ -346,20 +378,24 @@ def build_spec() -> Schema:
             },
             "/api/leases/{token}": {
                 "parameters": [token],
-                "get": _operation("Get a held lease.", "Lease"),
-                "delete": _operation("Release a lease. `released` is false if it was no longer held.", "Released"),
+                "get": _operation("getLease", "Get a held lease.", "Lease"),
+                "delete": _operation(
+                    "releaseLease", "Release a lease. `released` is false if it was no longer held.", "Released"
+                ),
             },
             "/api/leases/{token}/renew": {
                 "parameters": [token],
                 "post": _operation(
+                    "renewLease",
                     "Renew a lease, optionally with a new TTL. Its maximum hold time, if any, caps `expires_in`.",
-                    "Lease",
+                    "Renewal",
                     body={"type": "object", "properties": {"ttl": TTL}, "additionalProperties": False},
                 ),
             },
             "/api/leases/{token}/break": {
                 "parameters": [token],
                 "post": _operation(
+                    "breakLease",
                     "Revoke a lease and send the reason to its holder.",
                     "Broken",
                     body=_object(reason=STRING | {"minLength": 1}) | {"additionalProperties": False},
@@ -367,17 +403,29 @@ def build_spec() -> Schema:
             },
             "/api/name": {
                 "get": _operation(
+                    "describeName",
                     "Get a name's holders, its waiters, and anything else that blocks it.",
                     "Name",
                     query=(NAMESPACE_PARAM, NAME_PARAM, PATH_PARAM),
                 )
             },
-            "/api/nodes": {"get": _operation("Get the status of each node.", "Nodes")},
+            "/api/ready": {
+                "get": _operation(
+                    "checkReady",
+                    "Check that this server can take a lock: a brief read lock on `.ready`, or on the given name.",
+                    "Ready",
+                    query=(NAMESPACE_PARAM, NAME_PARAM, PATH_PARAM),
+                )
+            },
+            "/api/nodes": {"get": _operation("listNodes", "Get the status of each node.", "Nodes")},
             "/api/overview": {
-                "get": _operation("Get lease counts, the oldest leases and the longest queues.", "Overview")
+                "get": _operation(
+                    "getOverview", "Get lease counts, the oldest leases and the longest queues.", "Overview"
+                )
             },
             "/api/timeline": {
                 "get": _operation(
+                    "getTimeline",
                     "Get the holds and waits in a time range, with one lane per name. Returns 501 on an older cluster.",
                     "Timeline",
                     query=(
@@ -388,6 +436,7 @@ def build_spec() -> Schema:
             },
             "/api/activity": {
                 "get": _operation(
+                    "getActivity",
                     "Get the grant rate, wait times and losses in a time range. Returns 501 on an older cluster.",
                     "Activity",
                     query=(
@@ -399,29 +448,40 @@ def build_spec() -> Schema:
             "/api/claims/{claim}/blockers": {
                 "parameters": [_path_param("claim", "The `claim` number of a waiting lease.")],
                 "get": _operation(
-                    "Get what keeps a claim waiting, depth first. Returns 501 on an older cluster.", "Blockers"
+                    "getBlockers",
+                    "Get what keeps a claim waiting, depth first. Returns 501 on an older cluster.",
+                    "Blockers",
                 ),
             },
             "/api/sessions": {
                 "get": _operation(
-                    "List sessions.", "Sessions", query=_listing_params("sessions", "holder, host or description")
+                    "listSessions",
+                    "List sessions.",
+                    "Sessions",
+                    query=_listing_params("sessions", "holder, host or description"),
                 )
             },
             "/api/sessions/{session}": {
                 "parameters": [_path_param("session", "The session's number.")],
-                "get": _operation("Get a session.", "Session"),
+                "get": _operation("getSession", "Get a session.", "Session"),
             },
             "/api/semaphores": {
-                "get": _operation("List semaphores.", "Semaphores", query=_listing_params("semaphores", "name"))
+                "get": _operation(
+                    "listSemaphores", "List semaphores.", "Semaphores", query=_listing_params("semaphores", "name")
+                )
             },
             "/api/namespaces": {
-                "get": _operation("List namespaces.", "Namespaces", query=_listing_params("namespaces", "name"))
+                "get": _operation(
+                    "listNamespaces", "List namespaces.", "Namespaces", query=_listing_params("namespaces", "name")
+                )
             },
-            "/api/doctor": {"get": _operation("Diagnose the cluster, like `lessor doctor`.", "Diagnosis")},
+            "/api/doctor": {"get": _operation("diagnose", "Diagnose the cluster, like `lessor doctor`.", "Diagnosis")},
             "/api/events": {
                 "get": _operation(
+                    "streamEvents",
                     "Stream server-sent events: `event` for each change, and `missed` for events that are no longer "
-                    "retained. Each `id` is a revision; send it as `Last-Event-ID` to resume.",
+                    "retained. Each `id` is a revision; send it as `Last-Event-ID` to resume. If the key is rejected "
+                    "or lacks the right, or the cluster is lost, the stream ends with `error`, whose data is an Error.",
                     "Event",
                     query=(
                         NAMESPACE_PARAM,
@@ -434,7 +494,7 @@ def build_spec() -> Schema:
                     media_type="text/event-stream",
                 )
             },
-            "/api/openapi.json": {"get": _operation("Get this specification.", "")},
+            "/api/openapi.json": {"get": _operation("getSpecification", "Get this specification.", "")},
         },
         "components": {"schemas": SCHEMAS, "securitySchemes": {"access": {"type": "http", "scheme": "bearer"}}},
         "security": [{}, {"access": []}],  # required only if an access token is configured
@@ -442,6 +502,7 @@ def build_spec() -> Schema:
 
 
 def _operation(
+    operation_id: str,
     summary: str,
     schema_name: str,
     *,
@@ -452,6 +513,7 @@ def _operation(
     media_type: str = "application/json",
 ) -> Schema:
     operation: Schema = {
+        "operationId": operation_id,
         "summary": summary,
         "parameters": [
             {"name": name, "in": location, "schema": schema, "description": description}

@@ -12,10 +12,7 @@ from ...client.resources import read, units, write
 from ...core import limits
 from ...core.errors import BadRequest
 from ...core.wire.resources import Resource
-
-
-class BodyTooLarge(BadRequest):
-    """The request body exceeds the size limit."""
+from ..errors import BodyTooLarge
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,13 +25,14 @@ class AcquireParams:
     timeout: float
     holder: str | None
     data: bytes
+    warnings: list[str]
 
-    async def acquire(self, client: Client) -> Lease:
+    async def acquire(self, client: Client, wait_s: float | None, *extra: Resource) -> Lease:
         """Acquire a detached lease, which anyone who knows its token can renew or release."""
         return await client.acquire(
-            self.resources,
+            [*self.resources, *extra],
             self.ttl,
-            timeout=self.timeout,
+            timeout=wait_s,
             data=self.data,
             holder=self.holder,
             detached=True,
@@ -79,7 +77,20 @@ async def parse_acquire_params(request: Request, default_namespace: str) -> Acqu
         timeout=timeout,
         holder=get_string(body, "holder") if "holder" in body else None,
         data=get_string(body, "data", "").encode(errors="surrogatepass"),
+        warnings=list_name_warnings(body.get("name", "")),
     )
+
+
+def list_name_warnings(name: str) -> list[str]:
+    """Warn about a `name` that may have been copied from a response, where it stands for a path."""
+    if "/" not in name:
+        return []
+    path, plain = (json.dumps(segments, ensure_ascii=False) for segments in (name.split("/"), [name]))
+    warning = (
+        f"{name!r} is treated as a plain name, which does not conflict with the path {path}; "
+        f'send that as "path" if you mean it, or the path {plain} to avoid this warning'
+    )
+    return [warning]
 
 
 def parse_target(request: Request, default_namespace: str) -> tuple[str, tuple[str, ...] | None]:

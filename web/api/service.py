@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
-from functools import partial
 from typing import Any, Final
 
 from starlette.requests import Request
@@ -10,31 +9,34 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route
 
 from ...client.aio.client import Lease
-from ...client.errors import AcquireTimeout, LessorError, NotHeldError, Refused, ServiceBusy, Unavailable
+from ...client.clock import now_ms
+from ...client.errors import AcquireTimeout, LessorError, NotHeldError
 from ...client.ops.doctor.findings import run_checks, serialize_findings
 from ...client.ops.doctor.probe import probe_cluster
 from ...client.ops.status import query_status
-from ...client.sansio.search import ClusterTooOld
-from ...client.views import LeaseView
-from ...core.errors import BadRequest
-from ...core.wire.commands import DEFAULT_NAMESPACE
+from ...client.resources import read
 from ..clients import ClientPool
-from ..errors import error_response
+from ..errors import GrantEnded, LeaseEnded, Stopping, classify, error_response
 from . import inspection
 from .cache import Json, TtlCache
 from .events import EventStreams
-from .idempotency import GrantEnded, IdempotencyStore, KeyReused, parse_idempotency_key
+from .idempotency import IdempotentAcquires, parse_idempotency_key
 from .openapi import build_spec
 from .requests import (
-    BodyTooLarge,
     get_fencing_token,
     get_seconds,
     get_string,
+    list_name_warnings,
     parse_acquire_params,
     parse_target,
     read_json_body,
 )
-from .views import serialize_grant, serialize_lease, serialize_name, serialize_node
+from .tokens import LeasesByToken
+from .views import serialize_name, serialize_node
+
+READY_PATH: Final = (".ready",)
+READY_TIMEOUT_S: Final = 2.0
+"""What a readiness check locks, and how long it waits for the nodes. That is enough for an election."""
 
 STATUS_TIMEOUT_S: Final = 1.0
 """How long to wait for a node to report its status."""
@@ -53,12 +55,14 @@ Handler = Callable[[Request], Awaitable[Response]]
 
 
 class HttpApi:
-    """The `/api` routes. They are stateless: any `lessor web` process can serve a lease acquired through another."""
+    """The `/api` routes. Any `lessor web` process can serve a lease acquired through another."""
 
     def __init__(self, clients: ClientPool) -> None:
         self._clients = clients
         self.streams = EventStreams(clients)
-        self.idempotency = IdempotencyStore(clients)
+        self._idempotent = IdempotentAcquires(clients)
+        self._leases = LeasesByToken(clients)
+        self._stopping = asyncio.Event()
         self._inspection = inspection.InspectionApi(clients)
         self._health_cache = TtlCache()
 
@@ -71,6 +75,7 @@ class HttpApi:
             "/api/leases/{token:int}/renew": {"POST": self.renew},
             "/api/leases/{token:int}/break": {"POST": self.break_lease},
             "/api/name": {"GET": self.describe_name},
+            "/api/ready": {"GET": self.check_ready},
             "/api/nodes": {"GET": self.get_nodes},
             "/api/overview": {"GET": view(inspection.get_overview)},
             "/api/timeline": {"GET": view(inspection.get_timeline)},
@@ -87,48 +92,56 @@ class HttpApi:
         # One route per path, so that a 405 response lists all the methods that the path supports.
         return [Route(path, _make_endpoint(handlers), methods=list(handlers)) for path, handlers in paths.items()]
 
+    async def stop(self) -> None:
+        """End the waits and the event streams, and refuse new ones. Renewals and releases are still served."""
+        self._stopping.set()
+        await self.streams.stop()
+        await self._idempotent.stop()
+
     async def acquire(self, request: Request) -> Response:
         """Acquire a lease, or replay the earlier grant for the same idempotency key."""
+        received_ms = now_ms()
         params, key = await parse_acquire_params(request, self._clients.namespace), parse_idempotency_key(request)
-        run_acquire = partial(_cancel_on_disconnect, request)
-        lease: Lease | LeaseView
         async with self._clients.borrow(params.namespace) as client:
+            grant: Lease | int
             if key is None:
-                lease = await run_acquire(params.acquire(client))
+                grant = await self._wait(request, params.acquire(client, params.timeout), release_unreported=True)
             else:
-                lease = await self.idempotency.acquire(key, params, client, run_acquire)
-        if isinstance(lease, LeaseView):
-            return JSONResponse(serialize_lease(lease), 201, {REPLAYED_HEADER: "true"})
-        return JSONResponse(serialize_grant(lease, params.ttl), 201)
+                grant = await self._wait(request, self._idempotent.acquire(key, params), release_unreported=False)
+            if isinstance(grant, Lease):
+                body = self._leases.report_grant(grant, params.ttl, received_ms)
+                return JSONResponse(body | {"warnings": params.warnings}, 201)
+        try:  # the caller has had no chance to renew it, so little time may be left
+            body = await self._leases.replay(grant, params.namespace, params.resources[0].path, received_ms)
+        except LeaseEnded as error:
+            text = f"use a new Idempotency-Key, because the lease for this one (token {grant}) has ended"
+            raise GrantEnded(text, error.cause, error.why) from None
+        return JSONResponse(body | {"warnings": params.warnings}, 201, {REPLAYED_HEADER: "true"})
 
     async def get_lease(self, request: Request) -> Response:
-        token = get_fencing_token(request)
-        async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
-            lease = await client.validate(token)
-        if lease is None:
-            raise _not_held_error(token)
-        return JSONResponse(serialize_lease(lease))
+        return JSONResponse(await self._leases.describe(get_fencing_token(request), now_ms()))
 
     async def renew(self, request: Request) -> Response:
         """Renew a lease, optionally with a new TTL."""
+        received_ms = now_ms()
         body = await read_json_body(request, "ttl")
         ttl = get_seconds(body, "ttl") if "ttl" in body else None
-        token = get_fencing_token(request)
-        async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
-            if await client.validate(token) is None:
-                raise _not_held_error(token)
-            await client.transact(client.transaction().renew(token, ttl))
-        return await self.get_lease(request)
+        return JSONResponse(await self._leases.renew(get_fencing_token(request), ttl, received_ms))
 
     async def release(self, request: Request) -> Response:
-        async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
-            return JSONResponse({"released": await client.release(get_fencing_token(request))})
+        try:
+            async with self._leases.borrow(token := get_fencing_token(request)) as client:
+                released = await client.release(token)
+        except NotHeldError:
+            released = False
+        return JSONResponse({"released": released})
 
     async def break_lease(self, request: Request) -> Response:
         """Revoke a lease and send the reason to its holder."""
         reason = get_string(await read_json_body(request, "reason"), "reason")
-        async with self._clients.borrow(DEFAULT_NAMESPACE) as client:
-            await client.break_lease(get_fencing_token(request), reason)
+        token = get_fencing_token(request)
+        async with self._leases.explain_end(token), self._leases.borrow(token) as client:
+            await client.break_lease(token, reason)
         self._inspection.cache.clear()  # the operator expects to see the effect at once
         return JSONResponse({"broken": True})
 
@@ -137,7 +150,19 @@ class HttpApi:
         namespace, path = parse_target(request, self._clients.namespace)
         async with self._clients.borrow(namespace) as client:
             description = await client.about(path or ())
-        return JSONResponse(serialize_name(namespace, path or (), description))
+        warnings = list_name_warnings(request.query_params.get("name", ""))
+        return JSONResponse(serialize_name(namespace, path or (), description) | {"warnings": warnings})
+
+    async def check_ready(self, request: Request) -> Response:
+        """Take and release a read lock, since only that tests the key, its rights, its quotas and the cluster."""
+        namespace, path = parse_target(request, self._clients.namespace)
+        if self._stopping.is_set():
+            raise Stopping(indefinite=False)
+        async with self._clients.borrow(namespace) as client:
+            # A denial is proof too: someone holds the whole namespace.
+            if lease := await client.try_acquire(read(*path or READY_PATH), None, timeout=READY_TIMEOUT_S):
+                await lease.release(timeout=READY_TIMEOUT_S)
+        return JSONResponse({"ready": True})
 
     async def get_nodes(self, _: Request) -> Response:
         return JSONResponse(await self._health_cache.get("nodes", self._fetch_nodes))
@@ -159,29 +184,29 @@ class HttpApi:
         probe = await asyncio.to_thread(probe_cluster, self._clients.endpoints, DOCTOR_TIMEOUT_S)
         return serialize_findings(run_checks(probe)), DOCTOR_TTL_S
 
-
-def _http_status(error: LessorError) -> int:
-    match error:
-        case BodyTooLarge():
-            return 413
-        case BadRequest():
-            return 400
-        case NotHeldError() | inspection.NotFound():
-            return 404
-        case GrantEnded():
-            return 410
-        case KeyReused():
-            return 422
-        case AcquireTimeout(indefinite=False) | Refused():
-            return 409
-        case ClusterTooOld():
-            return 501
-        case ServiceBusy():
-            return 503
-        case Unavailable() | AcquireTimeout():
-            return 504
-        case _:
-            return 500
+    async def _wait(
+        self, request: Request, acquire: Coroutine[Any, Any, Lease | int], *, release_unreported: bool
+    ) -> Lease | int:
+        """Await `acquire`, but cancel it if the server stops or the client disconnects."""
+        if self._stopping.is_set():
+            acquire.close()
+            raise Stopping(indefinite=False)
+        task = asyncio.create_task(acquire)
+        disconnect = asyncio.ensure_future(request.receive())  # the body has been read, so nothing else can follow
+        stop = asyncio.create_task(self._stopping.wait())
+        try:
+            await asyncio.wait({task, disconnect, stop}, return_when=asyncio.FIRST_COMPLETED)
+            if task.done() and not disconnect.done():
+                return task.result()
+            task.cancel()
+            (result,) = await asyncio.gather(task, return_exceptions=True)
+            if release_unreported and isinstance(result, Lease):
+                await result.release()
+            # Indefinite, because the withdrawal may still be in flight.
+            raise Stopping(indefinite=True) if stop.done() else AcquireTimeout("disconnected", indefinite=True)
+        finally:
+            for pending in (task, disconnect, stop):
+                pending.cancel()
 
 
 def _make_endpoint(handlers: dict[str, Handler]) -> Handler:
@@ -191,31 +216,8 @@ def _make_endpoint(handlers: dict[str, Handler]) -> Handler:
         try:
             return await handlers["GET" if request.method == "HEAD" else request.method](request)
         except LessorError as error:
-            status = _http_status(error)
-            if status == 500:
+            if classify(error).status == 500:
                 raise  # logged by ErrorLoggingMiddleware
-            return error_response(str(error), status, indefinite=error.indefinite)
+            return error_response(error)
 
     return endpoint
-
-
-def _not_held_error(token: int) -> NotHeldError:
-    return NotHeldError(f"no lease is held with token {token}")
-
-
-async def _cancel_on_disconnect(request: Request, acquire: Coroutine[Any, Any, Lease]) -> Lease:
-    """Await `acquire`, but withdraw the claim if the client disconnects, since it would never receive the token."""
-    acquire_task = asyncio.create_task(acquire)
-    disconnect = asyncio.ensure_future(request.receive())  # the body has been read, so only a disconnect can follow
-    try:
-        await asyncio.wait({acquire_task, disconnect}, return_when=asyncio.FIRST_COMPLETED)
-        if not disconnect.done():
-            return await acquire_task
-        acquire_task.cancel()
-        (result,) = await asyncio.gather(acquire_task, return_exceptions=True)
-        if isinstance(result, Lease):
-            await result.release()
-        raise AcquireTimeout("the client disconnected", indefinite=True)  # the withdrawal may still be in flight
-    finally:
-        disconnect.cancel()
-        acquire_task.cancel()

@@ -15,7 +15,7 @@ from ...core.diagnostics.diagnosis import newest_status
 from ...core.wire.events import Event
 from ...core.wire.resources import Mode, Resource, format_quoted_path
 from ...core.wire.results import Blocker, Blockers, NamespaceInfo, SemaphoreInfo, SessionInfo
-from .idempotency import is_marker
+from .markers import is_marker
 
 NAMESPACE_SETTINGS: Final = ("lock_delay", "default_ttl", "ttl_max", "session_grace", "claims_max")
 
@@ -36,11 +36,11 @@ def serialize_lease(lease: LeaseView) -> dict[str, Any]:
     )
 
 
-def serialize_grant(lease: Lease, ttl: float) -> dict[str, Any]:
+def serialize_grant(lease: Lease, ttl: float, expires_in: float) -> dict[str, Any]:
     """Serialize a newly acquired lease."""
     record = lease._record  # noqa: SLF001 - Lease does not expose its claim and session numbers
     return _lease_fields(
-        lease, record.claim, record.session, waiting=False, ttl=ttl, expires_in=lease.remaining(), held_for=0.0
+        lease, record.claim, record.session, waiting=False, ttl=ttl, expires_in=expires_in, held_for=0.0
     )
 
 

@@ -18,11 +18,13 @@ from ...client.aio.client import Client, Lease
 from ...client.errors import LeaseLost, LessorError
 from ...core import limits
 from ...core.wire.resources import Resource, format_quoted_path
+from ..errors import classify
 from .messages import ACQUIRED, ENQUEUED, LOCK, READY, RELEASE, encode_response, parse_request
 from .queue_poller import QueuePoller
 
 PROTOCOL_ERROR: Final = 3000
-"""The WebSocket close code used after an error. The error message is sent first, in a text frame."""
+"""The WebSocket close code used after an error. The error message is sent first, in a text frame, and the
+error's code is the reason for closing."""
 
 log = logging.getLogger("lessor.web.locks")
 
@@ -81,7 +83,7 @@ class LocktopusConnection:
         except LessorError as error:
             self._abandon()  # do this first, so that a client that stops reading cannot delay the abandon timeout
             await self._websocket.send_text(f"communication error: {error}")
-            await self._websocket.close(PROTOCOL_ERROR)
+            await self._websocket.close(PROTOCOL_ERROR, classify(error).code)
         finally:
             receive_task.cancel()
             self._abandon()

@@ -19,7 +19,7 @@ from ...client.views import LeaseView
 from ...core import limits
 from ...core.errors import BadRequest
 from ..clients import ClientPool
-from ..errors import reject_websocket
+from ..errors import classify, reject_websocket
 from .connection import LocktopusConnection
 from .queue_poller import QueuePoller
 
@@ -153,7 +153,10 @@ def _parse_abandon_timeout(text: str) -> float:
 
 
 def _plain_error_response(error: LessorError) -> Response:
-    return PlainTextResponse(f"{error}\n", 400 if isinstance(error, BadRequest) else 503)
+    """Locktopus clients expect plain text, so the code goes in a header."""
+    kind = classify(error)
+    status = kind.status if kind.status in (400, 403) else 503
+    return PlainTextResponse(f"{error}\n", status, {"Lessor-Error-Code": kind.code})
 
 
 def _compute_stats(leases: Iterable[LeaseView]) -> dict[str, int]:

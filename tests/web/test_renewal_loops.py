@@ -1,0 +1,116 @@
+"""The manual's loops in shell and JavaScript: they renew a lease, and stop the work when they can no longer do so."""
+
+import asyncio
+import shutil
+import subprocess
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import lessor
+from lessor.web.api.tokens import LeasesByToken
+
+from ..docs import manual
+from ..support.waiting import until
+from .conftest import WebClient
+
+Start = Callable[[int], "subprocess.Popen[str]"]
+
+JOB = """#!/bin/sh
+trap 'echo stopped; exit 1' TERM
+echo started
+while [ ! -e finish ]; do sleep 0.05; done
+"""
+
+CALLER = """
+const { existsSync } = await import("node:fs");
+await withLease({ name: "nightly-report", ttl: TTL }, async (token, signal) => {
+  console.log("started");
+  while (!existsSync("finish") && !signal.aborted) await sleep(50);
+  if (signal.aborted) console.log("stopped");
+});
+"""
+
+
+@pytest.fixture
+def client(service: str) -> Iterator[lessor.Client]:
+    with lessor.connect(service) as connected:
+        yield connected
+        for lease in connected.leases():
+            connected.release(lease.token)
+
+
+@pytest.fixture(params=["sh", "node"])
+def start(request: pytest.FixtureRequest, web: WebClient, tmp_path: Path) -> Iterator[Start]:
+    """Starts an example with a given TTL, changed only to renew at once, and waits until its job is running."""
+    if not all(map(shutil.which, ["node"] if request.param == "node" else ["sh", "curl", "jq"])):
+        pytest.skip("needs node, or curl and jq")
+    (tmp_path / "report.sh").write_text(JOB)
+    (tmp_path / "report.sh").chmod(0o755)
+
+    def run(ttl: int) -> "subprocess.Popen[str]":
+        if request.param == "sh":
+            text = manual.example("./report.sh", "/renew").text.replace("ttl=30 every=10", f"ttl={ttl} every=0")
+        else:
+            text = manual.example("function withLease").text.replace("ttl / 3", "0.1") + CALLER.replace("TTL", str(ttl))
+        (tmp_path / "loop.mjs").write_text(text.replace("127.0.0.1:9009", web.address))
+        pipe = subprocess.PIPE
+        process = subprocess.Popen([request.param, "loop.mjs"], cwd=tmp_path, stdout=pipe, stderr=pipe, text=True)
+        stack.enter_context(process)
+        stack.callback(process.kill)
+        stack.callback((tmp_path / "finish").touch)
+        assert process.stdout is not None
+        assert process.stdout.readline() == "started\n"
+        return process
+
+    with ExitStack() as stack:
+        yield run
+
+
+def test_the_lease_is_renewed_despite_an_error_and_then_released(
+    start: Start, client: lessor.Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    renew, errors = LeasesByToken.renew, [lessor.Unavailable("no leader", indefinite=True)]
+
+    async def fail_once(*arguments: Any) -> Any:
+        if errors:
+            raise errors.pop()
+        return await renew(*arguments)
+
+    monkeypatch.setattr(LeasesByToken, "renew", fail_once)
+    with client.watch("nightly-report") as watch:
+        process = start(600)
+        until(lambda: getattr(watch.next(timeout=1), "kind", "") == "renewed", "the lease is renewed")
+    (tmp_path / "finish").touch()
+    assert (process.communicate(timeout=60)[0], process.returncode, client.leases()) == ("", 0, [])
+
+
+def test_the_work_stops_when_the_lease_is_lost(start: Start, client: lessor.Client) -> None:
+    process = start(600)
+    client.break_lease(client.leases()[0].token, "it hangs")
+    output, errors = process.communicate(timeout=60)
+    assert (output, process.returncode) == ("stopped\n", 1)
+    assert "it hangs" in errors
+
+
+@pytest.mark.usefixtures("client")
+def test_the_work_stops_when_renewals_hang(
+    start: Start, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    over = threading.Event()
+
+    async def hang(*_: Any) -> None:
+        await asyncio.to_thread(over.wait, 60)
+
+    monkeypatch.setattr(LeasesByToken, "renew", hang)
+    try:
+        process = start(6 if "sh" in request.node.callspec.params.values() else 2)
+        output, errors = process.communicate(timeout=60)
+    finally:
+        over.set()
+    assert (output, process.returncode) == ("stopped\n", 1)
+    assert "could not be renewed in time" in errors

@@ -1,0 +1,240 @@
+"""What a caller may rely on when the server's key has rights on a single namespace."""
+
+import hashlib
+import json
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from typing import Any
+
+import pytest
+from websockets.exceptions import ConnectionClosed
+
+import lessor
+from lessor.client import clock
+from lessor.core import limits, rate_limit
+from lessor.transport.security.keys import make_key
+from lessor.web.api import idempotency, key_records, service, tokens
+
+from ..cli.commands import DEAD_ENDPOINT
+from ..support.keyed import Keyed, keyed
+from ..support.waiting import until
+from .conftest import WebClient, run_app
+from .helpers import LOCK_REQUEST, acquire_lock, call_api
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Keyed]:
+    with keyed(tmp_path_factory.mktemp("teams"), 1) as started:
+        started.wait_for_upgrade()
+        yield started
+
+
+class Team:
+    """A namespace, a key of the same name that may hold locks only there, and an operator's client."""
+
+    def __init__(self, cluster: Keyed, name: str, stack: ExitStack) -> None:
+        self.name = name
+        self.cluster = cluster
+        self.stack = stack
+        self.operator = stack.enter_context(lessor.connect(cluster.connect_to, name, key=cluster.key("alice")))
+        self.key = make_key(cluster.root / "teams", name, services=(cluster.keys / "service.pub").read_text().split())[
+            0
+        ]
+        self.operator.allow_key(name, self.key.with_suffix(".pub").read_text().split()[0], right="hold", namespace=name)
+
+    def serve(self, *, in_url: bool = True) -> WebClient:
+        url = self.cluster.connect_to.replace("tcp:", "lessor:")
+        web = self.stack.enter_context(run_app(f"{url}/{self.name}" if in_url else url))
+        until(lambda: web.request("GET", "/api/leases")[0] == 200, "the node accepts the key")
+        return web
+
+    def post(self, web: WebClient, key: str = "", **fields: Any) -> tuple[int, dict[str, Any]]:
+        body = {"path": ["x"], "namespace": self.name, "ttl": 600} | fields
+        status, _, content = web.request("POST", "/api/leases", body, {"Idempotency-Key": key} if key else {})
+        return status, json.loads(content)
+
+    def await_claims(self, count: int) -> None:
+        until(lambda: len(self.operator.describe("x")) == count, f"there are {count} claims")
+
+
+@pytest.fixture
+def team(cluster: Keyed, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[Team]:
+    monkeypatch.setattr(idempotency, "POLL_INTERVAL_S", 0.05)
+    monkeypatch.setattr(service, "READY_TIMEOUT_S", 60)
+    with ExitStack() as stack:
+        made = Team(cluster, "team-" + hashlib.sha256(request.node.name.encode()).hexdigest()[:8], stack)
+        monkeypatch.setenv("LESSOR_KEY", str(made.key))
+        yield made
+
+
+@pytest.mark.parametrize("in_url", [True, False])
+def test_everything_works_in_the_namespace(team: Team, *, in_url: bool) -> None:
+    web, cold = team.serve(in_url=in_url), team.serve(in_url=in_url)
+    token = team.post(web, "key")[1]["token"]
+    url = f"/api/leases/{token}"
+    for server in (cold, web):
+        assert call_api(server, "POST", f"{url}/renew")["path"] == call_api(server, "GET", url)["path"] == ["x"]
+        assert team.post(server, "key")[1]["token"] == token
+    assert call_api(web, "GET", "/api/leases")["total"] == call_api(web, "GET", "/api/overview")["held"] == 1
+    assert call_api(web, "GET", f"/api/ready?namespace={team.name}") == {"ready": True}
+    assert call_api(team.serve(in_url=in_url), "DELETE", url) == {"released": True}
+    assert team.post(web, "key")[1]["cause"] == "released"
+    with web.websocket(f"namespace={team.name}&abandon-timeout-ms=0") as socket:
+        assert acquire_lock(socket) > token
+
+
+def test_a_missing_right_is_not_a_busy_lock(team: Team) -> None:
+    web = team.serve()
+    token = team.post(web)[1]["token"]
+    for key in ("", "key"):
+        outcomes = [team.post(web, key, namespace=namespace) for namespace in (team.name, "default")]
+        assert [(status, body["code"]) for status, body in outcomes] == [(409, "busy"), (403, "not_allowed")]
+    assert call_api(web, "POST", f"/api/leases/{token}/break", {"reason": "no"}, 403)["code"] == "not_allowed"
+    assert call_api(web, "GET", "/api/ready?namespace=default", expected_status=403)["code"] == "not_allowed"
+    with web.websocket() as socket:
+        socket.send(LOCK_REQUEST)
+        socket.recv(timeout=60)
+        with pytest.raises(ConnectionClosed, match="not_allowed"):
+            socket.recv(timeout=60)
+
+
+@pytest.mark.parametrize("mode", ["write", "read"])
+def test_concurrent_retries_get_one_grant_without_the_key_namespace(team: Team, mode: str) -> None:
+    with ThreadPoolExecutor(4) as pool:
+        responses = list(pool.map(lambda web: team.post(web, "key", mode=mode), [team.serve(), team.serve()] * 2))
+    team.await_claims(1)
+    assert {body.get("token") for _, body in responses} == {team.operator.describe("x")[0].token}
+
+
+@pytest.mark.parametrize("mode", ["write", "read"])
+def test_the_whole_namespace_can_be_acquired_with_an_idempotency_key(team: Team, mode: str) -> None:
+    web = team.serve()
+    first, replay = [team.post(web, "key", path=[], mode=mode) for _ in range(2)]
+    assert (first[0], first[1]["token"]) == (201, replay[1]["token"])
+
+
+def test_keys_survive_a_change_of_rights(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(key_records, "RIGHTS_TTL_S", 0)
+    web, namespace = team.serve(), key_records.NAMESPACE
+    own = team.post(web, "own", mode="read")[1]["token"]
+    team.operator.allow_key(team.name, right="hold", namespace=namespace)
+    shared = team.post(web, "shared", mode="read")[1]["token"]
+    assert team.post(web, "own", mode="read")[1]["token"] == own
+    team.operator.allow_key(team.name, right="see", namespace=namespace)
+    team.operator.revoke_key(team.name, right="hold", namespace=namespace)
+    assert team.post(web, "shared", mode="read")[1]["token"] == shared
+    assert len(team.operator.registers()) == 1
+    # Without its record, the grant looks orphaned, but it has been reported.
+    team.operator.revoke_key(team.name, right="see", namespace=namespace)
+    monkeypatch.setattr(idempotency, "ORPHAN_AFTER_S", 0)
+    monkeypatch.setattr(idempotency, "SETTLE_TIMEOUT_S", 0.5)
+    assert team.post(web, "shared", mode="read")[0] == 504
+    assert team.operator.validate(shared)
+
+
+def test_keys_in_the_namespace_expire(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    web = team.serve()
+    team.operator.release(team.post(web, "key")[1]["token"])
+    monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_S", 0)
+    monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0)
+    until(lambda: team.post(web, "key")[0] == 201, "the key is deleted")
+
+
+@pytest.mark.parametrize("granted_between", [True, False])
+@pytest.mark.parametrize("instances", [1, 2])
+def test_a_repeated_wait_keeps_its_place(
+    team: Team, instances: int, monkeypatch: pytest.MonkeyPatch, *, granted_between: bool
+) -> None:
+    monkeypatch.setattr(idempotency, "PLACE_KEPT_S", 600)
+    monkeypatch.setattr(idempotency, "ORPHAN_AFTER_S", 600)
+    servers, holder = [team.serve() for _ in range(instances)], team.operator.acquire("x")
+    status, error = team.post(servers[0], "key", timeout=0.01)
+    assert (status, error["code"], error["indefinite"]) == (409, "busy", True)
+    place = team.operator.describe("x")[1].claim
+    assert team.post(servers[-1], "key", timeout=0.01)[0] == 409
+    team.await_claims(2)
+    with ThreadPoolExecutor(2) as pool:
+        later = pool.submit(team.operator.acquire, "x", timeout=60)
+        team.await_claims(3)
+        if granted_between:
+            holder.release()
+        retry = pool.submit(team.post, servers[-1], "key", timeout=60)
+        holder.release()
+        status, lease = retry.result()
+        assert (status, lease["claim"], later.done()) == (201, place, False)
+        team.operator.release(lease["token"])
+
+
+def test_an_abandoned_wait_does_not_block_the_name_for_its_ttl(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(idempotency, "PLACE_KEPT_S", 600)
+    web = team.serve()
+    with team.operator.lock("x"):
+        assert team.post(web, "key", timeout=0.01)[0] == 409
+    until(lambda: not team.operator.describe("x")[0].waiting, "the claim is granted")
+    monkeypatch.setattr(idempotency, "PLACE_KEPT_S", 0)
+    team.await_claims(0)
+    assert team.post(web, "key")[0] == 201
+
+
+@pytest.mark.parametrize("key", ["", "key"])
+def test_the_deadline_after_a_long_wait_is_safe_and_usable(
+    team: Team, key: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    web, now_ms = team.serve(), clock.now_ms
+    monkeypatch.setattr(service, "now_ms", lambda: now_ms() - 1_000_000)  # as if it had waited for that long
+    for _ in range(2 if key else 1):
+        sent = time.monotonic() - 1_000
+        deadline = sent + team.post(web, key)[1]["expires_in"]
+        expires_in = team.operator.describe("x")[0].expires_in
+        assert time.monotonic() + 500 < deadline <= time.monotonic() + expires_in
+
+
+def test_renewals_and_releases_need_no_other_request(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    web, other = team.serve(), team.serve()
+    url = f"/api/leases/{team.post(web)[1]['token']}"
+    team.post(other, path=["y"])
+    team.operator.allow_key(team.name, requests=1_000, sessions=2)
+    monkeypatch.setattr(tokens, "DETAILS_TIMEOUT_S", 0.05)
+    with monkeypatch.context() as exhausted:
+        exhausted.setattr(rate_limit.RateLimiter, "take", lambda _, __, request, ___: rate_limit.can_overdraw(request))
+        assert call_api(web, "POST", f"{url}/renew")["path"] == ["x"]
+        assert call_api(other, "POST", f"{url}/renew")["expires_in"] > 500
+        assert call_api(other, "DELETE", url) == {"released": True}
+
+
+def test_any_instance_says_why_a_lease_has_ended(team: Team) -> None:
+    web = team.serve()
+    broken, expired = team.post(web)[1]["token"], team.post(web, path=["y"], ttl=0.1)[1]["token"]
+    team.operator.break_lease(broken, "it hangs")
+    until(lambda: not team.operator.leases(), "both have ended")
+    for server in (web, team.serve()):
+        errors = [
+            call_api(server, "POST", f"/api/leases/{token}/renew", None, 404) for token in (broken, expired, 0xFFFF)
+        ]
+        assert [(error["code"], error["cause"], error["why"]) for error in errors] == [
+            ("not_held", "broken", "it hangs"),
+            ("not_held", "expired", "expired"),
+            ("not_held", None, None),
+        ]
+
+
+def test_a_server_is_not_ready_at_its_quota_or_without_nodes(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
+    web = team.serve()
+    team.post(web)
+    team.operator.allow_key(team.name, claims=1)
+    assert call_api(web, "GET", "/api/ready", expected_status=503)["code"] == "limit_reached"
+    monkeypatch.setattr(service, "READY_TIMEOUT_S", 0.05)
+    with run_app(DEAD_ENDPOINT) as cut_off:
+        assert call_api(cut_off, "GET", "/api/ready", expected_status=504)["code"] == "unavailable"
+
+
+def test_a_stopping_server_answers_its_waiters(team: Team) -> None:
+    with team.operator.lock("x"), ThreadPoolExecutor(2) as pool:
+        with run_app(team.cluster.connect_to) as web:
+            until(lambda: web.request("GET", "/api/leases")[0] == 200, "the node accepts the key")
+            waiters = [pool.submit(team.post, web, key, timeout=60) for key in ("", "key")]
+            team.await_claims(3)
+        assert [(waiter.result()[0], waiter.result()[1]["code"]) for waiter in waiters] == [(503, "stopping")] * 2
+        team.await_claims(1)

@@ -1,0 +1,239 @@
+"""Stores the grant of each idempotency key in a register, where all `lessor web` processes find it.
+
+The register is in the namespace `lessor-web` if the server's key may hold locks there. Otherwise it is in the lease's
+own namespace, at its marker, and the lease holds the marker exclusively so that it can write the register itself. A
+separate lock there could deadlock with a waiter for the whole namespace.
+
+Both places are read, and a write requires that neither has changed, so a change of rights cannot cause a second grant.
+"""
+
+import asyncio
+import hashlib
+import json
+import logging
+import math
+import time
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
+from dataclasses import asdict, dataclass
+from typing import Final, Self
+
+from ...client.aio.client import Client, Lease
+from ...client.errors import (
+    AcquireTimeout,
+    LessorError,
+    NoSuchNamespace,
+    NotAllowed,
+    ServiceBusy,
+    TransactionDeclined,
+    VersionConflict,
+    check_result,
+)
+from ...client.resources import read, write
+from ...client.views import LeaseView
+from ...core import limits
+from ...core.wire.commands import ANY_VERSION, PutRegister, RegisterHasVersion, Release, Step, TokenHeld, Transact
+from ...core.wire.resources import Resource
+from ..clients import ClientPool
+from .markers import MARKER_PREFIX, make_marker
+
+NAMESPACE: Final = "lessor-web"
+PREFIX: Final = "idempotency"
+
+RIGHTS_TTL_S: Final = 60
+"""How long to rely on what the server's key may do in `NAMESPACE`. Asking each time would count as many refusals."""
+
+LOCK_TIMEOUT_S: Final = 10
+SWEEP_INTERVAL_S: Final = 60
+SWEEP_BATCH_SIZE: Final = 32
+"""How many keys a sweep examines at once. Working concurrently lets it keep up with incoming requests."""
+
+log = logging.getLogger("lessor.web.idempotency")
+
+
+@dataclass(frozen=True, slots=True)
+class KeyRecord:
+    """The value in a key's register. `time` is used only for expiry.
+
+    Version 0.5.0 also records pending attempts, with a `token` of 0, and needs `marker` to be present.
+    """
+
+    fingerprint: str
+    marker: int
+    time: float
+    token: int
+
+    @classmethod
+    def decode(cls, data: bytes) -> Self:
+        fields = json.loads(data)
+        return cls(fields["fingerprint"], fields["marker"], fields["time"], fields["token"])
+
+    def encode(self) -> bytes:
+        return json.dumps(asdict(self)).encode()
+
+
+@dataclass(frozen=True, slots=True)
+class KeyState:
+    """What the registers said about a key. `unchanged` checks that they still do."""
+
+    marker: Resource
+    home: tuple[str, tuple[str, ...]]  # the namespace and path at which to record a grant
+    record: KeyRecord | None
+    unchanged: tuple[RegisterHasVersion, ...]
+
+
+@dataclass(slots=True)
+class _Shelf:
+    """The keys in one namespace."""
+
+    count: int = 0  # an estimate: the count as of the last sweep, plus this process's changes since then
+    swept_at: float = -math.inf
+    sweep: asyncio.Task[None] | None = None
+
+
+class KeyRecords:
+    def __init__(self, clients: ClientPool) -> None:
+        self._clients = clients
+        self._shelves: dict[str, _Shelf] = {}
+        self._may_see = self._may_hold = False
+        self._rights_checked_at = -math.inf
+
+    async def read(self, client: Client, key: str) -> KeyState:
+        """Look up a key for a lease in the client's namespace."""
+        await self._check_rights()
+        marker = make_marker(key)
+        own, shared = (client.namespace, marker), (NAMESPACE, (PREFIX, hashlib.sha256(key.encode()).hexdigest()))
+        places, home = [own, shared] if self._may_see else [own], shared if self._may_hold else own
+        resource = read(*marker) if self._may_hold else write(*marker)
+        records, checks = [], []
+        for namespace, path in places:
+            async with self._borrow(namespace) as reader:
+                register = await reader.read_register(path)
+            checks.append(RegisterHasVersion(namespace, path, register.version))
+            if register:
+                records.append(KeyRecord.decode(register.data))
+        shelf = self._sweep_if_due(home[0])
+        if not records and shelf.count >= limits.WEB_IDEMPOTENCY_KEYS_MAX:
+            raise ServiceBusy(f"too many idempotency keys (limit {limits.WEB_IDEMPOTENCY_KEYS_MAX}); retry later")
+        return KeyState(resource, home, max(records, key=lambda record: record.token, default=None), tuple(checks))
+
+    async def record(self, client: Client, state: KeyState, fingerprint: str, lease: Lease) -> bool:
+        """Record a grant. Return False if it has ended, or if the key has changed since `state` was read."""
+        namespace, path = state.home
+        data = KeyRecord(fingerprint, int(state.marker.path[1]), time.time(), lease.token).encode()
+        async with self._lock(state, lease) as token:
+            step = PutRegister(namespace, path, token, ANY_VERSION, data)
+            is_recorded = await _run_if_unchanged(client, state, lease.token, step)
+        self._shelves.setdefault(namespace, _Shelf()).count += is_recorded
+        return is_recorded
+
+    async def release_unrecorded(self, client: Client, state: KeyState, grant: LeaseView) -> None:
+        """Release another attempt's grant, unless it may have been recorded, and so reported, unknown to `state`."""
+        belongs_in_shared = read(*state.marker.path) in grant.resources
+        if not belongs_in_shared or any(check.namespace == NAMESPACE for check in state.unchanged):
+            await _run_if_unchanged(client, state, grant.token, Release(grant.token))
+
+    async def sweep(self, namespace: str) -> None:
+        """Delete the keys that are past the retention period and whose lease has ended."""
+        shelf = self._shelves.setdefault(namespace, _Shelf())
+        async with self._clients.borrow(namespace) as client:
+            # Only a listing of all registers works on every release. In `NAMESPACE`, there are no others.
+            registers = await client.registers(None if namespace == NAMESPACE else MARKER_PREFIX)
+            registers.sort(key=lambda register: register.version)
+            shelf.count = len(registers)
+            for start in range(0, len(registers), SWEEP_BATCH_SIZE):
+                batch = registers[start : start + SWEEP_BATCH_SIZE]
+                if not any(await asyncio.gather(*[_expire(client, register.path, shelf) for register in batch])):
+                    return
+
+    async def stop(self) -> None:
+        """Cancel any sweep in progress."""
+        sweeps = [shelf.sweep for shelf in self._shelves.values() if shelf.sweep is not None]
+        for sweep in sweeps:
+            sweep.cancel()
+        await asyncio.gather(*sweeps, return_exceptions=True)
+
+    @asynccontextmanager
+    async def _borrow(self, namespace: str) -> AsyncIterator[Client]:
+        async with self._clients.borrow(namespace) as client:
+            try:
+                yield client
+            except (NotAllowed, NoSuchNamespace):
+                if namespace == NAMESPACE:
+                    self._rights_checked_at = -math.inf
+                raise
+
+    @asynccontextmanager
+    async def _lock(self, state: KeyState, lease: Lease) -> AsyncIterator[int]:
+        """Yield a token that may write the key's register."""
+        namespace, path = state.home
+        if path == state.marker.path:
+            yield lease.token
+            return
+        async with self._borrow(namespace) as client:
+            try:
+                lock = await client.acquire(path, None, timeout=LOCK_TIMEOUT_S)
+            except LessorError as error:
+                error.indefinite = False  # whatever became of the lock, the grant has not been recorded
+                raise
+            try:
+                yield lock.token
+            finally:
+                await lock.release(wait=False)
+
+    async def _check_rights(self) -> None:
+        if time.monotonic() - self._rights_checked_at < RIGHTS_TTL_S:
+            return
+        async with self._clients.borrow(NAMESPACE) as client:
+            may_see = may_hold = False
+            with suppress(NotAllowed, NoSuchNamespace, AcquireTimeout):
+                await client.read_register((PREFIX,))
+                may_see = True
+                await (await client.acquire(read(PREFIX, "rights"), None, timeout=0)).release(wait=False)
+                may_hold = True
+            self._may_see, self._may_hold, self._rights_checked_at = may_see, may_hold, time.monotonic()
+
+    def _sweep_if_due(self, namespace: str) -> _Shelf:
+        # Requests trigger sweeps, because nothing else tells which namespaces have keys.
+        shelf = self._shelves[namespace] = self._shelves.pop(namespace, None) or _Shelf()
+        if len(self._shelves) > limits.WEB_NAMESPACES_MAX:
+            del self._shelves[next(iter(self._shelves))]
+        if (shelf.sweep is None or shelf.sweep.done()) and time.monotonic() - shelf.swept_at >= SWEEP_INTERVAL_S:
+            shelf.swept_at = time.monotonic()
+            shelf.sweep = asyncio.create_task(self._sweep_in_background(namespace))
+        return shelf
+
+    async def _sweep_in_background(self, namespace: str) -> None:
+        try:
+            await self.sweep(namespace)
+        except LessorError as error:
+            log.warning("failed to delete expired idempotency keys, will retry: %s", error)
+
+
+async def _run_if_unchanged(client: Client, state: KeyState, token: int, step: Step) -> bool:
+    transaction = Transact((*state.unchanged, TokenHeld(token)), (step,))
+    try:
+        check_result(await client._execute(transaction))  # noqa: SLF001 - a Transaction has only one namespace
+    except TransactionDeclined:
+        return False
+    return True
+
+
+async def _expire(client: Client, path: tuple[str, ...], shelf: _Shelf) -> bool:
+    """Delete a key if it has expired. Return False if it is too recent, in which case all later keys are too."""
+    register = await client.read_register(path)
+    if not register:
+        return True
+    record = KeyRecord.decode(register.data)
+    if time.time() < record.time + limits.WEB_IDEMPOTENCY_S:
+        return False
+    if record.token and await client.validate(record.token):
+        return True
+    if lock := await client.try_acquire(path, None):
+        try:
+            with suppress(VersionConflict):  # a retry has just updated it
+                await client.erase_register(path, lock.token, version=register.version)
+                shelf.count -= 1
+        finally:
+            await lock.release()
+    return True

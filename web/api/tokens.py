@@ -1,0 +1,140 @@
+"""Serves the requests that identify a lease only by its token, and computes the `expires_in` that holders rely on.
+
+A renewal or release must not depend on any other request: the nodes and the client let only those two overtake other
+work and overdraw a quota.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from typing import Final
+
+from ...client.aio.client import Client, Lease
+from ...client.aio.inspector import Inspector
+from ...client.clock import DRIFT_MARGIN, now_ms
+from ...client.durations import ttl_to_milliseconds
+from ...client.errors import LessorError, NotHeldError, expect
+from ...client.shared.connection import to_deadline
+from ...core import limits
+from ...core.wire.commands import Renew, Validate
+from ...core.wire.inspection import ReadTimeline, Scope
+from ...core.wire.reasons import format_cause
+from ...core.wire.results import Renewed, Valid
+from ..clients import ClientPool
+from ..errors import LeaseEnded
+from .cache import Json
+from .views import serialize_grant, serialize_lease
+
+REMEMBERED_MAX: Final = 10_000
+"""How many descriptions of leases a process keeps, at about a kilobyte each. Any other lease costs a lookup."""
+
+DETAILS_TIMEOUT_S: Final = 1.0
+"""How long a response waits for what its caller can do without: a description, or why a lease has ended."""
+
+HISTORY_MS: Final = 24 * 3_600_000
+"""How far back to look for the end of a lease, if the nodes retain that much."""
+
+
+class LeasesByToken:
+    """`received_ms` is always when the HTTP request arrived, on the clock of `now_ms`."""
+
+    def __init__(self, clients: ClientPool) -> None:
+        self._clients = clients
+        self._remembered: dict[int, Json] = {}  # never evidence that a lease is held
+        self._history_scan = asyncio.Lock()  # scans are expensive, and anyone can make up tokens
+
+    @asynccontextmanager
+    async def borrow(self, token: int) -> AsyncIterator[Client]:
+        """Yield a client that can act on a lease, preferably without opening a session. May raise NotHeldError."""
+        known = self._remembered.get(token, {}).get("namespace")
+        namespace = self._clients.find_session(known) or known or (await self._fetch(token, now_ms()))["namespace"]
+        async with self._clients.borrow(namespace) as client:
+            yield client
+
+    def report_grant(self, lease: Lease, ttl: float, received_ms: int) -> Json:
+        deadline_ms = now_ms() + lease.remaining() * 1000
+        return self._remember(serialize_grant(lease, ttl, _compute_expires_in(deadline_ms, received_ms)))
+
+    async def describe(self, token: int, received_ms: int) -> Json:
+        async with self.explain_end(token):
+            return await self._fetch(token, received_ms)
+
+    async def renew(self, token: int, ttl: float | None, received_ms: int) -> Json:
+        operation = Renew(token, 0 if ttl is None else ttl_to_milliseconds(ttl))
+        async with self.explain_end(token), self.borrow(token) as client:
+            refresh = asyncio.create_task(self._refresh(token))
+            try:
+                renewed = expect(await client._execute(operation), Renewed)  # noqa: SLF001 - only a Lease has `renew`
+                if token not in self._remembered:
+                    await refresh
+            finally:
+                refresh.cancel()
+            expires_in = _compute_expires_in(_to_local_ms(client, renewed.expires_at_ms), received_ms)
+        return self._remembered.get(token, {}) | {"token": token, "expires_in": expires_in}
+
+    async def replay(self, token: int, namespace: str, path: tuple[str, ...], received_ms: int) -> Json:
+        """Renew a lease, and describe it in full."""
+        async with self.explain_end(token, Scope(namespace, path, HISTORY_MS)):
+            description = await self._fetch(token, received_ms)
+        return description | await self.renew(token, None, received_ms)
+
+    @asynccontextmanager
+    async def explain_end(self, token: int, scope: Scope | None = None) -> AsyncIterator[None]:
+        """Turn a NotHeldError into a LeaseEnded that says why, if the nodes' timeline still shows it."""
+        try:
+            yield
+        except NotHeldError:
+            known = self._remembered.get(token, {"namespace": "", "path": ()})
+            scope = scope or Scope(known["namespace"], tuple(known["path"]), HISTORY_MS)
+            raise LeaseEnded(f"no lease is held with token {token}", *await self._find_end(token, scope)) from None
+
+    async def _find_end(self, token: int, scope: Scope) -> tuple[str | None, str | None]:
+        with suppress(LessorError, TimeoutError):
+            async with asyncio.timeout(DETAILS_TIMEOUT_S), self._history_scan, self._borrow_reader() as client:
+                lanes = 1 if scope.path else limits.TIMELINE_LANES_MAX
+                timeline = await Inspector(client).timeline(ReadTimeline(scope, lanes))
+                for interval in [*timeline.losses, *[one for lane in timeline.lanes for one in lane.intervals]]:
+                    if interval.token == token and interval.is_hold and interval.outcome:
+                        cause = interval.cause or interval.outcome
+                        return cause, format_cause(cause, interval.reason)
+        return None, None
+
+    async def _refresh(self, token: int) -> None:
+        with suppress(LessorError):
+            await self._fetch(token, now_ms(), to_deadline(DETAILS_TIMEOUT_S))
+
+    async def _fetch(self, token: int, received_ms: int, deadline_ms: int | None = None) -> Json:
+        async with self._borrow_reader() as client:
+            # A LeaseView lacks the expiry on the lease clock.
+            claim = expect(await client._execute(Validate(token), deadline_ms), Valid).claim  # noqa: SLF001
+            expires_in = _compute_expires_in(_to_local_ms(client, claim.expires_at_ms), received_ms)
+            return self._remember(serialize_lease(Inspector(client).to_view(claim)) | {"expires_in": expires_in})
+
+    def _borrow_reader(self) -> AbstractAsyncContextManager[Client]:
+        """Borrow any client. Queries need no session, and so no right on the client's namespace."""
+        return self._clients.borrow(self._clients.find_session() or self._clients.namespace)
+
+    def _remember(self, description: Json) -> Json:
+        self._remembered.pop(description["token"], None)
+        self._remembered[description["token"]] = description
+        if len(self._remembered) > REMEMBERED_MAX:
+            del self._remembered[next(iter(self._remembered))]
+        return description
+
+
+def _to_local_ms(client: Client, expires_at_ms: int) -> int:
+    return client._connection.protocol.anchor.safe_until_ms(expires_at_ms)  # noqa: SLF001 - Client does not expose it
+
+
+def _compute_expires_in(deadline_ms: float, received_ms: int) -> float:
+    """Return the seconds from a request's arrival to a deadline. Its caller counts from earlier still, which is safe.
+
+    The time spent on the request is left out while it is negligible, so that a prompt response stays within the TTL.
+    """
+    now = now_ms()
+    remaining_ms, spent_ms = deadline_ms - now, now - received_ms
+    if remaining_ms <= 0:
+        return 0.0
+    if spent_ms > remaining_ms / 10:
+        remaining_ms += (spent_ms - 1) * (1 - DRIFT_MARGIN)  # the caller's clock may be slower than ours
+    return int(remaining_ms) / 1000
