@@ -35,6 +35,7 @@ def test_a_lease_is_acquired_renewed_and_released_by_its_token(web: WebClient, c
     url = f"/api/leases/{lease['token']}"
     assert call_api(web, "POST", f"{url}/renew", {"ttl": 600})["expires_in"] > 500
     assert call_api(web, "POST", f"{url}/renew", {"ttl": "1h30m"})["expires_in"] > 5000
+    assert call_api(web, "POST", f"{url}/renew", b"null")["expires_in"] > 5000
     assert call_api(web, "GET", url)["token"] == lease["token"]
     assert client.validate(lease["token"]) is not None
     assert call_api(web, "DELETE", url) == {"released": True}

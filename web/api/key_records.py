@@ -195,7 +195,7 @@ class KeyRecords:
 
     def _sweep_if_due(self, namespace: str) -> _Shelf:
         # Requests trigger sweeps, because nothing else tells which namespaces have keys.
-        shelf = self._shelves[namespace] = self._shelves.pop(namespace, None) or _Shelf()
+        shelf = self._shelves[namespace] = self._shelves.pop(namespace, _Shelf())
         if len(self._shelves) > limits.WEB_NAMESPACES_MAX:
             del self._shelves[next(iter(self._shelves))]
         if (shelf.sweep is None or shelf.sweep.done()) and time.monotonic() - shelf.swept_at >= SWEEP_INTERVAL_S:

@@ -56,6 +56,8 @@ async def read_json_body(request: Request, *allowed_fields: str) -> dict[str, An
         raise
     except (ValueError, RecursionError) as error:
         raise BadRequest(f"the body is not valid JSON: {error}") from None
+    if body is None:  # how generated clients omit an optional body
+        return {}
     if not isinstance(body, dict):
         raise BadRequest("the body must be a JSON object")
     _reject_unknown_fields(body, *allowed_fields)
