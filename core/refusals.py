@@ -3,14 +3,9 @@
 import enum
 from typing import Final
 
+from . import limits
 from .wire import results
 from .wire.results import DeadlockDetected, Declined, Failed
-
-QUOTA_MEMORY_MS: Final = 60_000
-"""How long a reached quota is reported. An operator must have time to look, and a raised quota must soon look fine."""
-
-QUOTAS_REPORTED_MAX: Final = 8
-"""How many reached quotas are reported. Their key names must fit into the text of one condition."""
 
 
 class Refusal(enum.StrEnum):
@@ -78,7 +73,7 @@ class Refusals:
         self.counts[reason] += 1
         if quota := _QUOTAS.get(reason):
             others = [item for item in self._reached_ms.items() if item[0] != (key_name, quota)]
-            self._reached_ms = dict([*others, ((key_name, quota), now_ms)][-QUOTAS_REPORTED_MAX:])
+            self._reached_ms = dict([*others, ((key_name, quota), now_ms)][-limits.QUOTAS_REPORTED_MAX :])
 
     def add_result(self, result: Failed | Declined | DeadlockDetected, key_name: str, now_ms: int) -> None:
         """Count a refusal by the state machine."""
@@ -93,4 +88,5 @@ class Refusals:
 
     def list_reached_quotas(self, now_ms: int) -> tuple[tuple[str, str], ...]:
         """Return the key name and the quota of each recent refusal for a quota."""
-        return tuple(sorted([item for item, at_ms in self._reached_ms.items() if now_ms - at_ms < QUOTA_MEMORY_MS]))
+        since_ms = now_ms - limits.QUOTA_MEMORY_MS
+        return tuple(sorted([item for item, at_ms in self._reached_ms.items() if at_ms > since_ms]))

@@ -36,8 +36,8 @@ The command runs until Ctrl-C. It survives node failures and leader changes, and
 responding. Each line starts with the event's time, revision and kind. `~` marks an estimated time, because nodes
 running version 0.1 do not timestamp their events.
 
---since replays past events. Every node retains the last 10,000 events, even across restarts. Older events are reported
-as missed.
+--since replays past events. Every node retains about half a million, even across restarts, and reports older ones as
+missed. Renewals are retained only among the last 10,000 events, and are then left out without a report.
 """
 KINDS_HELP = textwrap.fill(f"The kinds of events are {', '.join(KINDS)}.", 118)
 EXAMPLES = """

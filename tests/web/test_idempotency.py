@@ -65,8 +65,9 @@ def test_a_retry_returns_the_grant_renewed(web: WebClient, other: WebClient, key
         replay = json.loads(content)
         assert (status, headers["Idempotent-Replayed"]) == (201, "true")
         assert 0 < replay["expires_in"] <= 600
+        times = {"waited": 0, "expires_in": 0, "held_for": 0}
         assert server is other or "renewed" in [event.kind for event in client.events("x", since=revision).events]
-        assert replay | {"expires_in": 0, "held_for": 0} == first | {"expires_in": 0, "held_for": 0}
+        assert replay | times == first | times
 
 
 @pytest.mark.parametrize("mode", ["write", "read", {"limit": 20}], ids=["write", "read", "units"])

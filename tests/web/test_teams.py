@@ -186,7 +186,9 @@ def test_the_deadline_after_a_long_wait_is_safe_and_usable(
     monkeypatch.setattr(service, "now_ms", lambda: now_ms() - 1_000_000)  # as if it had waited for that long
     for _ in range(2 if key else 1):
         sent = time.monotonic() - 1_000
-        deadline = sent + team.post(web, key)[1]["expires_in"]
+        lease = team.post(web, key)[1]
+        deadline = sent + lease["waited"] + lease["expires_in"]
+        assert lease["expires_in"] <= lease["ttl"], "programs schedule their renewals by it"
         expires_in = team.operator.describe("x")[0].expires_in
         assert time.monotonic() + 500 < deadline <= time.monotonic() + expires_in
 

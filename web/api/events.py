@@ -14,6 +14,7 @@ from ...client.errors import LessorError, ServiceBusy
 from ...client.sansio.watch import Missed, WatchEvent
 from ...core import limits
 from ..clients import ClientPool
+from ..errors import error_body
 from .requests import get_query_param, parse_target, parse_uint
 from .views import serialize_event, serialize_missed
 
@@ -122,8 +123,7 @@ def _format_checkpoint(comment: str, watch: Watch) -> str:
 
 def _format_error(error: LessorError) -> str:
     """Format the last message of a stream that cannot continue. Its data is the body of an HTTP error."""
-    body = {"error": str(error), "indefinite": False}
-    return f"event: error\ndata: {json.dumps(body)}\n\n"
+    return f"event: error\ndata: {json.dumps(error_body(error))}\n\n"
 
 
 def _format_event(kind: str, revision: int, data: dict[str, Any]) -> str:

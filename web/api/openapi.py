@@ -91,7 +91,7 @@ LEASE_FIELDS: Final[dict[str, Schema]] = {
     "holder": STRING,
     "waiting": BOOLEAN,
     "ttl": NUMBER,
-    "expires_in": NUMBER | {"description": "Counted from when the request was sent, so it includes any wait."},
+    "expires_in": NUMBER,
     "held_for": NUMBER,
     "resources": _array(_object(path=PATH, mode=STRING, count=_nullable(INTEGER))),
     "data": _nullable(STRING),
@@ -102,15 +102,24 @@ LEASE_FIELDS: Final[dict[str, Schema]] = {
     "units": _nullable(INTEGER),
 }
 
+HELD_FIELDS: Final = LEASE_FIELDS | {
+    "token": INTEGER,
+    "waited": NUMBER
+    | {"description": "The lease lasts for `waited` + `expires_in` seconds from when the request was sent."},
+}
+
 ERROR_CODE: Final = STRING | {  # not an enum, or a generated client would reject the codes of later releases
     "description": "\n".join(f"- `{kind.code}` ({kind.status}): {kind.meaning}." for kind in ERROR_KINDS.values())
 }
 
 SCHEMAS: Final[dict[str, Schema]] = {
     "Lease": _object(**LEASE_FIELDS),
-    "Grant": _object(**LEASE_FIELDS | {"token": INTEGER}, warnings=_array(STRING)),
-    "Renewal": _object(**LEASE_FIELDS | {"token": INTEGER})
-    | {"required": ["token", "expires_in"], "description": "Under load, it may have only the required fields."},
+    "Grant": _object(**HELD_FIELDS, warnings=_array(STRING)),
+    "Renewal": _object(**HELD_FIELDS)
+    | {
+        "required": ["token", "waited", "expires_in"],
+        "description": "Under load, it may have only the required fields.",
+    },
     "Leases": _page("leases", "Lease"),
     "Session": _object(
         session=INTEGER,

@@ -119,7 +119,7 @@ class HttpApi:
         return JSONResponse(body | {"warnings": params.warnings}, 201, {REPLAYED_HEADER: "true"})
 
     async def get_lease(self, request: Request) -> Response:
-        return JSONResponse(await self._leases.describe(get_fencing_token(request), now_ms()))
+        return JSONResponse(await self._leases.describe(get_fencing_token(request)))
 
     async def renew(self, request: Request) -> Response:
         """Renew a lease, optionally with a new TTL."""

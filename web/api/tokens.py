@@ -1,4 +1,4 @@
-"""Serves the requests that identify a lease only by its token, and computes the `expires_in` that holders rely on.
+"""Serves the requests that identify a lease only by its token, and computes the deadlines that holders rely on.
 
 A renewal or release must not depend on any other request: the nodes and the client let only those two overtake other
 work and overdraw a quota.
@@ -14,12 +14,11 @@ from ...client.aio.inspector import Inspector
 from ...client.clock import DRIFT_MARGIN, now_ms
 from ...client.durations import ttl_to_milliseconds
 from ...client.errors import LessorError, NotHeldError, expect
-from ...client.shared.connection import to_deadline
 from ...core import limits
-from ...core.wire.commands import Renew, Validate
+from ...core.wire.commands import Renew
 from ...core.wire.inspection import ReadTimeline, Scope
 from ...core.wire.reasons import format_cause
-from ...core.wire.results import Renewed, Valid
+from ...core.wire.results import Renewed
 from ..clients import ClientPool
 from ..errors import LeaseEnded
 from .cache import Json
@@ -47,17 +46,17 @@ class LeasesByToken:
     async def borrow(self, token: int) -> AsyncIterator[Client]:
         """Yield a client that can act on a lease, preferably without opening a session. May raise NotHeldError."""
         known = self._remembered.get(token, {}).get("namespace")
-        namespace = self._clients.find_session(known) or known or (await self._fetch(token, now_ms()))["namespace"]
+        namespace = self._clients.find_session(known) or known or (await self._fetch(token))["namespace"]
         async with self._clients.borrow(namespace) as client:
             yield client
 
     def report_grant(self, lease: Lease, ttl: float, received_ms: int) -> Json:
-        deadline_ms = now_ms() + lease.remaining() * 1000
-        return self._remember(serialize_grant(lease, ttl, _compute_expires_in(deadline_ms, received_ms)))
+        times = _split_deadline(now_ms() + lease.remaining() * 1000, received_ms)
+        return self._remember(serialize_grant(lease, ttl)) | times
 
-    async def describe(self, token: int, received_ms: int) -> Json:
+    async def describe(self, token: int) -> Json:
         async with self.explain_end(token):
-            return await self._fetch(token, received_ms)
+            return await self._fetch(token)
 
     async def renew(self, token: int, ttl: float | None, received_ms: int) -> Json:
         operation = Renew(token, 0 if ttl is None else ttl_to_milliseconds(ttl))
@@ -69,13 +68,13 @@ class LeasesByToken:
                     await refresh
             finally:
                 refresh.cancel()
-            expires_in = _compute_expires_in(_to_local_ms(client, renewed.expires_at_ms), received_ms)
-        return self._remembered.get(token, {}) | {"token": token, "expires_in": expires_in}
+            deadline_ms = client._connection.protocol.anchor.safe_until_ms(renewed.expires_at_ms)  # noqa: SLF001
+        return self._remembered.get(token, {}) | {"token": token} | _split_deadline(deadline_ms, received_ms)
 
     async def replay(self, token: int, namespace: str, path: tuple[str, ...], received_ms: int) -> Json:
         """Renew a lease, and describe it in full."""
         async with self.explain_end(token, Scope(namespace, path, HISTORY_MS)):
-            description = await self._fetch(token, received_ms)
+            description = await self._fetch(token)
         return description | await self.renew(token, None, received_ms)
 
     @asynccontextmanager
@@ -101,14 +100,13 @@ class LeasesByToken:
 
     async def _refresh(self, token: int) -> None:
         with suppress(LessorError):
-            await self._fetch(token, now_ms(), to_deadline(DETAILS_TIMEOUT_S))
+            await self._fetch(token, DETAILS_TIMEOUT_S)
 
-    async def _fetch(self, token: int, received_ms: int, deadline_ms: int | None = None) -> Json:
+    async def _fetch(self, token: int, wait_s: float | None = None) -> Json:
         async with self._borrow_reader() as client:
-            # A LeaseView lacks the expiry on the lease clock.
-            claim = expect(await client._execute(Validate(token), deadline_ms), Valid).claim  # noqa: SLF001
-            expires_in = _compute_expires_in(_to_local_ms(client, claim.expires_at_ms), received_ms)
-            return self._remember(serialize_lease(Inspector(client).to_view(claim)) | {"expires_in": expires_in})
+            if (lease := await client.validate(token, timeout=wait_s)) is None:
+                raise LeaseEnded(f"no lease is held with token {token}")
+            return self._remember(serialize_lease(lease))
 
     def _borrow_reader(self) -> AbstractAsyncContextManager[Client]:
         """Borrow any client. Queries need no session, and so no right on the client's namespace."""
@@ -122,19 +120,11 @@ class LeasesByToken:
         return description
 
 
-def _to_local_ms(client: Client, expires_at_ms: int) -> int:
-    return client._connection.protocol.anchor.safe_until_ms(expires_at_ms)  # noqa: SLF001 - Client does not expose it
+def _split_deadline(deadline_ms: float, received_ms: int) -> Json:
+    """Return the time spent on a request, and the time left. Its caller adds both to when it sent the request.
 
-
-def _compute_expires_in(deadline_ms: float, received_ms: int) -> float:
-    """Return the seconds from a request's arrival to a deadline. Its caller counts from earlier still, which is safe.
-
-    The time spent on the request is left out while it is negligible, so that a prompt response stays within the TTL.
+    They are separate so that `expires_in` never exceeds the TTL: callers also use it to schedule their renewals.
     """
     now = now_ms()
-    remaining_ms, spent_ms = deadline_ms - now, now - received_ms
-    if remaining_ms <= 0:
-        return 0.0
-    if spent_ms > remaining_ms / 10:
-        remaining_ms += (spent_ms - 1) * (1 - DRIFT_MARGIN)  # the caller's clock may be slower than ours
-    return int(remaining_ms) / 1000
+    waited_ms = (min(now, deadline_ms) - received_ms - 1) * (1 - DRIFT_MARGIN)  # the caller's clock may be slower
+    return {"waited": max(0, int(waited_ms)) / 1000, "expires_in": max(0, int(deadline_ms - now)) / 1000}

@@ -36,11 +36,11 @@ def serialize_lease(lease: LeaseView) -> dict[str, Any]:
     )
 
 
-def serialize_grant(lease: Lease, ttl: float, expires_in: float) -> dict[str, Any]:
+def serialize_grant(lease: Lease, ttl: float) -> dict[str, Any]:
     """Serialize a newly acquired lease."""
     record = lease._record  # noqa: SLF001 - Lease does not expose its claim and session numbers
     return _lease_fields(
-        lease, record.claim, record.session, waiting=False, ttl=ttl, expires_in=expires_in, held_for=0.0
+        lease, record.claim, record.session, waiting=False, ttl=ttl, expires_in=lease.remaining(), held_for=0.0
     )
 
 
