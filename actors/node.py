@@ -174,7 +174,7 @@ class Node:
                 self._authenticator = KeyAuthenticator(self.context, keys, self.counters)
             for role in (Role.GATEWAY, Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER):
                 self._ports[role] = self._bind(role, partial(bind_router, self.context, clients=role is Role.GATEWAY))
-            self._feed = self._bind(Role.FEED, lambda endpoint: FeedPublisher(self.context, endpoint))
+            self._feed = self._bind(Role.FEED, lambda endpoint: FeedPublisher(self.context, endpoint, self.counters))
             self._ports[Role.FEED] = self._feed.socket
         except BaseException:
             self._close()

@@ -7,6 +7,7 @@ import _socket
 import errno
 import os
 import socket
+import struct
 import sys
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
@@ -37,6 +38,11 @@ class BorrowedSocket(_socket.socket):
         if not NONBLOCKING and socket.getdefaulttimeout() is not None and _is_blocking(fd):
             raise OSError(errno.EINVAL, "the descriptor is blocking, and all of a node's sockets are non-blocking")
         super().__init__(-1, socket.SOCK_STREAM | NONBLOCKING, 0, fd)  # -1 detects the address family
+
+    def reset(self) -> None:
+        """End the connection with an RST, since the peer could keep sending after a FIN."""
+        self.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        self.shutdown(socket.SHUT_RDWR)
 
     def __del__(self) -> None:
         self.detach()

@@ -4,7 +4,6 @@ A message has three frames: the topic, the event in the current format, and the 
 Version 0.1.0 subscribers read only the last frame and reject events with unknown fields.
 """
 
-from collections.abc import Callable
 from functools import lru_cache
 
 import zmq
@@ -14,12 +13,12 @@ from ..core.errors import Malformed
 from ..core.wire.codec import dumps, to_list
 from ..core.wire.events import Event, EventOrRun, expand_runs
 from ..core.wire.reasons import format_reason
+from .feed_rights import FeedRights
+from .ingress.guard import CounterSink
 from .packets import decode_packet, encode_packet, extract_packet
-from .security.keys import Identity
 from .sockets import Context, Port, bind_publisher, is_readable, make_subscriber, send
 from .subscriptions import Subscriptions
-
-_UNSUBSCRIBE, _SUBSCRIBE = b"\x00", b"\x01"
+from .topics import SUBSCRIBE, UNSUBSCRIBE, encode_topic
 
 POLL_INTERVAL_MS = 250
 """How often an idle publisher reads subscriptions. ZeroMQ retains unread ones even after their sender disconnects."""
@@ -58,27 +57,19 @@ def _encode_items(*items: int | str) -> bytes:
     return b"".join(map(dumps, items))
 
 
-@lru_cache(1_000)  # most resources produce several events
-def encode_topic(namespace: str, path: tuple[str, ...]) -> bytes:
-    """Return the topic for a resource's events. A namespace's topic is a prefix of its resources' topics.
-
-    Each segment ends with a NUL byte, which names cannot contain, so subscribing to `a` does not match `ab`.
-    """
-    return "".join([f"{segment}\0" for segment in (namespace, *path)]).encode() if namespace else b""
-
-
 class FeedPublisher:
     """The node's side of the feed."""
 
-    def __init__(self, context: Context, endpoint: str) -> None:
+    def __init__(self, context: Context, endpoint: str, counters: CounterSink | None = None) -> None:
         self.socket: Port = bind_publisher(context, endpoint)
         self._topics: set[bytes] = set()
         self._publish_all = False
-        self._out_of_sync = False  # see `_apply_subscription`
+        identify = self.socket.identify
+        self._rights = None if identify is None else FeedRights(self.socket, identify, counters)
 
     def publish(self, events: tuple[EventOrRun, ...]) -> None:
         """Publish events in order. Runs are expanded only if there are subscribers, and events only encoded for one."""
-        self._update_topics()
+        self.poll_subscriptions()
         if not self._topics and not self._publish_all:
             return
         messages: list[list[bytes]] = []
@@ -94,8 +85,11 @@ class FeedPublisher:
             send(self.socket, message)
 
     def poll_subscriptions(self) -> int:
-        """Process pending subscriptions. Return the delay in milliseconds until the next call."""
-        return POLL_INTERVAL_MS if self._update_topics() else POLL_BACKLOG_INTERVAL_MS
+        """Process pending subscriptions and revocations. Return the delay in milliseconds until the next call."""
+        is_drained = self._update_topics()
+        if self._rights is not None:
+            self._rights.enforce()
+        return POLL_INTERVAL_MS if is_drained else POLL_BACKLOG_INTERVAL_MS
 
     def _update_topics(self) -> bool:
         """Update the set of subscribed topics. Return whether the socket was drained.
@@ -108,49 +102,22 @@ class FeedPublisher:
             try:  # avoid `is_readable`, which would starve other threads during a flood (see `FeedGuard`)
                 frames = self.socket.recv_multipart(zmq.NOBLOCK, copy=False)
             except zmq.Again:
-                if self._out_of_sync:
-                    self._out_of_sync = False
-                    self.socket.resets += 1
+                if self._rights is not None:
+                    self._rights.on_drained()
                 return True
-            if self.socket.identify is not None:
-                self._apply_subscription(frames, self.socket.identify)
+            if self._rights is not None:
+                self._publish_all = True  # in manual mode, ZeroMQ does not report whether a topic has subscribers left
+                self._rights.apply(frames)
                 continue
             request = frames[0]
             action, topic = request.bytes[:1], request.bytes[1:]
-            if action == _SUBSCRIBE and len(self._topics) < TOPICS_MAX:
+            if action == SUBSCRIBE and len(self._topics) < TOPICS_MAX:
                 self._topics.add(topic)
-            elif action == _SUBSCRIBE:
+            elif action == SUBSCRIBE:
                 self._publish_all = True
-            elif action == _UNSUBSCRIBE and not _is_from_peer(request):
+            elif action == UNSUBSCRIBE and not _is_from_peer(request):
                 self._topics.discard(topic)
         return False
-
-    def _apply_subscription(self, frames: list[zmq.Frame], identify: Callable[[str], Identity | None]) -> None:
-        """Apply a subscription request, restricted to what the sender's key may see (XPUB manual mode).
-
-        ZeroMQ applies a subscription to the peer whose request was read last. After any message that is not a
-        subscription request, it attributes requests to the wrong peers until the queue is drained. In that case no
-        request is applied, and all subscribers are forced to reconnect.
-        """
-        # In manual mode ZeroMQ does not report whether a topic has any remaining subscribers.
-        self._publish_all = True
-        self._out_of_sync |= any(frame.bytes[:1] not in (_SUBSCRIBE, _UNSUBSCRIBE) for frame in frames)
-        request = frames[0]
-        if self._out_of_sync or len(frames) > 1 or not _is_from_peer(request):
-            return
-        option = zmq.SUBSCRIBE if request.bytes[:1] == _SUBSCRIBE else zmq.UNSUBSCRIBE
-        for topic in restrict_topic(request.bytes[1:], identify(str(request.get("User-Id")))):
-            self.socket.setsockopt(option, topic)
-
-
-def restrict_topic(topic: bytes, identity: Identity | None) -> list[bytes]:
-    """Narrow a requested topic to the topics that `identity` is allowed to see."""
-    if identity is None:
-        return []
-    if identity.grants is None:
-        return [topic]
-    scopes = [encode_topic(grant.namespace, grant.path) for grant in identity.grants]
-    return [max(topic, scope, key=len) for scope in scopes if scope.startswith(topic) or topic.startswith(scope)]
 
 
 def _is_from_peer(frame: zmq.Frame) -> bool:

@@ -166,6 +166,7 @@ def test_keys_are_added_and_removed_while_the_node_runs(single: Keyed, caplog: p
         with caplog.at_level(logging.WARNING):
             until(is_refused, "the removed key to be refused")
         assert "a key in use was removed; closing its connection [keys_removed]" in caplog.text
+        assert single.counted("connections_refused") == 0, "that counter is for a lack of descriptors"
         make_key(single.keys, "carol", replace=True)  # a new key with the same name does not revive the old one
         with pytest.raises(lessor.KeyRefused):
             client.leases()

@@ -15,13 +15,12 @@ import errno
 import logging
 import math
 import select
-import struct
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from socket import IPPROTO_TCP, SHUT_RDWR, SO_LINGER, SOL_SOCKET
+from socket import IPPROTO_TCP
 from typing import Any, Protocol, cast
 
 import zmq
@@ -158,7 +157,6 @@ class IngressGuard:
         self.address = ""
         """That sender's IP address, or "" on an unencrypted port."""
         self._identify = self.socket.identify
-        self._revocations = self.socket.revocations()
 
     @property
     def pollables(self) -> list[Any]:
@@ -216,7 +214,7 @@ class IngressGuard:
         self._admission.hold()
         for _, sock in iter_connections(self.socket.addresses):
             with suppress(OSError):  # already disconnected
-                _reset(sock)
+                sock.reset()
         self._counters.warn(
             "ports_shut", f"port {self.port} is closed: its role is stalled with a large backlog. Is the disk slow?"
         )
@@ -238,7 +236,7 @@ class IngressGuard:
                 return
             backlogged = None
             if self._suspects or self._backlogged:
-                fd = _get_source_fd(first)
+                fd = get_source_fd(first)
                 backlogged = self._backlogged.get(fd)
                 suspect = self._suspects.pop(fd, None)  # a complete message clears the suspicion
                 if suspect is not None:
@@ -252,7 +250,7 @@ class IngressGuard:
                 self.address = str(first.get("Peer-Address")).removeprefix("::ffff:")
                 if self.sender is None:
                     self._counters.warn("keys_removed", "a key in use was removed; closing its connection")
-                    self._refuse(_get_source_fd(first))
+                    self._close_connection(get_source_fd(first))
                     continue
             yield frames
 
@@ -273,15 +271,11 @@ class IngressGuard:
 
     def _enforce_admission(self) -> None:
         for fd in self._admission.poll():
-            self._refuse(fd)
+            if self._close_connection(fd):
+                self._counters.increment("connections_refused")
         if self._admission.has_shortage != self._shortage_reported:
             self._shortage_reported = self._admission.has_shortage
             self._counters.increment(DESCRIPTOR_SHORTAGE_COUNTER, 1 if self._shortage_reported else -1)
-        if self._lifetime_bytes_max is not None and self.socket.revocations() != self._revocations:
-            self._revocations = self.socket.revocations()
-            # We cannot tell which subscriber holds a revoked key, so drop them all. Valid ones will reconnect.
-            for fd in list(self._connections):
-                self._refuse(fd)
 
     def _select_connections(self) -> list[int]:
         if self._epoll is None:
@@ -389,10 +383,10 @@ class IngressGuard:
                 f"{peer} has sent {stats.unread} bytes that are still unread; closing the connection",
             )
 
-    def _refuse(self, fd: int) -> None:
+    def _close_connection(self, fd: int) -> bool:
+        """Return whether the connection was still open."""
         stats = self._connections.get(fd)
-        if stats is not None and not stats.closed and self._disconnect(fd, stats):
-            self._counters.increment("connections_refused")
+        return stats is not None and not stats.closed and self._disconnect(fd, stats) is not None
 
     def _disconnect(self, fd: int, stats: ConnectionStats) -> str | None:
         """Reset a connection. Return the peer's address for logging, or None if the connection was already gone."""
@@ -406,7 +400,7 @@ class IngressGuard:
                     self._untrack(fd)  # the descriptor has been reused
                     return None
                 host, port = sock.getpeername()[:2]
-                _reset(sock)
+                sock.reset()
         except OSError:
             return None  # the monitor will report the disconnect
         stats.closed = True
@@ -451,12 +445,7 @@ def _get_bound_port(socket: Socket) -> int:
     return int(endpoint.rstrip(b"\0").rpartition(b":")[2]) if endpoint.startswith(b"tcp://") else 0
 
 
-def _reset(sock: BorrowedSocket) -> None:
-    sock.setsockopt(SOL_SOCKET, SO_LINGER, struct.pack("ii", 1, 0))  # force an RST, or the peer would keep sending
-    sock.shutdown(SHUT_RDWR)
-
-
-def _get_source_fd(frame: zmq.Frame) -> int:
+def get_source_fd(frame: zmq.Frame) -> int:
     """Return the descriptor that a frame arrived on, or -1 if it is unknown, as with ZMTP 1.0 peers."""
     try:
         return int(frame.get(zmq.SRCFD))

@@ -66,8 +66,6 @@ class SimSocket:
         self.listeners = ()
         self.peers_only = True
         self.identify = None  # it has no keys
-        self.resets = 0
-        self.revocations = lambda: 0
 
     def setsockopt(self, option: int, value: Any) -> None:
         """Accept an option; tests/transport tests that ZeroMQ applies it."""

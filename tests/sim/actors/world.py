@@ -33,8 +33,8 @@ from lessor.core.wire.messages import Alive, HandOver, LivenessCheck, LostJourna
 from lessor.core.wire.requests import Redirect
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.storage.failures import StorageFailed
-from lessor.transport.feed import encode_topic
 from lessor.transport.packets import decode_packet, decode_peer_packet
+from lessor.transport.topics import encode_topic
 
 from ..checkers.base import Checker, Violation
 from ..checkers.catalogue import ALL
