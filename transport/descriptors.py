@@ -39,13 +39,14 @@ class BorrowedSocket(_socket.socket):
             raise OSError(errno.EINVAL, "the descriptor is blocking, and all of a node's sockets are non-blocking")
         super().__init__(-1, socket.SOCK_STREAM | NONBLOCKING, 0, fd)  # -1 detects the address family
 
-    def reset(self) -> None:
-        """End the connection with an RST, since the peer could keep sending after a FIN."""
-        self.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        self.shutdown(socket.SHUT_RDWR)
-
     def __del__(self) -> None:
         self.detach()
+
+
+def reset(connection: BorrowedSocket) -> None:
+    """End a connection with an RST, since the peer could keep sending after a FIN."""
+    connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    connection.shutdown(socket.SHUT_RDWR)
 
 
 if sys.platform == "win32":

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import shutil
+import socket as sockets
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -21,6 +22,7 @@ from lessor.core.wire.messages import Heartbeat
 from lessor.core.wire.requests import StatusRequest
 from lessor.transport.feed import FeedSubscriber
 from lessor.transport.packets import Sender, encode_packet, encode_peer_packet
+from lessor.transport.security.handshakes import MECHANISM_MISMATCH, HandshakeTracker
 from lessor.transport.security.keys import make_key
 from lessor.transport.sockets import close_monitor, connect_monitored_dealer, send
 
@@ -64,6 +66,18 @@ def test_a_port_accepts_only_its_own_kind_of_key(single: Keyed, port: Role, owne
         assert not send(socket, [packet]), "there is no connection"
         assert not socket.poll(0)
         monitor.close()
+
+
+def test_only_a_client_counts_as_a_missing_key(tmp_path: Path) -> None:
+    with keyed(tmp_path, 1) as cluster:  # its own node, since other tests' clients may still be counted
+        ports = [for_role(cluster.endpoints[1], role) for role in (Role.GATEWAY, Role.FEED)]
+        for endpoint in ports:
+            sockets.create_connection(("127.0.0.1", int(endpoint.rpartition(":")[2]))).close()
+        until(lambda: cluster.counted("handshakes_failed") >= len(ports), "the health checks to be counted")
+        assert cluster.counted("keys_missing") == 0
+        # A client that notices the mismatch first hangs up before the node has seen its greeting.
+        HandshakeTracker(ports[0], None).on_event(zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL, MECHANISM_MISMATCH)
+        cluster.wait_counted("keys_missing")
 
 
 def test_a_reader_of_the_feed_needs_a_key(single: Keyed) -> None:

@@ -26,7 +26,7 @@ from typing import Any, Protocol, cast
 import zmq
 
 from ...core import limits
-from ..descriptors import BorrowedSocket, SpareDescriptor
+from ..descriptors import BorrowedSocket, SpareDescriptor, reset
 from ..security.handshakes import CRYPTOGRAPHIC_ERROR, MECHANISM_MISMATCH
 from ..security.keys import Identity
 from ..sockets import Port, Socket, close_monitor, is_readable, iter_messages, monitor_port, read_events, read_frames
@@ -214,7 +214,7 @@ class IngressGuard:
         self._admission.hold()
         for _, sock in iter_connections(self.socket.addresses):
             with suppress(OSError):  # already disconnected
-                sock.reset()
+                reset(sock)
         self._counters.warn(
             "ports_shut", f"port {self.port} is closed: its role is stalled with a large backlog. Is the disk slow?"
         )
@@ -292,10 +292,8 @@ class IngressGuard:
         if event == zmq.EVENT_HANDSHAKE_FAILED_AUTH:
             return  # `KeyAuthenticator` has already reported it, with the address
         attempt = f"a peer tried to connect to port {self.port}"
-        if self._identify is not None and detail != CRYPTOGRAPHIC_ERROR:
-            # A client without a key may hang up before ZeroMQ detects the mismatch, so the two cases look the same.
-            causes = "without a key or with a protocol other than ZeroMQ, or gave up during the handshake"
-            self._counters.warn("keys_missing", f"{attempt} {causes}")
+        if detail == MECHANISM_MISMATCH and self._identify is not None:
+            self._counters.warn("keys_missing", f"{attempt} without a key")
         elif detail == MECHANISM_MISMATCH:
             self._counters.warn("keys_unknown", f"{attempt} with a key, but this node is running without --keys")
         elif detail == CRYPTOGRAPHIC_ERROR:
@@ -303,7 +301,8 @@ class IngressGuard:
         else:
             self._counters.warn(
                 "handshakes_failed",
-                "a connection closed during its handshake: the peer does not speak ZeroMQ, or hung up immediately",
+                "a connection closed during its handshake: the peer does not speak ZeroMQ, or hung up immediately, "
+                "as a TCP health check does",
             )
 
     def _check_connection(self, fd: int) -> bool:
@@ -400,7 +399,7 @@ class IngressGuard:
                     self._untrack(fd)  # the descriptor has been reused
                     return None
                 host, port = sock.getpeername()[:2]
-                sock.reset()
+                reset(sock)
         except OSError:
             return None  # the monitor will report the disconnect
         stats.closed = True

@@ -4,6 +4,9 @@ ZeroMQ handshakes fail silently. Only the socket's monitor reports the failure, 
 peer may have hung up first. In that case we probe the port directly: its ZMTP 3.1 greeting names its security
 mechanism.
 
+The node has the same problem: a client that hangs up first looks like a TCP health check. A client without a key
+therefore finishes the greeting in a probe, so that the node can count the refusal.
+
 A load balancer also hangs up, when it picks a dead node. A probe would then use up the next node's turn in a round
 robin, every time, and that node may be the leader. A client therefore just reconnects after the first few hang-ups.
 """
@@ -37,23 +40,29 @@ CRYPTOGRAPHIC_ERROR: Final = int(zmq.Event.PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC)
 
 _SIGNATURE: Final = b"\xff\0\0\0\0\0\0\0\1\x7f\3"
 _MECHANISM: Final = slice(12, 32)
+_GREETING_BYTES: Final = 64
+_KEYLESS_GREETING: Final = (_SIGNATURE + b"\1NULL").ljust(_GREETING_BYTES, b"\0")
 
 
-def probe_mechanism(host: str, port: int) -> str:
+def probe_mechanism(host: str, port: int, has_key: bool = True) -> str:  # noqa: FBT001, FBT002
     """Return a port's security mechanism, "NULL" or "CURVE", or "" if it sends no greeting."""
     with suppress(OSError):
         for family, kind, _, _, address in native.getaddrinfo(host, port, type=socket.SOCK_STREAM):
             with suppress(OSError), closing(_socket.socket(family, kind)) as connection:  # never monkey-patched
                 connection.settimeout(PROBE_TIMEOUT_S)
                 connection.connect(address)
-                return _read_mechanism(connection)
+                mechanism = _read_mechanism(connection)
+                if mechanism == "CURVE" and not has_key:
+                    with suppress(OSError):
+                        connection.sendall(_KEYLESS_GREETING[len(_SIGNATURE) :])
+                return mechanism
     return ""
 
 
 def _read_mechanism(connection: _socket.socket) -> str:
     connection.sendall(_SIGNATURE)
     greeting = b""
-    while len(greeting) < _MECHANISM.stop and (chunk := connection.recv(64)):
+    while len(greeting) < _GREETING_BYTES and (chunk := connection.recv(_GREETING_BYTES)):
         greeting += chunk
     return greeting[_MECHANISM].rstrip(b"\0").decode("ascii", "replace")
 
@@ -82,6 +91,8 @@ class HandshakeTracker:
                 self.refusal, self.is_diagnosing, self._failures = "", False, 0
                 self._greetings = 0
             case zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL if detail == MECHANISM_MISMATCH:
+                if self._credentials is None and not self.refusal and self._can_probe:
+                    self._start_probe()
                 self.refusal = self._describe_mismatch()
             case zmq.EVENT_HANDSHAKE_FAILED_AUTH if self._credentials is not None:
                 key = self._credentials
@@ -89,20 +100,27 @@ class HandshakeTracker:
                     f"{self._endpoint} rejected the key of {key.name!r} in {key.path}: the key is unknown or "
                     "has been removed"
                 )
-            case zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL if not self._is_probing and self._endpoint.startswith("tcp://"):
+            case zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL if self._can_probe:
                 self._failures += 1
                 if self._failures < self._failures_to_probe:
                     self.is_diagnosing = True  # the next node or the next service key may work
                 elif time.monotonic() - self._probed_at >= PROBE_INTERVAL_S:
-                    self.is_diagnosing = self._is_probing = True
-                    try:
-                        native.start_thread(self._probe, "lessor-greeting")
-                    except RuntimeError:  # out of threads
-                        self.is_diagnosing = self._is_probing = False
+                    self._start_probe()
+
+    @property
+    def _can_probe(self) -> bool:
+        return not self._is_probing and self._endpoint.startswith("tcp://")
+
+    def _start_probe(self) -> None:
+        self.is_diagnosing = self._is_probing = True
+        try:
+            native.start_thread(self._probe, "lessor-greeting")
+        except RuntimeError:  # out of threads
+            self.is_diagnosing = self._is_probing = False
 
     def _probe(self) -> None:
         host, _, port = self._endpoint.removeprefix("tcp://").rpartition(":")
-        mechanism = probe_mechanism(host.strip("[]"), int(port))
+        mechanism = probe_mechanism(host.strip("[]"), int(port), self._credentials is not None)
         self._greetings = self._greetings + 1 if mechanism == "CURVE" and self._failures else 0
         if mechanism == ("NULL" if self._credentials else "CURVE"):
             self.refusal = self._describe_mismatch()
