@@ -5,12 +5,15 @@ subscription can therefore be narrowed when it arrives, but taken away only by c
 """
 
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
 import zmq
 
+from .descriptors import reset
 from .ingress.guard import CounterSink, get_source_fd
+from .ingress.inspection import is_bound_to
 from .security.keys import Identity
 from .sockets import Port
 from .topics import SUBSCRIBE, UNSUBSCRIBE, encode_topic
@@ -101,5 +104,13 @@ class FeedRights:
                 self._disconnect(fd)  # it has no events to miss, and will subscribe again with its new rights
 
     def _disconnect(self, fd: int) -> bool:
+        """Return whether the connection was still open."""
         self._subscribers.pop(fd, None)
-        return self._socket.reset_connection(fd)
+        spare, addresses = self._socket.spare, self._socket.addresses
+        assert spare is not None
+        if is_bound_to(fd, addresses):  # otherwise it may be a file by now, which must not be duplicated
+            with suppress(OSError), spare.duplicate(fd) as connection:
+                if is_bound_to(connection.fileno(), addresses):
+                    reset(connection)
+                    return True
+        return False

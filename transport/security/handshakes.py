@@ -4,8 +4,8 @@ ZeroMQ handshakes fail silently. Only the socket's monitor reports the failure, 
 peer may have hung up first. In that case we probe the port directly: its ZMTP 3.1 greeting names its security
 mechanism.
 
-The node has the same problem: a client that hangs up first looks like a TCP health check. A client without a key
-therefore finishes the greeting in a probe, so that the node can count the refusal.
+The node has the same problem: a client that hangs up first looks like a TCP health check. On Linux, the node prevents
+that with `let_peers_greet_first`. For other nodes, a client without a key finishes the greeting in a probe.
 
 A load balancer also hangs up, when it picks a dead node. A probe would then use up the next node's turn in a round
 robin, every time, and that node may be the leader. A client therefore just reconnects after the first few hang-ups.
@@ -13,6 +13,7 @@ robin, every time, and that node may be the leader. A client therefore just reco
 
 import _socket
 import socket
+import sys
 import time
 from contextlib import closing, suppress
 from typing import Final
@@ -42,6 +43,17 @@ _SIGNATURE: Final = b"\xff\0\0\0\0\0\0\0\1\x7f\3"
 _MECHANISM: Final = slice(12, 32)
 _GREETING_BYTES: Final = 64
 _KEYLESS_GREETING: Final = (_SIGNATURE + b"\1NULL").ljust(_GREETING_BYTES, b"\0")
+
+
+def let_peers_greet_first(listener: _socket.socket) -> None:
+    """Accept a connection only once it has data, or after about a second. Only Linux can do that.
+
+    ZeroMQ sends its greeting in three steps, each in response to the peer's previous one. The side that starts late
+    reads the other's mechanism first, so this makes the node, rather than the client, find a mismatch.
+    """
+    if sys.platform == "linux":
+        with suppress(OSError):  # some sandboxes lack the option
+            listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, 1)
 
 
 def probe_mechanism(host: str, port: int, has_key: bool = True) -> str:  # noqa: FBT001, FBT002
