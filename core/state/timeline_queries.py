@@ -4,7 +4,6 @@ A claim is a request for a lease, and an interval is the time that a claim spent
 timeline has one lane of intervals per path. A loss is a lease that expired or was broken.
 """
 
-import heapq
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
@@ -21,6 +20,10 @@ from .paging import limit_by_paths
 from .records import ClaimRecord
 from .timeline import CLAIM, END, LOSSES, NAMESPACE, OUTCOME, PATH, START, TOKEN, IntervalLog, Row
 from .work import PATH_COST, ROW_COST, Meter, Sliced
+
+SIBLING_LANES_MAX: Final = 3
+"""How many paths without waits or losses get a lane before unrelated paths do, if they share a parent or a first
+segment. With one name per entity, they would otherwise take every lane. The dashboard folds this many into one."""
 
 _get_key: Final = itemgetter(NAMESPACE, PATH)
 
@@ -74,6 +77,7 @@ class TimelineQueries:
     def _choose_lanes(self, rows: list[Row], query: ReadTimeline) -> Sliced[tuple[list[Key], bool]]:
         """Return the top paths by losses, then by wait time, then by use, and whether any paths were left out.
 
+        Among the paths that have only uses, unrelated ones take precedence over a crowd of siblings.
         The requested path comes first. The others are sorted by name, so lanes keep their order as the scores change.
         """
         uses: Counter[Key] = Counter()
@@ -89,12 +93,14 @@ class TimelineQueries:
         requested = [(query.scope.namespace, query.scope.path)] if query.scope.path else []
         depth, count, total = len(query.exclude), query.lanes - len(requested), 0
         chosen: list[Key] = []
-        for keys in self._meter.split(list(uses)):
+        for keys in self._meter.split(list(reversed(uses)), cost=2):  # ties go to the more recent path
             others = [key for key in keys if key not in requested and not (depth and key[1][:depth] == query.exclude)]
             total += len(others)
-            chosen = heapq.nlargest(
-                count, chosen + others, lambda key: (losses.get(key, 0), waited_ms.get(key, 0), uses[key])
+            ranked = sorted(
+                chosen + others, key=lambda key: (losses.get(key, 0), waited_ms.get(key, 0), uses[key]), reverse=True
             )
+            eventful = [key for key in ranked[:count] if key in losses or key in waited_ms]
+            chosen = eventful + _take_varied(ranked[len(eventful) :], count - len(eventful), len(query.scope.path))
             yield
         return [*requested, *sorted(chosen)], total > count
 
@@ -217,6 +223,25 @@ class TimelineQueries:
             for resource in claim.resources:
                 if path is None or resource.path == path:
                     yield (claim.namespace, resource.path, *times, *identity, resource.mode, resource.count, "", "")
+
+
+def _take_varied(keys: list[Key], count: int, scope_depth: int) -> list[Key]:
+    """Return the first `count` keys, passing over those with many earlier relatives as long as there are others."""
+    by_parent: dict[Key, int] = {}
+    by_root: dict[Key, int] = {}  # for paths such as orders/7/items, where each has its own parent
+
+    def is_surplus(sizes: dict[Key, int], family: Key) -> bool:
+        sizes[family] = size = sizes.get(family, 0) + 1
+        return size > SIBLING_LANES_MAX
+
+    def count_crowds(key: Key) -> int:
+        namespace, path = key
+        depth = len(path) - scope_depth
+        has_siblings = depth > 1 and is_surplus(by_parent, (namespace, path[:-1]))
+        has_cousins = depth > 2 and is_surplus(by_root, (namespace, path[: scope_depth + 1]))
+        return has_siblings + has_cousins
+
+    return sorted(keys, key=count_crowds)[:count]
 
 
 def _select(rows: Iterable[Row], scope: Scope, time_range: TimeRange, can_see: Visibility) -> list[Row]:

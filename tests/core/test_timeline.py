@@ -171,6 +171,18 @@ def test_a_wall_clock_that_is_set_back_yields_no_negative_interval() -> None:
     assert not timeline.leader_changes
 
 
+def test_a_crowd_of_siblings_leaves_lanes_for_other_names() -> None:
+    service = Service()
+    once = [("report",), ("shop", "stock"), ("users", "7")]
+    crowds = [path for n in map(str, range(30)) for path in (("shop", "orders", n), ("invoices", n, "pdf"))]
+    for path in once + 2 * crowds:
+        service.release(service.admin, service.acquire("anna", Resource(path)).token)
+    paths = [lane.path for lane in service.timeline(lanes=9).lanes]
+    assert set(once) < set(paths)
+    assert len(paths) == 9
+    assert {("shop", "orders", "29"), ("invoices", "29", "pdf")} < set(paths)
+
+
 def test_a_full_timeline_keeps_the_troubled_names_and_says_what_it_omits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "TIMELINE_INTERVALS_MAX", 4)
     service = service_with_events()
