@@ -58,19 +58,23 @@ class Inspector:
         last = SortKey(*get_key(selected[count - 1])) if len(selected) > count else None
         return Matches(selected[:count], len(rows), last)
 
-    def overview(self) -> Overview:
-        """Summarize the holders and waiters in all namespaces."""
+    def overview(self, namespace: str = "") -> Overview:
+        """Summarize the holders and waiters in one namespace or, by default, in all."""
         try:
-            oldest = self._search(Search("claims", "age", state="held"), LIST_LENGTH_MAX)
-            longest = self._search(Search("queues", "waiting", descending=True), LIST_LENGTH_MAX)
+            oldest = self._search(Search("claims", "age", namespace=namespace, state="held"), LIST_LENGTH_MAX)
+            by_length = Search("queues", "waiting", descending=True, namespace=namespace)
+            longest = self._search(by_length, LIST_LENGTH_MAX)
+            waiting = longest.waiting
+            if namespace:  # that count covers all namespaces
+                waiting = self._search(Search("claims", "claim", namespace=namespace, state="waiting"), 1).total
         except ClusterTooOld:
-            claims = self._list(Search("claims", "claim"))
+            claims = self._list(Search("claims", "claim", namespace=namespace))
             return build_overview(map(self.to_view, claims))
         queues = [
             Queue(queue.namespace, queue.path, queue.waiting, max(0, self.clock_ms - queue.since_ms) / 1000)
             for queue in longest.rows
         ]
-        return Overview(oldest.total, longest.waiting, tuple(map(self.to_view, oldest.rows)), tuple(queues))
+        return Overview(oldest.total, waiting, tuple(map(self.to_view, oldest.rows)), tuple(queues))
 
     def blockers(self, claim: int) -> Blockers | None:
         """Return what keeps a claim waiting, or None if there is no such claim. May raise `ClusterTooOld`."""

@@ -133,6 +133,7 @@ def test_a_wait_is_explained_and_then_appears_on_the_timeline(web: WebClient, cl
         ("jobs", "hold", "anna", "write", "broken", "stuck"),
     ]
     assert [(marker["kind"], marker["token"]) for marker in timeline["markers"]] == [("broken", lease.token)]
+    assert timeline["markers"][0]["cause"] == "broken"
     activity = get(web, client, "activity", "window=86400&buckets=2")
     assert (activity["losses"], activity["grants_per_second"][0]) == ([None, 1], None)
     assert activity["grants_per_second"][1] > 0

@@ -142,8 +142,9 @@ def _parse_cursor(text: str) -> Bound:
 # --- other views -----------------------------------------------------------------------------------------------------
 
 
-async def get_overview(_: Request, inspector: Inspector) -> tuple[Json, int]:
-    return serialize_overview(await inspector.overview()), 0
+async def get_overview(request: Request, inspector: Inspector) -> tuple[Json, int]:
+    namespace, _ = _parse_location(request)
+    return serialize_overview(await inspector.overview(namespace)), 0
 
 
 async def get_session(request: Request, inspector: Inspector) -> tuple[Json, int]:

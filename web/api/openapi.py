@@ -178,6 +178,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
         start_ms=INTEGER,
         end_ms=_nullable(INTEGER),
         outcome=_nullable(_enum("released", "expired", "broken", "granted", "cancelled", "timed_out")),
+        cause=_nullable(STRING),
         why=STRING,
     ),
     "Lane": _object(
@@ -189,6 +190,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
         **{name: _nullable(schema) for name, schema in NAME_FIELDS.items()},
         holder=_nullable(STRING),
         token=_nullable(INTEGER),
+        cause=_nullable(STRING),
         why=STRING,
         node=_nullable(INTEGER),
     ),
@@ -226,6 +228,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
     "Node": _object(
         endpoint=STRING,
         error=_nullable(STRING),
+        key_refused=BOOLEAN,
         node=_nullable(INTEGER),
         member=_nullable(INTEGER),
         leads=BOOLEAN,
@@ -261,6 +264,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
         token=_nullable(INTEGER),
         session=_nullable(INTEGER),
         why=STRING,
+        cause=_nullable(STRING),
     ),
     "Released": _object(released=BOOLEAN),
     "Broken": _object(broken=BOOLEAN),
@@ -429,7 +433,10 @@ def build_spec() -> Schema:
             "/api/nodes": {"get": _operation("listNodes", "Get the status of each node.", "Nodes")},
             "/api/overview": {
                 "get": _operation(
-                    "getOverview", "Get lease counts, the oldest leases and the longest queues.", "Overview"
+                    "getOverview",
+                    "Get lease counts, the oldest leases and the longest queues.",
+                    "Overview",
+                    query=(("namespace", STRING, "Only this namespace. By default, all namespaces."),),
                 )
             },
             "/api/timeline": {

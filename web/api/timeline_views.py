@@ -41,6 +41,7 @@ def _serialize_interval(interval: Interval) -> dict[str, Any]:
         "start_ms": interval.start_ms,
         "end_ms": interval.end_ms if interval.outcome else None,
         "outcome": interval.outcome or None,
+        "cause": interval.cause or interval.outcome or None,
         "why": _explain(interval),
     }
 
@@ -52,13 +53,14 @@ def _serialize_loss(interval: Interval) -> dict[str, Any]:
         **name_fields(interval.namespace, interval.path),
         "holder": interval.holder,
         "token": interval.token,
+        "cause": interval.cause or interval.outcome,
         "why": _explain(interval),
         "node": None,
     }
 
 
 def _serialize_leader_change(change: LeaderChange) -> dict[str, Any]:
-    absent = dict.fromkeys(("namespace", "name", "path", "holder", "token"))
+    absent = dict.fromkeys(("namespace", "name", "path", "holder", "token", "cause"))
     return {"kind": "leader_changed", "time_ms": change.time_ms, **absent, "why": "", "node": change.node}
 
 

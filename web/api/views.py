@@ -180,7 +180,8 @@ def _describe_blocker(blocker: Blocker) -> str:
 
 
 def serialize_event(event: Event) -> dict[str, Any]:
-    return summarize_event(event) | {"others": [list(path) for path in event.others if not is_marker(path)]}
+    others = [list(path) for path in event.others if not is_marker(path)]
+    return summarize_event(event) | {"others": others, "cause": event.cause or None}
 
 
 def serialize_missed(missed: Missed) -> dict[str, Any]:
@@ -196,6 +197,7 @@ def serialize_node(node: NodeStatus, cluster: ClusterStatus) -> dict[str, Any]:
     return {
         "endpoint": node.endpoint,
         "error": node.error or None,
+        "key_refused": node.key_refused,
         "node": status and status.node,
         "member": next((member.node for member in members if member.endpoint == node.endpoint), None),
         "leads": status is not None and status.node == cluster.leader,
