@@ -5,6 +5,7 @@ import re
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, ExitStack
+from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qs, urlencode
 
@@ -14,6 +15,7 @@ import lessor
 from lessor.web.api.cache import TtlCache
 from lessor.web.dashboard.pages import PAGES
 
+from ..support.keyed import keyed
 from ..support.names import ESCAPED_NAME, UNICODE_NAME
 from ..support.project import ROOT, SETUPTOOLS
 from ..support.waiting import until
@@ -191,7 +193,7 @@ def test_a_lease_can_be_broken_only_on_the_page_of_its_name(page: Page, visit: V
     page.box(".track .marker.broken")
     page.click(".brand")
     page.wait_for("#losses", "x", "second", "broken: h7 is gone")
-    page.wait_for("#lost", "1 expired or broken")
+    page.wait_for("#lost", "1 lost")
     assert float(page.text("#grants b")) > 0
 
 
@@ -281,7 +283,13 @@ def make_interval(kind: str, holder: str, mode: str, start_s: int, end_s: int, o
 
 
 def make_lane(name: str, *intervals: dict[str, Any]) -> dict[str, Any]:
-    return {"namespace": "default", "path": [name], "omitted": 0, "omitted_until_ms": None, "intervals": intervals}
+    return {
+        "namespace": "default",
+        "path": name.split("/"),
+        "omitted": 0,
+        "omitted_until_ms": None,
+        "intervals": intervals,
+    }
 
 
 KNOWN_HISTORY = {
@@ -413,6 +421,91 @@ def test_the_timeline_pans_and_zooms_with_the_mouse(page: Page) -> None:
     until(lambda: displayed_seconds() == [10, 110], "the range has moved")
     page.mouse("Wheel", middle, y, deltaX=0, deltaY=-200, modifiers=CONTROL)
     until(lambda: displayed_seconds() == [35, 85], "the range has halved around the pointer")
+
+
+@pytest.mark.deep
+def test_only_uneventful_siblings_are_folded_and_they_still_explain_a_wait(page: Page, visit: Visit) -> None:
+    def quiet(name: str) -> dict[str, Any]:
+        return make_lane(name, make_interval("hold", "q", "write", 10, 20, "released"))
+
+    lanes = [
+        make_lane("orders", make_interval("wait", "w", "write", 10, 20, "granted")),
+        *map(quiet, ["orders/1", "orders/2/items", "orders/3", "users/1", "users/2"]),
+        make_lane("orders/4", make_interval("wait", "b", "write", 50, 60, "timed_out")),
+        make_lane("orders/5", make_interval("hold", "a", "write", 30, 40, "expired")),
+    ]
+    death = KNOWN_HISTORY["markers"][0] | {"path": ["orders", "5"], "cause": "holder_died"}
+    rest = ["/orders/4", "/orders/5", "/users/1", "/users/2"]
+
+    def wait_for_lanes(*expected: str) -> None:
+        until(lambda: set(page.texts(".lane-label > a")) == {*expected, *rest}, f"the lanes include {expected}")
+
+    with stub_api(page, "timeline", KNOWN_HISTORY | {"lanes": lanes, "markers": [death]}):
+        visit(f"?{urlencode(FIXED_RANGE)}")
+        page.wait_for(".fold", "/orders/…", "3 names")
+        wait_for_lanes("orders", "/orders/…")
+        page.focus(".timeline")
+        page.press("ArrowRight")
+        page.wait_for(".tooltip", "w waited 10 s for orders", "Behind", "q on /orders/1")
+        page.click(".fold-toggle[aria-expanded=false]")
+        wait_for_lanes("orders", "/orders/…", "/orders/1", "/orders/2/items", "/orders/3")
+        page.click(".fold-toggle[aria-expanded=true]")
+        wait_for_lanes("orders", "/orders/…")
+        assert "expired" not in page.wait_for("#losses", "/orders/5", "a · holder died")
+        label = page.evaluate("document.querySelector('.track .marker.holder_died').ariaLabel")
+        assert label == "The lease of a on /orders/5 ended when its holder died"
+
+
+@pytest.mark.deep
+def test_the_overview_of_a_namespace_counts_all_its_entities_and_nothing_else(
+    page: Page, visit: Visit, enqueue: Enqueue, connect: Connect
+) -> None:
+    connect("outsider").acquire("elsewhere")
+    enqueue(connect("intruder"), "elsewhere")
+    client = connect("clerk", "shop")
+    client.acquire("ledger")
+    for number in range(40):
+        client.acquire(lessor.write(MARKUP, str(number))).release()
+    visit(width=400)
+    page.wait_for("#why", "intruder")
+    page.box("select option[value=shop]")
+    page.select("[name=namespace]", "shop")
+    wait_for_query(page, namespace="shop")
+    page.wait_for(".fold", f"shop: /{MARKUP}/…", "40 grants")
+    page.wait_for(".timeline", "ledger")
+    page.wait_for("#oldest", "ledger")
+    page.wait_for("#why", "Nobody is waiting.")
+    assert page.texts("#totals b")[:2] == ["1", "0"]
+    assert "elsewhere" not in page.text("main")
+    assert page.evaluate("document.documentElement.scrollWidth <= document.documentElement.clientWidth")
+    page.click("#oldest header a")
+    wait_for_query(page, namespace="shop", state="held", sort="age")
+
+
+@pytest.mark.deep
+def test_the_panels_of_the_overview_change_together(page: Page, visit: Visit) -> None:
+    # The page's timers stand still while the timeline's response is held back, so no stall can end the round early.
+    hold_back = """{
+        const [original, originalTimeout] = [fetch, setTimeout];
+        window.setTimeout = (run, ms) => originalTimeout(() => (window.release ? setTimeout(run, ms) : run()), ms);
+        window.fetch = async (url, options) => {
+            const isHeld = window.isArmed && url.startsWith("api/timeline");
+            if (isHeld) await new Promise((resolve) => (window.release = resolve));
+            if (!window.isArmed || !url.startsWith("api/overview")) return original(url, options);
+            const json = async () => (window.isSent = true) && { held: 4162, waiting: 0, oldest: [], queues: [] };
+            return { ok: true, json };
+        };
+    }"""
+    with page.preload(hold_back):
+        visit()
+        page.wait_for("#totals", "held")
+        page.box(".timeline")
+        page.evaluate("new Promise((resolve) => setTimeout(resolve, 300)).then(() => (window.isArmed = true))")
+        page.wait_until("Boolean(window.release && window.isSent)")
+        page.evaluate("new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)))")
+        assert "4,162" not in page.text("#totals")
+        page.evaluate("release()")
+        page.wait_for("#totals", "4,162")
 
 
 # Lists.
@@ -618,6 +711,40 @@ def test_a_cluster_without_a_leader_is_announced(page: Page, visit: Visit) -> No
         page.wait_for("#outage", "The cluster is unavailable: no leader is known.")
         page.wait_for("#timeline", "Offline", "Not available: no response")
         page.wait_for("#totals", "Not updated since")  # although its own request has not failed
+
+
+@pytest.mark.deep
+def test_a_missing_right_is_announced_unless_only_a_hint_needs_it(page: Page, visit: Visit) -> None:
+    refusal = {"error": "the key of this client may not see it; run `lessor keys allow`"}
+    with stub_api(page, "namespaces", refusal, 403), stub_api(page, "overview?namespace=theirs", refusal, 403):
+        visit("?namespace=theirs")
+        page.wait_for("#outage", "lacks a right", "run lessor keys allow")
+        page.wait_for("#oldest", "Not available")
+        assert "healthy" not in page.text("#status")
+        navigate(page, "./")
+        page.wait_until("!document.querySelector('#outage')")
+
+
+@pytest.mark.deep
+def test_a_revoked_key_and_a_lost_cluster_are_announced(
+    page: Page, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with keyed(tmp_path, 1) as cluster:
+        monkeypatch.setenv("LESSOR_KEY", str(cluster.key("bob")))
+        with run_app(cluster.connect_to) as web:
+            page.open(f"http://{web.address}/")
+            page.wait_for("#totals", "held")
+            (cluster.keys / "bob.pub").unlink()
+            page.wait_for("#outage", "The cluster refuses lessor web", "rejected the key of 'bob'")
+            page.wait_for("#status", "key refused")
+            page.wait_for("#totals", "Not updated since")
+            navigate(page, "lock?path=x")
+            assert "No events" not in page.wait_for("#history", "Not receiving events")
+            page.open(f"http://{web.address}/cluster")
+            cluster.stop()
+            page.wait_for("#outage", "No node is responding")
+            page.wait_for("#status", "cluster unreachable")
+            page.open("about:blank")
 
 
 @pytest.mark.deep

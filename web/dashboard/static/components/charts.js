@@ -38,15 +38,20 @@ const CHARTS = [
     title: "Losses",
     series: { losses: "losses" },
     total: sum,
-    caption: () => "expired or broken",
+    caption: () => "lost",
     format: formatNumber,
   },
 ];
 
-/** Render one card per chart. `scope` selects a namespace or a name. */
-export function activityCharts(scope) {
+/** `scope` selects a namespace, a name, or everything. */
+export function pollActivity(scope) {
   const query = buildQuery({ ...scope, ...rangeQuery(), buckets: BUCKETS });
-  const activity = poll(`activity?${query}`, { key: `activity ${buildQuery(scope)}` });
+  return poll(`activity?${query}`, { key: `activity ${buildQuery(scope)}` });
+}
+
+/** Render one card per chart. */
+export function activityCharts(scope) {
+  const activity = pollActivity(scope);
   // The figures cover only the part of the range for which the history is complete.
   const { start_ms, history_start_ms } = activity.data ?? {};
   const period = history_start_ms > start_ms ? `since ${formatTime(history_start_ms)}` : describeRange();

@@ -1,29 +1,38 @@
 // The health of the cluster and of the connection to it, as shown on every page.
 import { formatCount, formatTime } from "../lib/format.js";
-import { poll } from "../lib/poll.js";
+import { findMissingRight, poll } from "../lib/poll.js";
 import { html, nothing } from "../lib/view.js";
 import { table } from "./table.js";
 import { levelBadge, message } from "./values.js";
 
+/** The health has its own interval, because it must not wait for requests that an outage holds up. */
+const INTERVAL_MS = 2000;
+
+const isKeyRefused = ({ nodes, healthy }) => !healthy && nodes.some((node) => node.key_refused);
+const isUnreachable = ({ nodes, healthy }) => !healthy && nodes.every((node) => node.error);
+
 export function pollCluster() {
-  return poll("nodes", { needsLeader: false });
+  return poll("nodes", { intervalMs: INTERVAL_MS, needsLeader: false });
 }
 
 export function statusBadge({ data, error }) {
   if (error) return levelBadge("fault", error.status === 401 ? "not logged in" : "disconnected");
   if (!data) return html`<span class="muted">connecting…</span>`;
+  if (isKeyRefused(data)) return levelBadge("fault", "key refused");
+  if (isUnreachable(data)) return levelBadge("fault", "cluster unreachable");
   if (!data.healthy) return levelBadge("fault", data.leader ? "no majority" : "no leader");
   const leader = `leader: node ${data.leader}`;
   const countConditions = (level) => data.conditions.filter((condition) => condition.level === level).length;
   const [faults, warnings] = ["fault", "warning"].map(countConditions);
   const nodesDown = data.nodes.filter((node) => node.error).length;
   if (faults) return levelBadge("fault", `${formatCount(faults, "fault")} · ${leader}`);
+  if (findMissingRight()) return levelBadge("warning", `missing right · ${leader}`);
   if (nodesDown) return levelBadge("warning", `${formatCount(nodesDown, "node")} down · ${leader}`);
   if (warnings) return levelBadge("warning", `${formatCount(warnings, "warning")} · ${leader}`);
   return levelBadge("good", `healthy · ${leader}`);
 }
 
-/** Explain an outage, during which the rest of the page is out of date. */
+/** Explain why the rest of the page is out of date or incomplete. */
 export function connectionAlert({ data, error, updatedAt }) {
   const alert = (title, text) => html`<p id="outage" role="alert"><b>${title}</b> ${text}</p>`;
   if (error?.status === 401) return alert("You are not logged in.", "Reload the page to log in.");
@@ -31,9 +40,16 @@ export function connectionAlert({ data, error, updatedAt }) {
     const age = updatedAt ? `This page was last updated at ${formatTime(updatedAt)}. ` : "";
     return alert(`Disconnected: ${error.message}.`, `${age}Retrying…`);
   }
-  if (!data || data.healthy) return nothing;
+  if (!data || data.healthy) {
+    const refusal = findMissingRight();
+    return refusal ? alert("The key of lessor web lacks a right for this page:", message(refusal.message)) : nothing;
+  }
+  if (isKeyRefused(data)) {
+    const reason = message(data.nodes.find((node) => node.key_refused).error);
+    return alert("The cluster refuses lessor web:", html`${reason}. This page is out of date.`);
+  }
   const nodesLink = html`<a href="cluster">See the nodes</a>`;
-  if (data.nodes.every((node) => node.error)) {
+  if (isUnreachable(data)) {
     return alert("No node is responding to lessor web.", html`This page may be out of date. ${nodesLink}`);
   }
   const cause = data.leader ? "a majority of the nodes is unreachable" : "no leader is known";

@@ -12,7 +12,8 @@ const INTERVAL_MS = 10_000;
 const ROWS_FETCHED = 200;
 const MAX_SIMILAR_NAMES = 8;
 
-const pollSlowly = (route, params) => poll(`${route}?${buildQuery(params)}`, { intervalMs: INTERVAL_MS });
+const pollSlowly = (route, params) =>
+  poll(`${route}?${buildQuery(params)}`, { intervalMs: INTERVAL_MS, isOptional: true });
 const pollHistory = (scope) => pollSlowly("timeline", { ...scope, window: MAX_SPAN_MS / 1000, lanes: MAX_LANES });
 const isUsed = (lane) => lane.intervals.length > 0;
 const isHeld = (lane) => lane.intervals.some(({ kind, end_ms }) => kind === "hold" && end_ms === null);

@@ -7,8 +7,11 @@ const MAX_DATA_PREVIEW = 28;
 
 /** Link to a name's page. `params` are added to the URL. */
 export function lockLink(lock, params = {}) {
-  const prefix = lock.namespace === "default" ? nothing : html`<span class="muted">${lock.namespace}: </span>`;
-  return html`<a href=${lockUrl(lock, params)}>${prefix}${formatPath(lock.path)}</a>`;
+  return html`<a href=${lockUrl(lock, params)}>${namespacePrefix(lock)}${formatPath(lock.path)}</a>`;
+}
+
+export function namespacePrefix({ namespace }) {
+  return namespace === "default" ? nothing : html`<span class="muted">${namespace}: </span>`;
 }
 
 /** Link to a name's page, and say whether it is a path or a plain name, since the two can look alike. */

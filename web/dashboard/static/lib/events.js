@@ -4,7 +4,10 @@ import { redraw, retain } from "./view.js";
 const MAX_EVENTS = 200;
 const RECONNECT_INTERVAL_MS = 5000;
 
-/** Return an object with the name's latest `events`, newest first. `hasGaps` is set if older ones are gone. */
+/**
+ * Return an object with the name's latest `events`, newest first. `hasGaps` is set if older ones are gone, and
+ * `isInterrupted` while the stream is not open.
+ */
 export function followEvents(query) {
   return retain(`events ${query}`, () => new EventLog(query));
 }
@@ -12,6 +15,7 @@ export function followEvents(query) {
 class EventLog {
   events = [];
   hasGaps = false;
+  isInterrupted = false;
   #query;
   #revision = 0;
   #source = null;
@@ -32,6 +36,12 @@ class EventLog {
 
   #connect() {
     this.#source = new EventSource(`api/events?${this.#query}&since=${this.#revision}`);
+    for (const type of ["open", "error"]) {
+      this.#source.addEventListener(type, () => {
+        this.isInterrupted = type === "error";
+        redraw();
+      });
+    }
     this.#listen("missed", () => (this.hasGaps = true));
     this.#listen("event", (event) => {
       if (event.kind === "renewed") return; // renewals would drown out everything else

@@ -71,7 +71,14 @@ export function formatMode({ mode, units }) {
   return mode === "count" ? formatCount(units, "unit") : mode;
 }
 
-/** Format an outcome or an event kind, followed by its reason if it has one. */
-export function formatOutcome(kind, reason) {
-  return kind.replaceAll("_", " ") + (reason ? `: ${reason}` : "");
+/** Return how a claim ended. The API reports its holder's death as an expiry with a cause. */
+export function getOutcome({ kind, outcome = kind, cause }) {
+  return outcome === "expired" && cause === "holder_died" ? cause : outcome;
+}
+
+/** Format the outcome of an interval, or the kind of a marker or an event, followed by its reason if it has one. */
+export function formatOutcome(record) {
+  const outcome = getOutcome(record);
+  if (outcome === "holder_died") return "holder died";
+  return outcome.replaceAll("_", " ") + (record.why ? `: ${record.why}` : "");
 }

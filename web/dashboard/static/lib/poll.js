@@ -2,7 +2,9 @@
 import { request } from "./api.js";
 import { redraw, retain } from "./view.js";
 
-const DEFAULT_INTERVAL_MS = 2000;
+const ROUND_INTERVAL_MS = 1500;
+/** How long the responses of a round wait for the slowest one. */
+const ROUND_WAIT_MS = 1000;
 /** The pause between requests while the URL keeps changing, as it does when the user types or drags. */
 const THROTTLE_MS = 200;
 
@@ -12,16 +14,23 @@ let isClusterDown = false;
 /**
  * Poll `api/${path}`, and return an object with the latest `data` and `error`. Both are null at first.
  * Calls that share a `key` share one poller, which keeps its old data until the new path has loaded.
+ * Pollers without an `intervalMs` of their own refresh together, so that the panels of a page change at once.
  * `needsLeader` is false for a route that still responds while the cluster is unavailable.
+ * `isOptional` is true for hints that the page is complete without, and that a restricted key may be refused.
  */
-export function poll(path, { key = path, intervalMs = DEFAULT_INTERVAL_MS, needsLeader = true } = {}) {
-  const poller = retain(`poll ${key}`, () => new Poller(intervalMs, needsLeader));
+export function poll(path, { key = path, intervalMs = null, needsLeader = true, isOptional = false } = {}) {
+  const poller = retain(`poll ${key}`, () => new Poller(intervalMs, needsLeader, isOptional));
   poller.setPath(path);
   return poller;
 }
 
 export function refreshAll() {
   for (const poller of pollers) poller.refresh();
+}
+
+/** Return the error of a request that the page needs, if one was refused for lack of a right. */
+export function findMissingRight() {
+  return [...pollers].find(({ error, isOptional }) => !isOptional && error?.status === 403)?.error;
 }
 
 /** Requests take many seconds to time out during an outage, so mark their data as stale without waiting for that. */
@@ -41,7 +50,8 @@ class Poller {
   #timer = null;
   #controller = new AbortController();
 
-  constructor(intervalMs, needsLeader) {
+  constructor(intervalMs, needsLeader, isOptional) {
+    this.isOptional = isOptional;
     this.#intervalMs = intervalMs;
     this.#needsLeader = needsLeader;
     pollers.add(this);
@@ -51,42 +61,58 @@ class Poller {
     return this.error !== null || (this.#needsLeader && isClusterDown);
   }
 
+  get isDueInRound() {
+    return this.#intervalMs === null && !this.#isBusy;
+  }
+
   setPath(path) {
     if (path === this.#path) return;
     this.#path = path;
     if (!this.#isBusy) this.refresh();
   }
 
-  /** Load the data now. A request in progress is abandoned, because its response may predate a change. */
   async refresh() {
-    if (document.hidden || !pollers.has(this)) return;
+    (await this.load())();
+  }
+
+  /**
+   * Request the data, and return a function that shows the response.
+   * A request in progress is abandoned, because its response may predate a change.
+   */
+  async load() {
+    if (document.hidden || !pollers.has(this)) return () => {};
     clearTimeout(this.#timer);
     this.#controller.abort();
     const { signal } = (this.#controller = new AbortController());
     const path = this.#path;
     this.#isBusy = true;
-    await this.#load(path, signal);
-    if (signal.aborted) return;
-    redraw();
-    this.#timer = setTimeout(() => {
-      this.#isBusy = false;
-      this.#timer = setTimeout(() => this.refresh(), path === this.#path ? this.#intervalMs - THROTTLE_MS : 0);
-    }, THROTTLE_MS);
+    const response = await request(`api/${path}`, { signal }).then(
+      (data) => ({ data }),
+      (error) => ({ error }),
+    );
+    return () => {
+      if (signal.aborted) return;
+      this.#store(path, response);
+      redraw();
+      this.#timer = setTimeout(() => this.#scheduleNext(path), THROTTLE_MS);
+    };
   }
 
-  async #load(path, signal) {
-    try {
-      this.data = await request(`api/${path}`, { signal });
-      this.error = null;
-      this.updatedAt = Date.now();
-      this.#dataPath = path;
-    } catch (error) {
-      if (signal.aborted) return;
-      this.error = error;
-      // During an outage, the last known state is still useful. It is not if it answered a different query.
-      const isOutage = error.status === 0 || error.status >= 500;
-      if (!isOutage || path !== this.#dataPath) this.data = null;
+  #store(path, { data, error = null }) {
+    this.error = error;
+    if (!error) {
+      [this.data, this.#dataPath, this.updatedAt] = [data, path, Date.now()];
+      return;
     }
+    // During an outage, the last known state is still useful. It is not if it answered a different query.
+    const isOutage = error.status === 0 || error.status >= 500;
+    if (!isOutage || path !== this.#dataPath) this.data = null;
+  }
+
+  #scheduleNext(loadedPath) {
+    this.#isBusy = false;
+    if (loadedPath !== this.#path) this.refresh();
+    else if (this.#intervalMs !== null) this.#timer = setTimeout(() => this.refresh(), this.#intervalMs - THROTTLE_MS);
   }
 
   dispose() {
@@ -95,4 +121,15 @@ class Poller {
   }
 }
 
+async function refreshInRounds() {
+  const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+  for (;;) {
+    await pause(ROUND_INTERVAL_MS);
+    const loads = [...pollers].filter((poller) => poller.isDueInRound).map((poller) => poller.load());
+    await Promise.race([Promise.all(loads), pause(ROUND_WAIT_MS)]);
+    for (const load of loads) load.then((show) => show());
+  }
+}
+
 document.addEventListener("visibilitychange", refreshAll);
+refreshInRounds();

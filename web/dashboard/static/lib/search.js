@@ -6,7 +6,7 @@ const MAX_NAMESPACES = 500;
 const NAMESPACES_INTERVAL_MS = 15_000;
 
 export function pollNamespaces() {
-  return poll(`namespaces?limit=${MAX_NAMESPACES}`, { intervalMs: NAMESPACES_INTERVAL_MS });
+  return poll(`namespaces?limit=${MAX_NAMESPACES}`, { intervalMs: NAMESPACES_INTERVAL_MS, isOptional: true });
 }
 
 /** Split the page's search text into a `name` and the `namespace` before it, if there is one. */

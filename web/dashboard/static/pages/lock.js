@@ -183,14 +183,17 @@ function momentLink(time) {
   return html`<a href=${href} title="Show in the timeline" data-in-place @click=${reveal}>${formatTime(time)}</a>`;
 }
 
-function eventsTable({ events, hasGaps }) {
+function eventsTable({ events, hasGaps, isInterrupted }) {
   const columns = [
     { title: "Time", type: "shrink", cell: (event) => (event.time ? momentLink(Date.parse(event.time)) : nothing) },
-    { title: "Event", cell: (event) => formatOutcome(event.kind, event.why) },
+    { title: "Event", cell: (event) => formatOutcome(event) },
     { title: "Holder", cell: (event) => event.holder },
     TOKEN,
   ];
   const empty = hasGaps ? "No events in the retained history." : "No events yet.";
   const content = table({ columns, rows: events, key: (event) => event.revision, empty });
-  return html`<div class="scrolls" tabindex="0">${content}</div>`;
+  return html`
+    ${isInterrupted ? html`<p class="stale-note">Not receiving events. Retrying…</p>` : nothing}
+    ${isInterrupted && !events.length ? nothing : html`<div class="scrolls" tabindex="0">${content}</div>`}
+  `;
 }

@@ -1,6 +1,7 @@
 // The overview: is the cluster healthy, who is waiting and why, and what has happened?
 import { blockerChain } from "../components/blockers.js";
 import { activityCharts } from "../components/charts.js";
+import { namespaceFilter } from "../components/filters.js";
 import { findingsTable, pollCluster } from "../components/health.js";
 import { claimKey, HELD_FOR, HOLDER, MODE, NAME } from "../components/lease-columns.js";
 import { card, emptyState, whenLoaded } from "../components/panel.js";
@@ -8,7 +9,8 @@ import { table } from "../components/table.js";
 import { lockLink } from "../components/values.js";
 import { formatCount, formatDuration, formatNumber, formatOutcome, formatTime } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
-import { lockKey } from "../lib/urls.js";
+import { getParam } from "../lib/router.js";
+import { buildQuery, lockKey, pageUrl } from "../lib/urls.js";
 import { html, nothing, repeat } from "../lib/view.js";
 import { describeRange, rangeParams } from "../timeline/range.js";
 import { pollTimeline, timelineCard } from "../timeline/timeline.js";
@@ -20,22 +22,26 @@ const MAX_BLOCKERS_PER_CHAIN = 3;
 /** How many of the longest waiters to search for ones that wait for different names. */
 const WAITERS_FETCHED = 50;
 
+const getScope = () => ({ namespace: getParam("namespace") });
+const leasesUrl = (params) => pageUrl("leases", { ...getScope(), ...params });
+
 export function overviewPage() {
-  const overview = poll("overview");
-  const allWaiters = html`<a href="leases?state=waiting&sort=age">All waiters</a>`;
-  const allLeases = html`<a href="leases?state=held&sort=age">All leases</a>`;
+  const scope = getScope();
+  const overview = poll(`overview?${buildQuery(scope)}`);
+  const allWaiters = html`<a href=${leasesUrl({ state: "waiting", sort: "age" })}>All waiters</a>`;
+  const allLeases = html`<a href=${leasesUrl({ state: "held", sort: "age" })}>All leases</a>`;
   const content = html`
-    <h1 class="visually-hidden">Overview</h1>
+    <header class="page-header with-filter"><h1>Overview</h1>${namespaceFilter().control}</header>
     ${conditionsCard(pollCluster().data?.conditions ?? [])}
     <div class="summary">
       ${card("totals", "Right now", whenLoaded(overview, totals))}
-      ${activityCharts({})}
+      ${activityCharts(scope)}
     </div>
     <div class="with-sidebar">
-      ${timelineCard({})}
+      ${timelineCard(scope)}
       <div class="rows">
         ${card("why", "Why is it waiting?", whenLoaded(overview, longestWaits), allWaiters)}
-        ${card("losses", "Recent losses", whenLoaded(pollTimeline({}), losses), describeRange())}
+        ${card("losses", "Recent losses", whenLoaded(pollTimeline(scope), losses), describeRange())}
       </div>
     </div>
     <div class="columns">
@@ -64,8 +70,8 @@ function totals({ held, waiting }) {
   const nodesUp = cluster ? `${cluster.nodes.filter((node) => !node.error).length}/${cluster.nodes.length}` : "–";
   return html`
     <div class="totals">
-      <a href="leases?state=held"><b>${formatNumber(held)}</b> held</a>
-      <a href="leases?state=waiting"><b>${formatNumber(waiting)}</b> waiting</a>
+      <a href=${leasesUrl({ state: "held" })}><b>${formatNumber(held)}</b> held</a>
+      <a href=${leasesUrl({ state: "waiting" })}><b>${formatNumber(waiting)}</b> waiting</a>
       <a href="cluster"><b>${nodesUp}</b> nodes up</a>
     </div>
   `;
@@ -74,7 +80,8 @@ function totals({ held, waiting }) {
 function longestWaits({ waiting }) {
   const nobody = emptyState("Nobody is waiting.");
   if (!waiting) return nobody;
-  return whenLoaded(poll(`leases?state=waiting&limit=${WAITERS_FETCHED}`), ({ leases }) => {
+  const query = buildQuery({ ...getScope(), state: "waiting", limit: WAITERS_FETCHED });
+  return whenLoaded(poll(`leases?${query}`), ({ leases }) => {
     const firstInLine = [...Map.groupBy(leases, lockKey).values()].map(([first]) => first).slice(0, MAX_CHAINS);
     const renderChain = ({ claim }) => html`<li>${blockerChain(claim, { limit: MAX_BLOCKERS_PER_CHAIN })}</li>`;
     return leases.length ? html`<ul class="entries">${repeat(firstInLine, claimKey, renderChain)}</ul>` : nobody;
@@ -103,7 +110,7 @@ function losses({ markers }) {
     <li>
       <time>${formatTime(loss.time_ms)}</time>
       ${lockLink(loss, rangeParams())}
-      <small><bdi>${loss.holder}</bdi> · ${formatOutcome(loss.kind, loss.why)}</small>
+      <small><bdi>${loss.holder}</bdi> · ${formatOutcome(loss)}</small>
     </li>
   `;
   const latest = [...byToken.values()].reverse().slice(0, MAX_LOSSES);

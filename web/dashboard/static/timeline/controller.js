@@ -12,8 +12,9 @@ const HIT_DISTANCE_PX = 12;
 const WHEEL_PX_PER_DOUBLING = 200;
 
 export class TimelineController {
-  /** The lanes and the server's time, as of the last redraw. */
+  /** The lanes in view, those and the ones that are folded away, and the server's time, as of the last redraw. */
   lanes = [];
+  allLanes = [];
   now = 0;
   /** Whether no other view would have more lanes for this range. */
   showsAllNames = false;

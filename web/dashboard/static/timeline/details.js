@@ -11,12 +11,13 @@ const MAX_HOLDERS_LISTED = 4;
 /** Shorter gaps between holds are not worth reporting. */
 const MIN_UNEXPLAINED_MS = 100;
 
+const LOSS_VERBS = { expired: "expired", broken: "was broken", holder_died: "ended when its holder died" };
+
 /** Summarize an item in one sentence. */
 export function describeItem(item) {
   if (item.kind === "leader_changed") return `Node ${item.node} became the leader`;
   const name = formatPath(item.path);
-  if (item.isMarker)
-    return `The lease of ${item.holder} on ${name} ${item.kind === "broken" ? "was broken" : "expired"}`;
+  if (item.isMarker) return `The lease of ${item.holder} on ${name} ${LOSS_VERBS[item.kind]}`;
   const duration = formatDuration((item.end - item.start) / 1000);
   const isOpen = item.end_ms === null;
   if (item.kind === "hold") return `${item.holder} ${isOpen ? "has held" : "held"} ${name} for ${duration}`;
@@ -34,7 +35,7 @@ export function itemUrl(item) {
 }
 
 export function renderDetails(item, range, timeline) {
-  const { holds = [], unexplainedMs = 0 } = item.kind === "wait" ? explainWait(item, timeline.lanes) : {};
+  const { holds = [], unexplainedMs = 0 } = item.kind === "wait" ? explainWait(item, timeline.allLanes) : {};
   const rows = item.isMarker
     ? [
         ["Time", formatTime(item.start)],
@@ -45,7 +46,7 @@ export function renderDetails(item, range, timeline) {
         ["Mode", modeBadge(item)],
         ["Token", item.token],
         ["From", formatTime(item.start)],
-        ["Until", item.outcome && `${formatTime(item.end)}, ${formatOutcome(item.outcome, item.why)}`],
+        ["Until", item.outcome && `${formatTime(item.end)}, ${formatOutcome(item)}`],
         ["Behind", listHolds(holds)],
       ];
   const isUnexplained = unexplainedMs >= MIN_UNEXPLAINED_MS;

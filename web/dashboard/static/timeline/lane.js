@@ -9,7 +9,7 @@ const HOLD_ROW_PX = 20;
 const WAIT_ROW_PX = 9;
 const PADDING_PX = 5;
 
-export const MARKER_SYMBOLS = { expired: "!", broken: "×", leader_changed: "" };
+export const MARKER_SYMBOLS = { expired: "!", broken: "×", holder_died: "†", leader_changed: "" };
 
 /** The ID of the selected item, for `aria-activedescendant`. */
 export const itemId = (item) => `item-${encodeURIComponent(item.key.toWellFormed())}`;
@@ -17,7 +17,7 @@ export const itemId = (item) => `item-${encodeURIComponent(item.key.toWellFormed
 export function renderLane(lane, range, timeline, active) {
   const height = 2 * PADDING_PX + lane.holdRows * HOLD_ROW_PX + lane.waitRows * WAIT_ROW_PX;
   return html`
-    <div class="lane">
+    <div class="lane ${lane.isNested ? "nested" : ""}">
       <div class="lane-label">
         ${lane.lock ? lockLink(lane.lock, rangeParams()) : html`<a href="cluster" class="muted">Leader changes</a>`}
         <small>${describeLane(lane)}</small>

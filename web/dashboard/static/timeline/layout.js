@@ -1,4 +1,5 @@
 // Arranges the API's timeline into lanes of items: holds at the top of a lane, waits below them, and markers.
+import { getOutcome } from "../lib/format.js";
 import { lockKey } from "../lib/urls.js";
 
 const LEADER_LANE = "leader";
@@ -47,7 +48,7 @@ function toBar(interval, lock, now) {
 
 function toMarker(marker, laneKey) {
   const key = `${marker.kind} ${marker.token ?? marker.time_ms} ${laneKey}`;
-  return { ...marker, key, isMarker: true, start: marker.time_ms, end: marker.time_ms };
+  return { ...marker, key, kind: getOutcome(marker), isMarker: true, start: marker.time_ms, end: marker.time_ms };
 }
 
 /** Assign rows so that no two bars overlap. Bars must be sorted by their start. */

@@ -1,18 +1,19 @@
 // The timeline: who held and who waited for each name, and when.
 import { card, emptyState, whenLoaded } from "../components/panel.js";
-import { formatTime } from "../lib/format.js";
+import { formatTime, getOutcome } from "../lib/format.js";
 import { poll } from "../lib/poll.js";
 import { getParam, urlWith } from "../lib/router.js";
 import { buildQuery, lockKey } from "../lib/urls.js";
 import { html, nothing, redraw, repeat, retain } from "../lib/view.js";
 import { TimelineController } from "./controller.js";
+import { renderFold } from "./fold-lane.js";
+import { foldSiblings } from "./folds.js";
 import { itemId, MARKER_SYMBOLS, renderLane } from "./lane.js";
 import { layOut } from "./layout.js";
 import { getRange, MAX_LANES, rangeQuery, toPercent } from "./range.js";
 import { getTicks } from "./ticks.js";
 import { toolbar } from "./toolbar.js";
 
-const POLL_INTERVAL_MS = 1000;
 const DEFAULT_LANES = 12;
 const MAX_ROWS = { overview: 5, name: 25 };
 const MAX_TICKS = { narrow: 4, wide: 8 };
@@ -23,7 +24,7 @@ narrowWindow.addEventListener("change", redraw);
 /** `scope` selects a namespace, a name, or everything. */
 export function pollTimeline(scope) {
   const query = buildQuery({ ...scope, ...rangeQuery(), lanes: getLaneLimit() });
-  return poll(`timeline?${query}`, { key: `timeline ${buildQuery(scope)}`, intervalMs: POLL_INTERVAL_MS });
+  return poll(`timeline?${query}`, { key: `timeline ${buildQuery(scope)}` });
 }
 
 export function timelineCard(scope) {
@@ -48,12 +49,15 @@ function renderTimeline(data, timeline, scope) {
   // The server ranks names by how eventful they are. That order keeps changing, so sort them to keep them in place.
   const pinned = scope.path ? 1 : 0;
   const sorted = [...data.lanes.slice(0, pinned), ...data.lanes.slice(pinned).sort(compareLanes)];
-  timeline.lanes = layOut(
+  timeline.allLanes = layOut(
     { ...data, lanes: sorted },
     range,
     MAX_ROWS[scope.path ? "name" : "overview"],
-    timeline.lanes,
+    timeline.allLanes,
   );
+  const rows = foldSiblings(timeline.allLanes, scope.path?.length ?? 0);
+  timeline.lanes = rows.filter((row) => !row.members);
+  const folds = rows.filter((row) => row.members);
   timeline.showsAllNames = !scope.path && (!data.more_lanes || getLaneLimit() === MAX_LANES);
   const active = timeline.activeItem;
   const ticks = getTicks(range, MAX_TICKS[narrowWindow.matches ? "narrow" : "wide"]);
@@ -72,9 +76,12 @@ function renderTimeline(data, timeline, scope) {
         ${leaderChanges.map(({ start }) => html`<div class="leader-line" .style=${at(start)}></div>`)}
       </div>
       ${repeat(
-        timeline.lanes,
-        (lane) => lane.key,
-        (lane) => renderLane(lane, range, timeline, active),
+        rows,
+        (row) => row.key,
+        (row) =>
+          row.members
+            ? renderFold(row, range, { isPartial: data.more_lanes, index: folds.indexOf(row) })
+            : renderLane(row, range, timeline, active),
       )}
       ${data.lanes.length ? nothing : emptyState("No holds or waits are recorded for this time range.")}
     </div>
@@ -101,6 +108,8 @@ function describeHistory({ history_start_ms, notable_start_ms }) {
 function footer(data, range) {
   const { history_start_ms, notable_start_ms, more_lanes } = data;
   const isPartlyRetained = Math.max(notable_start_ms, range.start) < history_start_ms;
+  const hasDeaths = data.markers.some((marker) => getOutcome(marker) === "holder_died");
+  const deathLegend = html`<li><i class="marker holder_died">${MARKER_SYMBOLS.holder_died}</i>holder died</li>`;
   const limit = getLaneLimit();
   const moreLink = html`<a href=${urlWith({ lanes: Math.min(MAX_LANES, 3 * limit) })} data-in-place>Show more</a>`;
   return html`
@@ -111,6 +120,7 @@ function footer(data, range) {
       <li><i class="bar wait"></i>waiting</li>
       <li><i class="marker expired">${MARKER_SYMBOLS.expired}</i>expired</li>
       <li><i class="marker broken">${MARKER_SYMBOLS.broken}</i>broken</li>
+      ${hasDeaths ? deathLegend : nothing}
       <li><i class="marker leader_changed"></i>leader change</li>
       ${notable_start_ms > range.start ? html`<li><i class="forgotten"></i>no history</li>` : nothing}
       ${isPartlyRetained ? html`<li><i class="incomplete"></i>brief holds and waits are missing</li>` : nothing}

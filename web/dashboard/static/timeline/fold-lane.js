@@ -1,0 +1,69 @@
+// Draws the lane that stands for folded siblings.
+import { pollActivity } from "../components/charts.js";
+import { namespacePrefix } from "../components/values.js";
+import { formatCount, formatPath, formatTime } from "../lib/format.js";
+import { lockUrl } from "../lib/urls.js";
+import { html, nothing } from "../lib/view.js";
+import { toggleUrl } from "./folds.js";
+import { rangeParams, toPercent } from "./range.js";
+
+/** Counting the grants below a path makes the leader scan its history, so only the first few folds do it. */
+const MAX_COUNTED_FOLDS = 4;
+const HEIGHT_PX = { min: 3, max: 18 };
+
+/**
+ * `isPartial` means that the API left out some names, so the members may be a few out of thousands.
+ * The lane then shows the grants on all names below the path, instead of the holds of its members.
+ */
+export function renderFold(fold, range, { isPartial, index }) {
+  const { lock, members, isOpen } = fold;
+  const activity = isPartial && index < MAX_COUNTED_FOLDS ? pollActivity(lock).data : null;
+  const buckets = activity ? toBuckets(activity) : [];
+  const total = buckets.reduce((sum, { grants }) => sum + grants, 0);
+  const label = formatPath([...lock.path, "…"]);
+  return html`
+    <div class="lane fold">
+      <div class="lane-label">
+        <a class="fold-toggle" href=${toggleUrl(fold)} aria-expanded=${isOpen} data-in-place
+          title="Names without waits or losses">${namespacePrefix(lock)}${label}</a>
+        <small>${isPartial ? describeSample(fold, total) : formatCount(members.length, "name")}</small>
+      </div>
+      <div class="track">${total ? renderBuckets(buckets, range) : renderHolds(members, range)}</div>
+    </div>
+  `;
+}
+
+function describeSample({ lock, members, isOpen }, grants) {
+  const link = (text) => html`<a href=${lockUrl(lock, rangeParams())}>${text}</a>`;
+  if (!grants) return link(`${members.length} or more names`);
+  return html`${link(formatCount(grants, "grant"))}${isOpen ? ` · ${members.length} names shown` : nothing}`;
+}
+
+/** The API gives a rate over the part of each bucket that the history covers. */
+function toBuckets({ time_ms, step, grants_per_second, history_start_ms, now_ms }) {
+  return time_ms.flatMap((time, index) => {
+    const [start, end] = [Math.max(time, history_start_ms), Math.min(time + 1000 * step, now_ms + 1)];
+    const grants = Math.round((grants_per_second[index] * Math.max(1, end - start)) / 1000);
+    return grants ? [{ start, end, grants }] : [];
+  });
+}
+
+function renderBuckets(buckets, range) {
+  const peak = Math.max(...buckets.map(({ grants }) => grants));
+  return buckets.map((bucket) => {
+    const height = Math.max(HEIGHT_PX.min, (HEIGHT_PX.max * bucket.grants) / peak);
+    return renderUsage(bucket, range, height, `${formatTime(bucket.start)}: ${formatCount(bucket.grants, "grant")}`);
+  });
+}
+
+function renderHolds(members, range) {
+  const holds = members.flatMap(({ items }) => items);
+  return holds.map((hold) => renderUsage(hold, range, HEIGHT_PX.max, `${hold.holder} on ${formatPath(hold.path)}`));
+}
+
+function renderUsage({ start, end }, range, height, title) {
+  if (end < range.start || start > range.end) return nothing;
+  const left = toPercent(start, range);
+  const style = `left: ${left}%; width: ${toPercent(end, range) - left}%; height: ${height}px`;
+  return html`<div class="usage" title=${title} .style=${style}></div>`;
+}
