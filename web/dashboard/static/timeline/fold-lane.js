@@ -36,7 +36,7 @@ export function renderFold(fold, range, { isPartial, index }) {
 function describeSample({ lock, members, isOpen }, grants) {
   const link = (text) => html`<a href=${lockUrl(lock, rangeParams())}>${text}</a>`;
   if (!grants) return link(`${members.length} or more names`);
-  return html`${link(formatCount(grants, "grant"))}${isOpen ? ` · ${members.length} names shown` : nothing}`;
+  return html`${link(formatCount(grants, "grant"))}${isOpen ? ` · ${members.length} shown` : nothing}`;
 }
 
 /** The API gives a rate over the part of each bucket that the history covers. */
