@@ -737,7 +737,7 @@ def test_a_revoked_key_and_a_lost_cluster_are_announced(
             (cluster.keys / "bob.pub").unlink()
             page.wait_for("#outage", "The cluster refuses lessor web", "rejected the key of 'bob'")
             page.wait_for("#status", "key refused")
-            page.wait_for("#totals", "Not updated since")
+            page.box("#totals :is(.stale-note, .error)")
             navigate(page, "lock?path=x")
             assert "No events" not in page.wait_for("#history", "Not receiving events")
             page.open(f"http://{web.address}/cluster")

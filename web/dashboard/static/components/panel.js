@@ -17,6 +17,7 @@ export function emptyState(text) {
 
 /** Render a poller's data with `view`. Data that could not be refreshed stays visible, but is marked as stale. */
 export function whenLoaded({ data, error, isStale, updatedAt }, view) {
+  if (error?.status === 403) return html`<p class="empty error">Not available to this key.</p>`; // a banner says why
   if (!data) return error ? html`<p class="empty error">Not available: ${error.message}</p>` : emptyState("Loading…");
   const note = isStale
     ? html`<p class="stale-note" title=${error?.message ?? nothing}>Not updated since ${formatTime(updatedAt)}</p>`
