@@ -37,6 +37,9 @@ if sys.platform == "linux":
     import fcntl
     import termios
 
+REMOVED_KEY_LINGER_S = 0.25
+"""How long the connection of a removed key stays open, so that responses can drain. Its messages are dropped."""
+
 CHECK_MS = 100
 """The interval between checks. Whatever a fast sender transmits in this time is buffered in memory."""
 
@@ -103,6 +106,8 @@ class ConnectionStats:
     """The bytes and frames read since the last check."""
     drain_count: int = 0
     """How many times the port had been found empty when this connection was last checked."""
+    close_at: float = 0
+    """When to close the connection, if its key has been removed."""
     closed: bool = False
 
     @property
@@ -249,10 +254,17 @@ class IngressGuard:
                 self.sender = self._identify(str(first.get("User-Id")))
                 self.address = str(first.get("Peer-Address")).removeprefix("::ffff:")
                 if self.sender is None:
-                    self._counters.warn("keys_removed", "a key in use was removed; closing its connection")
-                    self._close_connection(get_source_fd(first))
+                    self._refuse_removed_key(get_source_fd(first))
                     continue
             yield frames
+
+    def _refuse_removed_key(self, fd: int) -> None:
+        """Close a connection whose key was removed, unless that could discard the notices of its cancelled claims."""
+        self._counters.warn("keys_removed", "a key in use was removed; closing its connection")
+        if (stats := self._connections.get(fd)) is not None:
+            stats.close_at = stats.close_at or time.monotonic() + REMOVED_KEY_LINGER_S
+            if time.monotonic() >= stats.close_at:
+                self._close_connection(fd)
 
     def _wire_size(self, frame: bytes) -> int:
         size = len(frame) + (FRAME_ENCRYPTION_OVERHEAD if self._identify is not None else 0)
