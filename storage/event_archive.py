@@ -1,7 +1,7 @@
 """The long history of a node: every event but renewals, up to `EVENT_ARCHIVE_BYTES_MAX`, in `leases.db`.
 
 Each row holds a batch, and names the revision at which the previous row ends, so a reader notices one that is missing
-or corrupt. Renewals need no rows: a batch covers those that precede it, and the head covers those after the last one.
+or corrupt. Renewals are not stored: a batch covers those that precede it, and the head covers those after the last one.
 Loading reads only the head.
 """
 
@@ -18,6 +18,9 @@ from .database import Database, Row, Table, append_checksum
 
 READ_BYTES: Final = 256 * 1024
 """A read ends once it has this many bytes. It takes about a millisecond, during which the node does nothing else."""
+
+READ_QUERIES: Final = 16
+"""A read that has found anything also ends after this many queries, each of which may be a network round trip."""
 
 ROW_BYTES: Final = 48
 """What a row takes besides its events."""
@@ -70,10 +73,11 @@ def append(database: Database, head: Head, batches: Sequence[tuple[list[EventOrR
     rows = []
     for items, encoded in batches:
         if events := [item for item in items if type(item) is Event and item.kind != "renewed"]:
-            data = encoded if len(events) == len(items) else encode_events(events)
-            offset += ROW_BYTES + len(data)
-            rows.append(append_checksum((items[-1].revision, last, offset, data)))
-            last = items[-1].revision
+            batch = items[-1].revision, encoded if len(events) == len(items) else encode_events(events)
+            for end, data in (*_split_renewals(last, events[0].revision), batch):
+                offset += ROW_BYTES + len(data)
+                rows.append(append_checksum((end, last, offset, data)))
+                last = end
     if rows:
         database.put_many(_BATCHES, rows)
     head = Head(head.start, head.start_offset, last, offset, batches[-1][0][-1].revision)
@@ -83,12 +87,25 @@ def append(database: Database, head: Head, batches: Sequence[tuple[list[EventOrR
 def read(database: Database, head: Head, after: int) -> list[ArchivedBatch]:
     """Return the first few batches that end after the revision `after`."""
     batches, size = [], 0
-    for last, previous, _, data, _ in _rows_after(database, head, after):
-        batches.append(ArchivedBatch(previous, last, data))
-        size += ROW_BYTES + len(data)
-        if size >= READ_BYTES:
+    for count, rows in enumerate(_select_after(database, head, after), 1):
+        for last, previous, _, data, _ in rows:
+            batches.append(ArchivedBatch(previous, last, data))
+            size += ROW_BYTES + len(data)
+            if size >= READ_BYTES:
+                return batches
+        if batches and count >= READ_QUERIES:
             return batches
     return [*batches, ArchivedBatch(head.last, head.upto, _NO_EVENTS)]
+
+
+def _split_renewals(after: int, before: int) -> Iterator[tuple[int, bytes]]:
+    """Yield empty batches for the renewals between two revisions, each of which covers half of the remaining ones.
+
+    A read doubles its window until it finds a row. Without these, it could end up selecting the whole archive.
+    """
+    while before - after > 2 * _FIRST_WINDOW:
+        after = (after + before) // 2
+        yield after, _NO_EVENTS
 
 
 def _prune(database: Database, head: Head) -> Head:
@@ -96,7 +113,8 @@ def _prune(database: Database, head: Head) -> Head:
         return head
     fitting = (
         (last, offset)
-        for last, _, offset, *_ in _rows_after(database, head, head.start)
+        for rows in _select_after(database, head, head.start)
+        for last, _, offset, *_ in rows
         if head.last_offset - offset <= limits.EVENT_ARCHIVE_BYTES_MAX
     )
     start, offset = next(fitting, (head.last, head.last_offset))
@@ -109,12 +127,13 @@ def _write_head(database: Database, head: Head) -> Head:
     return head
 
 
-def _rows_after(database: Database, head: Head, after: int) -> Iterator[Row]:
+def _select_after(database: Database, head: Head, after: int) -> Iterator[list[Row]]:
+    """Yield the rows that end after a revision, one query's worth at a time."""
     after, window = max(after, head.start), _FIRST_WINDOW
     while after < head.last:
         last = min(after + window, head.last)
         rows = _intact_rows(database, _BATCHES, after + 1, last)
-        yield from rows
+        yield rows
         after, window = last, _FIRST_WINDOW if rows else 2 * window
 
 

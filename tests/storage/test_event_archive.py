@@ -147,6 +147,46 @@ def test_renewals_take_no_space(node):
     assert not node.follow(0)
 
 
+def record_queries(node, monkeypatch):
+    """Return a list that gets the number of rows that each query of the database returns."""
+    database, counts = node.tables._database, []
+    select = database.rows
+
+    def rows(*arguments):
+        found = list(select(*arguments))
+        counts.append(len(found))
+        yield from found
+
+    monkeypatch.setattr(database, "rows", rows)
+    return counts
+
+
+def test_a_read_that_starts_among_renewals_loads_few_of_the_rows_after_them(node, monkeypatch):
+    """P10."""
+    node.emit(100, renewals=1)
+    end = node.state.revision
+    node.emit(700, renewals=0)
+    node.save()
+    counts = record_queries(node, monkeypatch)
+    for after in range(0, end, 13):
+        event_archive.read(node.tables._database, node.tables._events._written.archive, after)
+    assert max(counts) <= 3
+    assert not node.follow(0)
+
+
+def test_a_read_of_scattered_events_makes_few_queries(node, monkeypatch):
+    """P10."""
+    monkeypatch.setattr(event_archive, "READ_BYTES", 100_000)
+    for _ in range(100):
+        node.emit(3, renewals=1)
+        node.emit(1, renewals=0)
+    node.save()
+    counts = record_queries(node, monkeypatch)
+    event_archive.read(node.tables._database, node.tables._events._written.archive, 0)
+    assert len(counts) < 30
+    assert not node.follow(0)
+
+
 @on_each_store
 def test_the_oldest_events_are_deleted_and_reported_as_missed(node, monkeypatch):
     """P10."""
@@ -168,7 +208,7 @@ def test_the_oldest_events_are_deleted_and_reported_as_missed(node, monkeypatch)
     "damage",
     [
         "UPDATE archive SET after = after - 1 WHERE last = {}",
-        "UPDATE archive SET events = x'80' WHERE last = {}",
+        "UPDATE archive SET events = x'8180' WHERE last = {}",
         "DELETE FROM archive WHERE last = {}",
     ],
 )
