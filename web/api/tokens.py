@@ -64,8 +64,8 @@ class LeasesByToken:
             refresh = asyncio.create_task(self._refresh(token))
             try:
                 renewed = expect(await client._execute(operation), Renewed)  # noqa: SLF001 - only a Lease has `renew`
-                if token not in self._remembered:
-                    await refresh
+                # The lookup usually finishes just after the renewal. What is remembered may be out of date.
+                await asyncio.wait([refresh], timeout=DETAILS_TIMEOUT_S / 10 if token in self._remembered else None)
             finally:
                 refresh.cancel()
             deadline_ms = client._connection.protocol.anchor.safe_until_ms(renewed.expires_at_ms)  # noqa: SLF001
