@@ -129,6 +129,9 @@ class KeyRecords:
 
     async def release_unrecorded(self, client: Client, state: KeyState, grant: LeaseView) -> None:
         """Release another attempt's grant, unless it may have been recorded, and so reported, unknown to `state`."""
+        # A server that cannot see a lease takes it for ended, and deletes its record. Half allows for clock errors.
+        if grant.held_for >= limits.WEB_IDEMPOTENCY_S / 2:
+            return
         belongs_in_shared = read(*state.marker.path) in grant.resources
         if not belongs_in_shared or any(check.namespace == NAMESPACE for check in state.unchanged):
             await _run_if_unchanged(client, state, grant.token, Release(grant.token))
