@@ -32,6 +32,7 @@ class Feed:
         self.context = make_context(self.keys.credentials)
         assert isinstance(self.context, SecureContext)
         self._authenticator = KeyAuthenticator(self.context, self.keys, self.counts)
+        self._authenticator.serve()
         self.publisher = FeedPublisher(self.context, endpoint, self.counts)
         self._files = {"root": root / "root.key"}
         self._rules: dict[str, AccessRule] = {}
