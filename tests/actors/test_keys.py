@@ -23,7 +23,7 @@ from lessor.core.wire.requests import StatusRequest
 from lessor.transport.feed import FeedSubscriber
 from lessor.transport.packets import Sender, encode_packet, encode_peer_packet
 from lessor.transport.security.handshakes import MECHANISM_MISMATCH, HandshakeTracker
-from lessor.transport.security.keys import make_key
+from lessor.transport.security.keys import make_key, read_client_credentials
 from lessor.transport.sockets import close_monitor, connect_monitored_dealer, send
 
 from ..support.keyed import Keyed, context_with, keyed
@@ -184,6 +184,27 @@ def test_keys_are_added_and_removed_while_the_node_runs(single: Keyed, caplog: p
         make_key(single.keys, "carol", replace=True)  # a new key with the same name does not revive the old one
         with pytest.raises(lessor.KeyRefused):
             client.leases()
+
+
+def test_a_removed_key_is_disconnected_and_counted_once_even_if_it_falls_silent(single: Keyed) -> None:
+    private, _ = make_key(single.keys, "silent")
+    with context_with(private) as context:
+        socket = context.socket(zmq.DEALER)
+        socket.reconnect_ivl = -1
+        key = read_client_credentials(private)
+        socket.curve_publickey, socket.curve_secretkey = key.public, key.secret
+        socket.curve_serverkey = key.service_keys[0]
+        monitor = socket.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED)
+        socket.connect(single.connect_to)
+        assert monitor.poll(60_000)
+        monitor.recv_multipart()
+        before, port = single.counted("keys_removed"), single.nodes[1]._ports[Role.GATEWAY]
+        (single.keys / "silent.pub").unlink()
+        until(lambda: port.identify(key.public.decode()) is None, "the key to be removed")
+        for _ in range(3):
+            socket.send(b"dropped")
+        assert monitor.poll(60_000), "the connection is still open"
+        assert single.counted("keys_removed") == before + 1
 
 
 def test_a_removed_key_ends_its_subscriptions(single: Keyed) -> None:

@@ -17,9 +17,9 @@ from lessor.transport.ingress import guard as guard_module
 from lessor.transport.ingress.guard import CHECK_MS, CHECK_SUSPECT_MS, IngressGuard
 from lessor.transport.ingress.inspection import iter_connections
 from lessor.transport.ingress.watchdog import IngressWatchdog
-from lessor.transport.sockets import Context, send
+from lessor.transport.sockets import Context, bind_router, send
 
-from ..support.guards import PART, GuardedPort
+from ..support.guards import PART, FakeCounters, GuardedPort
 from ..support.platforms import needs_linux
 from ..support.sockets import RawPeer, free_port, zmtp_frame
 from ..support.waiting import until
@@ -431,3 +431,16 @@ def test_a_port_is_shut_even_if_its_descriptors_cannot_be_listed(port, monkeypat
     with port.peer() as peer:
         port.guard.block_port()
         assert peer.is_closed()
+
+
+def test_a_connection_that_predates_the_guard_is_guarded(context: Context, endpoint: str) -> None:
+    """A node binds its ports before it loads its data, and its clients reconnect at once."""
+    with bind_router(context, endpoint) as socket, RawPeer(int(endpoint.rpartition(":")[2])) as peer:
+        peer.handshake(b"DEALER")
+        guard = IngressGuard(socket, FakeCounters())
+        try:
+            assert guard.connection_count == 1
+            peer.close()
+            until(lambda: guard.check() and not guard.connection_count, "the disconnect")
+        finally:
+            guard.close()

@@ -38,7 +38,8 @@ if sys.platform == "linux":
     import termios
 
 REMOVED_KEY_LINGER_S = 0.25
-"""How long the connection of a removed key stays open, so that responses can drain. Its messages are dropped."""
+"""How long the connection of a removed key stays open after its first dropped message. Closing it at once could discard
+the notices of its cancelled claims."""
 
 CHECK_MS = 100
 """The interval between checks. Whatever a fast sender transmits in this time is buffered in memory."""
@@ -106,8 +107,6 @@ class ConnectionStats:
     """The bytes and frames read since the last check."""
     drain_count: int = 0
     """How many times the port had been found empty when this connection was last checked."""
-    close_at: float = 0
-    """When to close the connection, if its key has been removed."""
     closed: bool = False
 
     @property
@@ -146,6 +145,7 @@ class IngressGuard:
         self._connections: dict[int, ConnectionStats] = {}  # by descriptor
         self._suspects: dict[int, ConnectionStats] = {}
         self._backlogged: dict[int, ConnectionStats] = {}  # over `BACKLOG_BYTES` since the last drain
+        self._close_at: dict[int, float] = {}  # for connections whose key was removed
         self._drain_count = 0
         self._message_count = 0  # only advances while some connection is a suspect or backlogged
         self.check_count = 0
@@ -162,6 +162,9 @@ class IngressGuard:
         self.address = ""
         """That sender's IP address, or "" on an unencrypted port."""
         self._identify = self.socket.identify
+        if self.socket.addresses:  # the monitor does not report the connections accepted since the port was bound
+            for fd, _ in iter_connections(self.socket.addresses):
+                self._track(fd)
 
     @property
     def pollables(self) -> list[Any]:
@@ -203,6 +206,7 @@ class IngressGuard:
                 self._admission.release()
         self._read_monitor()
         self._enforce_admission()
+        self._close_removed_keys()
         is_urgent = self._admission.has_temporary_connections
         for fd in self._select_connections():
             is_urgent |= self._check_connection(fd)
@@ -254,17 +258,9 @@ class IngressGuard:
                 self.sender = self._identify(str(first.get("User-Id")))
                 self.address = str(first.get("Peer-Address")).removeprefix("::ffff:")
                 if self.sender is None:
-                    self._refuse_removed_key(get_source_fd(first))
+                    self._close_at.setdefault(get_source_fd(first), time.monotonic() + REMOVED_KEY_LINGER_S)
                     continue
             yield frames
-
-    def _refuse_removed_key(self, fd: int) -> None:
-        """Close a connection whose key was removed, unless that could discard the notices of its cancelled claims."""
-        self._counters.warn("keys_removed", "a key in use was removed; closing its connection")
-        if (stats := self._connections.get(fd)) is not None:
-            stats.close_at = stats.close_at or time.monotonic() + REMOVED_KEY_LINGER_S
-            if time.monotonic() >= stats.close_at:
-                self._close_connection(fd)
 
     def _wire_size(self, frame: bytes) -> int:
         size = len(frame) + (FRAME_ENCRYPTION_OVERHEAD if self._identify is not None else 0)
@@ -288,6 +284,14 @@ class IngressGuard:
         if self._admission.has_shortage != self._shortage_reported:
             self._shortage_reported = self._admission.has_shortage
             self._counters.increment(DESCRIPTOR_SHORTAGE_COUNTER, 1 if self._shortage_reported else -1)
+
+    def _close_removed_keys(self) -> None:
+        for fd, close_at in list(self._close_at.items()):
+            if fd not in self._connections:  # already closed, and its number may be reused
+                del self._close_at[fd]
+            elif time.monotonic() >= close_at and not self._connections[fd].closed:
+                self._counters.warn("keys_removed", "a key in use was removed; closing its connection")
+                self._close_connection(fd)
 
     def _select_connections(self) -> list[int]:
         if self._epoll is None:
@@ -442,6 +446,7 @@ class IngressGuard:
 
     def _untrack(self, fd: int) -> None:
         if self._connections.pop(fd, None) is not None:
+            self._close_at.pop(fd, None)
             self._suspects.pop(fd, None)
             self._backlogged.pop(fd, None)
             self._admission.on_close(fd)
