@@ -13,12 +13,13 @@ import lessor
 from lessor.core import limits
 from lessor.web.api import idempotency, key_records
 from lessor.web.api.key_records import KeyRecords
+from lessor.web.api.tokens import LeasesByToken
 from lessor.web.clients import ClientPool
 
 from ..support.sockets import HOST
 from ..support.waiting import until
 from .conftest import WebClient, run_app
-from .helpers import run_web_process
+from .helpers import call_api, run_web_process
 
 BODY = {"name": "x", "ttl": 600, "holder": "cron", "data": "päge"}
 
@@ -179,11 +180,12 @@ def test_a_grant_that_another_process_has_released_is_not_reported(
     assert [lease.token for lease in client.leases()] == [token] != released
 
 
+@pytest.mark.parametrize("mode", ["write", "read", {"limit": 2}], ids=["write", "read", "units"])
 @pytest.mark.parametrize("is_written", [True, False])
 def test_a_retry_settles_an_indefinite_register_write(
-    web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch, *, is_written: bool
+    web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch, mode: Any, *, is_written: bool
 ) -> None:
-    record = KeyRecords.record
+    record, body = KeyRecords.record, BODY | {"mode": mode}
 
     async def lose_response(*arguments: Any) -> bool:
         if is_written:
@@ -193,15 +195,90 @@ def test_a_retry_settles_an_indefinite_register_write(
     monkeypatch.setattr(idempotency, "ORPHAN_AFTER_S", 0)
     with monkeypatch.context() as patched:
         patched.setattr(KeyRecords, "record", lose_response)
-        assert post(web, key) == (504, {"error": "the leader died", "code": "unavailable", "indefinite": True})
+        assert post(web, key, body) == (504, {"error": "the leader died", "code": "unavailable", "indefinite": True})
     (lease,) = client.leases()
-    token = post(web, key)[1]["token"]
+    token = post(web, key, body)[1]["token"]
     assert (token == lease.token, [view.token for view in client.leases()]) == (is_written, [token])
 
 
 def test_the_whole_namespace_can_be_acquired_with_a_key(web: WebClient, key: str) -> None:
     first, replay = [post(web, key, {"path": [], "ttl": 600}) for _ in range(2)]
     assert (first[0], first[1]["token"]) == (201, replay[1]["token"])
+
+
+def test_a_retry_for_the_whole_namespace_does_not_queue_behind_its_original(
+    web: WebClient, other: WebClient, key: str, client: lessor.Client
+) -> None:
+    body = {"path": [], "ttl": 600, "timeout": 60}
+    with ThreadPoolExecutor(2) as pool:
+        with client.lock("x"):
+            futures = [pool.submit(post, server, key, body) for server in (web, other)]
+            until(lambda: len(client.describe("x")) == 3, "both wait")
+        assert len({future.result()[1]["token"] for future in futures}) == 1
+
+
+@pytest.mark.parametrize("instances", [1, 2])
+def test_a_wait_that_timed_out_does_not_use_up_the_key(
+    web: WebClient, other: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch, instances: int
+) -> None:
+    monkeypatch.setattr(idempotency, "PLACE_KEPT_S", 600 if instances == 1 else 1.5)
+    with client.lock("x"):
+        assert post(web, key, BODY | {"timeout": 0.01})[0] == 409
+        assert post([web, other][instances - 1], key, BODY | {"name": "y", "timeout": 20})[0] == 201
+        until(lambda: len(client.describe("x")) == 1, "the abandoned claim is withdrawn")
+
+
+def test_waits_with_fresh_keys_do_not_starve_each_other(
+    web: WebClient, other: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(idempotency, "PLACE_KEPT_S", 600)
+    with client.lock("x"):
+        for number in range(3):
+            assert post(web, f"{key}-{number}", BODY | {"timeout": 0.01})[0] == 409
+    first = client.describe("x")[0]
+    assert post(web, f"{key}-0")[1]["claim"] == first.claim
+    client.release(first.token)
+    assert post(other, key, BODY | {"timeout": 30})[0] == 201
+
+
+def test_a_grant_whose_key_may_have_been_deleted_is_not_released(
+    web: WebClient, service: str, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A server whose key cannot see a lease takes it for ended, and deletes its record after the retention period."""
+    token = post(web, key)[1]["token"]
+    with lessor.connect(service, key_records.NAMESPACE) as keys:
+        path = max(keys.registers(), key=lambda register: register.version).path
+        with keys.lock(path) as lock:
+            keys.erase_register(path, lock.token)
+    monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_S", 0)
+    for name, seconds in {"ORPHAN_AFTER_S": 0, "POLL_INTERVAL_S": 0.05, "SETTLE_TIMEOUT_S": 0.5}.items():
+        monkeypatch.setattr(idempotency, name, seconds)
+    assert post(web, key)[0] == 504
+    assert client.validate(token)
+    until(lambda: len(client.describe("x")) == 1, "the retry's claim is withdrawn")
+
+
+def test_an_error_is_indefinite_while_the_key_has_a_claim(
+    web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def fail(*_: Any) -> None:
+        raise lessor.Unavailable("no leader", indefinite=False)
+
+    with client.lock("x"), monkeypatch.context() as patched:
+        patched.setattr(idempotency, "PLACE_KEPT_S", 600)
+        assert post(web, key, BODY | {"timeout": 0.01})[0] == 409
+        patched.setattr(KeyRecords, "read", fail)
+        errors = [post(web, key)[1]]
+    assert post(web, key, BODY | {"timeout": 60})[0] == 201
+    monkeypatch.setattr(LeasesByToken, "_fetch", fail)
+    errors.append(post(web, key)[1])
+    assert [(error["code"], error["indefinite"]) for error in errors] == [("unavailable", True)] * 2
+
+
+def test_a_renewal_describes_the_lease_as_it_is_now(web: WebClient, key: str, client: lessor.Client) -> None:
+    token = post(web, key)[1]["token"]
+    until(lambda: client.describe("x")[0].held_for > 0, "some time has passed")
+    assert call_api(web, "POST", f"/api/leases/{token}/renew")["held_for"] > 0
 
 
 @pytest.mark.parametrize("invalid", ["", '""', "k" * 256, "schlüssel"])

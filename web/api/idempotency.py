@@ -10,11 +10,14 @@ Invariants:
 - An attempt outlives its last request by `PLACE_KEPT_S`, so that a retry keeps its place in the queue (P7). Only the
   first of several twins does so. A later twin therefore shows that a request is waiting in another process.
 - A grant is recorded only while a request is waiting for it. Otherwise it ends with its attempt, whatever its TTL.
+- An unwanted grant is never kept directly after another one. Otherwise callers that use a fresh key for each short
+  wait would always be behind their own abandoned claims, and nobody would ever get the lock.
 """
 
 import asyncio
 import hashlib
 import json
+import math
 import re
 import time
 from contextlib import suppress
@@ -27,10 +30,11 @@ from ...client.durations import ttl_to_milliseconds
 from ...client.errors import AcquireTimeout, BadRequest, LeaseLost, LessorError, ServiceBusy, Unavailable
 from ...client.views import LeaseView
 from ...core import limits
+from ...core.wire.resources import Mode
 from ..clients import ClientPool
 from ..errors import KeyReused, StillWaiting
 from .key_records import KeyRecords, KeyState
-from .markers import make_marker
+from .markers import is_marker, make_marker
 from .requests import AcquireParams
 
 PLACE_KEPT_S: Final = 5.0
@@ -76,13 +80,14 @@ class _Attempt:
         self._params = params
         self._requests = 0
         self._wanted_at = time.monotonic()
-        self._is_stopping = self._is_recording = False
+        self._is_stopping = self._is_recording = self._may_keep_grant = False
         self._changed = asyncio.Event()
         self.task = asyncio.create_task(self._run(clients))
 
     async def wait(self, client: Client, deadline: float) -> Lease | int | None:
         """Wait for the result on behalf of a request. Raise StillWaiting if the claim is queued at the deadline."""
         self._requests += 1
+        self._may_keep_grant = False
         self._changed.set()
         try:
             timeout = max(deadline - time.monotonic(), 0 if self.may_wait else POLL_INTERVAL_S)
@@ -102,6 +107,11 @@ class _Attempt:
             self._wanted_at = time.monotonic()
             self._changed.set()
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether it only keeps a place for a retry."""
+        return not (self._requests or self._is_recording)
+
     def stop(self) -> None:
         self._is_stopping = True
         self._changed.set()
@@ -110,14 +120,31 @@ class _Attempt:
         """Ask the cluster, so that an outage does not pass for a busy lock."""
         try:
             claims = await client.describe(make_marker(self._key))
+            record = (await self._records.read(client, self._key)).record
+            if record and record.token and not self._is_recording:
+                self.stop()  # the next attempt replays that grant
+                return False
+            twins = self._select_twins(claims)
+            # A claim on the whole namespace covers its marker, and so does not list it.
+            claims = twins or [claim for claim in claims if claim.waiting]
+            if not claims or not all(claim.waiting for claim in claims):
+                return False
+            self._may_keep_grant = not await self._may_follow_abandoned(client, twins[0].claim if twins else math.inf)
         except LessorError as error:
             error.indefinite = True  # the attempt goes on
             raise
-        # A claim on the whole namespace covers its marker, and so does not list it.
-        claims = self._select_twins(claims) or [claim for claim in claims if claim.waiting]
-        if not claims or not all(claim.waiting for claim in claims):
-            return False
-        return self._find_token(await self._records.read(client, self._key)) is None
+        return True
+
+    async def _may_follow_abandoned(self, client: Client, place: float) -> bool:
+        """Return whether a claim before `place` may be, or become, the unwanted grant of another key."""
+        pages = await asyncio.gather(*[client.describe(resource.path) for resource in self._params.resources])
+        return any(
+            claim.claim < place
+            and (claim.waiting or claim.held_for < PLACE_KEPT_S + POLL_INTERVAL_S)
+            and any(is_marker(resource.path) or not resource.path for resource in claim.resources)
+            for page in pages
+            for claim in page
+        )
 
     async def _run(self, clients: ClientPool) -> Lease | int | None:
         async with clients.borrow(self._params.namespace) as client:
@@ -152,14 +179,28 @@ class _Attempt:
                 if isinstance(error, AcquireTimeout):  # for the register's lock, not for the lease
                     return None
                 raise
-            return acquire.result() if may_be_recorded else None
+            if not may_be_recorded:
+                return None
+            if all(resource.mode != Mode.WRITE for resource in (state.marker, *self._params.resources)):
+                await self._release_twins(client, acquire.result())
+            return acquire.result()
         finally:
             if not acquire.cancel() and acquire.exception() is None and not may_be_recorded:
                 await acquire.result().release(wait=False)
 
+    async def _release_twins(self, client: Client, recorded: Lease) -> None:
+        """Release the orphaned grants that a shared lease did not have to wait for. Failing that, they expire."""
+        with suppress(LessorError, TimeoutError):
+            async with asyncio.timeout(POLL_INTERVAL_S):
+                for twin in await self._list_twins(client):
+                    if not twin.waiting and twin.token != recorded.token:
+                        await self._records.release_unrecorded(
+                            client, await self._records.read(client, self._key), twin
+                        )
+
     async def _await_delivery(self, client: Client, state: KeyState, acquire: "asyncio.Task[Lease]") -> bool:
         """Wait until there is both a grant and a request for it. Return False to give up the claim."""
-        is_first = is_behind = False
+        is_first = is_behind = has_looked = False
         while not self._is_stopping:
             self._changed.clear()
             lease = acquire.result() if acquire.done() else None
@@ -173,7 +214,9 @@ class _Attempt:
                 except LeaseLost:
                     return False
             pause = min(POLL_INTERVAL_S, self._params.ttl / 3) if lease else POLL_INTERVAL_S
-            if not (self._requests or lease or is_first):
+            if lease and not self._may_keep_grant:
+                pause = 0  # only look for a request in another process
+            elif not (self._requests or lease or has_looked):
                 pause /= 20  # if it is behind a twin, it must not pass for a waiting request
             with suppress(TimeoutError):
                 await asyncio.wait_for(self._changed.wait(), None if is_first and self._requests else pause)
@@ -181,23 +224,25 @@ class _Attempt:
             with suppress(Unavailable, ServiceBusy):  # the claim survives an outage
                 twins = await self._list_twins(client)
                 place = _find_own(twins, client)
-                is_behind = place > 0
+                is_behind, has_looked = place > 0, True
                 # A grant in this session may be left over from an earlier attempt, so it proves nothing.
-                is_first = not is_behind and (twins[0].waiting if twins else not self._params.resources[0].path)
-                if is_behind and not await self._follow(client, state, twins[0]):
+                is_first = not is_behind and bool(twins) and twins[0].waiting
+                if not await self._follow(client, state, twins, is_behind=is_behind):
                     return False
-                if not is_behind and len(twins) > 1:
+                if not is_behind and any(_is_same_request(twins[0], twin) for twin in twins[1:]):
                     self._wanted_at = time.monotonic()
                     if lease:
                         return True
+            if lease and not (self._requests or self._may_keep_grant):
+                return False
         return False
 
-    async def _follow(self, client: Client, state: KeyState, first: LeaseView) -> bool:
+    async def _follow(self, client: Client, state: KeyState, twins: list[LeaseView], *, is_behind: bool) -> bool:
         """Release the first twin's grant if it is orphaned. Return False if a grant has been recorded."""
-        if first.waiting:
+        if twins and all(twin.waiting for twin in twins):
             return True
-        if first.held_for >= ORPHAN_AFTER_S:
-            await self._records.release_unrecorded(client, state, first)
+        if is_behind and not twins[0].waiting and twins[0].held_for >= ORPHAN_AFTER_S:
+            await self._records.release_unrecorded(client, state, twins[0])
         return (await self._records.read(client, self._key)).unchanged == state.unchanged
 
     async def _list_twins(self, client: Client) -> list[LeaseView]:
@@ -231,6 +276,7 @@ class IdempotentAcquires:
                 f"a request with an Idempotency-Key may have at most {limits.RESOURCES_PER_CLAIM_MAX - 1} resources"
             )
         deadline = time.monotonic() + params.timeout
+        has_claimed = False
         async with self._clients.borrow(params.namespace) as client:
             while time.monotonic() < deadline + SETTLE_TIMEOUT_S:
                 attempt = self._join(key, params)
@@ -240,6 +286,10 @@ class IdempotentAcquires:
                 except AcquireTimeout as error:
                     if isinstance(error, StillWaiting) or attempt.may_wait or not params.timeout:
                         raise  # otherwise the attempt was another request's, which would not wait
+                except (Unavailable, ServiceBusy) as error:
+                    error.indefinite |= has_claimed  # that claim may have made a twin record its grant
+                    raise
+                has_claimed = True
         raise Unavailable("a request with this Idempotency-Key is still in progress; retry later", indefinite=True)
 
     async def stop(self) -> None:
@@ -257,8 +307,11 @@ class IdempotentAcquires:
     def _join(self, key: str, params: AcquireParams) -> _Attempt:
         name = (params.namespace, key)
         if (attempt := self._attempts.get(name)) is not None and not attempt.task.done():
-            _check_same_request(attempt.fingerprint, _compute_fingerprint(params))
-            return attempt
+            fingerprint = _compute_fingerprint(params)
+            if attempt.fingerprint == fingerprint or not attempt.is_idle:
+                _check_same_request(attempt.fingerprint, fingerprint)
+                return attempt
+            attempt.stop()  # a wait that has timed out does not use up its key
         attempt = self._attempts[name] = _Attempt(self._clients, self._records, key, params)
 
         def forget(task: "asyncio.Task[Lease | int | None]") -> None:
@@ -275,6 +328,12 @@ def _find_own(twins: list[LeaseView], client: Client) -> int:
     """Return the place of this process's latest claim among the twins, or the last place if it has none yet."""
     session = client._connection.protocol.session_number  # noqa: SLF001 - Client does not expose it
     return max((place for place, twin in enumerate(twins) if twin.session == session), default=len(twins))
+
+
+def _is_same_request(one: LeaseView, other: LeaseView) -> bool:
+    """Compare two twins. Each process has its own default holder, and its own mode for the marker."""
+    first, second = ([item for item in twin.resources if not is_marker(item.path)] for twin in (one, other))
+    return (first, one.ttl, one.data) == (second, other.ttl, other.data)
 
 
 def _check_same_request(fingerprint: str, other: str) -> None:

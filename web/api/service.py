@@ -116,6 +116,9 @@ class HttpApi:
         except LeaseEnded as error:
             text = f"use a new Idempotency-Key, because the lease for this one (token {grant}) has ended"
             raise GrantEnded(text, error.cause, error.why) from None
+        except LessorError as error:
+            error.indefinite = True  # the key has a lease, perhaps because of this very request
+            raise
         return JSONResponse(body | {"warnings": params.warnings}, 201, {REPLAYED_HEADER: "true"})
 
     async def get_lease(self, request: Request) -> Response:
