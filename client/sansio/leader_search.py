@@ -60,6 +60,10 @@ class LeaderSearch:
         self.probe_number, self.probe_at_ms, self._probed_at_ms = number, None, self._timers.now_ms
         self._attempts += 1
 
+    def record_refusal(self) -> None:
+        """Note that the nodes reject the key. That is no outage: a call that was cut short would miss their verdict."""
+        self._since_ms = self._timers.now_ms
+
     def finish(self) -> None:
         self.is_active, self.probe_number = False, 0
 

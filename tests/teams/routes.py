@@ -21,7 +21,9 @@ from ..web.conftest import WebClient
 from ..web.helpers import run_web_process
 
 GRANTED, LOST, FORBIDDEN, AT_QUOTA, TROUBLE = "granted", "lost", "forbidden", "at quota", "trouble"
-_BY_CODE = {"not_held": LOST, "not_allowed": FORBIDDEN, "limit_reached": AT_QUOTA}
+KEY_REFUSED = "key refused"
+_BY_CODE = {"not_held": LOST, "not_allowed": FORBIDDEN, "key_refused": KEY_REFUSED, "limit_reached": AT_QUOTA}
+_BY_TEXT = {"rejected the key": KEY_REFUSED, "quota": AT_QUOTA, "right": FORBIDDEN}
 
 
 class Caller:
@@ -90,8 +92,10 @@ class Python(Route):
                     lease.check()
         except lessor.LeaseLost:
             caller.told.append(LOST)
-        except (lessor.NotAllowed, lessor.KeyRefused):
+        except lessor.NotAllowed:
             caller.told.append(FORBIDDEN)
+        except lessor.KeyRefused:
+            caller.told.append(KEY_REFUSED)
         except lessor.ServiceBusy:
             caller.told.append(AT_QUOTA)
 
@@ -126,7 +130,7 @@ class Shell(Route):
                     pass
             _, errors = process.communicate("\n")
         if process.returncode:
-            by_text = AT_QUOTA if "quota" in errors else FORBIDDEN if "right" in errors else errors
+            by_text = next((word for text, word in _BY_TEXT.items() if text in errors), errors)
             caller.told.append(LOST if process.returncode == 122 else by_text)
 
     def _watch(self, caller: Caller, name: str, since: int) -> None:

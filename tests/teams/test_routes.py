@@ -15,7 +15,7 @@ from lessor.transport.security.keys import make_key, read_service_keys
 from ..cli.commands import run_main
 from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
-from .routes import AT_QUOTA, FORBIDDEN, GRANTED, LOST, ROUTES, TROUBLE, Caller, Route
+from .routes import AT_QUOTA, FORBIDDEN, GRANTED, KEY_REFUSED, LOST, ROUTES, TROUBLE, Caller, Route
 
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
@@ -27,7 +27,7 @@ class Team:
     def __init__(self, stack, cluster, capfd, directory, kind):
         self._stack, self._cluster, self._capfd, self._directory, self._kind = stack, cluster, capfd, directory, kind
         self.name = kind.__name__.lower()
-        self.url = f"{cluster.endpoints.replace('tcp', 'lessor')}/{self.name}"
+        self.url = f"lessor://{cluster.endpoints.replace('tcp://', '')}/{self.name}"
         self.operator = stack.enter_context(lessor.connect(self.url, session_timeout=120, request_timeout=60))
         self.publics: list[str] = []
         self.route = self.add_key()
@@ -58,11 +58,11 @@ class Team:
 
 
 @pytest.fixture
-def cluster() -> Iterator[LocalCluster]:
-    with LocalCluster(1, secure=True) as nodes:
+def cluster(request) -> Iterator[LocalCluster]:
+    with LocalCluster(getattr(request, "param", 1), secure=True) as nodes:
         nodes.start()
         nodes.wait_for_leader()
-        wait_for_upgrade([nodes.endpoints], nodes.client_key)
+        wait_for_upgrade(nodes.endpoints.split(","), nodes.client_key)
         yield nodes
 
 
@@ -129,6 +129,7 @@ def test_a_revocation_ends_waits_and_watches(teams):
         watch.wait_until_told(TROUBLE)
 
 
+@pytest.mark.parametrize("cluster", [1, 3], indirect=True)
 def test_a_rotation_keeps_leases_and_waits_until_the_old_key_is_revoked(teams):
     watches, callers = start_watches(teams, "watched"), []
     for team in teams:
@@ -142,6 +143,8 @@ def test_a_rotation_keeps_leases_and_waits_until_the_old_key_is_revoked(teams):
         waiter.expect(GRANTED)
     for watch in watches:
         watch.wait_until_told(TROUBLE)
+    for team in teams:
+        team.route.hold("new").expect(KEY_REFUSED)
 
 
 def test_an_outage_is_reported_and_costs_only_short_leases(teams, cluster):

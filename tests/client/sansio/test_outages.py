@@ -2,7 +2,7 @@
 
 import pytest
 
-from lessor.client.errors import Unavailable
+from lessor.client.errors import KeyRefused, Unavailable
 from lessor.client.sansio.leader_search import QUICK_PROBE_MS
 from lessor.client.sansio.requests import RESPONSE_TIMEOUT_MS
 from lessor.core.wire import versions
@@ -135,6 +135,20 @@ def test_calls_that_do_not_wait_fail_quickly_once_an_outage_is_known(call, has_s
     world.delivery = lambda _: (QUICK_PROBE_MS,)
     world.finish(outcome := call(client))
     assert not isinstance(outcome.value, Unavailable)
+
+
+def test_a_rejected_key_never_comes_to_look_like_an_outage():
+    world = World()
+    client = warm(world)
+    for node in list(world.up):
+        world.kill(node)
+    for _ in range(30):
+        outcome = client.acquire(timeout_ms=0)
+        world.run(2 * QUICK_PROBE_MS)  # several handshakes take longer than a quick probe
+        for endpoint in client.protocol.endpoints:
+            client.protocol.handle_disconnect(endpoint, client.now_ms, "rejected")
+        client.turn()
+        assert isinstance(outcome.value, KeyRefused)
 
 
 def test_failover_does_not_depend_on_the_bandwidth_estimate():
