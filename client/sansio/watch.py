@@ -69,6 +69,7 @@ class WatchState:
         self._catching_up = True
         self._poll_interval_s = POLL_INTERVAL_MIN_S
         self.revision = since or 0
+        self.reset_count = 0  # how often the watch has started over, because the revisions went backwards
         check_operation(self._request_since(0 if since is None else since).operation)  # reject invalid arguments early
 
     def __str__(self) -> str:
@@ -103,6 +104,7 @@ class WatchState:
             # The revisions went backwards: the cluster was recreated, or restored from a backup.
             self._cursor, self._hinted_revision, self._catching_up = 0, 0, True
             self._unwanted_revision = 0
+            self.reset_count += 1
             return
         if page.missed > self._cursor:
             self._pending.append(Missed(self._cursor + 1, page.missed))

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from http.client import HTTPConnection
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -92,3 +93,16 @@ def test_a_stream_sends_no_heartbeat_during_an_outage(
         finally:
             monkeypatch.undo()
             cluster.start()
+
+
+def test_a_stream_warns_about_a_slash_and_announces_that_it_starts_over(
+    cluster: Keyed, operator: lessor.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    admit(cluster, operator, "di", monkeypatch)
+    operator.acquire("account/43").release()
+    with run_app(cluster.connect_to) as web, closing(HTTPConnection(web.address, timeout=60)) as reader:
+        reader.request("GET", "/api/events?name=account/43&since=1000000")
+        lines = takewhile(lambda line: b'"released"' not in line, reader.getresponse())
+        warning, *kinds = [line.strip() for line in lines if line.startswith((b": warning", b"event"))]
+    assert warning.startswith(b": warning: 'account/43' is treated as a plain name")
+    assert kinds == [b"event: reset", b"event: event", b"event: event"]

@@ -15,7 +15,7 @@ from ...client.sansio.watch import Missed, WatchEvent
 from ...core import limits
 from ..clients import ClientPool
 from ..errors import error_body
-from .requests import get_query_param, parse_target, parse_uint
+from .requests import get_query_param, list_name_warnings, parse_target, parse_uint
 from .views import serialize_event, serialize_missed
 
 KEEPALIVE_INTERVAL_S: Final = 15
@@ -62,7 +62,8 @@ class EventStreams:
             await cleanup.enter_async_context(watch)
             if since is not None:  # opening the watch sent no request, so check that it can read
                 await watch._refresh()  # noqa: SLF001 - not part of the public API
-            chunks = () if request.method == "HEAD" else self._stream(watch)
+            warnings = list_name_warnings(request.query_params.get("name", ""))
+            chunks = () if request.method == "HEAD" else self._stream(watch, warnings)
             return _EventStreamResponse(chunks, cleanup.pop_all())
 
     async def stop(self) -> None:
@@ -71,8 +72,11 @@ class EventStreams:
         for watch in list(self._watches):
             await watch.close()
 
-    async def _stream(self, watch: Watch) -> AsyncIterator[str]:
+    async def _stream(self, watch: Watch, warnings: list[str]) -> AsyncIterator[str]:
         yield _format_checkpoint("watching", watch)
+        for warning in warnings:
+            yield f": warning: {warning}\n\n"
+        state, resets_sent = watch._state, 0  # noqa: SLF001 - not part of the public API
         while not self._stopped:
             try:
                 event = await _read_event(watch)
@@ -81,6 +85,9 @@ class EventStreams:
                 return  # the subscriber reconnects, and resumes after the last ID
             if watch.closed:
                 return
+            if state.reset_count > resets_sent:
+                resets_sent = state.reset_count
+                yield _format_event("reset", 0, {"kind": "reset"})
             if event is None:
                 yield _format_checkpoint("nothing new", watch)
             elif isinstance(event, Missed):
