@@ -227,6 +227,11 @@ def failure_to_error(failed: Failed, *, outcome_unknown: bool = False) -> Lessor
         text += "; writing a register requires an exclusive (write) lease on its name or on a path above it"
     elif failed.code == results.NO_SUCH_SEMAPHORE:
         text += "; create it first, or acquire it with a limit, as in units(name, limit=4)"
+    elif failed.code == results.NOT_ALLOWED and not (failed.details or failed.message):  # the name is hidden
+        text += (
+            "; renewing or releasing a lease requires the right `hold` on its names, and breaking it `manage`; "
+            "an operator can grant them with `lessor keys allow`"
+        )
     return (
         Unavailable(text, indefinite=True) if outcome_unknown else _ERRORS_BY_CODE.get(failed.code, ServiceBusy)(text)
     )

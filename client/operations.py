@@ -77,7 +77,8 @@ Steps: TypeAlias = Generator[Operation, Result, T]
 _READ_ATTEMPTS_MAX: Final = 6
 """How often a listing that spans several responses is fetched before giving up on two equal results in a row."""
 
-_UNREACHABLE_REVISION: Final = KEEP - 1
+UNREACHABLE_REVISION: Final = KEEP - 1
+"""Reading the events after it returns only the latest revision, or a refusal."""
 """A revision that is never reached. Reading from it returns the latest revision and no events."""
 
 
@@ -533,7 +534,7 @@ def events_since(namespace: str, name: Name | None, revision: int, *, below: boo
 
 def latest_revision(namespace: str = "", name: Name | None = None, *, below: bool = True) -> PreparedRequest[Events]:
     """Read the cluster's latest revision, without any events. It is refused if the key could see none for the name."""
-    return events_since(namespace, name, _UNREACHABLE_REVISION, below=below)
+    return events_since(namespace, name, UNREACHABLE_REVISION, below=below)
 
 
 # --- result parsers --------------------------------------------------------------------------------------------------

@@ -61,12 +61,14 @@ def make_app(
 
     @asynccontextmanager
     async def lifespan(_: Starlette) -> AsyncIterator[None]:
-        stats_task = asyncio.create_task(locktopus.log_stats(stats_ms / 1000)) if stats_ms else None
+        tasks = [asyncio.create_task(clients.warn_if_locked_out())]
+        if stats_ms:
+            tasks.append(asyncio.create_task(locktopus.log_stats(stats_ms / 1000)))
         try:
             yield
         finally:
-            if stats_task is not None:
-                stats_task.cancel()
+            for task in tasks:
+                task.cancel()
             await api.stop()
             locktopus.stop()
             await clients.close()

@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from itertools import chain
 
 from ..client.aio.client import Client, connect
-from ..client.errors import ServiceBusy
+from ..client.errors import KeyRefused, LessorError, NotAllowed, ServiceBusy
+from ..client.operations import UNREACHABLE_REVISION
 from ..client.shared.client import join_endpoints
 from ..client.shared.settings import Settings, check_agreement, find_url_namespace, resolve
 from ..core import limits
@@ -43,6 +44,7 @@ class ClientPool:
         self.endpoints = parse_endpoints(settings.endpoints or "")
         self.namespace = settings.namespace or DEFAULT_NAMESPACE
         """For requests that name none."""
+        self._has_own_namespace = bool(settings.namespace)
         self._entries: dict[str, _PoolEntry] = {}
 
     @asynccontextmanager
@@ -68,6 +70,18 @@ class ClientPool:
             yield entry.client
         finally:
             entry.refcount -= 1
+
+    async def warn_if_locked_out(self) -> None:
+        """Log a warning if the URL names a namespace in which the key may do nothing. Takes no lock."""
+        if not self._has_own_namespace:
+            return
+        try:
+            async with self.borrow(self.namespace) as client:
+                await client.events((), since=UNREACHABLE_REVISION, below=True)
+        except (NotAllowed, KeyRefused) as error:
+            log.warning("requests in the namespace %r will fail: %s", self.namespace, error)
+        except LessorError as error:  # the nodes may start later than this server
+            log.debug("could not check the key's rights: %s", error)
 
     def find_session(self, preferred: str | None = None) -> str | None:
         """Return a namespace whose client has an open session, if any. A session can act on leases in any namespace."""

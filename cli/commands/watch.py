@@ -6,16 +6,17 @@ import math
 import sys
 import textwrap
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from ...client.errors import ServiceBusy, Unavailable
+from ...client.operations import UNREACHABLE_REVISION
 from ...client.ops.serialization import serialize_event
 from ...client.ops.status import ClusterStatus, query_status
 from ...client.sansio.watch import Missed
 from ...client.shared import progress_log
-from ...client.sync.client import Client
 from ...client.sync.watch import Watch
 from ...core.wire.events import KINDS, Event
 from ...core.wire.reasons import format_reason
@@ -128,13 +129,16 @@ def run(options: argparse.Namespace) -> int:
     progress_log.log.disabled = True  # this command reports outages itself
     try:
         with connect_client(options) as client:
-            monitor = OutageMonitor(client, options.endpoints)
+            name, below = None if options.all else path, options.below or not path
+            # Unlike that of `client.revision`, a refusal of this query names what is watched.
+            read_page = partial(client.events, name, since=UNREACHABLE_REVISION, below=below)
+            monitor = OutageMonitor(lambda: read_page().revision, options.endpoints)
             since: int | None = options.since
             while since is None:
                 since = monitor.poll_revision()
             with suppress(Unavailable):  # the watch itself outlasts an outage
                 print_name_hints(client, options)
-            with client.watch(None if options.all else path, below=options.below or not path, since=since) as watch:
+            with client.watch(name, below=below, since=since) as watch:
                 _follow(watch, monitor, path, options)
     except KeyboardInterrupt:
         return exit_codes.INTERRUPTED
@@ -175,9 +179,9 @@ def _detect_reset(revision: int | None, last_revision: int) -> bool:
 class OutageMonitor:
     """Reports on stderr when the service becomes unavailable and when it recovers."""
 
-    def __init__(self, client: Client, endpoints: Sequence[str]) -> None:
+    def __init__(self, read_revision: Callable[[], int], endpoints: Sequence[str]) -> None:
         self.available = False
-        self._client = client
+        self._read_revision = read_revision
         self._endpoints = list(endpoints)
         self._last_message = ""
 
@@ -186,7 +190,7 @@ class OutageMonitor:
         outage = _describe_outage(query_status(self._endpoints, STATUS_TIMEOUT_S), self._endpoints)
         if not outage:
             try:
-                revision = self._client.revision()
+                revision = self._read_revision()
             except (Unavailable, ServiceBusy) as error:
                 outage = str(error)
             else:

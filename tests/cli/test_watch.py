@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, Self
 
 import pytest
@@ -164,8 +165,8 @@ class ScriptedClient:
             return item
         raise KeyboardInterrupt
 
-    def revision(self) -> int:
-        return 9
+    def events(self, _name: object, **_: object) -> SimpleNamespace:
+        return SimpleNamespace(revision=9)
 
 
 def event(revision: int) -> Event:

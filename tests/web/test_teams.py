@@ -17,7 +17,7 @@ from lessor.core import limits, rate_limit
 from lessor.transport.security.keys import make_key
 from lessor.web.api import idempotency, key_records, service, tokens
 
-from ..cli.commands import DEAD_ENDPOINT
+from ..cli.commands import DEAD_ENDPOINT, run_main
 from ..support.keyed import Keyed, keyed
 from ..support.waiting import until
 from .conftest import WebClient, run_app
@@ -240,3 +240,22 @@ def test_a_stopping_server_answers_its_waiters(team: Team) -> None:
             team.await_claims(3)
         assert [(waiter.result()[0], waiter.result()[1]["code"]) for waiter in waiters] == [(503, "stopping")] * 2
         team.await_claims(1)
+
+
+def test_a_namespace_without_any_right_is_reported_at_startup(team: Team, caplog: pytest.LogCaptureFixture) -> None:
+    team.serve()
+    with run_app(team.cluster.connect_to.replace("tcp:", "lessor:") + "/typo"):
+        until(lambda: "requests in the namespace 'typo' will fail" in caplog.text, "the warning")
+    assert "will fail: the key of this client may not see the whole namespace 'typo'" in caplog.text
+    assert team.name not in "".join(text for text in caplog.messages if "will fail: the key" in text)
+
+
+def test_refusals_after_a_revocation_say_what_is_missing(team: Team, capfd: pytest.CaptureFixture[str]) -> None:
+    web = team.serve()
+    url = f"/api/leases/{team.post(web, path=['secret'])[1]['token']}"
+    team.operator.revoke_key(team.name, right="hold", namespace=team.name)
+    for method, path in (("POST", f"{url}/renew"), ("DELETE", url)):
+        error = call_api(web, method, path, expected_status=403)["error"]
+        assert ("`hold`" in error, "lessor keys allow" in error, "secret" in error) == (True, True, False)
+    result = run_main(capfd, "watch", "--namespace", team.name, "--endpoints", team.cluster.connect_to)
+    assert f"may not see the whole namespace '{team.name}'" in result.err
