@@ -1,6 +1,7 @@
 """The manual's loops in shell and JavaScript: they renew a lease, and stop the work when they can no longer do so."""
 
 import asyncio
+import os
 import shutil
 import subprocess
 import threading
@@ -18,12 +19,17 @@ from ..docs import manual
 from ..support.waiting import until
 from .conftest import WebClient
 
-Start = Callable[[int], "subprocess.Popen[str]"]
+Start = Callable[..., "subprocess.Popen[str]"]
 
 JOB = """#!/bin/sh
 trap 'echo stopped; exit 1' TERM
 echo started
 while [ ! -e finish ]; do sleep 0.05; done
+"""
+
+JOB_WITH_A_STUBBORN_CHILD = """#!/bin/sh
+(exec 3>alive; trap '' TERM; echo started; while [ ! -e finish ]; do sleep 0.05; done) &
+wait
 """
 
 CALLER = """
@@ -44,20 +50,20 @@ def client(service: str) -> Iterator[lessor.Client]:
             connected.release(lease.token)
 
 
-@pytest.fixture(params=["sh", "node"])
+@pytest.fixture(params=["bash", "node"])
 def start(request: pytest.FixtureRequest, web: WebClient, tmp_path: Path) -> Iterator[Start]:
     """Starts an example with a given TTL, changed only to renew at once, and waits until its job is running."""
-    if not all(map(shutil.which, ["node"] if request.param == "node" else ["sh", "curl", "jq"])):
-        pytest.skip("needs node, or curl and jq")
+    if not all(map(shutil.which, ["node"] if request.param == "node" else ["bash", "curl", "jq"])):
+        pytest.skip("needs node, or bash, curl and jq")
     (tmp_path / "report.sh").write_text(JOB)
     (tmp_path / "report.sh").chmod(0o755)
 
-    def run(ttl: int) -> "subprocess.Popen[str]":
-        if request.param == "sh":
+    def run(ttl: int, name: str = "nightly-report") -> "subprocess.Popen[str]":
+        if request.param == "bash":
             text = manual.example("./report.sh", "/renew").text.replace("ttl=30 every=10", f"ttl={ttl} every=0")
         else:
             text = manual.example("function withLease").text.replace("ttl / 3", "0.1") + CALLER.replace("TTL", str(ttl))
-        (tmp_path / "loop.mjs").write_text(text.replace("127.0.0.1:9009", web.address))
+        (tmp_path / "loop.mjs").write_text(text.replace("127.0.0.1:9009", web.address).replace("nightly-report", name))
         pipe = subprocess.PIPE
         process = subprocess.Popen([request.param, "loop.mjs"], cwd=tmp_path, stdout=pipe, stderr=pipe, text=True)
         stack.enter_context(process)
@@ -108,9 +114,42 @@ def test_the_work_stops_when_renewals_hang(
 
     monkeypatch.setattr(LeasesByToken, "renew", hang)
     try:
-        process = start(6 if "sh" in request.node.callspec.params.values() else 2)
+        process = start(8 if "bash" in request.node.callspec.params.values() else 2)
         output, errors = process.communicate(timeout=60)
     finally:
         over.set()
     assert (output, process.returncode) == ("stopped\n", 1)
     assert "could not be renewed in time" in errors
+
+
+@pytest.mark.parametrize("start", ["bash"], indirect=True)
+def test_the_children_of_a_job_are_gone_before_the_release(
+    start: Start, client: lessor.Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "report.sh").write_text(JOB_WITH_A_STUBBORN_CHILD)
+    os.mkfifo(tmp_path / "alive")
+    borrow, was_gone = LeasesByToken.borrow, []
+    with os.fdopen(os.open(tmp_path / "alive", os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as alive:
+
+        def note_and_borrow(*arguments: Any) -> Any:
+            was_gone.append(alive.read() == b"")  # None while the child has the pipe open
+            return borrow(*arguments)
+
+        monkeypatch.setattr(LeasesByToken, "borrow", note_and_borrow)
+        process = start(600)
+        process.terminate()
+        assert (process.wait(60), client.leases(), was_gone[-1]) == (1, [], True)
+
+
+@pytest.mark.usefixtures("client")
+@pytest.mark.deep
+def test_warnings_and_refused_renewals_are_shown(
+    start: Start, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def refuse(*_: Any) -> None:
+        raise lessor.NotAllowed("the right is gone")
+
+    monkeypatch.setattr(LeasesByToken, "renew", refuse)
+    _, errors = start(8 if "bash" in request.node.callspec.params.values() else 4, "account/43").communicate(timeout=60)
+    for text in ("is treated as a plain name", "could not be renewed in time", "the right is gone"):
+        assert text in errors
