@@ -13,12 +13,13 @@ from ..support.waiting import until
 pytestmark = pytest.mark.system
 
 
-def test_a_handshake_waits_for_the_stored_keys(tmp_path, capfd):
+def test_a_handshake_waits_for_the_stored_keys(tmp_path, capfd, monkeypatch):
     with keyed(tmp_path, 1) as cluster, ThreadPoolExecutor(1) as pool:
         cluster.wait_for_upgrade()
         key = cluster.make_unknown_key("shop")
+        monkeypatch.setenv("LESSOR_KEY", str(cluster.key("alice")))
         allow = ("keys", "allow", "shop", "--public", str(key.with_suffix(".pub")), "--right", "hold", "--all")
-        assert not run_main(capfd, *allow, "--endpoints", cluster.connect_to, "--key", str(cluster.key("alice"))).code
+        assert not run_main(capfd, *allow, "--endpoints", cluster.connect_to).code
         cluster.stop()
         node = cluster.nodes[1] = Node(NodeConfig(1, cluster.endpoints, tmp_path / "data1", keys=cluster.keys))
         token = pool.submit(cluster.take, key=key)

@@ -13,6 +13,7 @@ from lessor.actors.learner import LearnerShell
 from lessor.actors.work_clock import WorkClock
 from lessor.core import limits
 from lessor.core.effects import Effects
+from lessor.core.state.machine import StateMachine
 from lessor.storage.lease_tables import LeaseTables
 
 from ..support.timeouts import TEST_CLOSE_TIMEOUT_S
@@ -23,6 +24,7 @@ def test_a_warning_of_the_core_is_counted_once() -> None:
     shell: Any = LearnerShell.__new__(LearnerShell)
     shell.core = SimpleNamespace(
         applied_upto=0,
+        state=StateMachine(),
         step=lambda _: Effects(),
         warning="a snapshot is too large",
         download_progress=(0, 0),

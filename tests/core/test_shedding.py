@@ -183,7 +183,7 @@ def refuse_for_overload(leader, monkeypatch):
 def refuse_for_quota(leader, monkeypatch):
     limited = replace(ALICE, key_name="alice", requests_max=1)
     assert not ask(leader, 1_999, connection=limited)
-    assert ask(leader, 2_000, connection=limited) == [Busy(2_000, SLOW_DOWN_MS)]
+    assert ask(leader, 2_000, connection=limited) == [Busy(2_000, SLOW_DOWN_MS, requests_max=1)]
 
 
 def refuse_for_capacity(leader, monkeypatch):
