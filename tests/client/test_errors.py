@@ -24,7 +24,8 @@ def public_errors() -> list[type[LessorError]]:
     for name in [*lessor.__all__, *lessor.fencing.__all__]:
         getattr(lessor, name, None)  # lazily imported on first access
         getattr(lessor.fencing, name, None)
-    return [kind for kind in dict.fromkeys(all_errors()) if kind.__module__.startswith("lessor.")]
+    kinds = [kind for kind in dict.fromkeys(all_errors()) if kind.__module__.startswith("lessor.")]
+    return [kind for kind in kinds if not kind.__module__.startswith("lessor.web.")]  # those only become responses
 
 
 SAMPLES: dict[str, Any] = {
