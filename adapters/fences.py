@@ -11,10 +11,10 @@ from typing import Any, Final, Generic
 
 from ..client.errors import BadRequest, LessorError
 from ..core.wire.resources import Resource
-from ..fencing import StaleToken
+from ..fencing import GuardBusy, StaleToken
 from ..fencing.connections import DbApiConnection
 from ..fencing.dialects import Dialect
-from ..fencing.driver_errors import is_missing_table, translate_contention
+from ..fencing.driver_errors import is_missing_table, translate_contention, was_rolled_back
 from ..fencing.paths import PATH_GUARDS, Fence, PathGuard, Tokens
 from ..fencing.sql import TABLE, Paramstyle
 from .transactions import L
@@ -25,6 +25,9 @@ _DIALECTS: Final[dict[str, Dialect]] = {
     "mysql": "mariadb",
     "mariadb": "mariadb",
 }
+
+_DEADLOCK_RETRIES: Final = 10
+"""One transaction survives each deadlock, so a further one takes another rollback."""
 
 _OTHER_CLUSTER: Final = (
     "The lease is still held, so unless its row has just been pruned, the tokens in this database are another "
@@ -60,8 +63,21 @@ class Fences(Generic[L]):
     def leases(self) -> set[L]:
         return {lease for _, lease in self._found}
 
-    def add(self, pairs: list[tuple[Resource, L]]) -> None:
-        """Lock each resource in the database, and record its lease's token."""
+    def add(self, pairs: list[tuple[Resource, L]], *, is_first: bool = False) -> None:
+        """Lock each resource in the database, and record its lease's token.
+
+        `is_first` says that the transaction has no earlier statements. It then loses nothing if InnoDB rolls it back to
+        end a deadlock, as it does among those who wait for a new row when the row's creator rolls back.
+        """
+        for _ in range(_DEADLOCK_RETRIES if is_first else 0):
+            try:
+                return self._add(pairs)
+            except GuardBusy as error:
+                if not was_rolled_back(error):
+                    raise
+        return self._add(pairs)
+
+    def _add(self, pairs: list[tuple[Resource, L]]) -> None:
         for _, lease in pairs:
             lease.check()
         for resource, lease in pairs:
@@ -80,9 +96,15 @@ class Fences(Generic[L]):
         """
         for resource, lease in self._found:
             self._lock(resource, lease)
+        if fences := [self._make_fence(*pair) for pair in self._found]:
+            with translate_contention(fences[0].name):
+                self._guard.prepare_commit(self._connection, fences)
+
+    def _make_fence(self, resource: Resource, lease: L) -> Fence:
+        return Fence(lease.namespace, resource.path, lease.token, lambda: self._wait(lease._validate()))  # noqa: SLF001 - package-private
 
     def _lock(self, resource: Resource, lease: L) -> Tokens:
-        fence = Fence(lease.namespace, resource.path, lease.token, lambda: self._wait(lease._validate()))  # noqa: SLF001 - package-private
+        fence = self._make_fence(resource, lease)
         try:
             with translate_contention(fence.name):
                 return self._guard.lock(self._connection, fence, self._found.get((resource, lease)))

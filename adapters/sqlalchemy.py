@@ -13,6 +13,7 @@ from sqlalchemy import (
     BigInteger,
     Column,
     Connection,
+    Dialect,
     Engine,
     Index,
     MetaData,
@@ -63,6 +64,9 @@ _SETUP: Final = "add lessor.adapters.sqlalchemy.fence_table(metadata) to your sc
 _IS_VERSION_2_0: Final = __version__.startswith("2.0.")
 _WRAPPED: Final = ("_commit_impl", "_rollback_impl")
 _WRITE: Final = re.compile(r"\s*(INSERT|UPDATE|DELETE|MERGE|REPLACE)\b", re.IGNORECASE)
+
+_guards: Final[weakref.WeakKeyDictionary[Dialect, dict[str, PathGuard]]] = weakref.WeakKeyDictionary()
+"""For each engine, by table. A guard remembers what kind of server it has."""
 
 
 def fence_table(metadata: MetaData) -> Table:
@@ -151,10 +155,10 @@ def lock_transaction(
         raise BadRequest("this call would block the event loop; await it with the AsyncSession or AsyncConnection")
     may_hand_over = is_threading_patched() and not is_scoped  # as the threads of a pool do
     with nullcontext() if may_hand_over else leases.excluding_other_greenlets():
-        missing = leases.find_missing(resources)
+        missing, is_first = leases.find_missing(resources), _is_unused(session, bind)
         _reserve_connection(session, bind)
         acquired = default_client.acquire(missing, ttl, timeout) if missing else None
-        lease: Lease = _protect(session, bind, leases, resources, acquired, Lease.release, Caller())
+        lease: Lease = _protect(session, bind, leases, resources, acquired, Lease.release, Caller(), is_first=is_first)
     return lease
 
 
@@ -171,6 +175,7 @@ def _start_async(
             )
 
     listeners = ExitStack()
+    is_first = _is_unused(getattr(session, "sync_session", None) or session.sync_connection, bind)
     if hasattr(session, "sync_session"):
         for name in ("do_orm_execute", "before_commit"):
             _listen(listeners, session.sync_session, name, refuse)
@@ -186,7 +191,9 @@ def _start_async(
             missing = leases.find_missing(resources)
             await session.run_sync(_reserve_connection, bind)
             acquired = await aio_default_client.acquire(missing, ttl, wait) if missing else None
-            lease = await session.run_sync(_protect, bind, leases, resources, acquired, _release_async)
+            lease = await session.run_sync(
+                _protect, bind, leases, resources, acquired, _release_async, is_first=is_first
+            )
             return cast(AsyncLease, lease)
 
     return lock_transaction()
@@ -232,6 +239,16 @@ def prune(connection: Connection, keep: int = limits.FENCE_ROWS_KEPT) -> int:
 
 def _get_bind(session: Session | Connection, bind: Engine | None) -> Engine | Connection:
     return session if isinstance(session, Connection) else bind or session.get_bind()
+
+
+def _is_unused(session: Session | Connection, bind: Engine | None) -> bool:
+    """Return whether the transaction has no statements, and will get none from a savepoint or an event handler."""
+    target = _get_bind(session, bind)
+    if target.dispatch.begin or (isinstance(target, Connection) and target.in_transaction()):
+        return False
+    return isinstance(session, Connection) or not (
+        connections_of(session) or session.in_nested_transaction() or session.dispatch.after_begin
+    )
 
 
 def _reserve_connection(session: Session | Connection, bind: Engine | None) -> None:
@@ -284,6 +301,8 @@ def _protect(
     acquired: L | None,
     release: Callable[[L], object],
     caller: Caller | None = None,
+    *,
+    is_first: bool,
 ) -> L:
     """Fence the transaction, and tie the leases to it. `caller` is None in asyncio."""
     key = object()
@@ -291,7 +310,7 @@ def _protect(
         connection = _connect(session, bind)
         transaction = vars(connection).get("_lessor_transaction") or _LockedTransaction(connection, release)
         for fences in transaction.fences:
-            fences.add(pairs)
+            fences.add(pairs, is_first=is_first and fences is transaction.fences[0])
         detect_pooler(connection)
         transaction.users.append((leases, key))
         if acquired is not None:
@@ -427,7 +446,10 @@ def _release_in_background(lease: Lease | AsyncLease) -> None:
 
 
 def _make_guards(connection: Connection) -> list[PathGuard]:
-    return [make_guard(connection.dialect.name, "named", table=table) for table in find_tables(connection)]
+    guards, tables = _guards.setdefault(connection.dialect, {}), find_tables(connection)
+    for table in set(tables) - guards.keys():
+        guards[table] = make_guard(connection.dialect.name, "named", table=table)
+    return [guards[table] for table in tables]
 
 
 class _DbApiConnection:

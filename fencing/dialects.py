@@ -18,9 +18,8 @@ MARKER: Final = "/\U0010ffff".encode()
 _IS_MARKER: Final = f"token = 0 AND RIGHT(name, {len(MARKER)}) = X'{MARKER.hex()}'"
 
 READ: Final = "SELECT token FROM {table} WHERE name = {name}"
-DELETE: Final = "DELETE FROM {table} WHERE name = {name} AND token = {token}"
 PRUNE_CUTOFF: Final = "SELECT token FROM {table} WHERE name <> '' ORDER BY token DESC LIMIT 1 OFFSET {keep}"
-PRUNE_BATCH: Final = (
+PRUNE_LIST: Final = (
     "SELECT name, token FROM {table} AS fence WHERE name <> '' AND token <= {cutoff}{keep} ORDER BY token LIMIT {size}"
 )
 LIST_MARKERS: Final = f"SELECT name FROM {{table}} WHERE {_IS_MARKER}"
@@ -42,13 +41,15 @@ class Statements:
     """Locks the row until the transaction ends, inserting it with token 0 if necessary."""
     read_locked: str
     """Returns the locked row's token, and whether a transaction is open. PEP 249 makes `rowcount` unreliable."""
-    read_floor: tuple[str, ...]
-    """The last statement returns the latest floor, if any. It must not return an outdated one from a snapshot."""
+    read_floor: str
+    """Returns the floor, if any. Except on InnoDB, it never returns an outdated one from a snapshot."""
     store: str
     limit_lock_waits: tuple[str, str]
-    """Runs at the start and end of a transaction, so that it waits at most a second for each lock."""
+    """Runs at the start and end of a transaction, so that it waits at most `seconds` for each lock."""
+    delete: str = "DELETE FROM {table} WHERE "
+    """Followed by a condition on some names. It must not lock other rows."""
     keep: str = ""
-    """Exempts rows from `PRUNE_BATCH`: the markers of `paths`, and the rows that they mark."""
+    """Exempts rows from `PRUNE_LIST`: the markers of `paths`, and the rows that they mark."""
 
 
 _SCHEMA: Final = "CREATE TABLE IF NOT EXISTS {table} (name TEXT NOT NULL PRIMARY KEY, token BIGINT NOT NULL)"
@@ -66,7 +67,16 @@ _MARIADB_SCHEMA: Final = (
     f"CREATE TABLE IF NOT EXISTS {{table}} (name VARBINARY({NAME_BYTES_MAX}) NOT NULL PRIMARY KEY, "
     "token BIGINT NOT NULL) ENGINE = InnoDB"
 )
-_MARIADB_ADD_FLOOR: Final = "INSERT IGNORE INTO {table} (name, token) VALUES ('', 0)"
+INSERT_IGNORE: Final = (
+    "/*M! SET STATEMENT max_error_count = 0 FOR */ INSERT /*+ SET_VAR(max_error_count = 0) */ IGNORE INTO {table} "
+    "(name, token) VALUES "
+)
+"""Locks an existing row in shared mode. The comments drop the warning about it, on MariaDB and on MySQL."""
+ADD_FLOOR: Final = f"{INSERT_IGNORE}('', 0)"
+LOCK_FLOOR_IF: Final = (
+    "SELECT token FROM {table} FORCE INDEX (PRIMARY) WHERE name >= '' AND name <= '' AND %s LOCK IN SHARE MODE"
+)
+"""A range of one row, because a lookup by `=` keeps its lock even if the row fails the condition."""
 
 STATEMENTS: Final[dict[Dialect, Statements]] = {
     "sqlite": Statements(
@@ -74,7 +84,7 @@ STATEMENTS: Final[dict[Dialect, Statements]] = {
         create=(_SCHEMA,),
         lock=_LOCK,
         read_locked="SELECT token, 1 FROM {table} WHERE name = {name}",
-        read_floor=(_READ_FLOOR,),
+        read_floor=_READ_FLOOR,
         store=_UPSERT,
         limit_lock_waits=("", ""),  # there is only one lock
     ),
@@ -93,31 +103,26 @@ STATEMENTS: Final[dict[Dialect, Statements]] = {
         # the first write, so if there is none after the INSERT, the connection is in autocommit mode.
         read_locked="SELECT min(token), txid_current_if_assigned() IS NOT NULL FROM {table} WHERE name = {name}",
         # The INSERT fails with a serialization error if the floor has been added or changed since the snapshot.
-        read_floor=(
-            (
-                "WITH probe AS (INSERT INTO {table} (name, token) SELECT '', 0 "
-                "WHERE current_setting('transaction_isolation') IN ('repeatable read', 'serializable') "
-                f"ON CONFLICT (name) DO NOTHING) {_READ_FLOOR}"
-            ),
-        ),
+        read_floor="WITH probe AS (INSERT INTO {table} (name, token) SELECT '', 0 "
+        "WHERE current_setting('transaction_isolation') IN ('repeatable read', 'serializable') "
+        f"ON CONFLICT (name) DO NOTHING) {_READ_FLOOR}",
         store=_UPSERT,
-        limit_lock_waits=("SET LOCAL lock_timeout = 1000", ""),
+        limit_lock_waits=("SET LOCAL lock_timeout = '{seconds}s'", ""),
     ),
     "mariadb": Statements(
         schema=_MARIADB_SCHEMA,
-        create=(_MARIADB_SCHEMA, _MARIADB_ADD_FLOOR),
+        create=(_MARIADB_SCHEMA, ADD_FLOOR),
         lock="INSERT INTO {table} (name, token) VALUES ({name}, 0) ON DUPLICATE KEY UPDATE token = token",
         # MySQL ignores the comment. It cannot report a transaction that was begun explicitly in autocommit mode.
         read_locked="SELECT token, /*M! @@in_transaction OR */ NOT @@autocommit "
         "FROM {table} WHERE name = {name} FOR UPDATE",
         keep=f" AND NOT ({_IS_MARKER}) "
         f"AND NOT EXISTS (SELECT 1 FROM {{table}} AS marker WHERE marker.name = CONCAT(fence.name, X'{MARKER.hex()}'))",
-        # Without the row, the SELECT would lock a gap, and block names that sort before all others.
-        read_floor=(_MARIADB_ADD_FLOOR, f"{_READ_FLOOR} LOCK IN SHARE MODE"),
-        store="INSERT INTO {table} (name, token) VALUES ({name}, {token}) "
-        "ON DUPLICATE KEY UPDATE token = VALUES(token)",
+        read_floor=_READ_FLOOR,
+        store="INSERT INTO {table} (name, token) VALUES ({name}, {token}) ON DUPLICATE KEY UPDATE token = {token}",
+        delete="DELETE {table} FROM {table} FORCE INDEX (PRIMARY) WHERE ",
         limit_lock_waits=(
-            "SET @lessor_timeout = @@innodb_lock_wait_timeout, innodb_lock_wait_timeout = 1",
+            "SET @lessor_timeout = @@innodb_lock_wait_timeout, innodb_lock_wait_timeout = {seconds}",
             "SET innodb_lock_wait_timeout = @lessor_timeout",
         ),
     ),

@@ -43,6 +43,11 @@ def translate_contention(name: str) -> Iterator[None]:
         raise
 
 
+def was_rolled_back(error: GuardBusy) -> bool:
+    """Return whether InnoDB has ended a deadlock by rolling back. The next statement then begins a new transaction."""
+    return isinstance(error.__cause__, Exception) and _get_code(error.__cause__) == 1213
+
+
 def is_missing_table(error: Exception) -> bool:
     return _get_code(error) in _MISSING_TABLE or str(_unwrap(error)).startswith("no such table")
 

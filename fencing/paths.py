@@ -12,10 +12,10 @@ import hashlib
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
-from . import connections
+from . import connections, galera
 from .confirm import TokenNotHeld
 from .connections import DbApiConnection, NoTransaction
-from .dialects import DELETE_MARKER, FLOOR, MARKER, READ, Dialect
+from .dialects import DELETE_MARKER, FLOOR, INSERT_IGNORE, MARKER, READ, Dialect
 from .driver_errors import StaleSnapshot
 from .gate import StaleToken, escape_marker, namespace_prefix, reject_if_stale, validate
 from .sql import Paramstyle, SqlGuard
@@ -80,6 +80,12 @@ class PathGuard(SqlGuard):
         if earlier and found.own != fence.token and found != earlier:  # the locks were lost, and someone took them
             raise StaleSnapshot(fence.name)
         return earlier or found
+
+    def check_server(self, connection: DbApiConnection) -> None:
+        """Raise BadRequest if transactions cannot be fenced on this server. Only the first call queries it."""
+
+    def prepare_commit(self, connection: DbApiConnection, fences: list[Fence]) -> None:
+        """Do what must come last in a transaction that has locked these paths."""
 
     def _lock_path(self, connection: DbApiConnection, fence: Fence, _earlier: Tokens | None) -> Tokens:
         own = self._admit_compared(connection, fence.name, fence.token)
@@ -197,33 +203,48 @@ class InnoDbPathGuard(PathGuard):
     """
 
     # Markers are sent in hexadecimal, which every driver and character set can carry.
-    _INSERT: Final = "INSERT IGNORE INTO {table} (name, token) VALUES (UNHEX({name}), 0)"
+    _INSERT: Final = INSERT_IGNORE + "(UNHEX({name}), 0)"
     _BELOW: Final = (
         f"SELECT {_AGGREGATES} FROM {{table}} FORCE INDEX (PRIMARY) WHERE name >= {{low}} AND name < UNHEX({{high}})"
     )
     _LATEST: Final = " LOCK IN SHARE MODE"
 
+    _is_galera: bool | None = None
+
+    def check_server(self, connection: DbApiConnection) -> None:
+        if self._is_galera is None:
+            self._is_galera = galera.detect(connection)
+
     def _lock_path(self, connection: DbApiConnection, fence: Fence, _earlier: Tokens | None) -> Tokens:
+        self.check_server(connection)
         above = {}
         for name in fence.ancestors.values():
             self._insert(connection, name.encode())
             above[name] = self._read_token(connection, READ + self._LATEST, name=name)
             self._insert(connection, name.encode() + MARKER)
-        own = self._admit_compared(connection, fence.name, fence.token)
-        # The first plain read takes the snapshot, so none may precede the locks.
-        is_current = all(self._read_token(connection, READ, name=name) == token for name, token in above.items())
-        above[FLOOR] = self._read_token(connection, READ, name=FLOOR)  # a lock would block pruning
-        low, marker = f"{fence.name}/", fence.name.encode() + MARKER
+        recorded = self._lock_row(connection, fence.name)
+        marker = fence.name.encode() + MARKER
+        bounds = {"low": f"{fence.name}/", "high": marker.hex()}
         below: tuple[Any, ...] = (0, 0)
+        is_current = True
+        # The first plain read takes the snapshot, so none may precede the locks.
         if self._insert(connection, marker):  # the only test for a row that neither is outdated nor locks a gap
             self._execute(connection, DELETE_MARKER, name=marker.hex())
         else:
-            below = self._query_row(connection, self._BELOW + self._LATEST, low=low, high=marker.hex())
-            is_current &= below == self._query_row(connection, self._BELOW, low=low, high=marker.hex())
-            is_current &= above[FLOOR] == self._read_token(connection, READ + self._LATEST, name=FLOOR)
-        if not is_current:
+            if self._is_galera:
+                self._execute(connection, galera.conflict_with_children(fence.name))
+            below = self._query_row(connection, self._BELOW + self._LATEST, **bounds)
+            self._read_innodb_floor(connection, fence.name)  # a child may have been pruned since the snapshot
+            is_current = below == self._query_row(connection, self._BELOW, **bounds)
+        own = self._record(connection, fence.name, fence.token, recorded)
+        if not is_current or any(self._read_token(connection, READ, name=name) != above[name] for name in above):
             raise StaleSnapshot(fence.name)
+        above[FLOOR] = self._read_token(connection, READ, name=FLOOR)  # a lock would block pruning
         return Tokens(own, max(below[0], *above.values()), int(below[1]) + sum(above.values()))
+
+    def prepare_commit(self, connection: DbApiConnection, fences: list[Fence]) -> None:
+        if self._is_galera and (ancestors := {name for fence in fences for name in fence.ancestors.values()}):
+            self._execute(connection, galera.conflict_with_parents(connection, ancestors, fences[0].token))
 
     def _insert(self, connection: DbApiConnection, name: bytes) -> bool:
         """Add a row unless it exists, in which case it is locked in shared mode. Return whether it was added."""

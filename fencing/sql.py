@@ -12,14 +12,15 @@ from . import connections
 from .confirm import LeaseValidator, Name, PoisonedFence, check_validator, confirm, to_row_name
 from .connections import DbApiConnection, NoTransaction, check_connection, commit_or_roll_back
 from .dialects import (
+    ADD_FLOOR,
     ANY_BELOW,
-    DELETE,
     DELETE_MARKER,
     FLOOR,
     LIST_MARKERS,
+    LOCK_FLOOR_IF,
     MARKER,
-    PRUNE_BATCH,
     PRUNE_CUTOFF,
+    PRUNE_LIST,
     READ,
     STATEMENTS,
     Dialect,
@@ -38,6 +39,8 @@ _PLACEHOLDERS: Final[dict[str, str]] = {
     "numeric": ":{position}",
     "named": ":{name}",
 }
+_ROWS_PER_DELETE: Final = 100
+"""Few enough for old versions of SQLite, which allow 999 parameters."""
 _TABLE_NAME: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)?")
 
 
@@ -193,30 +196,39 @@ class SqlGuard:
         with commit_or_roll_back(connection):
             cutoff = connections.query(connection, PRUNE_CUTOFF.format(keep=keep, table=self._table))
         total = 0
-        while cutoff and (count := self._prune_batch(connection, int(cutoff[0][0]))):
-            total += count
+        while cutoff and (rows := self._list_old_rows(connection, int(cutoff[0][0]))):
+            self._prune_rows(connection, rows)
+            total += len(rows)
         if cutoff and self._dialect == "mariadb":
             self._prune_markers(connection)
         return total
 
-    def _prune_batch(self, connection: DbApiConnection, cutoff: int) -> int:
+    def _list_old_rows(self, connection: DbApiConnection, cutoff: int) -> list[tuple[Any, ...]]:
+        keep = self._statements.keep.format(table=self._table)
+        select = PRUNE_LIST.format(cutoff=cutoff, size=limits.FENCE_PRUNE_ROUND, keep=keep, table=self._table)
         with commit_or_roll_back(connection):
-            select = PRUNE_BATCH.format(
-                cutoff=cutoff,
-                size=limits.FENCE_PRUNE_BATCH,
-                keep=self._statements.keep.format(table=self._table),
-                table=self._table,
-            )
-            rows = connections.query(connection, select)
-        if rows:
-            # The rows and the floor change together, so that any snapshot that lacks a row's last token is outdated.
-            with commit_or_roll_back(connection), translate_contention("an old name"), self._brief_waits(connection):
-                self._lock_row(connection, rows[0][0])  # fails in autocommit mode, before anything is deleted
-                for name, token in rows:
-                    self._execute(connection, DELETE, name=name, token=token)
-                floor = max(self._lock_row(connection, FLOOR), rows[-1][1])
-                self._execute(connection, self._statements.store, name=FLOOR, token=floor)
-        return len(rows)
+            return connections.query(connection, select)
+
+    def _prune_rows(self, connection: DbApiConnection, rows: list[tuple[Any, ...]]) -> None:
+        """Raise the floor to the newest of these rows, then delete those that have not changed since they were listed.
+
+        In this order, a snapshot that lacks the last token of a deleted row also has an outdated floor.
+        """
+        with self._pruning(connection, FLOOR, limits.FENCE_FLOOR_WAIT_S):
+            floor = max(self._lock_row(connection, FLOOR), rows[-1][1])  # fails in autocommit mode
+            self._execute(connection, self._statements.store, name=FLOOR, token=floor)
+        for start in range(0, len(rows), limits.FENCE_PRUNE_BATCH):
+            batch = rows[start : start + limits.FENCE_PRUNE_BATCH]
+            with self._pruning(connection, "an old name"):
+                for index in range(0, len(batch), _ROWS_PER_DELETE):
+                    self._delete_rows(connection, batch[index : index + _ROWS_PER_DELETE])
+
+    def _delete_rows(self, connection: DbApiConnection, rows: list[tuple[Any, ...]]) -> None:
+        values: dict[str, str | int] = {}
+        for index, (name, token) in enumerate(rows):
+            values |= {f"name{index}": name, f"token{index}": token}
+        matches = [f"(name = {{name{index}}} AND token = {{token{index}}})" for index in range(len(rows))]
+        self._execute(connection, self._statements.delete + " OR ".join(matches), **values)
 
     def _prune_markers(self, connection: DbApiConnection) -> None:
         """Delete the markers (see `paths`) that have no rows below them. The next run can then prune their paths."""
@@ -228,27 +240,35 @@ class SqlGuard:
             with commit_or_roll_back(connection):
                 if connections.query(connection, *any_below):
                     continue
-            with commit_or_roll_back(connection), translate_contention(path), self._brief_waits(connection):
+            with self._pruning(connection, path):
                 self._lock_row(connection, path)  # keeps out the paths below while they are checked again
                 if not connections.query(connection, *any_below):
                     self._execute(connection, DELETE_MARKER, name=marker.hex())
 
     @contextmanager
-    def _brief_waits(self, connection: DbApiConnection) -> Iterator[None]:
-        """Limit lock waits. A row's owner may be waiting for a lease whose holder needs a row that is locked here."""
+    def _pruning(self, connection: DbApiConnection, name: str, wait_s: int = 1) -> Iterator[None]:
+        """Run a transaction with limited lock waits.
+
+        A row's owner may be waiting for a lease whose holder needs a row that is locked here.
+        """
         before, after = self._statements.limit_lock_waits
-        if before:
-            self._execute(connection, before)
-        try:
-            yield
-        finally:
-            if after:
-                self._execute(connection, after)
+        with commit_or_roll_back(connection), translate_contention(name):
+            if before:
+                self._execute(connection, before.format(seconds=wait_s))
+            try:
+                yield
+            finally:
+                if after:
+                    self._execute(connection, after)
 
     def _admit_compared(self, connection: DbApiConnection, name: str, token: int) -> int:
         """Record the token unless it is stale. Return the newest token before this call."""
         validate(name, token)
-        recorded, newest = self._lock_fence(connection, name)
+        return self._record(connection, name, token, self._lock_row(connection, name))
+
+    def _record(self, connection: DbApiConnection, name: str, token: int, recorded: int) -> int:
+        """The same, for a locked row that has the token `recorded`."""
+        newest = self._read_newest(connection, name, recorded)
         reject_if_stale(name, token, newest)
         if token != recorded:
             self._execute(connection, self._statements.store, name=name, token=token)
@@ -261,7 +281,10 @@ class SqlGuard:
             row_name = to_row_name(name)
             validate(row_name, token)
             # Lock first and confirm second: a successor can then only reach the row after this transaction has ended.
-            recorded, _ = self._lock_fence(connection, row_name)  # a token that is held may be below the floor
+            recorded = self._lock_row(connection, row_name)
+            self._read_newest(
+                connection, row_name, recorded
+            )  # checks the snapshot; a held token may be below the floor
             confirm(client, name, token, recorded)
             if token < recorded and not allow_older:
                 raise PoisonedFence(row_name, token, recorded)  # noqa: TRY301
@@ -272,21 +295,30 @@ class SqlGuard:
             connections.abort(connection, self._dialect)
             raise
 
-    def _lock_fence(self, connection: DbApiConnection, name: str) -> tuple[int, int]:
-        """Lock the name's row. Return its token, and the newest token for the name: the floor, if there was no row."""
-        newest = recorded = self._lock_row(connection, name)
-        if not recorded:
-            *preparations, select = self._statements.read_floor
-            for statement in preparations:
-                self._execute(connection, statement)
-            newest = self._read_token(connection, select)
-        # The other databases refuse to lock a row that is newer than the snapshot. MariaDB goes on reading old data.
-        if (
-            self._dialect == "mariadb"
-            and self._read_token(connection, READ, name=name if recorded else FLOOR) != newest
-        ):
+    def _read_newest(self, connection: DbApiConnection, name: str, recorded: int) -> int:
+        """Return the newest token for a name whose row is locked: its own, or else the floor."""
+        if self._dialect != "mariadb":
+            return recorded or self._read_token(connection, self._statements.read_floor)
+        # The other databases refuse to lock a row that is newer than the snapshot. InnoDB goes on reading old data.
+        if recorded and self._read_token(connection, READ, name=name) != recorded:
             raise StaleSnapshot(name)
-        return recorded, newest
+        return recorded or self._read_innodb_floor(connection, name)
+
+    def _read_innodb_floor(self, connection: DbApiConnection, name: str) -> int:
+        """Return the latest floor, or raise StaleSnapshot if the snapshot has an older one.
+
+        Only a locking read sees past a snapshot. These ones normally match nothing, so that READ COMMITTED unlocks the
+        row at once, and pruning need not wait for this transaction. The higher levels keep the lock.
+        """
+        self._read_token(connection, LOCK_FLOOR_IF % "token < 0")  # waits for any pruning before the snapshot is taken
+        rows = connections.query(connection, *self._bind(self._statements.read_floor))
+        if not rows:  # each transaction would lock the gap instead, and block names that sort before all others
+            self._execute(connection, ADD_FLOOR)
+        floor = int(rows[0][0]) if rows else 0
+        for (latest,) in connections.query(connection, *self._bind(LOCK_FLOOR_IF % "token <> {token}", token=floor)):
+            if (floor := self._read_token(connection, self._statements.read_floor)) != latest:
+                raise StaleSnapshot(name)
+        return floor
 
     def _lock_row(self, connection: DbApiConnection, name: str) -> int:
         """Lock a row until the transaction ends, and return its token."""

@@ -1,7 +1,7 @@
 """Configures the default client from the LESSOR setting, and checks the databases."""
 
 import inspect
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from django.apps import AppConfig
@@ -22,7 +22,7 @@ from ...client.shared.settings import (
     resolve,
     store_settings,
 )
-from .connection import guard_for
+from .connection import DbApiConnection, guard_for
 from .internals import check_internals
 
 
@@ -35,6 +35,7 @@ class LessorConfig(AppConfig):
             _configure(settings.LESSOR, may_override_url=False)
         setting_changed.connect(_on_setting_changed)
         checks.register(_check_databases)  # not with the database tag, which a plain `check` may skip
+        checks.register(_check_servers, checks.Tags.database)
         checks.register(_check_namespace)
 
 
@@ -50,10 +51,7 @@ def _check_namespace(**_: object) -> list[Any]:
 def _check_databases(**_: object) -> list[Any]:
     """Check each database that gets a fence table, without connecting to it."""
     errors = []
-    for alias in connections:
-        is_placeholder = connections.settings[alias]["ENGINE"] == "django.db.backends.dummy"
-        if is_placeholder or not router.allow_migrate(alias, LessorConfig.label):
-            continue
+    for alias in filter(_has_fence_table, connections):
         try:
             guard_for(connections[alias])
             check_internals(connections[alias])
@@ -63,6 +61,23 @@ def _check_databases(**_: object) -> list[Any]:
             )
             errors.append(checks.Error(f"DATABASES[{alias!r}]: {error}", hint=hint, id="lessor.E001"))
     return errors
+
+
+def _check_servers(databases: Iterable[str] | None = None, **_: object) -> list[Any]:
+    """Check the databases that `migrate` or `check --database` may connect to."""
+    errors = []
+    for alias in filter(_has_fence_table, databases or ()):
+        if (connection := connections[alias]).vendor == "mysql":
+            try:
+                guard_for(connection).check_server(DbApiConnection(connection))
+            except BadRequest as error:
+                errors.append(checks.Error(f"DATABASES[{alias!r}]: {error}", id="lessor.E002"))
+    return errors
+
+
+def _has_fence_table(alias: str) -> bool:
+    is_placeholder = connections.settings[alias]["ENGINE"] == "django.db.backends.dummy"
+    return not is_placeholder and bool(router.allow_migrate(alias, LessorConfig.label))
 
 
 def _on_setting_changed(*, setting: str, value: object, **_: object) -> None:

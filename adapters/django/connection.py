@@ -1,5 +1,6 @@
 """Lets `SqlGuard` work on a Django database connection."""
 
+from functools import lru_cache
 from typing import Any
 
 from ...fencing.paths import PathGuard
@@ -20,4 +21,10 @@ class DbApiConnection:
 
 
 def guard_for(connection: Any) -> PathGuard:
-    return make_guard(connection.vendor, "format")
+    return _find_guard(connection.vendor, connection.settings_dict["HOST"], connection.settings_dict["PORT"])
+
+
+@lru_cache
+def _find_guard(vendor: str, *_server: object) -> PathGuard:
+    """A guard remembers what kind of server it has, and each thread or request may have a new connection object."""
+    return make_guard(vendor, "format")

@@ -137,7 +137,9 @@ def _block(name: ResourceSpec, options: _Options) -> Iterator[Lease]:
     connection.ensure_connection()  # in an event loop, this raises before the wait for the lock can block it
     # The connection comes before the lease, or waiters could take all connections from the holder. SQLite has no pool,
     # and beginning a transaction there may lock the whole database, which a waiter must not do.
-    begins_first = connection.vendor != "sqlite" or in_transaction(connection)
+    is_nested = in_transaction(connection)
+    begins_first = connection.vendor != "sqlite" or is_nested
+    is_first = not (is_nested or connection.in_atomic_block)  # a test case's transaction has statements too
     with ExitStack() as stack:
         with hooks.leases.excluding_other_greenlets():
             hooks.leases.attribute_to(current_task_id())
@@ -150,7 +152,7 @@ def _block(name: ResourceSpec, options: _Options) -> Iterator[Lease]:
             with hooks.leases.sharing(id(connection), resources, acquired) as pairs:
                 if not begins_first:
                     stack.enter_context(hooks.atomic(options))
-                hooks.fences.add(pairs)
+                hooks.fences.add(pairs, is_first=is_first)
         detect_pooler(connection)
         leases = {lease for _, lease in pairs}
         with bypassing_query_cache(), watching_other_databases(options.using, _make_is_locked(leases)):

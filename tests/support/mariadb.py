@@ -43,10 +43,12 @@ def _is_ready(socket):
 
 
 @contextmanager
-def server(mariadbd):
-    """Run a server and yield the path of its socket."""
+def server(mariadbd, *extra):
+    """Run a server with some `extra` options, and yield the path of its socket."""
     home = Path(tempfile.mkdtemp(prefix="lessor-mariadb-"))
-    options = ["--no-defaults", f"--datadir={home}/data", f"--user={getpass.getuser()}", f"--tmpdir={home}"]
+    user = getpass.getuser() if os.geteuid() else "nobody"  # Galera's state transfer does not work as root
+    shutil.chown(home, user)
+    options = ["--no-defaults", f"--datadir={home}/data", f"--user={user}", f"--tmpdir={home}"]
     options += ["--loose-innodb-log-file-size=8M", "--innodb-flush-log-at-trx-commit=0"]
     try:
         install = ["mariadb-install-db", *options, "--auth-root-authentication-method=normal", "--skip-test-db"]
@@ -54,7 +56,7 @@ def server(mariadbd):
             options += ["--skip-log-bin", "--loose-mysqlx=OFF", "--performance-schema=OFF"]
             install = [mariadbd, *options, "--initialize-insecure"]
         subprocess.run(install, check=True, capture_output=True)
-        with subprocess.Popen(["sh", "-c", SERVE, mariadbd, home, *options], stdin=subprocess.PIPE):
+        with subprocess.Popen(["sh", "-c", SERVE, mariadbd, home, *options, *extra], stdin=subprocess.PIPE, cwd=home):
             until(lambda: (home / "socket").exists() and _is_ready(f"{home}/socket"), "the server is ready")
             yield f"{home}/socket"
     finally:
