@@ -123,6 +123,7 @@ nav:
           - guarantees.md
           - limits.md
           - runtimes.md
+          - databases.md
           - performance.md
           - compatibility.md
           - changelog.md
