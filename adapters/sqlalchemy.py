@@ -44,6 +44,7 @@ from ..core import limits
 from ..core.wire.resources import Resource
 from ..fencing import NoTransaction
 from ..fencing.connections import connections_of, find_sessions, unsupported_sqlalchemy
+from ..fencing.driver_errors import translate_contention
 from ..fencing.gate import NAME_BYTES_MAX
 from ..fencing.paths import INDEX, PathGuard
 from ..fencing.sql import TABLE
@@ -307,8 +308,9 @@ def _protect(
     """Fence the transaction, and tie the leases to it. `caller` is None in asyncio."""
     key = object()
     with leases.sharing(key, resources, acquired) as pairs:
-        connection = _connect(session, bind)
-        transaction = vars(connection).get("_lessor_transaction") or _LockedTransaction(connection, release)
+        with translate_contention(pairs[0][1].name):  # on SQLite, a `begin` handler may wait for the write lock
+            connection = _connect(session, bind)
+            transaction = vars(connection).get("_lessor_transaction") or _LockedTransaction(connection, release)
         for fences in transaction.fences:
             fences.add(pairs, is_first=is_first and fences is transaction.fences[0])
         detect_pooler(connection)

@@ -56,6 +56,8 @@ def _get_code(error: Exception) -> object:
     cause = _unwrap(error)
     if cause.args and isinstance(cause.args[0], int):  # MariaDB's drivers, whose SQLSTATE is less specific
         return cause.args[0]
+    if cause.args and isinstance(cause.args[0], dict):  # pg8000 passes on the fields of the server's message
+        return cause.args[0].get("C")
     return next(filter(None, [getattr(cause, name, None) for name in ("sqlstate", "pgcode", "sqlite_errorname")]), None)
 
 

@@ -5,6 +5,8 @@ An object stands for one transaction at a time, and belongs to the thread that c
 
 import asyncio
 import sys
+from contextlib import closing
+from importlib import metadata
 
 import sqlalchemy
 from sqlalchemy import orm
@@ -14,7 +16,7 @@ from lessor.adapters.sqlalchemy import fence_table, lock_transaction
 
 from ..support import mariadb, postgres
 
-ASYNC_DRIVERS = {"asyncpg", "psycopg_async", "aiosqlite", "aiomysql"}
+ASYNC_DRIVERS = {"asyncpg", "psycopg_async", "aiosqlite", "aiomysql", "asyncmy"}
 
 
 class Base(orm.DeclarativeBase):
@@ -30,6 +32,11 @@ class Account(Base):
 fence_table(Base.metadata)
 
 
+def is_installed(distribution):
+    """Unlike an import, this does not mistake PyMySQL for mysqlclient, whose module name it can take."""
+    return any(metadata.distributions(name=distribution))
+
+
 def open_stack(name, database, isolation=None):
     """`name` is "django", or "session" or "connection" followed by a plus sign and SQLAlchemy's name for the driver."""
     kind, _, driver = name.partition("+")
@@ -39,9 +46,10 @@ def open_stack(name, database, isolation=None):
 
 
 def make_engine(database, driver, isolation=None):
+    host = f"unix_sock={database.socket}/.s.PGSQL.5432" if driver == "pg8000" else f"host={database.socket}"
     url = {
         "sqlite": f"sqlite+{driver}:///{database.name}?timeout=60",
-        "postgresql": f"postgresql+{driver}://{postgres.USER}@/{database.name}?host={database.socket}",
+        "postgresql": f"postgresql+{driver}://{postgres.USER}@/{database.name}?{host}",
         "mariadb": f"mariadb+{driver}://{mariadb.USER}@/{database.name}?unix_socket={database.socket}",
         "mysql": f"mysql+{driver}://{mariadb.USER}@/{database.name}?unix_socket={database.socket}",
     }[database.kind]
@@ -70,8 +78,21 @@ class SqlAlchemy:
         self._run(lambda target: Base.metadata.create_all(target.connection() if self._use_orm else target))
         self.commit()
 
-    def lock(self, name, **options):
-        return self._wait(lock_transaction(self.target, name, **options))
+    def lock(self, name, body=lambda lease: None, **options):
+        lease = self._wait(lock_transaction(self.target, name, **options))
+        body(lease)
+        return lease
+
+    def execute(self, statement):
+        self._run(lambda target: target.execute(sqlalchemy.text(statement)).close())
+
+    def after_each_statement(self, callback):
+        """Call back with a new cursor of the driver."""
+
+        @sqlalchemy.event.listens_for(self._sync_engine, "after_cursor_execute")
+        def call(connection, *_):
+            with closing(connection.connection.cursor()) as cursor:
+                callback(cursor)
 
     def read(self):
         if self._use_orm:
@@ -116,24 +137,22 @@ def add_django_database(database, isolation=None, **extra):
     from django.db import connections
 
     if not settings.configured:
-        pymysql.install_as_MySQLdb()
+        if not is_installed("mysqlclient"):
+            pymysql.install_as_MySQLdb()
         default = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
         settings.configure(INSTALLED_APPS=["lessor.adapters.django"], DATABASES={"default": default})
         django.setup()
     if database.kind == "sqlite":
         entry = {"ENGINE": "django.db.backends.sqlite3", "OPTIONS": {"timeout": 60}}
     elif database.kind == "postgresql":
-        import psycopg
+        from django.db.backends.postgresql.psycopg_any import IsolationLevel
 
-        options = {"isolation_level": psycopg.IsolationLevel[isolation.replace(" ", "_")]} if isolation else {}
+        options = {"isolation_level": IsolationLevel[isolation.replace(" ", "_")]} if isolation else {}
         entry = {"ENGINE": "django.db.backends.postgresql", "USER": postgres.USER, "OPTIONS": options}
     else:
         options = {"isolation_level": isolation} if isolation else {}
-        entry = {
-            "ENGINE": "django.db.backends.mysql",
-            "USER": mariadb.USER,
-            "OPTIONS": options | {"ssl_disabled": True},
-        }
+        options |= {} if is_installed("mysqlclient") else {"ssl_disabled": True}
+        entry = {"ENGINE": "django.db.backends.mysql", "USER": mariadb.USER, "OPTIONS": options}
     entry |= {"NAME": database.name, "HOST": database.socket, **extra}
     connections.settings[database.name] = connections.configure_settings({"default": entry})["default"]
     return database.name
@@ -167,12 +186,27 @@ class Django:
 
         call_command("migrate", database=self.alias, verbosity=0)
 
-    def lock(self, name, **options):
+    def lock(self, name, body=lambda lease: None, **options):
         from lessor.adapters.django import locked_transaction
 
         self._begin()
         with locked_transaction(name, using=self.alias, **options) as lease:
+            body(lease)
             return lease
+
+    def execute(self, statement):
+        self._begin()
+        with self.connection.cursor() as cursor:
+            cursor.execute(statement)
+
+    def after_each_statement(self, callback):
+        def call(execute, *arguments):
+            result = execute(*arguments)
+            with closing(self.connection.connection.cursor()) as cursor:
+                callback(cursor)
+            return result
+
+        self.connection.execute_wrappers.append(call)
 
     def read(self):
         self._begin()
