@@ -2,6 +2,8 @@
 
 import functools
 import inspect
+import sys
+import warnings
 import weakref
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
@@ -21,6 +23,7 @@ from ...client.shared.name_function import NameFunction
 from ...client.sync import default_client
 from ...client.sync.lease import Lease
 from ...client.sync.task_id import current_task_id
+from ...fencing.driver_errors import translate_contention
 from ..fences import Fences
 from ..transactions import TransactionLeases, exclusive_resources
 from .connection import DbApiConnection, guard_for
@@ -58,6 +61,9 @@ def locked_transaction(
         AcquireTimeout, Unavailable: see `Client.acquire`.
         GuardBusy, StaleSnapshot, StaleToken, LeaseLost: retry the outermost transaction from the start.
         BadRequest: an argument is invalid, or the fence table does not exist.
+
+    Warns:
+        RuntimeWarning: the result is dropped without having been used, so nothing was locked.
     """
     resources = "x" if callable(name) else exclusive_resources(name)
     parse_acquire_options(resources, ttl, timeout, allow_async=False)  # so that invalid arguments fail here
@@ -82,6 +88,8 @@ class _Options(NamedTuple):
 class LockedTransaction:
     """The result of `locked_transaction`. Like `atomic`, it can be reused, nested and shared between threads."""
 
+    _is_unused = False  # if `__init__` fails
+
     def __init__(
         self,
         name: ResourceSpec | Callable[..., ResourceSpec],
@@ -95,8 +103,23 @@ class LockedTransaction:
         self._name = name
         self._options = _Options(using, ttl, wait, savepoint, durable)
         self._blocks: dict[int, list[AbstractContextManager[Lease]]] = {}
+        self._is_unused = True
+
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:  # globals may be gone at exit
+        if self._is_unused and not is_finalizing():
+            warnings.warn(
+                "locked_transaction was never used, so nothing was locked; write `with locked_transaction(...):`, or "
+                "use it as a decorator",
+                RuntimeWarning,
+                stacklevel=2,  # the line that dropped it
+            )
+
+    def __getstate__(self) -> dict[str, Any]:
+        self._is_unused = False  # a copy may be used instead
+        return vars(self)
 
     def __call__(self, function: F) -> F:
+        self._is_unused = False
         if inspect.iscoroutinefunction(function):
             raise BadRequest(
                 "Django's transactions are not asynchronous; decorate a plain function, and call it with sync_to_async"
@@ -113,6 +136,7 @@ class LockedTransaction:
         return cast("F", wrapper)
 
     def __enter__(self) -> Lease:
+        self._is_unused = False
         if callable(self._name):
             raise BadRequest("a lock whose name is a function can only be used as a decorator; pass the name itself")
         block = _block(self._name, self._options)
@@ -151,7 +175,8 @@ def _block(name: ResourceSpec, options: _Options) -> Iterator[Lease]:
                 acquired = default_client.acquire(missing, options.ttl, options.wait)
             with hooks.leases.sharing(id(connection), resources, acquired) as pairs:
                 if not begins_first:
-                    stack.enter_context(hooks.atomic(options))
+                    with translate_contention(pairs[0][1].name):  # BEGIN IMMEDIATE waits for the write lock
+                        stack.enter_context(hooks.atomic(options))
                 hooks.fences.add(pairs, is_first=is_first)
         detect_pooler(connection)
         leases = {lease for _, lease in pairs}

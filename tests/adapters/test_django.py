@@ -1,7 +1,10 @@
 """The parts of `locked_transaction` that are specific to Django."""
 
+import gc
+import inspect
 import io
 import json
+import pickle
 import subprocess
 import sys
 import unittest
@@ -22,7 +25,7 @@ from django.views import View
 
 import lessor
 from lessor.adapters.django import locked_transaction
-from lessor.fencing import SqlGuard
+from lessor.fencing import GuardBusy, SqlGuard
 
 from ..support import databases, postgres
 from ..support.children import read_program
@@ -233,6 +236,42 @@ def test_misuse_is_refused():
         pass
     with pytest.raises(lessor.BadRequest, match="timeout"):
         locked_transaction("x", timeout=-1)
+
+
+def test_a_bare_call_warns_at_its_line():
+    line = inspect.currentframe().f_lineno + 2
+    with pytest.warns(RuntimeWarning, match="^locked_transaction was never used") as caught:
+        locked_transaction("x")
+    assert [(warning.filename, warning.lineno) for warning in caught] == [(__file__, line)]
+
+
+def test_only_a_bare_call_warns(alias, recwarn):
+    locked_transaction("x")(deposit)
+    method_decorator(locked_transaction("x"), "dispatch")(type("Locked", (View,), {}))
+    with pickle.loads(pickle.dumps(locked_transaction("x", using=alias))):
+        pass
+    test_misuse_is_refused()
+    gc.collect()
+    assert recwarn.list == []
+
+
+@pytest.mark.deep
+def test_a_block_that_is_kept_until_exit_does_not_warn():
+    program = "from lessor.adapters.django import locked_transaction; block = locked_transaction('x')"
+    assert subprocess.run([sys.executable, "-c", program], capture_output=True, check=True).stderr == b""
+
+
+@pytest.mark.parametrize("mode", ["IMMEDIATE", "EXCLUSIVE"])
+def test_a_block_that_cannot_begin_on_sqlite_can_be_retried(database, observer, mode):
+    alias = migrate(database, OPTIONS={"transaction_mode": mode, "timeout": 0})
+    block = locked_transaction("x", using=alias, timeout=60)
+    with closing(database.connect()) as writer:
+        writer.execute("BEGIN IMMEDIATE")
+        with pytest.raises(GuardBusy, match="is locked"), block:
+            pass
+    with block:
+        deposit(alias)
+    assert (observer.leases(), database.balance()) == ([], 1)
 
 
 @on_all
