@@ -18,6 +18,7 @@ MARKER: Final = "/\U0010ffff".encode()
 _IS_MARKER: Final = f"token = 0 AND RIGHT(name, {len(MARKER)}) = X'{MARKER.hex()}'"
 
 READ: Final = "SELECT token FROM {table} WHERE name = {name}"
+READ_NEWEST: Final = "SELECT coalesce(max(token), 0) FROM {table} WHERE name <> ''"
 PRUNE_CUTOFF: Final = "SELECT token FROM {table} WHERE name <> '' ORDER BY token DESC LIMIT 1 OFFSET {keep}"
 PRUNE_LIST: Final = (
     "SELECT name, token FROM {table} AS fence WHERE name <> '' AND token <= {cutoff}{keep} ORDER BY token LIMIT {size}"

@@ -22,6 +22,7 @@ from .dialects import (
     PRUNE_CUTOFF,
     PRUNE_LIST,
     READ,
+    READ_NEWEST,
     STATEMENTS,
     Dialect,
 )
@@ -194,13 +195,16 @@ class SqlGuard:
             raise BadRequest(f"keep must be a number of rows, got {keep!r}")
         check_connection(connection, self._dialect)
         with commit_or_roll_back(connection):
-            cutoff = connections.query(connection, PRUNE_CUTOFF.format(keep=keep, table=self._table))
-        total = 0
-        while cutoff and (rows := self._list_old_rows(connection, int(cutoff[0][0]))):
-            self._prune_rows(connection, rows)
-            total += len(rows)
-        if cutoff and self._dialect == "mariadb":
-            self._prune_markers(connection)
+            if not (found := connections.query(connection, PRUNE_CUTOFF.format(keep=keep, table=self._table))):
+                return 0
+            cutoff, ceiling, total = int(found[0][0]), self._read_token(connection, READ_NEWEST) + 1, 0
+        while rows := self._list_old_rows(connection, cutoff):
+            if self._prune_rows(connection, rows, ceiling):
+                total += len(rows)
+            else:
+                cutoff = 0  # rows without a token do not involve the floor
+        if self._dialect == "mariadb":
+            self._prune_markers(connection, ceiling)
         return total
 
     def _list_old_rows(self, connection: DbApiConnection, cutoff: int) -> list[tuple[Any, ...]]:
@@ -209,19 +213,24 @@ class SqlGuard:
         with commit_or_roll_back(connection):
             return connections.query(connection, select)
 
-    def _prune_rows(self, connection: DbApiConnection, rows: list[tuple[Any, ...]]) -> None:
+    def _prune_rows(self, connection: DbApiConnection, rows: list[tuple[Any, ...]], ceiling: int) -> bool:
         """Raise the floor to the newest of these rows, then delete those that have not changed since they were listed.
 
-        In this order, a snapshot that lacks the last token of a deleted row also has an outdated floor.
+        In this order, a snapshot that lacks the last token of a deleted row also has an outdated floor. On InnoDB, that
+        only shows in the floor's value, which must therefore rise even if it is above the rows. Return False, and keep
+        the rows, if it would then pass `ceiling`, the lowest token that the service may issue next.
         """
         with self._pruning(connection, FLOOR, limits.FENCE_FLOOR_WAIT_S):
-            floor = max(self._lock_row(connection, FLOOR), rows[-1][1])  # fails in autocommit mode
-            self._execute(connection, self._statements.store, name=FLOOR, token=floor)
+            floor, newest = self._lock_row(connection, FLOOR), rows[-1][1]  # fails in autocommit mode
+            if self._dialect == "mariadb" and 0 < newest <= floor and (newest := floor + 1) > ceiling:
+                return False
+            self._execute(connection, self._statements.store, name=FLOOR, token=max(floor, newest))
         for start in range(0, len(rows), limits.FENCE_PRUNE_BATCH):
             batch = rows[start : start + limits.FENCE_PRUNE_BATCH]
             with self._pruning(connection, "an old name"):
                 for index in range(0, len(batch), _ROWS_PER_DELETE):
                     self._delete_rows(connection, batch[index : index + _ROWS_PER_DELETE])
+        return True
 
     def _delete_rows(self, connection: DbApiConnection, rows: list[tuple[Any, ...]]) -> None:
         values: dict[str, str | int] = {}
@@ -230,20 +239,33 @@ class SqlGuard:
         matches = [f"(name = {{name{index}}} AND token = {{token{index}}})" for index in range(len(rows))]
         self._execute(connection, self._statements.delete + " OR ".join(matches), **values)
 
-    def _prune_markers(self, connection: DbApiConnection) -> None:
-        """Delete the markers (see `paths`) that have no rows below them. The next run can then prune their paths."""
+    def _prune_markers(self, connection: DbApiConnection, ceiling: int) -> None:
+        """Delete the markers (see `paths`) that have no rows below them. The next run can then prune their paths.
+
+        A path with a token but no marker does not check its snapshot against the floor. If that token may be older than
+        a pruned child's, it must therefore go before the marker.
+        """
         with commit_or_roll_back(connection):
             markers = connections.query(connection, *self._bind(LIST_MARKERS))
+            floor = self._read_token(connection, READ, name=FLOOR)
+        tokens = {}
         for (marker,) in markers:
             path = bytes(marker).removesuffix(MARKER).decode()
-            any_below = self._bind(ANY_BELOW, low=f"{path}/", high=marker.hex())
             with commit_or_roll_back(connection):
-                if connections.query(connection, *any_below):
-                    continue
+                if not self._has_children(connection, path):
+                    tokens[path] = self._read_token(connection, READ, name=path)
+        if old := [(path, token) for path, token in tokens.items() if 0 < token < floor]:
+            self._prune_rows(connection, sorted(old, key=lambda row: row[1]), ceiling)
+        for path in tokens:
             with self._pruning(connection, path):
-                self._lock_row(connection, path)  # keeps out the paths below while they are checked again
-                if not connections.query(connection, *any_below):
-                    self._execute(connection, DELETE_MARKER, name=marker.hex())
+                token = self._lock_row(connection, path)  # keeps out the paths below while they are checked again
+                if not (
+                    self._has_children(connection, path) or 0 < token < self._read_token(connection, READ, name=FLOOR)
+                ):
+                    self._execute(connection, DELETE_MARKER, name=(path.encode() + MARKER).hex())
+
+    def _has_children(self, connection: DbApiConnection, path: str) -> bool:
+        return bool(self._read_token(connection, ANY_BELOW, low=f"{path}/", high=(path.encode() + MARKER).hex()))
 
     @contextmanager
     def _pruning(self, connection: DbApiConnection, name: str, wait_s: int = 1) -> Iterator[None]:
@@ -282,9 +304,8 @@ class SqlGuard:
             validate(row_name, token)
             # Lock first and confirm second: a successor can then only reach the row after this transaction has ended.
             recorded = self._lock_row(connection, row_name)
-            self._read_newest(
-                connection, row_name, recorded
-            )  # checks the snapshot; a held token may be below the floor
+            # This only checks the snapshot, because a token that is held may be below the floor.
+            self._read_newest(connection, row_name, recorded)
             confirm(client, name, token, recorded)
             if token < recorded and not allow_older:
                 raise PoisonedFence(row_name, token, recorded)  # noqa: TRY301
