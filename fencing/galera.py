@@ -22,13 +22,17 @@ _ROWS_PER_NODE: Final = 8
 def detect(connection: DbApiConnection) -> bool:
     """Return whether the server is a Galera node. Raise BadRequest if it has other writers that cannot be fenced."""
     statement = "SHOW VARIABLES WHERE Variable_name IN ('wsrep_on', 'group_replication_single_primary_mode')"
-    variables = dict(connections.query(connection, statement))
+    variables = {_decode(name): _decode(value) for name, value in connections.query(connection, statement)}
     if variables.get("group_replication_single_primary_mode") == "OFF":
         raise BadRequest(
             "locked transactions do not support Group Replication with several primaries, where a parent and its child "
             "could both commit; switch the group to single-primary mode"
         )
     return variables.get("wsrep_on") == "ON"
+
+
+def _decode(value: str | bytes) -> str:
+    return value if isinstance(value, str) else value.decode()  # as with `use_unicode=False`
 
 
 def conflict_with_children(name: str) -> str:

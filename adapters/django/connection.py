@@ -21,7 +21,8 @@ class DbApiConnection:
 
 
 def guard_for(connection: Any) -> PathGuard:
-    return _find_guard(connection.vendor, connection.settings_dict["HOST"], connection.settings_dict["PORT"])
+    settings = connection.settings_dict  # OPTIONS can name the server too, hence the alias
+    return _find_guard(connection.vendor, connection.alias, settings["HOST"], settings["PORT"])
 
 
 @lru_cache
