@@ -175,9 +175,9 @@ def _start_async(
                 "lock_transaction was not awaited, so nothing is locked; write `await lock_transaction(...)`"
             )
 
-    listeners = ExitStack()
-    is_first = _is_unused(getattr(session, "sync_session", None) or session.sync_connection, bind)
+    listeners, is_first = ExitStack(), False
     if hasattr(session, "sync_session"):
+        is_first = _is_unused(session.sync_session, bind)  # before these listeners, which it would take for handlers
         for name in ("do_orm_execute", "before_commit"):
             _listen(listeners, session.sync_session, name, refuse)
         _listen_to_statements(listeners, session.sync_session, refuse)
@@ -243,13 +243,14 @@ def _get_bind(session: Session | Connection, bind: Engine | None) -> Engine | Co
 
 
 def _is_unused(session: Session | Connection, bind: Engine | None) -> bool:
-    """Return whether the transaction has no statements, and will get none from a savepoint or an event handler."""
+    """Return whether the transaction has no statements, and will get none from a savepoint or an event handler.
+
+    Only a connection that is still in the pool is known to have none: SQLAlchemy does not see the driver's cursors.
+    """
     target = _get_bind(session, bind)
-    if target.dispatch.begin or (isinstance(target, Connection) and target.in_transaction()):
+    if isinstance(session, Connection) or isinstance(target, Connection) or target.dispatch.begin:
         return False
-    return isinstance(session, Connection) or not (
-        connections_of(session) or session.in_nested_transaction() or session.dispatch.after_begin
-    )
+    return not (connections_of(session) or session.in_nested_transaction() or session.dispatch.after_begin)
 
 
 def _reserve_connection(session: Session | Connection, bind: Engine | None) -> None:
