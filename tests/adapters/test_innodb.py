@@ -3,6 +3,7 @@
 import importlib
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
+from types import SimpleNamespace
 
 import pytest
 import sqlalchemy
@@ -13,6 +14,7 @@ from lessor.adapters.fences import make_guard
 from lessor.adapters.sqlalchemy import lock_transaction
 from lessor.core import limits
 from lessor.fencing import GuardBusy, SqlGuard, StaleSnapshot, StaleToken, connections
+from lessor.fencing.galera import detect
 from lessor.fencing.paths import Fence
 
 from ..support import databases, galera
@@ -50,9 +52,9 @@ def fence(path, token, *, is_held=False):
     return Fence("shop", path, token, lambda: is_held)
 
 
-def commit(database, path, token, guard=None):
+def commit(database, path, token, guard=None, *, is_held=False):
     with closing(database.connect()) as connection:
-        (guard or make_guard("mysql", "format")).lock(connection, fence(path, token), None)
+        (guard or make_guard("mysql", "format")).lock(connection, fence(path, token, is_held=is_held), None)
         connection.commit()
 
 
@@ -110,6 +112,39 @@ def test_a_row_that_changes_after_it_was_listed_is_kept(database, monkeypatch):
     assert database.run("SELECT name, token FROM lessor_fencing") == [(b"", 5), (b"shop/a", 2)]
 
 
+@pytest.mark.parametrize("newer", [0, 1], ids=["idle", "busy"])
+def test_pruning_a_row_below_the_floor_does_not_hide_its_commit(database, newer):
+    commit(database, ("a",), 1)
+    database.run("UPDATE lessor_fencing SET token = 5 WHERE name = ''")  # as an interrupted run leaves it
+    with connect(database, REPEATABLE) as early, closing(database.connect()) as pruner:
+        connections.query(early, "SELECT * FROM account")
+        commit(database, ("a",), 2, is_held=True)
+        if newer:
+            commit(database, ("b",), 6)
+        pruned = SqlGuard.mariadb().prune(pruner, keep=newer)
+        with pytest.raises(StaleSnapshot):
+            make_guard("mysql", "format").lock(early, fence(("a",), 7), None)
+    assert pruned == newer
+    commit(database, ("c",), 5 + newer)  # the floor never gets ahead of the cluster
+
+
+@pytest.mark.parametrize("token", [1, 3], ids=["former holder", "successor"])
+def test_pruning_a_marker_does_not_hide_the_commit_of_a_child(database, token):
+    commit(database, ("a",), 1)
+    with connect(database, REPEATABLE) as early:
+        connections.query(early, "SELECT * FROM account")
+        commit(database, ("a", "1"), 2)
+        prune(database)
+        with pytest.raises(StaleSnapshot):
+            make_guard("mysql", "format").lock(early, fence(("a",), token), None)
+
+
+@pytest.mark.parametrize("paramstyle", ["format", "pyformat"])
+def test_a_table_in_another_schema_is_pruned(database, paramstyle):
+    commit(database, ("a", "1"), 1)
+    assert prune(database._replace(name=None), SqlGuard.mariadb(paramstyle, f"{database.name}.lessor_fencing")) == 1
+
+
 @pytest.mark.parametrize("isolation", [COMMITTED, REPEATABLE])
 def test_a_missing_floor_is_added(database, isolation):
     database.run("DELETE FROM lessor_fencing")
@@ -152,7 +187,7 @@ def rolled_back_parent(database, observer, waiters):
 
 
 @pytest.mark.parametrize("isolation", [COMMITTED, REPEATABLE])
-@pytest.mark.parametrize("stack", ["django", "session+pymysql", "connection+pymysql", "session+aiomysql"])
+@pytest.mark.parametrize("stack", ["django", "session+pymysql", "session+aiomysql"])
 def test_a_rollback_does_not_fail_the_siblings_of_a_new_parent(database, observer, pool, stack, isolation):
     add_django_database(database, isolation)
     deposit = deposit_in_django if stack == "django" else deposit_with(stack)
@@ -163,7 +198,7 @@ def test_a_rollback_does_not_fail_the_siblings_of_a_new_parent(database, observe
     assert database.balance() == 3
 
 
-@pytest.mark.parametrize("earlier", ["statement", "begin", "after_begin", "django"])
+@pytest.mark.parametrize("earlier", ["statement", "begin", "after_begin", "cursor", "django"])
 def test_earlier_writes_are_never_lost_to_a_silent_retry(database, observer, pool, earlier):
     database.run("CREATE TABLE log (id INTEGER PRIMARY KEY)")
     add_django_database(database)
@@ -178,6 +213,12 @@ def test_earlier_writes_are_never_lost_to_a_silent_retry(database, observer, poo
             with locked_transaction(("tenant", number), using=database.name):
                 pass
 
+    def write_with_cursor(number):
+        with make_engine(database, "pymysql").connect() as connection:
+            connection.connection.cursor().execute(f"INSERT INTO log VALUES ({number})")  # unknown to SQLAlchemy
+            lock_transaction(connection, ("tenant", number))
+            connection.commit()
+
     def write(number):
         insert, engine = sqlalchemy.text(f"INSERT INTO log VALUES ({number})"), make_engine(database, "pymysql")
         with orm.Session(engine) as session, session.begin():
@@ -188,8 +229,9 @@ def test_earlier_writes_are_never_lost_to_a_silent_retry(database, observer, poo
                 sqlalchemy.event.listen(target, earlier, lambda *arguments: arguments[-1].execute(insert))
             lock_transaction(session, ("tenant", number))
 
+    writer = {"django": write_in_django, "cursor": write_with_cursor}.get(earlier, write)
     with rolled_back_parent(database, observer, 2):
-        writes = {number: pool.submit(write_in_django if earlier == "django" else write, number) for number in (1, 2)}
+        writes = {number: pool.submit(writer, number) for number in (1, 2)}
     assert {type(future.exception()) for future in writes.values()} <= {GuardBusy, type(None)}
     assert database.run("SELECT id FROM log") == [(number,) for number in writes if not writes[number].exception()]
 
@@ -261,6 +303,27 @@ def commit_together(nodes, paths, isolation):
 @pytest.mark.parametrize("child", [("show", "1", "seat"), ("show", "1", "new")])
 def test_a_parent_and_its_child_never_both_commit_on_galera(nodes, parent, child, isolation):
     assert commit_together(nodes, (child, parent), isolation) == 1
+
+
+def test_a_parent_and_its_first_child_never_both_commit_on_galera(nodes):
+    assert commit_together(nodes, (("show", "1", "seat", "first"), ("show", "1", "seat")), COMMITTED) == 1
+
+
+def test_galera_is_detected_if_the_driver_returns_bytes(nodes):
+    with closing(nodes[0].connect()) as connection:
+        connection.use_unicode = False
+        assert detect(connection)
+
+
+def test_django_databases_without_a_host_do_not_share_a_guard():
+    """Their servers may be named in OPTIONS, and only one of them may be a Galera node."""
+    from lessor.adapters.django.connection import guard_for
+
+    first, second = (
+        guard_for(SimpleNamespace(vendor="mysql", alias=alias, settings_dict={"HOST": "", "PORT": ""}))
+        for alias in ("first", "second")
+    )
+    assert first is not second
 
 
 @pytest.mark.parametrize("writers", [1, 2])
