@@ -17,6 +17,7 @@ from .dialects import MARKER
 _NODES: Final = 8
 _ROWS_PER_NODE: Final = 8
 """Each node has its own rows, or siblings would abort each other. It has several, so that they can commit together."""
+_ALL_ROWS: Final = range(_NODES * _ROWS_PER_NODE)
 
 
 def detect(connection: DbApiConnection) -> bool:
@@ -37,7 +38,7 @@ def _decode(value: str | bytes) -> str:
 
 def conflict_with_children(name: str) -> str:
     """Return the statement for a path that has children."""
-    return _write_rows([name], range(_NODES * _ROWS_PER_NODE))
+    return _write_rows([name], _ALL_ROWS)
 
 
 def conflict_with_parents(connection: DbApiConnection, ancestors: Iterable[str], token: int) -> str:
@@ -47,13 +48,23 @@ def conflict_with_parents(connection: DbApiConnection, ancestors: Iterable[str],
     return _write_rows(ancestors, [node * _ROWS_PER_NODE + token % _ROWS_PER_NODE])
 
 
+def delete_conflict_rows(name: str) -> str:
+    """Return the statement for a path that loses its marker. Rows written earlier in the transaction still conflict."""
+    keys = ", ".join(_list_keys([name], _ALL_ROWS))
+    return f"DELETE {{table}} FROM {{table}} FORCE INDEX (PRIMARY) WHERE name IN ({keys})"
+
+
 def _write_rows(names: Iterable[str], numbers: Sequence[int]) -> str:
+    rows = ", ".join([f"({key}, 0)" for key in _list_keys(names, numbers)])
+    # The value must change, or the row would not be replicated.
+    return f"INSERT INTO {{table}} (name, token) VALUES {rows} ON DUPLICATE KEY UPDATE token = -1 - token"  # noqa: S608 - hexadecimal
+
+
+def _list_keys(names: Iterable[str], numbers: Sequence[int]) -> list[str]:
     # No path begins with the marker's character. The rows are sorted, so that they are always locked in one order.
     keys = [
         MARKER[1:] + f"{hashlib.blake2b(name.encode(), digest_size=8).hexdigest()}:{number}".encode()
         for name in names
         for number in numbers
     ]
-    rows = ", ".join([f"(X'{key.hex()}', 0)" for key in sorted(keys)])
-    # The value must change, or the row would not be replicated.
-    return f"INSERT INTO {{table}} (name, token) VALUES {rows} ON DUPLICATE KEY UPDATE token = -1 - token"  # noqa: S608 - hexadecimal
+    return [f"X'{key.hex()}'" for key in sorted(keys)]

@@ -8,7 +8,7 @@ from typing import Any, Final, Literal
 
 from ..core import limits
 from ..core.errors import BadRequest
-from . import connections
+from . import connections, galera
 from .confirm import LeaseValidator, Name, PoisonedFence, check_validator, confirm, to_row_name
 from .connections import DbApiConnection, NoTransaction, check_connection, commit_or_roll_back
 from .dialects import (
@@ -256,6 +256,7 @@ class SqlGuard:
                     tokens[path] = self._read_token(connection, READ, name=path)
         if old := [(path, token) for path, token in tokens.items() if 0 < token < floor]:
             self._prune_rows(connection, sorted(old, key=lambda row: row[1]), ceiling)
+        is_galera = bool(tokens) and galera.detect(connection)
         for path in tokens:
             with self._pruning(connection, path):
                 token = self._lock_row(connection, path)  # keeps out the paths below while they are checked again
@@ -263,6 +264,9 @@ class SqlGuard:
                     self._has_children(connection, path) or 0 < token < self._read_token(connection, READ, name=FLOOR)
                 ):
                     self._execute(connection, DELETE_MARKER, name=(path.encode() + MARKER).hex())
+                    if is_galera:  # the path no longer conflicts with a child that is under way on a lagging node
+                        self._execute(connection, galera.conflict_with_children(path))
+                        self._execute(connection, galera.delete_conflict_rows(path))
 
     def _has_children(self, connection: DbApiConnection, path: str) -> bool:
         return bool(self._read_token(connection, ANY_BELOW, low=f"{path}/", high=(path.encode() + MARKER).hex()))

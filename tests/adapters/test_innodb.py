@@ -309,6 +309,21 @@ def test_a_parent_and_its_first_child_never_both_commit_on_galera(nodes):
     assert commit_together(nodes, (("show", "1", "seat", "first"), ("show", "1", "seat")), COMMITTED) == 1
 
 
+def test_pruning_does_not_let_a_child_commit_on_a_lagging_galera_node(nodes):
+    import pymysql
+
+    guard, child = make_guard("mysql", "format"), fence(("show", "1", "new"), 2)
+    with connect(nodes[1], COMMITTED) as paused:
+        nodes[0].run("CREATE TABLE ballast (id INTEGER PRIMARY KEY)")
+        guard.lock(paused, child, None)
+        guard.prepare_commit(paused, [child])
+        nodes[0].run("INSERT INTO ballast SELECT seq FROM seq_1_to_200000")  # keeps the other node busy
+        prune(nodes[0])
+        commit(nodes[0], ("show", "1"), 3)
+        with pytest.raises(pymysql.OperationalError, match="1213"):
+            paused.commit()
+
+
 def test_galera_is_detected_if_the_driver_returns_bytes(nodes):
     with closing(nodes[0].connect()) as connection:
         connection.use_unicode = False
