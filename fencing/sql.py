@@ -27,7 +27,7 @@ from .dialects import (
     Dialect,
 )
 from .driver_errors import StaleSnapshot, translate_contention
-from .gate import reject_if_stale, validate
+from .gate import GuardBusy, reject_if_stale, validate
 
 Paramstyle = Literal["qmark", "format", "pyformat", "numeric", "named"]
 
@@ -220,14 +220,14 @@ class SqlGuard:
         only shows in the floor's value, which must therefore rise even if it is above the rows. Return False, and keep
         the rows, if it would then pass `ceiling`, the lowest token that the service may issue next.
         """
-        with self._pruning(connection, FLOOR, limits.FENCE_FLOOR_WAIT_S):
+        with self._pruning(connection, limits.FENCE_FLOOR_WAIT_S):
             floor, newest = self._lock_row(connection, FLOOR), rows[-1][1]  # fails in autocommit mode
             if self._dialect == "mariadb" and 0 < newest <= floor and (newest := floor + 1) > ceiling:
                 return False
             self._execute(connection, self._statements.store, name=FLOOR, token=max(floor, newest))
         for start in range(0, len(rows), limits.FENCE_PRUNE_BATCH):
             batch = rows[start : start + limits.FENCE_PRUNE_BATCH]
-            with self._pruning(connection, "an old name"):
+            with self._pruning(connection):
                 for index in range(0, len(batch), _ROWS_PER_DELETE):
                     self._delete_rows(connection, batch[index : index + _ROWS_PER_DELETE])
         return True
@@ -258,7 +258,7 @@ class SqlGuard:
             self._prune_rows(connection, sorted(old, key=lambda row: row[1]), ceiling)
         is_galera = bool(tokens) and galera.detect(connection)
         for path in tokens:
-            with self._pruning(connection, path):
+            with self._pruning(connection):
                 token = self._lock_row(connection, path)  # keeps out the paths below while they are checked again
                 if not (
                     self._has_children(connection, path) or 0 < token < self._read_token(connection, READ, name=FLOOR)
@@ -272,20 +272,24 @@ class SqlGuard:
         return bool(self._read_token(connection, ANY_BELOW, low=f"{path}/", high=(path.encode() + MARKER).hex()))
 
     @contextmanager
-    def _pruning(self, connection: DbApiConnection, name: str, wait_s: int = 1) -> Iterator[None]:
+    def _pruning(self, connection: DbApiConnection, wait_s: int = 1) -> Iterator[None]:
         """Run a transaction with limited lock waits.
 
         A row's owner may be waiting for a lease whose holder needs a row that is locked here.
         """
         before, after = self._statements.limit_lock_waits
-        with commit_or_roll_back(connection), translate_contention(name):
-            if before:
-                self._execute(connection, before.format(seconds=wait_s))
-            try:
-                yield
-            finally:
-                if after:
-                    self._execute(connection, after)
+        try:
+            with commit_or_roll_back(connection), translate_contention(FLOOR):
+                if before:
+                    self._execute(connection, before.format(seconds=wait_s))
+                try:
+                    yield
+                finally:
+                    if after:
+                        self._execute(connection, after)
+        except GuardBusy as error:
+            text = "pruning stopped at a row that a transaction is using; earlier batches stay deleted, so run it again"
+            raise GuardBusy(text) from error.__cause__
 
     def _admit_compared(self, connection: DbApiConnection, name: str, token: int) -> int:
         """Record the token unless it is stale. Return the newest token before this call."""
