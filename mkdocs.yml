@@ -3,7 +3,7 @@ site_name: lessor
 site_description: A distributed lock and lease service
 site_dir: build/site
 strict: true
-use_directory_urls: false # so that the site also works when it is opened from disk
+use_directory_urls: false # so that links also work when the site is opened from disk, although search does not
 
 validation:
   omitted_files: warn
@@ -150,5 +150,5 @@ nav:
           - decisions/0013-one-group-of-nodes.md
           - decisions/0014-no-compiled-core.md
           - decisions/0015-a-majority-first.md
-          - decisions/0017-renewals-name-their-leases.md
           - decisions/0016-interpreter-assumptions.md
+          - decisions/0017-renewals-name-their-leases.md

@@ -4,7 +4,7 @@ The thread or task cannot serve as the key, because a block may be entered in on
 dependency that yields. However, Python looks up `__exit__` afresh for every `with` statement, always before it calls
 `__enter__`, and so does `contextlib.ExitStack`. The object returned by that lookup therefore identifies the statement.
 
-This is the only module that inspects stack frames. See decision 16 for what it assumes about the interpreter.
+This module inspects stack frames. See decision 16 for what it assumes about the interpreter.
 """
 
 import sys
