@@ -2,11 +2,15 @@
 
 import asyncio
 
-from bank import Account, Base, Session
 from bank_api import app, engine
+from models import Account, Base
 from sqlalchemy import create_engine
+from sqlalchemy.orm import Session
+
+from lessor.adapters.sqlalchemy import fence_table
 
 observer = create_engine("sqlite:///bank.sqlite3")
+fence_table(Base.metadata)
 Base.metadata.create_all(observer)
 with Session(observer) as session, session.begin():
     session.add(Account(id=1, balance=0))
