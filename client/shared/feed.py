@@ -5,7 +5,6 @@ import weakref
 from ...core.effects import Role
 from ...core.endpoints import for_role
 from ...transport import native, sockets
-from ...transport.feed import FeedSubscriber
 from ...transport.local.endpoint import find_directory
 from ...transport.security.keys import Credentials
 from ..runtime.process import register_fork_hook
@@ -44,6 +43,8 @@ class Feed:
         self._subscribe()
 
     def _subscribe(self) -> None:
+        from ...transport.feed_subscriber import FeedSubscriber  # noqa: PLC0415 - most clients never watch
+
         endpoints, credentials = self._protocol.endpoints, self._protocol.credentials
         node = self._local_node = self._protocol.local_node
         if find_directory(endpoints):

@@ -16,7 +16,6 @@ from ..shared.acquire_options import parse_acquire_options
 from ..shared.client import check_claim
 from ..shared.client_ref import ClientRef
 from ..shared.functions import check_decorated, ensure_finished
-from ..shared.name_function import NameFunction
 from ..shared.notify import LossAction
 from .lease import Lease
 from .lease_client import LeaseClient
@@ -37,6 +36,8 @@ class _NamedByArguments:
         if function is None or not (isinstance(cast("object", function), classmethod) or callable(function)):
             # The name function is really the function that was meant to be decorated.
             raise BadRequest('the decorator needs a name, as in @lessor.lock("report")')
+        from ..shared.name_function import NameFunction  # noqa: PLC0415 - it loads a parser, which few locks need
+
         check_decorated(function, allow_async=False)
         name_of, make_lock = NameFunction(self._name, function), self._make_lock
 

@@ -20,7 +20,7 @@ from lessor.core.effects import Role
 from lessor.core.endpoints import for_role
 from lessor.core.wire.messages import Heartbeat
 from lessor.core.wire.requests import StatusRequest
-from lessor.transport.feed import FeedSubscriber
+from lessor.transport.feed_subscriber import FeedSubscriber
 from lessor.transport.packets import Sender, encode_packet, encode_peer_packet
 from lessor.transport.security.handshakes import MECHANISM_MISMATCH, HandshakeTracker
 from lessor.transport.security.keys import make_key, read_client_credentials

@@ -25,7 +25,7 @@ from lessor.core.paxos.proposer import Stage
 from lessor.core.wire.commands import Describe
 from lessor.core.wire.requests import Request
 from lessor.storage.failures import StorageFailed
-from lessor.transport.feed import FeedSubscriber
+from lessor.transport.feed_subscriber import FeedSubscriber
 from lessor.transport.ports import AddressInUse
 
 from ..support.nodes import break_commits, lock_once, node_ports, wait_ports_released

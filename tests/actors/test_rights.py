@@ -15,8 +15,8 @@ from lessor.client.ops.backup import fetch_state
 from lessor.client.ops.status import query_status, transfer_leadership
 from lessor.core.effects import Role
 from lessor.core.endpoints import for_role
-from lessor.transport.feed import FeedSubscriber
 from lessor.transport.feed_rights import restrict_topic
+from lessor.transport.feed_subscriber import FeedSubscriber
 from lessor.transport.security.keys import Identity, read_client_credentials
 from lessor.transport.topics import encode_topic
 

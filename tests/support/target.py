@@ -14,7 +14,7 @@ from lessor.core.effects import Role
 from lessor.core.endpoints import for_role, parse
 from lessor.core.wire.requests import StatusResponse
 from lessor.testing.local_cluster import LocalCluster
-from lessor.transport.feed import FeedSubscriber
+from lessor.transport.feed_subscriber import FeedSubscriber
 from lessor.transport.sockets import Context
 
 from .platforms import require_linux

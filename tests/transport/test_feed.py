@@ -13,7 +13,8 @@ from lessor.core.wire.compat import downgrade_to_v1
 from lessor.core.wire.events import Event, RenewalRun
 from lessor.core.wire.requests import Busy
 from lessor.transport import feed
-from lessor.transport.feed import FeedPublisher, FeedSubscriber, encode_event
+from lessor.transport.feed import FeedPublisher, encode_event
+from lessor.transport.feed_subscriber import FeedSubscriber
 from lessor.transport.packets import decode_packet, encode_packet
 from lessor.transport.sockets import Context, make_context, make_subscriber
 from lessor.transport.topics import encode_topic

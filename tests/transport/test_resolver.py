@@ -9,7 +9,8 @@ import zmq
 
 from lessor.core.wire.events import Event
 from lessor.transport import resolver
-from lessor.transport.feed import FeedPublisher, FeedSubscriber
+from lessor.transport.feed import FeedPublisher
+from lessor.transport.feed_subscriber import FeedSubscriber
 from lessor.transport.resolver import (
     TIMEOUT_S,
     TIMEOUT_S_MAX,

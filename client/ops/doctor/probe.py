@@ -9,7 +9,7 @@ from ....core.effects import Role
 from ....core.endpoints import for_role
 from ....transport import sockets
 from ....transport.clock import awake_ns
-from ....transport.feed import FeedSubscriber
+from ....transport.feed_subscriber import FeedSubscriber
 from ....transport.resolver import find_unresolved_hosts
 from ...shared.credentials import KeyFile, load_credentials
 from ...shared.local import to_addresses
