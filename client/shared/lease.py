@@ -121,10 +121,11 @@ class BaseLease:
         The state is also RELEASED while this client has a request in flight that may end the lease, such as a
         transaction. If that request is declined, the lease is held again.
         """
-        state = self._record.state
-        if (self._record.in_doubt or self._released_while_held) and not self._record.has_ended:
+        record = self._record
+        state = record.state
+        if (record.in_doubt or self._released_while_held) and not record.has_ended:
             return LeaseState.RELEASED
-        return LeaseState.LOST if not self._record.has_ended and not self.held else state
+        return LeaseState.LOST if not record.has_ended and not self.held else state
 
     @property
     def lost_reason(self) -> str:
@@ -350,14 +351,16 @@ class BaseLease:
         if self._is_inherited():
             raise self._make_lost_error()
 
-    def _error_if_lost_before(self, action: str) -> LeaseLost | None:
-        loss, reason = self._get_loss()
-        text = f"{self.name!r} was lost before {action}: {_format_loss(loss, reason)}"
-        return LeaseLost(text, loss) if reason else None
+    def _prepare_release(self, action: str) -> tuple[LeaseLost | None, float | None]:
+        """Return the error to raise after a release if the lease was lost before `action`, and the release's timeout.
 
-    def _choose_release_timeout(self) -> float | None:
-        """Keep the holder of a lost lease from waiting out the outage that caused the loss. It has to stop."""
-        return None if self.held else min(_LOST_RELEASE_TIMEOUT_MS, self._connection.request_timeout_ms) / 1000
+        The holder of a lost lease must not wait out the outage that caused the loss. It has to stop.
+        """
+        if self.held:
+            return None, None
+        loss, reason = self._get_loss()
+        lost = LeaseLost(f"{self.name!r} was lost before {action}: {_format_loss(loss, reason)}", loss)
+        return lost if reason else None, min(_LOST_RELEASE_TIMEOUT_MS, self._connection.request_timeout_ms) / 1000
 
     def _make_lost_error(self) -> LeaseLost:
         loss, reason = self._get_loss()

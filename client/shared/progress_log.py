@@ -31,12 +31,12 @@ class ProgressLog:
 
     def poll(self, protocol: Protocol, now_ms: int) -> None:
         """Log a warning if one is due."""
-        if (refusal := protocol.queue_refusal) and not self._was_refused:
-            log_from_engine(log, logging.WARNING, "waiting for a lock, but %s; still trying", refusal)
-        self._was_refused = bool(refusal)
         if now_ms < self._next_poll_ms:
             return
         self._next_poll_ms = now_ms + FIRST_WARNING_MS // 4
+        if (refusal := protocol.queue_refusal) and not self._was_refused:
+            log_from_engine(log, logging.WARNING, "waiting for a lock, but %s; still trying", refusal)
+        self._was_refused = bool(refusal)
         oldest = None if protocol.closed else _find_oldest_call(protocol)
         if oldest is None or now_ms - oldest.started_ms < FIRST_WARNING_MS:
             self._since_ms = None

@@ -51,6 +51,7 @@ class _Closable(Protocol):
     def is_closed(self) -> bool: ...
 
 
+_NO_SETTINGS: Final = Settings()
 _CONFIGURED: Final = "lessor.configure() or Django's LESSOR setting"
 
 _configured: Settings | None = None
@@ -180,7 +181,7 @@ def _warn_ignored(source: str, namespace: str, used: str) -> None:
 
 def current_settings(fallback: Settings | None = None) -> Settings:
     """Return the settings that were made in code. `fallback` applies unless they say where the locks are."""
-    settings = _configured or fallback or Settings()
+    settings = _configured or fallback or _NO_SETTINGS
     if fallback is not None and settings.endpoints is settings.namespace is None and settings is not fallback:
         settings = replace(
             fallback, key=fallback.key if settings.key is None else settings.key, options=settings.options

@@ -159,7 +159,7 @@ class CachedLock(BaseLock):
         try:
             block = self._find_for_exit(statement)
             lease = block.lease
-            lost = None if lease.held else lease._error_if_lost_before("the `with` block ended")  # noqa: SLF001 - package-private
+            lost, _ = lease._prepare_release("the `with` block ended")  # noqa: SLF001 - package-private
             block.leave(failed=error is not None)
         except BaseException as failure:  # a signal handler may have raised before the next turn was woken
             if statement.entry is not None or not isinstance(failure, LockMisused):
