@@ -8,7 +8,7 @@ from ..client.ops.serialization import data_fields
 from ..client.sync.client import Client
 from ..client.views import Description, Lapse, LeaseView
 from ..core.value import value
-from ..core.wire.resources import Mode, Resource
+from ..core.wire.resources import Mode, Resource, overlaps
 from .names import Path
 
 NO_HOLDER = dict.fromkeys("holder token mode count ttl expires_in held_for session detached data data_base64".split())
@@ -77,12 +77,6 @@ def resource_at(view: LeaseView, path: Path) -> Resource:
     """Return the claim's resource on this path, falling back to one that overlaps it."""
     exact = [resource for resource in view.resources if resource.path == path]
     return (exact or [resource for resource in view.resources if overlaps(resource.path, path)] or view.resources)[0]
-
-
-def overlaps(left: Path, right: Path) -> bool:
-    """Return whether the paths are equal or one is an ancestor of the other."""
-    depth = min(len(left), len(right))
-    return left[:depth] == right[:depth]
 
 
 def conflicts_with(view: LeaseView, resource: Resource) -> bool:

@@ -11,7 +11,7 @@ from ...client.ops.serialization import data_fields
 from ...client.sync.client import Client
 from ...client.views import Description, Lapse, LeaseView
 from ...core.wire import causes
-from ...core.wire.resources import Mode
+from ...core.wire.resources import Mode, overlaps
 from .. import exit_codes
 from ..claims import (
     PathClaims,
@@ -22,7 +22,6 @@ from ..claims import (
     find_ancestors_in_lock_delay,
     format_mode,
     holder_to_json,
-    overlaps,
     resource_at,
 )
 from ..markers import explain_skipped_runs

@@ -16,9 +16,9 @@ from ....client.shared.recipes import cooldown_path
 from ....client.sync.client import Client
 from ....client.sync.recipes.markers import make_marker_data, release_overdue_marker
 from ....core import limits
-from ....core.wire.resources import Mode, Resource
+from ....core.wire.resources import Mode, Resource, overlaps
 from ....core.wire.validation import check_path
-from ...claims import claims_at, overlaps
+from ...claims import claims_at
 from ...markers import describe_marker, find_marker, is_marker
 from ...names import quote_path
 from ...output import format_duration
