@@ -65,7 +65,7 @@ def _hold(lease: Lease, options: argparse.Namespace, signals: SignalReceiver) ->
         received = signals.next(CHECK_INTERVAL_S)
         if received is None or received.number not in FORWARDED:
             continue
-        if release(lease, get_command_name(options)):
+        if release(lease, options):
             _print_event(lease, options, "released", f"released {format_names(options)}")
             return exit_codes.OK
         if lease.loss is None:

@@ -5,11 +5,10 @@ A claim is a request for a lease, whether granted or still waiting.
 
 import argparse
 import logging
-import threading
 from collections.abc import Callable
 from typing import Final
 
-from ....client.errors import AcquireTimeout, Refused
+from ....client.errors import AcquireTimeout, Refused, Unavailable
 from ....client.resources import units
 from ....client.sync.client import Lease
 from ....core.errors import LessorError
@@ -139,31 +138,23 @@ def _acquire_and_run(
             client.session_ticket()  # from now on, the session outlives this process
         code = callback(outcome, signals)
         if outcome.held and code != exit_codes.LEASE_LOST:
-            release(outcome, get_command_name(options))
+            release(outcome, options)
         return code
 
 
-def release(lease: Lease, command: str) -> bool:
+def release(lease: Lease, options: argparse.Namespace) -> bool:
     """Release the lease, waiting only briefly if the service does not respond.
 
     Return True if the lease was still held and is now released.
     """
-    errors: list[str] = []
-    released: list[bool] = []
-
-    def run() -> None:
-        try:
-            released.append(lease.release())
-        except LessorError as error:
-            errors.append(str(error))
-
-    thread = threading.Thread(target=run, name="lessor-release", daemon=True)
-    thread.start()
-    thread.join(RELEASE_TIMEOUT_S)
-    if errors or thread.is_alive():
-        reason = errors[0] if errors else "the service is not responding"
-        report(command, f"cannot release {quote_path(lease.path)}: {reason}; others may have to wait until it expires")
-    return released == [True]
+    try:
+        return lease.release(timeout=min(options.request_timeout, RELEASE_TIMEOUT_S))
+    except LessorError as error:
+        gave_up_early = type(error) is Unavailable and options.request_timeout >= RELEASE_TIMEOUT_S
+        reason = "the service is not responding" if gave_up_early else str(error)
+        message = f"cannot release {quote_path(lease.path)}: {reason}; others may have to wait until it expires"
+        report(get_command_name(options), message)
+        return False
 
 
 def _parse_exit_code(text: str) -> int:
