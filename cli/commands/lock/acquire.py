@@ -11,6 +11,7 @@ from collections.abc import Sequence
 from itertools import takewhile
 from typing import Final
 
+from ....client.shared.progress_log import BACKOFF_FACTOR, FIRST_WARNING_MS, INTERVAL_MS_MAX
 from ....client.sync.client import Client, Lease, connect
 from ....client.views import Lapse, LeaseView
 from ....core.errors import LessorError
@@ -26,11 +27,6 @@ from ...output import format_duration, pluralize, print_error, printable
 from .messages import report
 from .min_hold import describe_recent_start, is_routine_skip, mark_start, release_overdue_markers
 from .signals import TERMINATING, SignalReceiver
-
-# Progress is reported after 1, 5, 25 and 125 seconds of waiting, and every 300 seconds from then on.
-FIRST_REPORT_S: Final = 1.0
-REPORT_BACKOFF: Final = 5
-REPORT_INTERVAL_S_MAX: Final = 300.0
 
 QUERY_TIMEOUT_S: Final = 2.0
 
@@ -89,12 +85,12 @@ def _find_name_hints(client: Client, options: argparse.Namespace, lease: Lease) 
 
 def wait_for_lease(acquisition: Acquisition, signals: SignalReceiver, options: argparse.Namespace) -> int:
     """Wait for the acquisition to finish. Return 0, or the exit code if a signal interrupts the wait."""
-    report_after = FIRST_REPORT_S
+    report_after_ms = FIRST_WARNING_MS
     reported = False
     while not acquisition.done:
-        received = signals.next(acquisition.started + report_after - time.monotonic())
+        received = signals.next(acquisition.started + report_after_ms / 1000 - time.monotonic())
         if received is None:
-            report_after = min(report_after * REPORT_BACKOFF, report_after + REPORT_INTERVAL_S_MAX)
+            report_after_ms = min(report_after_ms * BACKOFF_FACTOR, report_after_ms + INTERVAL_MS_MAX)
             if not options.quiet:
                 reported = True
                 threading.Thread(target=_report_progress, args=(acquisition, options), daemon=True).start()

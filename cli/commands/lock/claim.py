@@ -4,12 +4,12 @@ A claim is a request for a lease, whether granted or still waiting.
 """
 
 import argparse
-import logging
 from collections.abc import Callable
 from typing import Final
 
 from ....client.errors import AcquireTimeout, Refused, Unavailable
 from ....client.resources import units
+from ....client.shared import progress_log
 from ....client.sync.client import Lease
 from ....core.errors import LessorError
 from ....core.wire.resources import Mode, Resource
@@ -25,7 +25,6 @@ from .acquire import Acquisition, report_not_granted, wait_for_lease
 from .messages import report
 from .signals import FORWARDED, SignalReceiver
 
-PROGRESS_LOG: Final = logging.getLogger("lessor.client.shared.progress_log")
 RELEASE_TIMEOUT_S: Final = 2.0
 CHECK_INTERVAL_S: Final = 0.25
 """How often to check the lease. A single long timer would not work: it would pause while the machine is suspended,
@@ -104,7 +103,7 @@ def acquire_and_run(options: argparse.Namespace, callback: LeaseCallback, *, for
     """
     # Block the signals before the client starts its threads. They inherit the mask, so only this thread gets signals.
     signals = SignalReceiver(FORWARDED)
-    PROGRESS_LOG.disabled = True  # these commands print their own progress messages
+    progress_log.log.disabled = True  # these commands print their own progress messages
     try:
         return _acquire_and_run(options, signals, callback, for_children=for_children)
     except Refused as error:
@@ -112,7 +111,7 @@ def acquire_and_run(options: argparse.Namespace, callback: LeaseCallback, *, for
         print_error(get_command_name(options), explain_error(error) + suggest_path(error, options))
         return exit_codes.USAGE
     finally:
-        PROGRESS_LOG.disabled = False
+        progress_log.log.disabled = False
         signals.restore()
 
 
