@@ -1,4 +1,4 @@
-"""Cancels the body of an `async with` statement when its lease is lost."""
+"""Cancels the body of an `async with` statement when what it relies on is lost."""
 
 import asyncio
 
@@ -8,31 +8,49 @@ from ..shared.lease import BaseLease
 from ..states import LeaseState
 
 
-class CancelScope:
-    """Cancels the current task when a lease is lost, and turns the cancellation into LeaseLost on exit.
+class BlockCanceller:
+    """Cancels a block from outside. Create it in the task that runs the block.
 
     Like `asyncio.timeout`, it does not swallow a concurrent cancellation from another source.
     """
 
-    def __init__(self, lease: BaseLease) -> None:
-        task = asyncio.current_task()
-        assert task is not None, "`async with` must run inside a task"
-        self._lease = lease
-        self._task = task
-        self._initial_cancelling = task.cancelling()
+    def __init__(self) -> None:
+        self._block_task = asyncio.current_task()
+        self._initial_cancelling = self._block_task.cancelling() if self._block_task else 0
+        self._cancelled = self._stopped = False
+
+    def cancel_block(self, message: str) -> None:
+        """Cancel the block, at most once, and never after `stop`."""
+        if self._block_task is not None and not self._stopped:
+            self._cancelled = self._stopped = True
+            self._block_task.cancel(message)
+
+    def stop(self) -> None:
+        self._stopped = True
+
+    def absorb_cancellation(self, error: BaseException | None) -> bool:
+        """Undo `cancel_block`, and return whether `error` is a cancellation that has no other source."""
+        if not self._cancelled or self._block_task is None:
+            return False
         self._cancelled = False
-        self._exited = False
+        return self._block_task.uncancel() <= self._initial_cancelling and isinstance(error, asyncio.CancelledError)
+
+
+class CancelScope(BlockCanceller):
+    """Cancels the current task when a lease is lost, and turns the cancellation into LeaseLost on exit."""
+
+    def __init__(self, lease: BaseLease) -> None:
+        super().__init__()
+        assert self._block_task is not None, "`async with` must run inside a task"
+        self._lease = lease
         lease._add_hook(self._on_change)  # noqa: SLF001 - package-private
 
     def exit(self, error: BaseException | None) -> None:
         """Exit the scope. Raise LeaseLost if `error` is a cancellation caused solely by the loss of the lease."""
-        self._exited = True
-        if not self._cancelled:
-            return
-        if self._task.uncancel() <= self._initial_cancelling and isinstance(error, asyncio.CancelledError):
+        self.stop()
+        if self.absorb_cancellation(error):
             raise LeaseLost(f"{self._lease.name!r} was lost: {self._lease.why_lost}", self._lease.loss) from error
 
     def _on_change(self, record: LeaseRecord) -> None:
-        if record.state is LeaseState.LOST and not self._exited and not self._cancelled:
-            self._cancelled = True
-            self._task.cancel(f"the lease on {'/'.join(record.path)!r} was lost: {record.reason}")
+        if record.state is LeaseState.LOST:
+            self.cancel_block(f"the lease on {'/'.join(record.path)!r} was lost: {record.reason}")
