@@ -1,4 +1,4 @@
-"""Both clients have the same members in the same order, with the same parameters and docstring summaries."""
+"""The public surface of both clients. `make check` ensures that the generated one matches its source."""
 
 import dataclasses
 import inspect
@@ -10,108 +10,17 @@ from typing import Any
 import pytest
 
 import lessor
-import lessor.client.aio.lease_client as awaited
-import lessor.client.sync.lease_client as blocking
 from lessor.client import operations
 from lessor.client.aio import lease as aio_holding
-from lessor.client.aio import lock as aio_locking
 from lessor.client.aio import watch as aio_watching
-from lessor.client.aio.admin import AdminClient as AsyncAdminClient
 from lessor.client.durations import Duration
 from lessor.client.shared.client import Options
 from lessor.client.shared.recipes import Leader, Member
 from lessor.client.sync import lease as holding
-from lessor.client.sync import lock as locking
 from lessor.client.sync import watch as watching
-from lessor.client.sync.admin import AdminClient
 from lessor.client.views import Description
 
-ONLY_ASYNCIO = {
-    ("Lock", "__init__"): {"cancel_on_loss"},
-    **{("LeaseClient", name): {"cancel_on_loss"} for name in ("lock", "read_lock", "write_lock", "lock_all")},
-}
-"""A thread cannot be cancelled, so only the asyncio client has these."""
-
-TRANSLATIONS = {
-    "async with": "with",
-    "tasks of an event loop": "threads of a process",
-    "__aenter__": "__enter__",
-    "__aexit__": "__exit__",
-}
-COROUTINES = {"acquire", "try_acquire", "resume", "release", "describe", "leases", "close", "renew"}
-COROUTINES |= {
-    "session_ticket",
-    "recover",
-    "about",
-    "wait_free",
-    "renew_all",
-    "ping",
-    "waiting",
-    "validate",
-    "shrink",
-    "share",
-    "update",
-    "write",
-    "erase",
-    "locked",
-}
-SHAPE = ("Lease", "Lock", "LeaseClient")
-FILES = [blocking, awaited]
 APIS = [lessor, lessor.aio]
-
-
-def as_blocking(text: str) -> str:
-    """Translate asyncio terms into those of the blocking client."""
-    for phrase, other in TRANSLATIONS.items():
-        text = text.replace(phrase, other)
-    return text
-
-
-def members(api: Any, name: str) -> list[str]:
-    return [as_blocking(member) for member in vars(getattr(api, name)) if callable_or_property(api, name, member)]
-
-
-def callable_or_property(api: Any, name: str, member: str) -> bool:
-    found = vars(getattr(api, name))[member]
-    special = member.startswith("__") and member not in {"__init__", "__enter__", "__exit__", "__aenter__", "__aexit__"}
-    private = member.startswith("_") and not member.startswith("__")
-    return not special and not private and (inspect.isfunction(found) or isinstance(found, property))
-
-
-def first_line(found: Any) -> str:
-    return as_blocking((inspect.getdoc(found) or "").split("\n", maxsplit=1)[0])
-
-
-def without_example(found: Any) -> str:
-    return (inspect.getdoc(found) or "").partition(">>>")[0].strip()
-
-
-def test_both_clients_have_the_same_classes_and_functions() -> None:
-    def shape(api: Any, *others: Any) -> list[str]:
-        ours = {each.__name__ for each in (api, *others)}
-        return [name for name, found in vars(api).items() if getattr(found, "__module__", "") in ours]
-
-    assert [*SHAPE] == shape(blocking, holding, locking) == shape(awaited, aio_holding, aio_locking)
-
-
-def test_both_clients_offer_the_same_operations() -> None:
-    ours, theirs = vars(AdminClient), vars(AsyncAdminClient)
-    assert list(ours) == list(theirs)
-    public = [name for name in ours if inspect.isfunction(ours[name]) and not name.startswith("_")]
-    assert len(public) >= 5
-    for name in public:
-        one, two = ours[name], theirs[name]
-        assert without_example(one) == without_example(two), name
-        assert str(inspect.signature(one)) == str(inspect.signature(two)), name
-        assert inspect.iscoroutinefunction(two) == (name != "transaction"), name
-
-
-@pytest.mark.parametrize("name", SHAPE)
-def test_both_clients_have_the_same_members_in_the_same_order(name: str) -> None:
-    assert members(blocking, name) == members(awaited, name)
-    assert len(members(blocking, name)) >= 3
-    bases = getattr(blocking, name).__base__, getattr(awaited, name).__base__
-    assert bases[0].__name__ == bases[1].__name__
 
 
 LEASE_MEMBERS = """
@@ -127,25 +36,6 @@ def test_leases_and_watches_expose_only_their_documented_members(api: Any) -> No
     """Internal methods with public names gave users confusing errors."""
     cls, names = (api.Lease, LEASE_MEMBERS) if hasattr(api, "Lease") else (api.Watch, WATCH_MEMBERS)
     assert {name for name in dir(cls) if not name.startswith("_")} == set(names.split())
-
-
-@pytest.mark.parametrize("name", [*SHAPE, "connect"])
-def test_both_clients_have_the_same_parameters_defaults_and_first_lines(name: str) -> None:
-    one, two = [getattr(api, name, None) or getattr(public, name) for api, public in zip(FILES, APIS, strict=True)]
-    pairs = [(name, one, two)]
-    if inspect.isclass(one):
-        ours = {as_blocking(member): found for member, found in vars(two).items()}
-        pairs += [(member, vars(one)[member], ours[member]) for member in members(blocking, name)]
-    for member, ours, theirs in pairs:
-        assert as_blocking(first_line(theirs)) == first_line(ours), f"{name}.{member}"
-        if inspect.isfunction(ours):
-            extra = ONLY_ASYNCIO.get((name, member), set())
-            assert parameters(ours) == [p for p in parameters(theirs) if p[0] not in extra], f"{name}.{member}"
-            assert inspect.iscoroutinefunction(theirs) == (member in COROUTINES or member in {"__enter__", "__exit__"})
-
-
-def parameters(function: Any) -> list[tuple[str, Any, Any]]:
-    return [(p.name, p.kind, p.default) for p in inspect.signature(function).parameters.values()]
 
 
 @pytest.mark.parametrize("api", APIS)

@@ -1,4 +1,4 @@
-"""The blocking and the asyncio recipes have the same names and parameters, and their examples run."""
+"""The blocking and the asyncio recipes have the same names, and their examples run."""
 
 import asyncio
 import doctest
@@ -12,28 +12,12 @@ import pytest
 
 import lessor
 import lessor.recipes
-from lessor.client.aio import watch as aio_watching
-from lessor.client.sync import watch as watching
 from lessor.recipes import aio as names
 
 from ...support.project import ROOT
 
 SHARED = {"SKIPPED", "Skipped", "GroupNotEmpty", "Leader", "LeadershipChanged", "Member", "MemberExists", "NoSuchGroup"}
 """The same objects in both."""
-
-NOT_COROUTINES = {
-    "__init__",
-    "__call__",
-    "__iter__",
-    "check",
-    "observe",
-    "stable",
-    "held",
-    "token",
-    "lost",
-    "singleton",
-}
-"""These do not wait for anything."""
 
 EXAMPLES = [
     f"lessor.client.{api}.recipes.{path.stem}"
@@ -43,32 +27,6 @@ EXAMPLES = [
 ]
 
 
-def blocking_name(name: str) -> str:
-    return name.replace("__a", "__", 1) if name in {"__aenter__", "__aexit__", "__aiter__", "__anext__"} else name
-
-
-def members(found: type) -> dict[str, Any]:
-    """Return the public members of a class under their blocking names."""
-    return {
-        blocking_name(name): member
-        for name, member in vars(found).items()
-        if (inspect.isfunction(member) or isinstance(member, property))
-        and (
-            not name.startswith("_")
-            or blocking_name(name) in {"__init__", "__call__", "__enter__", "__exit__", "__iter__", "__next__"}
-        )
-    }
-
-
-def summary(found: Any) -> str:
-    text = (inspect.getdoc(found) or "").split("\n", maxsplit=1)[0]
-    return text.replace("async with", "with").replace("this task", "this thread").replace("task that", "thread that")
-
-
-def parameters(function: Any) -> list[Any]:
-    return [(p.name, p.kind, p.default) for p in inspect.signature(function).parameters.values()]
-
-
 def test_both_clients_offer_the_same_recipes() -> None:
     ours, theirs = lessor.recipes.__all__, names.__all__
     assert [name for name in ours if name != "aio"] == theirs
@@ -76,39 +34,8 @@ def test_both_clients_offer_the_same_recipes() -> None:
         assert (getattr(lessor.recipes, name) is getattr(names, name)) == (name in SHARED), name
 
 
-@pytest.mark.parametrize("name", [*sorted(set(names.__all__) - SHARED - {"singleton", "job_lease"}), "Client"])
-def test_both_recipes_have_the_same_calls_and_parameters(name: str) -> None:
-    if name == "Client":
-        one, two = members(lessor.Client), members(lessor.aio.Client)
-    else:
-        one, two = members(getattr(lessor.recipes, name)), members(getattr(names, name))
-    assert list(one) == list(two)
-    assert len(one) > 1
-    for member, ours in one.items():
-        assert summary(ours) == summary(two[member]), member
-        if inspect.isfunction(ours):
-            assert parameters(ours) == parameters(two[member]), member
-            waits = name != "Client" and member not in NOT_COROUTINES
-            assert inspect.iscoroutinefunction(two[member]) == waits, member
-    for function in ("singleton", "job_lease"):
-        assert parameters(getattr(lessor.recipes, function)) == parameters(getattr(names, function))
-
-
-@pytest.mark.parametrize("name", ["Watch", "WatchSet"])
-def test_both_watches_have_the_same_calls_and_parameters(name: str) -> None:
-    one, two = members(getattr(watching, name)), members(getattr(aio_watching, name))
-    assert list(one) == list(two)
-    assert one
-    for member, ours in one.items():
-        assert summary(ours) == summary(two[member]), member
-        if inspect.isfunction(ours):
-            assert parameters(ours) == parameters(two[member]), member
-            waits = member not in {"__init__", "__iter__", "add", "close_all"}
-            assert inspect.iscoroutinefunction(two[member]) == waits, member
-
-
 def test_clients_offer_each_recipe() -> None:
-    offered = set(members(lessor.Client))
+    offered = {name for name in vars(lessor.Client) if not name.startswith("_")}
     assert offered == {
         "semaphore",
         "reentrant_lock",
