@@ -57,7 +57,7 @@ class Fences(Generic[L]):
         self._connection = connection
         self._setup = setup
         self._wait = wait
-        self._found: dict[tuple[Resource, L], Tokens] = {}
+        self._found: dict[tuple[Resource, L], tuple[Fence, Tokens]] = {}
 
     @property
     def leases(self) -> set[L]:
@@ -96,18 +96,19 @@ class Fences(Generic[L]):
         """
         for resource, lease in self._found:
             self._lock(resource, lease)
-        if fences := [self._make_fence(*pair) for pair in self._found]:
+        if fences := [fence for fence, _ in self._found.values()]:
             with translate_contention(fences[0].name):
                 self._guard.prepare_commit(self._connection, fences)
 
     def _make_fence(self, resource: Resource, lease: L) -> Fence:
-        return Fence(lease.namespace, resource.path, lease.token, lambda: self._wait(lease._validate()))  # noqa: SLF001 - package-private
+        wait = self._wait  # a reference to `self` would make a cycle, and keep a dropped connection from its pool
+        return Fence(lease.namespace, resource.path, lease.token, lambda: wait(lease._validate()))  # noqa: SLF001 - package-private
 
-    def _lock(self, resource: Resource, lease: L) -> Tokens:
-        fence = self._make_fence(resource, lease)
+    def _lock(self, resource: Resource, lease: L) -> tuple[Fence, Tokens]:
+        fence, earlier = self._found.get((resource, lease)) or (self._make_fence(resource, lease), None)
         try:
             with translate_contention(fence.name):
-                return self._guard.lock(self._connection, fence, self._found.get((resource, lease)))
+                return fence, self._guard.lock(self._connection, fence, earlier)
         except StaleToken as error:
             with suppress(LessorError):  # the note is only a diagnosis
                 if lease.held and fence.is_held():

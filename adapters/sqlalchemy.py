@@ -5,6 +5,7 @@ import warnings
 import weakref
 from collections.abc import Callable, Coroutine
 from contextlib import ExitStack, nullcontext, suppress
+from functools import lru_cache
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, cast, overload
 
@@ -68,6 +69,9 @@ _WRITE: Final = re.compile(r"\s*(INSERT|UPDATE|DELETE|MERGE|REPLACE)\b", re.IGNO
 
 _guards: Final[weakref.WeakKeyDictionary[Dialect, dict[str, PathGuard]]] = weakref.WeakKeyDictionary()
 """For each engine, by table. A guard remembers what kind of server it has."""
+
+_parse_statement: Final = lru_cache(maxsize=256)(text)
+"""A guard repeats a few long statements, which `text` would otherwise scan for parameters each time."""
 
 
 def fence_table(metadata: MetaData) -> Table:
@@ -479,7 +483,7 @@ class _DbApiConnection:
     def execute(self, statement: str, parameters: Any = None) -> None:
         if self._connection.dialect.name == "sqlite":
             self._begin_sqlite()
-        self._result = self._connection.execute(text(statement), parameters)
+        self._result = self._connection.execute(_parse_statement(statement), parameters)
 
     def _begin_sqlite(self) -> None:
         """Take the write lock if the driver has not begun its transaction yet, as it does only at the first write."""

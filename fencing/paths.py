@@ -10,6 +10,7 @@ locks, any successor must wait for this transaction.
 
 import hashlib
 from collections.abc import Callable
+from itertools import accumulate
 from typing import Any, Final, NamedTuple
 
 from . import connections, galera
@@ -24,28 +25,20 @@ INDEX: Final = "lessor_fencing_paths"
 """PostgreSQL's index on the names in byte order. Without it, each transaction scans the table."""
 
 
-class Fence(NamedTuple):
-    """A path to fence, and the lease to do it with."""
+class Fence:
+    """A path to fence, and the lease to do it with. `is_held` asks the service."""
 
-    namespace: str
-    path: tuple[str, ...]
-    token: int
-    is_held: Callable[[], bool]
-    """Asks the service."""
-
-    @property
-    def name(self) -> str:
-        return namespace_prefix(self.namespace) + escape_marker("/".join(self.path))  # as in `resource_of`
-
-    @property
-    def ancestors(self) -> dict[str, str]:
+    def __init__(self, namespace: str, path: tuple[str, ...], token: int, is_held: Callable[[], bool]) -> None:
+        self.token = token
+        self.is_held = is_held
+        prefix = namespace_prefix(namespace)
+        *above, own = [prefix + escape_marker(name) for name in accumulate(path, "{}/{}".format)]
+        self.name = own
+        """The row name, as in `resource_of`."""
+        self.ancestors = {f"above{depth}": name for depth, name in enumerate(above, 1)}
         """The row names of the paths above, from the top, keyed by parameter names."""
-        return {f"above{depth}": self._replace(path=self.path[:depth]).name for depth in range(1, len(self.path))}
-
-    @property
-    def bounds(self) -> dict[str, str]:
+        self.bounds = {"low": f"{own}/", "high": f"{own}0"}
         """The range of the row names below, in byte order."""
-        return {"low": f"{self.name}/", "high": f"{self.name}0"}
 
 
 class Tokens(NamedTuple):

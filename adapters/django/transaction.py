@@ -23,6 +23,7 @@ from ...client.shared.name_function import NameFunction
 from ...client.sync import default_client
 from ...client.sync.lease import Lease
 from ...client.sync.task_id import current_task_id
+from ...core.wire.resources import Resource
 from ...fencing.driver_errors import translate_contention
 from ..fences import Fences
 from ..transactions import TransactionLeases, exclusive_resources
@@ -65,16 +66,10 @@ def locked_transaction(
     Warns:
         RuntimeWarning: the result is dropped without having been used, so nothing was locked.
     """
-    resources = "x" if callable(name) else exclusive_resources(name)
-    parse_acquire_options(resources, ttl, timeout, allow_async=False)  # so that invalid arguments fail here
-    return LockedTransaction(
-        name if callable(name) else resources,
-        using or DEFAULT_DB_ALIAS,
-        ttl,
-        timeout,
-        savepoint=savepoint,
-        durable=durable,
-    )
+    target = name if callable(name) else exclusive_resources(name)
+    # Invalid arguments must fail here, not when the block is entered.
+    parse_acquire_options("x" if callable(target) else target, ttl, timeout, allow_async=False)
+    return LockedTransaction(target, using or DEFAULT_DB_ALIAS, ttl, timeout, savepoint=savepoint, durable=durable)
 
 
 class _Options(NamedTuple):
@@ -92,7 +87,7 @@ class LockedTransaction:
 
     def __init__(
         self,
-        name: ResourceSpec | Callable[..., ResourceSpec],
+        name: tuple[Resource, ...] | Callable[..., ResourceSpec],
         using: str,
         ttl: Duration | None,
         wait: Duration | None,
@@ -130,7 +125,7 @@ class LockedTransaction:
 
         @functools.wraps(function)
         def wrapper(*args: Any, **kwargs: Any) -> Any:
-            with _block(name_of(args, kwargs) if callable(name_of) else name_of, options):
+            with _block(exclusive_resources(name_of(args, kwargs)) if callable(name_of) else name_of, options):
                 return ensure_finished(function, function(*args, **kwargs))
 
         return cast("F", wrapper)
@@ -155,8 +150,8 @@ class LockedTransaction:
 
 
 @contextmanager
-def _block(name: ResourceSpec, options: _Options) -> Iterator[Lease]:
-    resources, connection = exclusive_resources(name), connections[options.using]
+def _block(resources: tuple[Resource, ...], options: _Options) -> Iterator[Lease]:
+    connection = connections[options.using]
     hooks = _find_hooks(connection) or _ConnectionHooks(connection)
     connection.ensure_connection()  # in an event loop, this raises before the wait for the lock can block it
     # The connection comes before the lease, or waiters could take all connections from the holder. SQLite has no pool,
