@@ -85,6 +85,7 @@ def print_instructions(options: argparse.Namespace) -> None:
         f"lessor is running in development mode at {endpoint}. Press Ctrl-C to stop it.\n"
         "Do not use this mode in production: it has no replicas and no authentication.\n\n"
         f"  Data:    {options.data.absolute()}{lifetime}\n"
+        f"  URL:     lessor://{endpoint.removeprefix('tcp://')} (add /NAME to choose a namespace)\n"
         f"  Shell:   lessor {command}\n"
         f'  Python:  client = lessor.connect("{endpoint}")\n'
         f"  Or set:  {setting}\n\n"

@@ -47,6 +47,9 @@ def test_a_development_node_says_how_to_connect_and_cleans_up(endpoint: str) -> 
         assert Path(data).is_dir()
         with lessor.connect(endpoint.removeprefix("tcp://")) as client, client.lock("x", ttl="1m30s") as lease:
             assert lease.held
+        (url,) = re.findall(r"URL: +(lessor://\S+)", instructions)
+        with lessor.connect(f"{url}/shop") as client, client.lock("x") as lease:
+            assert lease.namespace == "shop"
     assert not Path(data).exists()
 
 
