@@ -2,6 +2,7 @@
 
 import argparse
 import time
+from dataclasses import replace
 from typing import Any, Final
 
 from ...client.ops.status import ClusterStatus, change_member, query_status
@@ -9,6 +10,7 @@ from ...core.diagnostics.diagnosis import describe_download
 from ...core.endpoints import normalize
 from ...core.errors import BadRequest, LessorError
 from ...core.wire.requests import ChangeKind, ChangeMember, MemberStatus, StatusResponse
+from ...transport.local.endpoint import find_directory
 from .. import exit_codes
 from ..options import add_group, positive_int, setup_cluster_command
 from ..output import print_error, print_json
@@ -117,6 +119,9 @@ def _parse_endpoint(text: str) -> str:
 
 def run(options: argparse.Namespace) -> int:
     status = _fetch_membership(options) if options.kind == "list" else _change_membership(options)
+    if find_directory(options.endpoints):  # clients reach its node through the directory, whatever the log records
+        members = tuple(replace(member, endpoint=options.endpoints[0]) for member in status.members)
+        status = replace(status, members=members)
     if options.json:
         print_json({"epoch": status.epoch, "members": {str(member.node): member.endpoint for member in status.members}})
     else:

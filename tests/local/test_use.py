@@ -192,6 +192,8 @@ def test_commands(directory, endpoint, tmp_path, monkeypatch, capsys):
         assert main(command) == 0, command
     main(["doctor"])  # its verdict depends on this machine's disk
     assert "cannot be reached" not in capsys.readouterr().out
+    assert main(["member", "list"]) == 0
+    assert capsys.readouterr().out.endswith(f" local:{directory.path}\n")
     assert main(["local", "stop", str(directory.path), "--retire"]) == 0
     for command in ("ls", "status", "doctor"):
         assert main([command]) != 0
