@@ -24,7 +24,7 @@ from ..core.effects import Role
 from ..core.endpoints import for_role, parse
 from ..core.errors import BadRequest, ForeignDatabase, InvariantBroken
 from ..core.gateway import HostReport
-from ..core.paxos.admission import Admission, NodeSettings
+from ..core.paxos.peer_policy import NodeSettings, PeerPolicy
 from ..core.paxos.rollback import JournalRolledBack
 from ..core.wire.messages import HandOver
 from ..platforms.posix import register_at_fork, require_posix
@@ -48,9 +48,9 @@ from .acceptor import AcceptorShell
 from .base import SavedState, Shell, Supervisor
 from .expiry_timer import ExpiryTimerShell
 from .gateway import GatewayShell
-from .headers import Headers
 from .learner import LearnerShell
 from .links import Links, LocalRef, NodeCounters
+from .peer_state import PeerState
 from .proposer import ProposerShell
 
 log = logging.getLogger(__name__)
@@ -160,7 +160,7 @@ class Node:
             self.directory.incarnation,
             self.directory.joined,
         )
-        self._headers = Headers(Admission(settings, self.directory.roster))
+        self._headers = PeerState(PeerPolicy(settings, self.directory.roster))
         try:
             self.context: Context = make_context(keys.credentials if keys else None)
         except BaseException:

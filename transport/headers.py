@@ -65,7 +65,7 @@ def decode_header(frames: Sequence[bytes]) -> Header:
 
 
 def _decode_addresses(data: bytes) -> tuple[str, ...]:
-    """Return the addresses unchecked. `Admission` never uses an invalid one."""
+    """Return the addresses unchecked. `PeerPolicy` never uses an invalid one."""
     return tuple(data.decode(errors="replace").split()[:_ADDRESSES_MAX])
 
 

@@ -188,7 +188,7 @@ class Acceptor:
     # --- catch-up ----------------------------------------------------------------------------------------------------
 
     def _on_fetch(self, fetch: Fetch, effects: Effects) -> None:
-        if fetch.node == self.node or fetch.from_slot > self.applied_upto:  # `Admission` has checked the node
+        if fetch.node == self.node or fetch.from_slot > self.applied_upto:  # `PeerPolicy` has checked the node
             return
         slots: list[int] = []
         for slot in range(max(fetch.from_slot, 1), self.applied_upto + 1):

@@ -15,7 +15,7 @@ from ..wire import versions
 from ..wire.entries import Members, Voter
 from ..wire.messages import BootstrapCluster, PeerHello
 from ..wire.results import truncate_detail
-from .admission import Admission
+from .peer_policy import PeerPolicy
 
 
 def initial_members(endpoints: Mapping[int, str], incarnations: Mapping[int, int]) -> Members:
@@ -49,7 +49,7 @@ def continued_state(tokens_above: int) -> StateMachine:
 class Bootstrapper:
     """Exchanges hellos with the peers to verify that all are empty and identically configured before bootstrapping."""
 
-    def __init__(self, admission: Admission) -> None:
+    def __init__(self, admission: PeerPolicy) -> None:
         self._admission = admission
         self._settings = settings = admission.settings
         members = ",".join(f"{node}={endpoint}" for node, endpoint in sorted(settings.endpoints.items()))

@@ -91,7 +91,7 @@ class LeaderTerm:
         """Account for the time since the last tick."""
         before_ms = self.elapsed_ms
         self._counters.skipped_ms += self.clock.advance(gap_ms, has_slots_in_flight=bool(self.in_flight))
-        # Even an idle cluster must record that it is established: see `Admission.age_ms`.
+        # Even an idle cluster must record that it is established: see `PeerPolicy.age_ms`.
         self.batch_due |= before_ms <= limits.PROVISIONAL_MS < self.elapsed_ms
 
     def retransmit(self, now_ms: int, applied_upto: int, effects: Effects) -> None:

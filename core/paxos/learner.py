@@ -140,7 +140,7 @@ class Learner:
             case SnapshotNeeded(node):
                 self._catch_up.start_download(node, self.applied_upto, effects)
             case FetchSnapshot(node):
-                if self.applied_upto and node not in (BACKUP_READER, self.node):  # `Admission` has checked the node
+                if self.applied_upto and node not in (BACKUP_READER, self.node):  # `PeerPolicy` has checked the node
                     self._ensure_snapshot_sender().handle_fetch(message, self.state, effects)
             case BackupRequest():
                 self._ensure_snapshot_sender().handle_backup(message, self.state, effects)

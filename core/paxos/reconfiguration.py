@@ -22,8 +22,8 @@ from ..wire.entries import INITIAL_MEMBERS, Members, Voter
 from ..wire.messages import CatchUpFrom, ChangeCheck, ChangeReport, Probe, RaiseVersion, Summary
 from ..wire.requests import ChangeKind, ChangeMember
 from ..wire.routing import to_learner, to_proposer
-from .admission import Admission
 from .membership import format_nodes, is_same_node, plan_change, resolve_voters
+from .peer_policy import PeerPolicy
 
 PEER_ROLES: Final = (Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
 
@@ -33,7 +33,7 @@ _CHECKING: Final = "the nodes are checking the change"
 class Participant:
     """Responds to a `ChangeCheck`. Runs on every node: the leader, the other members and the new node."""
 
-    def __init__(self, admission: Admission) -> None:
+    def __init__(self, admission: PeerPolicy) -> None:
         self._admission = admission
         self._attempt = 0
         self._probes: dict[Probe, None] = {}  # received in this attempt
@@ -106,7 +106,7 @@ class _Attempt:
 class Coordinator:
     """Runs on the leader for one term, and checks each requested membership change before proposing it."""
 
-    def __init__(self, admission: Admission) -> None:
+    def __init__(self, admission: PeerPolicy) -> None:
         self._admission = admission
         self._node = admission.settings.node
         self._attempt: _Attempt | None = None

@@ -237,7 +237,7 @@ class PeerHello:
     """Sent to every peer once a second, in a frame that older releases skip. Accepted even from another cluster.
 
     `to_incarnation` is the incarnation that the sender has on record for `to_node`, or 0 if there is none. For
-    `age_ms`, see `Admission.age_ms`.
+    `age_ms`, see `PeerPolicy.age_ms`.
 
     A node that is waiting for `lessor init` also sends its `incarnation`, its `settings`, and in `blocker` the
     reason why it cannot be initialized, if any.

@@ -3,12 +3,12 @@
 from dataclasses import dataclass
 from typing import Any
 
-from lessor.actors.headers import Headers
 from lessor.actors.links import Links, NodeCounters
+from lessor.actors.peer_state import PeerState
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Role
 from lessor.core.endpoints import for_role
-from lessor.core.paxos.admission import Admission, NodeSettings
+from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.wire.entries import Members
 from lessor.core.wire.messages import (
     Accept,
@@ -91,7 +91,7 @@ class Roster(dict[int, int]):
 def make_links(context: Context, endpoints: dict[int, str], disowned: list[Any], *, joined: bool = False) -> Links:
     """Return the links of node 1, in a cluster whose state has not recorded the members yet."""
     roster = Roster({} if joined else INCARNATIONS)
-    headers = Headers(Admission(NodeSettings(ME, "test", "0", endpoints, incarnation=11, joined=joined), roster))
+    headers = PeerState(PeerPolicy(NodeSettings(ME, "test", "0", endpoints, incarnation=11, joined=joined), roster))
     return Links(
         Sender(CLUSTER, ME, 11), headers, roster, NodeCounters(), context, {}, lambda *args: disowned.append(args)
     )

@@ -8,7 +8,7 @@ import pytest
 from lessor.actors.links import STALE_ROUTE_S, STALE_ROUTES_MAX
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, DirectAddress, Role, Send
-from lessor.core.paxos.admission import JOINING, Origin
+from lessor.core.paxos.peer_policy import JOINING, Origin
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import Accepted, FetchSnapshot, Heartbeat, Membership, SnapshotChunk
 from lessor.transport.headers import Header, encode_header

@@ -9,7 +9,7 @@ from lessor.cli.commands import member
 from lessor.cli.commands.backup import command as backup
 from lessor.client.ops.status import ClusterStatus, NodeStatus
 from lessor.core.gateway import Gateway
-from lessor.core.paxos.admission import NodeSettings
+from lessor.core.paxos.peer_policy import NodeSettings
 from lessor.core.wire.requests import BackupChunk, ChangeKind, ChangeMember, Counter
 
 

@@ -7,8 +7,8 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot, first_ballot
-from lessor.core.paxos.admission import ESTABLISHED, JOINING, Admission, NodeSettings, Origin, SenderKind
 from lessor.core.paxos.membership import resolve_membership
+from lessor.core.paxos.peer_policy import ESTABLISHED, JOINING, NodeSettings, Origin, PeerPolicy, SenderKind
 from lessor.core.state.records import StateHeader
 from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import (
@@ -29,7 +29,7 @@ OURS = 5
 
 
 def node1(members=None, *, roster=None, joined=False, cluster=OURS, endpoints=ENDPOINTS):
-    admission = Admission(NodeSettings(1, "test", "0", endpoints, incarnation=11, joined=joined), roster)
+    admission = PeerPolicy(NodeSettings(1, "test", "0", endpoints, incarnation=11, joined=joined), roster)
     admission.cluster = cluster
     admission.change_members(resolve_membership(members or Members(), tuple(endpoints), 1, 11, joined=joined))
     return admission

@@ -4,9 +4,9 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.errors import BadRequest
-from lessor.core.paxos.admission import Admission, NodeSettings
 from lessor.core.paxos.bootstrap import Bootstrapper, initial_state
 from lessor.core.paxos.learner import Learner
+from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import ReplaceState
@@ -20,7 +20,7 @@ def nodes(*, cut=(), **third):
     found = {}
     for node in ENDPOINTS:
         settings = {"cluster": "test", "endpoints": ENDPOINTS, "joined": True} | (third if node == 3 else {})
-        found[node] = Bootstrapper(Admission(NodeSettings(node, version="0", incarnation=11 * node, **settings)))
+        found[node] = Bootstrapper(PeerPolicy(NodeSettings(node, version="0", incarnation=11 * node, **settings)))
     for _ in range(2):
         for sender, founding in found.items():
             for receiver in set(found) - {sender}:
@@ -75,7 +75,7 @@ def test_only_the_lowest_node_founds_and_only_within_the_limit():
 
 
 def test_a_node_contacted_by_an_existing_cluster_does_not_found_another():
-    admission = Admission(NodeSettings(1, "test", "0", {1: "tcp://a:1"}, incarnation=11, joined=True))
+    admission = PeerPolicy(NodeSettings(1, "test", "0", {1: "tcp://a:1"}, incarnation=11, joined=True))
     admission.bind(5)
     with pytest.raises(BadRequest, match="lessor member replace 1"):
         Bootstrapper(admission).bootstrap(0, 0, LONG)

@@ -9,14 +9,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from typing import Any
 
-from lessor.actors.headers import Headers
 from lessor.actors.links import Links, NodeCounters
+from lessor.actors.peer_state import PeerState
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sansio.requests import Packet
 from lessor.core.effects import Address, ClientConnection, Role, Send
 from lessor.core.expiry_timer import ExpiryTimer
 from lessor.core.gateway import ClientMessage, Gateway, NodeSettings
-from lessor.core.paxos.admission import Admission, SenderKind
+from lessor.core.paxos.peer_policy import PeerPolicy, SenderKind
 from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.wire.codec import decode
 from lessor.core.wire.entries import Batch
@@ -67,7 +67,7 @@ class PeerGate(Links):
     """The production admission check for peer messages, without sockets."""
 
     def __init__(self, node: "Node", settings: NodeSettings) -> None:
-        headers = Headers(Admission(settings, node.met))
+        headers = PeerState(PeerPolicy(settings, node.met))
         super().__init__(node.identity, headers, node.met, NodeCounters(), None, {}, node.disowned)  # type: ignore[arg-type]
         self.node = node
 

@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any, cast
 import zmq
 
 from lessor.actors.gateway import GatewayShell
-from lessor.actors.headers import Headers
 from lessor.actors.links import Links, NodeCounters
+from lessor.actors.peer_state import PeerState
 from lessor.core.effects import ClientConnection, Role, Send
 from lessor.core.gateway import ClientMessage
-from lessor.core.paxos.admission import Admission, NodeSettings
+from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.wire.messages import Heartbeat
 from lessor.transport.packets import BadMessage, Sender, decode_packet, encode_packet, encode_peer_packet
 from lessor.transport.sockets import iter_messages
@@ -75,7 +75,7 @@ class PeerIngress(Links):
         settings = NodeSettings(
             node, "sim", "0", {member: f"tcp://n{member}:7411" for member in members}, incarnation=node
         )
-        headers = Headers(Admission(settings, {member: member for member in members}))
+        headers = PeerState(PeerPolicy(settings, {member: member for member in members}))
         sender = Sender(CLUSTER, node, node)
         super().__init__(
             sender, headers, unused, QuietCounters(), unused, {}, lambda peer, _: self.reported_peers.append(peer)

@@ -1,4 +1,4 @@
-"""The simulated counterpart of actors/links.py: `Admission` routes outgoing packets and filters incoming ones."""
+"""The simulated counterpart of actors/links.py: `PeerPolicy` routes outgoing packets and filters incoming ones."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 from lessor.actors.links import STALE_ROUTE_S
 from lessor.actors.proposer import HELLO_INTERVAL_MS, HELLO_INTERVAL_WAITING_MS
 from lessor.core.effects import Role
-from lessor.core.paxos.admission import JOINING, Admission, Origin, SenderKind
 from lessor.core.paxos.bootstrap import Bootstrapper
+from lessor.core.paxos.peer_policy import JOINING, Origin, PeerPolicy, SenderKind
 from lessor.core.paxos.rollback import UNKNOWN_POSITION, PeerJournals
 from lessor.core.wire.messages import (
     InboundPositionQuery,
@@ -38,7 +38,7 @@ class Header:
 class SimLinks:
     """The links of one boot of a node, shared by all its roles."""
 
-    def __init__(self, node: "Node", admission: Admission) -> None:
+    def __init__(self, node: "Node", admission: PeerPolicy) -> None:
         self.node = node
         self.admission = admission
         self.founding = Bootstrapper(admission)

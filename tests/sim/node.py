@@ -14,8 +14,8 @@ from lessor.core.effects import Address, ClientConnection, DirectAddress, Role, 
 from lessor.core.errors import Malformed
 from lessor.core.expiry_timer import ExpiryTimer
 from lessor.core.gateway import ClientMessage, Gateway
-from lessor.core.paxos.admission import Admission, NodeSettings
 from lessor.core.paxos.learner import Learner
+from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.paxos.rollback import RollbackCheckingAcceptor, load_peer_positions
 from lessor.core.wire.events import expand_runs
@@ -127,7 +127,7 @@ class Node:
         return NO_HOOKS if self.stray else self.world.hooks
 
     @property
-    def admission(self) -> Admission:
+    def admission(self) -> PeerPolicy:
         return self.links.admission
 
     @property
@@ -178,7 +178,7 @@ class Node:
         learner.watch = partial(world.applied, self)
         learner.watch_snapshot = world.installed
         settings = NodeSettings(self.number, CLUSTER_NAME, "0", self.endpoints, False, self.incarnation, self.joined)
-        self.links = links = SimLinks(self, Admission(settings, self.roster))
+        self.links = links = SimLinks(self, PeerPolicy(settings, self.roster))
         self._publish(learner)
         load_peer_positions(
             links.journals, self.disk.heard, learner.membership, self.disk.promised, links.admission.incarnation_of

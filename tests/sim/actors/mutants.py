@@ -13,7 +13,7 @@ from lessor.actors.links import Links
 from lessor.actors.proposer import ProposerShell
 from lessor.core.ballot import NO_BALLOT
 from lessor.core.effects import Effects, Send
-from lessor.core.paxos.admission import Admission
+from lessor.core.paxos.peer_policy import PeerPolicy
 from lessor.core.wire.messages import Tick
 
 from ..checkers.base import Checker
@@ -207,5 +207,5 @@ def _members_not_followed() -> Iterator[None]:
     "a node that waits to be admitted is taken for the member with its number", ActorContract, 100, CHANGING_MEMBERS
 )
 def _new_node_taken_for_member() -> Iterator[None]:
-    with _replacing(Admission, "classify", judge_by_number):
+    with _replacing(PeerPolicy, "classify", judge_by_number):
         yield

@@ -5,7 +5,7 @@ from typing import Any, Final
 from unittest import mock
 
 from lessor.core.paxos import reconfiguration
-from lessor.core.paxos.admission import Admission
+from lessor.core.paxos.peer_policy import PeerPolicy
 from lessor.core.paxos.progress import VersionUpgrade
 from lessor.core.paxos.rollback import Peer, PeerJournals
 from lessor.core.wire.messages import VersionReport
@@ -20,7 +20,7 @@ CARELESS: Final = {"careless": 100, "hurried": 1, "nodes": 3, "clients": 1, "dur
 
 @_mutant("any node with the number of a member is taken for that member", OperatorSafety, 40, changes=CARELESS)
 def _admitted_by_number() -> Iterator[None]:
-    with _replacing(Admission, "classify", judge_by_number):
+    with _replacing(PeerPolicy, "classify", judge_by_number):
         yield
 
 
@@ -32,13 +32,13 @@ def _no_probes() -> Iterator[None]:
 
 @_mutant("a cluster that was founded by accident does not give way", OperatorSafety, 100, changes=CARELESS)
 def _no_giving_way() -> Iterator[None]:
-    with mock.patch.object(Admission, "must_yield", return_value=False):
+    with mock.patch.object(PeerPolicy, "must_yield", return_value=False):
         yield
 
 
 @_mutant("an established cluster gives way to a stranger", OperatorSafety, 100, changes=CARELESS)
 def _established_gives_way() -> Iterator[None]:
-    with mock.patch.object(Admission, "must_yield", lambda self, age_ms: self.age_ms <= age_ms):
+    with mock.patch.object(PeerPolicy, "must_yield", lambda self, age_ms: self.age_ms <= age_ms):
         yield
 
 

@@ -7,9 +7,9 @@ from unittest import mock
 
 from lessor.core.ballot import quorum
 from lessor.core.effects import Effects, Send
-from lessor.core.paxos.admission import Admission, Origin, SenderKind
 from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.membership import resolve_membership
+from lessor.core.paxos.peer_policy import Origin, PeerPolicy, SenderKind
 from lessor.core.wire.entries import Members
 from lessor.core.wire.messages import Membership, Progress
 
@@ -42,7 +42,7 @@ def _new_member_counts_early() -> Iterator[None]:
 
     with (
         mock.patch("lessor.core.paxos.learner.resolve_membership", by_number),
-        _replacing(Admission, "classify", judge_by_number),
+        _replacing(PeerPolicy, "classify", judge_by_number),
     ):
         yield
 
@@ -50,7 +50,7 @@ def _new_member_counts_early() -> Iterator[None]:
 def judge_by_number(original: Any) -> Any:
     """Wrap the admission check to accept any node that has a member's ID."""
 
-    def judge(self: Admission, origin: Origin) -> SenderKind:
+    def judge(self: PeerPolicy, origin: Origin) -> SenderKind:
         verdict: SenderKind = original(self, origin)
         known = origin.node in self.membership.nodes
         return (

@@ -7,7 +7,7 @@ from unittest import mock
 from lessor.core.ballot import Ballot
 from lessor.core.gateway import Gateway
 from lessor.core.paxos.acceptor import Acceptor
-from lessor.core.paxos.admission import Admission
+from lessor.core.paxos.peer_policy import PeerPolicy
 from lessor.core.paxos.proposer import Proposer
 
 from ..checkers.p10_bounds import ResourceBounds
@@ -20,13 +20,13 @@ MAJORITY: Final = CHANGING | {"majority": 1, "clients": 1, "duration_ms": 200, "
 
 @_mutant("a node that has missed a change learns only from its old members", MajorityProgress, 60, changes=MAJORITY)
 def _learns_only_from_members() -> Iterator[None]:
-    with mock.patch.object(Admission, "classify", Admission._classify_by_membership):
+    with mock.patch.object(PeerPolicy, "classify", PeerPolicy._classify_by_membership):
         yield
 
 
 @_mutant("a hello does not say where its sender can be reached", MajorityProgress, 150, changes=MAJORITY)
 def _hello_without_addresses() -> Iterator[None]:
-    with mock.patch.object(Admission, "addresses", ()):
+    with mock.patch.object(PeerPolicy, "addresses", ()):
         yield
 
 

@@ -3,17 +3,17 @@
 import threading
 from collections.abc import Callable
 
-from ..core.paxos.admission import Admission
 from ..core.paxos.bootstrap import Bootstrapper
+from ..core.paxos.peer_policy import PeerPolicy
 from ..core.paxos.rollback import UNKNOWN_POSITION, Peer, PeerJournals, PeerPositions
 from ..core.wire.messages import JournalPosition
 from ..transport.headers import Header, encode_header
 
 
-class Headers(PeerJournals):
+class PeerState(PeerJournals):
     """Thread-safe and shared by a node's roles, since each of them needs to see the headers that the others receive."""
 
-    def __init__(self, admission: Admission) -> None:
+    def __init__(self, admission: PeerPolicy) -> None:
         self.admission = admission
         """Kept up to date by the learner."""
         self.bootstrapper = Bootstrapper(admission)

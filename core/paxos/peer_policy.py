@@ -96,7 +96,7 @@ class SenderKind(enum.Enum):
         return self is SenderKind.CATCH_UP_SOURCE and isinstance(message, _REQUIRES_BINDING)
 
 
-class Admission:
+class PeerPolicy:
     """A node's view of its peers, shared by all roles: each attribute has one writer and is replaced atomically.
 
     This view may reflect a membership change that some role has not seen yet. That is safe: each change starts a new
