@@ -152,3 +152,4 @@ nav:
           - decisions/0015-a-majority-first.md
           - decisions/0016-interpreter-assumptions.md
           - decisions/0017-renewals-name-their-leases.md
+          - decisions/0018-an-engine-for-each-api.md
