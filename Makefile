@@ -17,7 +17,7 @@ export PYTHONDONTWRITEBYTECODE :=
 
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
-.PHONY: help run test deep mutants model lowest client windows docs check format bench dist up down chaos chaos-smoke clean python links client-environment
+.PHONY: help run test deep mutants model cost lowest client windows docs check format bench dist up down chaos chaos-smoke clean python links client-environment
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "%-12s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -44,6 +44,10 @@ mutants: $(VENV)/.dev | tests/__pycache__ ## inject known bugs one at a time and
 model: | python ## check the model of the consensus protocol with Spin; see ARGS=--help
 	@$(say) 'checking the model of the consensus protocol'
 	@$(PYTHON) spec/check.py $(ARGS)
+
+cost: $(VENV)/.server ## count the calls of one lock and compare them with the recorded counts; see ARGS=--help
+	@$(say) 'counting the calls of one lock'
+	@$(BIN)/python -m tests.cost $(ARGS)
 
 # These tests cover all the code that uses third-party packages directly.
 near_packages := core/test_codec.py storage transport actors client/api/test_sync.py client/api/test_aio.py client/runtime/test_cleanup.py
