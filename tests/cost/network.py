@@ -125,5 +125,8 @@ class Context:
     def socket(self, kind: int, socket_class: type[Socket] = Socket) -> Socket:
         return socket_class(self, kind)
 
+    def destroy(self, _linger: int | None = None) -> None:
+        """Do nothing. A node that fails to start calls this."""
+
 
 network = Network()
