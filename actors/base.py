@@ -110,6 +110,8 @@ class Shell(pykka.ThreadingActor):
     turn_order = 0
     """The role's position in each pass of the loop. The order lets a single pass carry a response from the learner to
     the client, and a request from the client to the journal."""
+    sheds_load = False
+    """Whether the core needs `Tick.busy_ms`."""
 
     def __init__(self, supervisor: Supervisor, links: Links) -> None:
         super().__init__()
@@ -174,7 +176,8 @@ class Shell(pykka.ThreadingActor):
             writes += effects.writes
             sends += effects.sends
         # Read the clock only after the whole batch has arrived, so that no timestamp predates its message.
-        wall_ms, busy_ms = time.time_ns() // 1_000_000, self.supervisor.work_clock.read_ms()
+        wall_ms = time.time_ns() // 1_000_000
+        busy_ms = self.supervisor.work_clock.read_ms() if self.sheds_load else 0
         effects = core.step(Tick(now_ms(), random.random(), wall_ms, busy_ms))  # noqa: S311 - election jitter
         writes += effects.writes
         sends += effects.sends

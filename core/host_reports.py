@@ -45,7 +45,8 @@ class HostReports:
         """Whether client requests must wait for the first report."""
         self.tag = 0
         """The tag of the command in flight in this term, or 0."""
-        self._parts: deque[list[DeadClient]] = deque()  # each fits in a command; the first may be in flight
+        self.parts: deque[list[DeadClient]] = deque()
+        """The reports, split so that each part fits in a command. The first may be in flight."""
         self._has_report = False
         self._awaited_parts = 0  # how many parts of the first report are left
         self._downtime_ms = 0
@@ -54,12 +55,8 @@ class HostReports:
         self._start_clock_ms = 0  # a lower bound on the lease clock that earlier nodes left behind
 
     @property
-    def has_work(self) -> bool:
-        return bool(self._parts)
-
-    @property
     def are_applied(self) -> bool:
-        return self._has_report and not self._parts
+        return self._has_report and not self.parts
 
     def add(self, report: HostReport) -> None:
         # A number that the log cannot hold matches no session either.
@@ -72,10 +69,10 @@ class HostReports:
                 self._awaited_parts, self._downtime_ms = len(parts), max(0, report.downtime_ms)
         for part in parts:
             # Reports that arrive during a commit share the next one, but none is split just to fill a command.
-            if len(self._parts) > max(1, self._awaited_parts) and len(self._parts[-1]) + len(part) <= limit:
-                self._parts[-1] += part
+            if len(self.parts) > max(1, self._awaited_parts) and len(self.parts[-1]) + len(part) <= limit:
+                self.parts[-1] += part
             else:
-                self._parts.append(part)
+                self.parts.append(part)
         self._has_report = True
 
     def observe(self, summary: Summary, leading: Ballot) -> None:
@@ -94,16 +91,16 @@ class HostReports:
         """Return the command to submit under `tag`, if one is due."""
         # Once this leader's `Lead` is applied, so is everything that earlier nodes left in the journal.
         is_ready = summary.term == leading != NO_BALLOT and summary.version >= versions.HOST_REPORTS
-        if self.tag or not self._parts or not is_ready:
+        if self.tag or not self.parts or not is_ready:
             return None
         if self._advance_to_ms is None:  # computed once, so that applying a command twice changes nothing
             self._advance_to_ms = self._start_clock_ms + self._downtime_ms if self._downtime_ms else 0
         self.tag = tag
-        return ReportHost(self._advance_to_ms, tuple([number for item in self._parts[0] for number in _numbers(item)]))
+        return ReportHost(self._advance_to_ms, tuple([number for item in self.parts[0] for number in _numbers(item)]))
 
     def on_applied(self) -> None:
         self.tag = 0
-        self._parts.popleft()
+        self.parts.popleft()
         self._awaited_parts = max(0, self._awaited_parts - 1)
         self.is_awaited = self._awaited_parts > 0
 

@@ -92,13 +92,15 @@ class DataDirectory:
         self.identity: Final = identity
         self._is_joining = joins
         self._node_db = self.path / "node.db"
+        self._lock_path = str(self.path / "lock")  # `check` runs after every commit, and `Path` is slow
         self._write_lock = threading.Lock()
         resolved_store = resolve_store(store)  # first, so that a typo leaves nothing behind
         try:
             if not self._node_db.exists():
                 self.check_for_misplaced_files()
             _create_directory(self.path)
-            self._lock_fd = _take_lock(self.path / "lock")
+            self._lock_fd = _take_lock(Path(self._lock_path))
+            self._lock_inode = os.fstat(self._lock_fd).st_ino  # not reused while the file is open
         except OSError as error:
             raise translate_os_error(error, self.path) from error
         _open_directories.add(self)
@@ -276,7 +278,7 @@ class DataDirectory:
     def check(self) -> None:
         """Raise `StorageFailed` if the directory was removed or replaced, since writes would not survive a restart."""
         try:
-            in_place = (self.path / "lock").stat().st_ino == os.fstat(self._lock_fd).st_ino
+            in_place = self._lock_fd >= 0 and os.stat(self._lock_path).st_ino == self._lock_inode  # noqa: PTH116
         except OSError:
             in_place = False
         if not in_place:

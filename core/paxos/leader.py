@@ -89,10 +89,10 @@ class LeaderTerm:
 
     def advance_clock(self, gap_ms: int) -> None:
         """Account for the time since the last tick."""
-        before_ms = self.elapsed_ms
+        before_ms = self.clock.elapsed_ms
         self._counters.skipped_ms += self.clock.advance(gap_ms, has_slots_in_flight=bool(self.in_flight))
         # Even an idle cluster must record that it is established: see `PeerPolicy.age_ms`.
-        self.batch_due |= before_ms <= limits.PROVISIONAL_MS < self.elapsed_ms
+        self.batch_due |= before_ms <= limits.PROVISIONAL_MS < self.clock.elapsed_ms
 
     def retransmit(self, now_ms: int, applied_upto: int, effects: Effects) -> None:
         """Resend overdue slots to every acceptor."""

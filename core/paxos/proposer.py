@@ -179,12 +179,14 @@ class Proposer:
                 self._tick(message, effects)
             case Progress():
                 self._on_progress(message, effects)
-                self._apply_membership(message.membership, effects)
+                if message.membership is not None:
+                    self._apply_membership(message.membership, effects)
             case Installed(slot):
                 self.applied_upto = max(self.applied_upto, slot)
                 if self._has_prepared:  # a snapshot does not say under which ballots its slots were chosen
                     self._give_up(effects)
-                self._apply_membership(message.membership, effects)
+                if message.membership is not None:
+                    self._apply_membership(message.membership, effects)
             case Heartbeat():
                 self._on_heartbeat(message, effects)
             case VersionQuery(ballot, sent_ms):
@@ -282,9 +284,9 @@ class Proposer:
         self.peers = tuple([member for member in self.members if member != self.node])
         self.quorum = quorum(len(self.members))
 
-    def _apply_membership(self, new: Membership | None, effects: Effects) -> None:
+    def _apply_membership(self, new: Membership, effects: Effects) -> None:
         """Adopt a new membership. This ends any term, since promises from the old members do not bind the new ones."""
-        if new is None or new.epoch < self.epoch or (new.epoch, new.is_voter) == (self.epoch, self._is_voter):
+        if new.epoch < self.epoch or (new.epoch, new.is_voter) == (self.epoch, self._is_voter):
             return
         if self.term is not None:
             self._send_heartbeat(self.term, effects)  # tells the old members that the change is chosen

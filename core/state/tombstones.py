@@ -161,7 +161,7 @@ class Tombstones:
 
     def sweep(self) -> None:
         """Delete the non-blocking tombstones whose retention period has passed."""
-        cutoff_ms = self._context.clock_ms - limits.TOMBSTONE_RETENTION_MS
+        cutoff_ms = self._context.header.clock_ms - limits.TOMBSTONE_RETENTION_MS
         while self._non_blocking and self._records[self._non_blocking[0]].ended_at_ms <= cutoff_ms:
             self._drop(self._records[self._non_blocking[0]])
 

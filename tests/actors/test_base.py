@@ -86,6 +86,7 @@ class FakeLinks:
 
 class FakeActor(Shell):
     role_name = "fake"
+    sheds_load = True
 
     def __init__(self, supervisor: Supervisor, recorder: Recorder) -> None:
         super().__init__(supervisor, FakeLinks(recorder))  # type: ignore[arg-type]
