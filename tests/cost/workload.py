@@ -6,7 +6,6 @@ because each virtual process has its own copy.
 
 import os
 import sys
-import time
 from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -45,14 +44,14 @@ def measure(directory: Path) -> Costs:
 
     servers = {number: Process() for number in ENDPOINTS}
     nodes = {number: _run(servers[number], partial(_start_node, number, directory))[0] for number in servers}
-    time.sleep(ELECTION_S)
+    machine.wait(ELECTION_S)
     client = Process()
     _run(client, partial(_work, 0, 1))
     costs: Costs = {"modules imported by a first lock": dict.fromkeys(client.modules, 1)}
 
     for workers, pairs_each, network.latency_s in LOADS:
         _run(client, *[partial(_work, worker, 3) for worker in range(workers)])  # some code is generated on first use
-        time.sleep(1 - time.monotonic() % 1)  # so that the same timers fire, however long the start took
+        machine.wait(-machine.now_ns % 10**9 / 1e9)  # so that the same timers fire, however long the start took
         leader, *followers = sorted(nodes, key=lambda number: -nodes[number].counters.counts["client_packets"])
         roles = {"client": [client], "leader": [servers[leader]], "follower": [servers[one] for one in followers]}
         for process in (client, *servers.values()):
