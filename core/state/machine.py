@@ -347,8 +347,8 @@ class StateMachine:
 
     def _execute(self, command: Command, responding: bool) -> Result:  # noqa: FBT001
         operation: Any = command.operation
-        handler = self._handlers.get(type(operation))  # operations with a handler run exactly once
-        if handler is None:
+        exactly_once = type(operation) in self._handlers
+        if not exactly_once:
             if isinstance(operation, Upgrade):
                 return self._upgrade(operation)
             if isinstance(operation, SESSIONLESS):
@@ -361,7 +361,7 @@ class StateMachine:
         if session is None or error_code:
             return failed(error_code)
         sessions.touch(session, command.acked_below)
-        if handler is not None:
+        if exactly_once:
             # The reply cache is replicated, so a retry finds the original result even under a new leader (P6).
             result = sessions.find_reply(session, number)
             if result is None and session.record.owner:
@@ -372,7 +372,7 @@ class StateMachine:
                 if command.restricted or context.size.is_full:
                     result = self._check_rights_and_space(command)
                 if result is None:
-                    result = handler(operation, session)
+                    result = self._run(operation, session)
                 if not context.uses_codes:
                     result = downgrade_to_v1(result)
                 sessions.cache_reply(session, number, result)
