@@ -336,7 +336,8 @@ class Tick:
 
     `now_ms` is the node's monotonic time, read after all other messages in the batch arrived. `random` is in [0, 1)
     and is a core's only source of randomness. `wall_ms` is the wall clock, for display only. `busy_ms` is the total
-    time that the node's roles have spent working, as opposed to waiting for messages or their disk.
+    time that the node's roles have spent working, as opposed to waiting for messages or their disk. Only the gateway
+    gets it.
     """
 
     now_ms: int
