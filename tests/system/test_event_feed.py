@@ -15,7 +15,8 @@ from ..support.waiting import until
 
 pytestmark = pytest.mark.deep
 
-SUBSCRIBER = example("itertools.cycle(sys.argv", language="python").text
+PRELUDE = example("def open_socket", language="python").text.partition("\nfeed = ")[0]
+SUBSCRIBER = PRELUDE + example("itertools.cycle(sys.argv", language="python").text
 
 
 class Subscriber:
