@@ -21,6 +21,7 @@ from lessor.testing import Cluster
 
 from ...support.platforms import needs_linux
 from ...support.sockets import free_port
+from ...support.upgrades import wait_for_upgrade
 from ...support.waiting import until
 from ..loops import Body, run_with_client
 
@@ -374,14 +375,15 @@ def test_discarded_events_are_reported_as_missed(tmp_path: Path, monkeypatch: py
 
 def test_a_watch_resumes_from_the_archive(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Only old renewals are left out, and they are no gap."""
-    monkeypatch.setattr(limits, "EVENTS_RETAINED", 4)
     port = free_port()
     with lessor.embedded(tmp_path, port) as node, lessor.connect(node.endpoints) as client:
+        wait_for_upgrade([node.endpoints])
         for _ in range(4):
             lease = client.acquire("x", 600, auto_renew=False)
             for _ in range(5):
                 lease.renew()
             lease.release()
+    monkeypatch.setattr(limits, "EVENTS_RETAINED", 4)  # not earlier: the archive starts only with the first save
     with (
         lessor.embedded(tmp_path, port) as node,
         lessor.connect(node.endpoints) as client,
