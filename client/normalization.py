@@ -4,7 +4,7 @@ A subclass can override formatting, comparison and hashing: `f"{Job.REPORT}"` is
 "report". Without normalization, two programs could take different locks for the same name.
 """
 
-from dataclasses import fields, is_dataclass, replace
+from dataclasses import is_dataclass
 from typing import Any, Final, TypeVar
 
 from ..core.wire.access import Right
@@ -32,6 +32,6 @@ def normalize(value: T) -> T:
     elif isinstance(value, tuple):
         converted = tuple([normalize(item) for item in value])
     elif is_dataclass(cls) and cls.__module__.startswith(_WIRE_PACKAGE):
-        converted = replace(converted, **{field.name: normalize(getattr(value, field.name)) for field in fields(cls)})
+        converted = cls(*[normalize(getattr(value, name)) for name in converted.__match_args__])
     result: T = converted
     return result

@@ -74,10 +74,10 @@ def _to_segment(segment: object, *, allow_ids: bool) -> str:
         return normalize(segment)
     if not allow_ids:
         raise BadRequest(f"each path segment must be a string, got {type(segment).__name__}")
-    from uuid import UUID  # noqa: PLC0415 - slow to import
-
     if isinstance(segment, int) and not isinstance(segment, bool):
         return str(normalize(segment))
+    from uuid import UUID  # noqa: PLC0415 - slow to import
+
     if isinstance(segment, UUID) or type(segment) is date:
         return str(segment)
     raise BadRequest(f"each path segment must be a string, an integer, a UUID or a date, got {type(segment).__name__}")
