@@ -13,7 +13,6 @@ from ..durations import Duration
 from ..errors import BadRequest
 from ..resources import ResourceSpec
 from ..shared.acquire_options import parse_acquire_options
-from ..shared.client import check_claim
 from ..shared.client_ref import ClientRef
 from ..shared.functions import check_decorated, ensure_finished
 from ..shared.notify import LossAction
@@ -124,7 +123,6 @@ def lock(
         options = parse_acquire_options(
             spec, ttl, timeout, data=data, max_hold=max_hold, on_lost=on_lost, keeper=keeper, allow_async=True
         )
-        check_claim(options)
         return Lock(
             client,
             options,

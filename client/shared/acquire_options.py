@@ -5,9 +5,9 @@ from typing import Generic, Self, TypeVar
 
 from ...core import limits
 from ...core.value import value
-from ...core.wire.commands import FOREVER
+from ...core.wire.commands import DEFAULT_NAMESPACE, FOREVER, Claim
 from ...core.wire.resources import Resource
-from ...core.wire.validation import check_flag
+from ...core.wire.validation import check_flag, check_operation
 from ...platforms.posix import require_posix
 from ..durations import Duration, to_milliseconds, ttl_to_milliseconds
 from ..errors import BadRequest
@@ -34,6 +34,21 @@ class AcquireOptions(Generic[L]):
     keeper: bool
     outlives_task: bool = False  # deadlock detection must not attribute the lease to the caller
 
+    def to_claim(self, namespace: str, default_holder: str, task_id: int = 0) -> Claim:
+        """Build the request. `task_id` identifies the caller for deadlock detection; 0 disables it."""
+        holder = default_holder if self.holder is None else self.holder
+        return Claim(
+            namespace,
+            self.resources,
+            holder,
+            self.data,
+            self.ttl_ms,
+            self.wait_ms,
+            self.detached,
+            self.terms.max_hold_ms,
+            task_id,
+        )
+
     def with_timeout(self, *, blocking: bool, timeout: Duration | None) -> Self:
         """Apply the arguments of `Lock.acquire`, or raise BadRequest. A timeout of -1 means the lock's default."""
         check_flag("blocking", blocking)
@@ -59,7 +74,7 @@ def parse_acquire_options(
     on_lost: LossAction[L] | None = None,
     keeper: str | None = None,
 ) -> AcquireOptions[L]:
-    """Validate the arguments of `Client.acquire`. Wire format limits are checked later, when the claim is built.
+    """Validate the arguments of `Client.acquire`, or raise BadRequest.
 
     `allow_async` is True if the client can run coroutine callbacks.
     """
@@ -72,7 +87,7 @@ def parse_acquire_options(
     terms = DEFAULT_TERMS
     if auto_renew is not True or max_hold is not None or progress_timeout is not None:
         terms = parse_lease_terms(ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout)
-    return AcquireOptions(
+    options = AcquireOptions(
         to_resources(name),
         ttl_ms,
         wait_ms,
@@ -83,6 +98,8 @@ def parse_acquire_options(
         on_lost,
         keeper is not None,
     )
+    check_operation(options.to_claim(DEFAULT_NAMESPACE, "holder"))  # a client validates its own namespace and holder
+    return options
 
 
 def parse_lease_terms(

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import fields
 from functools import lru_cache
 from random import random
-from typing import Any, Final, Self, TypedDict, TypeVar
+from typing import Any, Final, Self, TypedDict
 
 from ...core import limits
 from ...core.endpoints import split_url
@@ -21,11 +21,8 @@ from ..errors import BadRequest
 from ..normalization import normalize
 from ..sansio.protocol import Protocol
 from ..sansio.session import parse_session_ticket
-from .acquire_options import AcquireOptions
 from .credentials import KeyFile, find_key_file, load_credentials
 from .settings import ENDPOINTS_HINT, ENDPOINTS_VARIABLE, Settings, find_endpoints, resolve
-
-L = TypeVar("L")
 
 
 class _ImplicitNamespace(str):
@@ -152,31 +149,6 @@ class ClientConfig:
         protocol.on_session_end = self.on_session_end
         protocol.credentials = self._credentials
         return protocol
-
-    def make_claim(self, namespace: str, options: AcquireOptions[L], task_id: int = 0) -> Claim:
-        """Build and validate a claim. `task_id` identifies the caller for deadlock detection; 0 disables it."""
-        return _make_claim(namespace, self.holder, options, task_id)
-
-
-def check_claim(options: AcquireOptions[L]) -> None:
-    """Raise BadRequest if no client could send a claim with these options."""
-    _make_claim(DEFAULT_NAMESPACE, "holder", options, 0)
-
-
-def _make_claim(namespace: str, default_holder: str, options: AcquireOptions[L], task_id: int) -> Claim:
-    claim = Claim(
-        namespace,
-        options.resources,
-        default_holder if options.holder is None else options.holder,
-        options.data,
-        options.ttl_ms,
-        options.wait_ms,
-        options.detached,
-        options.terms.max_hold_ms,
-        task_id,
-    )
-    check_operation(claim)
-    return claim
 
 
 @lru_cache(1)  # `gethostname` releases the GIL, and reacquiring it is slow with many threads

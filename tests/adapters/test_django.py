@@ -236,6 +236,8 @@ def test_misuse_is_refused():
         pass
     with pytest.raises(lessor.BadRequest, match="timeout"):
         locked_transaction("x", timeout=-1)
+    with pytest.raises(lessor.BadRequest, match="at most"):
+        locked_transaction("x" * 10_000)
 
 
 def test_a_bare_call_warns_at_its_line():
