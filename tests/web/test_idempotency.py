@@ -5,6 +5,7 @@ import http.client
 import json
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from typing import Any
 
 import pytest
@@ -226,6 +227,42 @@ def test_a_wait_that_timed_out_does_not_use_up_the_key(
         assert post(web, key, BODY | {"timeout": 0.01})[0] == 409
         assert post([web, other][instances - 1], key, BODY | {"name": "y", "timeout": 20})[0] == 201
         until(lambda: len(client.describe("x")) == 1, "the abandoned claim is withdrawn")
+
+
+def test_a_wait_that_disconnected_keeps_its_place(
+    web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(idempotency, "PLACE_KEPT_S", 600)
+    idle_looks, follow = [], idempotency._Attempt._follow
+
+    async def note_look(attempt, *args, **kwargs):
+        idle_looks.append(attempt.is_idle)
+        return await follow(attempt, *args, **kwargs)
+
+    monkeypatch.setattr(idempotency._Attempt, "_follow", note_look)
+    with client.lock("x"):
+        connection = start_post(web, key, BODY | {"timeout": 60})
+        until(lambda: len(client.describe("x")) == 2, "the request is queued")
+        place = client.describe("x")[1].claim
+        connection.close()
+        until(lambda: sum(idle_looks) >= 2, "the attempt has lost its request")
+    looks = len(idle_looks)
+    until(lambda: len(idle_looks) >= looks + 2 or not client.describe("x"), "the attempt has seen its grant")
+    assert post(web, key)[1]["claim"] == place
+
+
+@pytest.mark.parametrize("retry", [BODY | {"holder": "second"}, {name: BODY[name] for name in ("name", "ttl", "data")}])
+def test_an_abandoned_wait_does_not_take_another_holder_for_its_retry(
+    web: WebClient, other: WebClient, client: lessor.Client, retry: dict[str, Any]
+) -> None:
+    key = f"holder-{len(retry)}"
+    with client.lock("x"):
+        assert post(web, key, BODY | {"timeout": 0.01})[0] == 409
+        connection = start_post(other, key, retry | {"timeout": 60})
+        until(lambda: any(claim.waiting and claim.holder != "cron" for claim in client.describe("x")), "it is queued")
+    with closing(connection):
+        assert connection.getresponse().status == 201
+    assert [lease.holder == "cron" for lease in client.describe("x")] == [False]
 
 
 def test_waits_with_fresh_keys_do_not_starve_each_other(

@@ -17,7 +17,6 @@ Invariants:
 import asyncio
 import hashlib
 import json
-import math
 import re
 import time
 from contextlib import suppress
@@ -87,7 +86,6 @@ class _Attempt:
     async def wait(self, client: Client, deadline: float) -> Lease | int | None:
         """Wait for the result on behalf of a request. Raise StillWaiting if the claim is queued at the deadline."""
         self._requests += 1
-        self._may_keep_grant = False
         self._changed.set()
         try:
             timeout = max(deadline - time.monotonic(), 0 if self.may_wait else POLL_INTERVAL_S)
@@ -129,17 +127,19 @@ class _Attempt:
             claims = twins or [claim for claim in claims if claim.waiting]
             if not claims or not all(claim.waiting for claim in claims):
                 return False
-            self._may_keep_grant = not await self._may_follow_abandoned(client, twins[0].claim if twins else math.inf)
+            await self._review_queue(client, twins)
         except LessorError as error:
             error.indefinite = True  # the attempt goes on
             raise
         return True
 
-    async def _may_follow_abandoned(self, client: Client, place: float) -> bool:
-        """Return whether a claim before `place` may be, or become, the unwanted grant of another key."""
+    async def _review_queue(self, client: Client, twins: list[LeaseView]) -> None:
+        """Allow keeping a grant once no claim ahead can be the unwanted grant of another key. None can join them."""
+        if self._may_keep_grant or not twins or not all(twin.waiting for twin in twins):
+            return
         pages = await asyncio.gather(*[client.describe(resource.path) for resource in self._params.resources])
-        return any(
-            claim.claim < place
+        self._may_keep_grant = not any(
+            claim.claim < twins[0].claim
             and (claim.waiting or claim.held_for < PLACE_KEPT_S + POLL_INTERVAL_S)
             and any(is_marker(resource.path) or not resource.path for resource in claim.resources)
             for page in pages
@@ -229,10 +229,11 @@ class _Attempt:
                 is_first = not is_behind and bool(twins) and twins[0].waiting
                 if not await self._follow(client, state, twins, is_behind=is_behind):
                     return False
-                if not is_behind and any(_is_same_request(twins[0], twin) for twin in twins[1:]):
+                if not is_behind and any(self._is_retry(twins[0], twin) for twin in twins[1:]):
                     self._wanted_at = time.monotonic()
                     if lease:
                         return True
+                await self._review_queue(client, twins)  # a request that disconnects never gets to its deadline
             if lease and not (self._requests or self._may_keep_grant):
                 return False
         return False
@@ -244,6 +245,12 @@ class _Attempt:
         if is_behind and not twins[0].waiting and twins[0].held_for >= ORPHAN_AFTER_S:
             await self._records.release_unrecorded(client, state, twins[0])
         return (await self._records.read(client, self._key)).unchanged == state.unchanged
+
+    def _is_retry(self, own: LeaseView, twin: LeaseView) -> bool:
+        """Compare two twins. Each process has its own default holder, and its own mode for the marker."""
+        first, second = ([item for item in claim.resources if not is_marker(item.path)] for claim in (own, twin))
+        is_same_holder = self._params.holder is None or own.holder == twin.holder
+        return is_same_holder and (first, own.ttl, own.data) == (second, twin.ttl, twin.data)
 
     async def _list_twins(self, client: Client) -> list[LeaseView]:
         return self._select_twins(await client.describe(make_marker(self._key)))
@@ -328,12 +335,6 @@ def _find_own(twins: list[LeaseView], client: Client) -> int:
     """Return the place of this process's latest claim among the twins, or the last place if it has none yet."""
     session = client._connection.protocol.session_number  # noqa: SLF001 - Client does not expose it
     return max((place for place, twin in enumerate(twins) if twin.session == session), default=len(twins))
-
-
-def _is_same_request(one: LeaseView, other: LeaseView) -> bool:
-    """Compare two twins. Each process has its own default holder, and its own mode for the marker."""
-    first, second = ([item for item in twin.resources if not is_marker(item.path)] for twin in (one, other))
-    return (first, one.ttl, one.data) == (second, other.ttl, other.data)
 
 
 def _check_same_request(fingerprint: str, other: str) -> None:
