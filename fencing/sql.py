@@ -183,8 +183,9 @@ class SqlGuard:
     def prune(self, connection: DbApiConnection, keep: int = limits.FENCE_ROWS_KEPT) -> int:
         """Delete all but about `keep` of the most recent fence rows, and return how many were deleted.
 
-        This is safe at any time, because names without a row reject every token older than the newest one deleted. That
-        can include a long-standing holder's token, unless the guard has `confirm_with`. It commits in batches.
+        This is safe at any time, because names without a row reject every token below a floor, which is at least the
+        newest one deleted. That can include a long-standing holder's token, unless the guard has `confirm_with`. It
+        commits in batches.
 
         Raises:
             GuardBusy: a row is in use. Try again later.
@@ -204,7 +205,7 @@ class SqlGuard:
             else:
                 cutoff = 0  # rows without a token do not involve the floor
         if self._dialect == "mariadb":
-            self._prune_markers(connection, ceiling)
+            total += self._prune_markers(connection, ceiling)
         return total
 
     def _list_old_rows(self, connection: DbApiConnection, cutoff: int) -> list[tuple[Any, ...]]:
@@ -239,11 +240,11 @@ class SqlGuard:
         matches = [f"(name = {{name{index}}} AND token = {{token{index}}})" for index in range(len(rows))]
         self._execute(connection, self._statements.delete + " OR ".join(matches), **values)
 
-    def _prune_markers(self, connection: DbApiConnection, ceiling: int) -> None:
+    def _prune_markers(self, connection: DbApiConnection, ceiling: int) -> int:
         """Delete the markers (see `paths`) that have no rows below them. The next run can then prune their paths.
 
         A path with a token but no marker does not check its snapshot against the floor. If that token may be older than
-        a pruned child's, it must therefore go before the marker.
+        a pruned child's, it must therefore go before the marker. Return the number of such paths.
         """
         with commit_or_roll_back(connection):
             markers = connections.query(connection, *self._bind(LIST_MARKERS))
@@ -254,8 +255,8 @@ class SqlGuard:
             with commit_or_roll_back(connection):
                 if not self._has_children(connection, path):
                     tokens[path] = self._read_token(connection, READ, name=path)
-        if old := [(path, token) for path, token in tokens.items() if 0 < token < floor]:
-            self._prune_rows(connection, sorted(old, key=lambda row: row[1]), ceiling)
+        old = sorted([(path, token) for path, token in tokens.items() if 0 < token < floor], key=lambda row: row[1])
+        deleted = len(old) if old and self._prune_rows(connection, old, ceiling) else 0
         is_galera = bool(tokens) and galera.detect(connection)
         for path in tokens:
             with self._pruning(connection):
@@ -267,6 +268,7 @@ class SqlGuard:
                     if is_galera:  # the path no longer conflicts with a child that is under way on a lagging node
                         self._execute(connection, galera.conflict_with_children(path))
                         self._execute(connection, galera.delete_conflict_rows(path))
+        return deleted
 
     def _has_children(self, connection: DbApiConnection, path: str) -> bool:
         return bool(self._read_token(connection, ANY_BELOW, low=f"{path}/", high=(path.encode() + MARKER).hex()))
