@@ -179,7 +179,7 @@ def test_keys_are_added_and_removed_while_the_node_runs(single: Keyed, caplog: p
 
         with caplog.at_level(logging.WARNING):
             until(is_refused, "the removed key to be refused")
-        assert "a key in use was removed; closing its connection [keys_removed]" in caplog.text
+            until(lambda: "a key in use was removed; closing its connection [keys_removed]" in caplog.text, "a warning")
         assert single.counted("connections_refused") == 0, "that counter is for a lack of descriptors"
         make_key(single.keys, "carol", replace=True)  # a new key with the same name does not revive the old one
         with pytest.raises(lessor.KeyRefused):
@@ -204,6 +204,7 @@ def test_a_removed_key_is_disconnected_and_counted_once_even_if_it_falls_silent(
         for _ in range(3):
             socket.send(b"dropped")
         assert monitor.poll(60_000), "the connection is still open"
+        until(lambda: single.counted("keys_removed") > before, "the removal to be counted")
         assert single.counted("keys_removed") == before + 1
 
 

@@ -289,9 +289,8 @@ class IngressGuard:
         for fd, close_at in list(self._close_at.items()):
             if fd not in self._connections:  # already closed, and its number may be reused
                 del self._close_at[fd]
-            elif time.monotonic() >= close_at and not self._connections[fd].closed:
+            elif time.monotonic() >= close_at and self._close_connection(fd):
                 self._counters.warn("keys_removed", "a key in use was removed; closing its connection")
-                self._close_connection(fd)
 
     def _select_connections(self) -> list[int]:
         if self._epoll is None:

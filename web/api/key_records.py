@@ -129,7 +129,8 @@ class KeyRecords:
 
     async def release_unrecorded(self, client: Client, state: KeyState, grant: LeaseView) -> None:
         """Release another attempt's grant, unless it may have been recorded, and so reported, unknown to `state`."""
-        # A server that cannot see a lease takes it for ended, and deletes its record. Half allows for clock errors.
+        # A server that cannot see a lease takes it for ended, and deletes its record. Half allows for clock errors,
+        # and for outages, during which `held_for` stands still but the record ages.
         if grant.held_for >= limits.WEB_IDEMPOTENCY_S / 2:
             return
         belongs_in_shared = read(*state.marker.path) in grant.resources

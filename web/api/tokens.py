@@ -1,7 +1,7 @@
 """Serves the requests that identify a lease only by its token, and computes the deadlines that holders rely on.
 
-A renewal or release must not depend on any other request: the nodes and the client let only those two overtake other
-work and overdraw a quota.
+A renewal or release must succeed even if every other request stalls: the nodes and the client let only those two
+overtake other work and overdraw a quota.
 """
 
 import asyncio
