@@ -21,10 +21,6 @@ from .records import ClaimRecord
 from .timeline import CLAIM, END, LOSSES, NAMESPACE, OUTCOME, PATH, START, TOKEN, IntervalLog, Row
 from .work import PATH_COST, ROW_COST, Meter, Sliced
 
-SIBLING_LANES_MAX: Final = 3
-"""How many paths without waits or losses get a lane before unrelated paths do, if they share a parent or a first
-segment. With one name per entity, they would otherwise take every lane. The dashboard folds this many into one."""
-
 _get_key: Final = itemgetter(NAMESPACE, PATH)
 
 
@@ -232,7 +228,7 @@ def _take_varied(keys: list[Key], count: int, scope_depth: int) -> list[Key]:
 
     def is_surplus(sizes: dict[Key, int], family: Key) -> bool:
         sizes[family] = size = sizes.get(family, 0) + 1
-        return size > SIBLING_LANES_MAX
+        return size > limits.TIMELINE_SIBLING_LANES_MAX
 
     def count_crowds(key: Key) -> int:
         namespace, path = key

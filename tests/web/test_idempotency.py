@@ -139,7 +139,7 @@ def test_a_denial_does_not_use_up_the_key(web: WebClient, key: str, client: less
 def test_a_request_that_disconnected_can_be_retried(
     web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(idempotency, "PLACE_KEPT_S", 0)
+    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 0)
     body = BODY | {"timeout": 60}
     with client.lock("x"):
         connection = start_post(web, key, body)
@@ -222,7 +222,7 @@ def test_a_retry_for_the_whole_namespace_does_not_queue_behind_its_original(
 def test_a_wait_that_timed_out_does_not_use_up_the_key(
     web: WebClient, other: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch, instances: int
 ) -> None:
-    monkeypatch.setattr(idempotency, "PLACE_KEPT_S", 600 if instances == 1 else 1.5)
+    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 600 if instances == 1 else 1.5)
     with client.lock("x"):
         assert post(web, key, BODY | {"timeout": 0.01})[0] == 409
         assert post([web, other][instances - 1], key, BODY | {"name": "y", "timeout": 20})[0] == 201
@@ -232,7 +232,7 @@ def test_a_wait_that_timed_out_does_not_use_up_the_key(
 def test_a_wait_that_disconnected_keeps_its_place(
     web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(idempotency, "PLACE_KEPT_S", 600)
+    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 600)
     idle_looks, follow = [], idempotency._Attempt._follow
 
     async def note_look(attempt, *args, **kwargs):
@@ -268,7 +268,7 @@ def test_an_abandoned_wait_does_not_take_another_holder_for_its_retry(
 def test_waits_with_fresh_keys_do_not_starve_each_other(
     web: WebClient, other: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(idempotency, "PLACE_KEPT_S", 600)
+    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 600)
     with client.lock("x"):
         for number in range(3):
             assert post(web, f"{key}-{number}", BODY | {"timeout": 0.01})[0] == 409
@@ -302,7 +302,7 @@ def test_an_error_is_indefinite_while_the_key_has_a_claim(
         raise lessor.Unavailable("no leader", indefinite=False)
 
     with client.lock("x"), monkeypatch.context() as patched:
-        patched.setattr(idempotency, "PLACE_KEPT_S", 600)
+        patched.setattr(limits, "WEB_PLACE_KEPT_S", 600)
         assert post(web, key, BODY | {"timeout": 0.01})[0] == 409
         patched.setattr(KeyRecords, "read", fail)
         errors = [post(web, key)[1]]

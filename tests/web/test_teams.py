@@ -147,7 +147,7 @@ def test_keys_in_the_namespace_expire(team: Team, monkeypatch: pytest.MonkeyPatc
 def test_a_repeated_wait_keeps_its_place(
     team: Team, instances: int, monkeypatch: pytest.MonkeyPatch, *, granted_between: bool
 ) -> None:
-    monkeypatch.setattr(idempotency, "PLACE_KEPT_S", 600)
+    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 600)
     monkeypatch.setattr(idempotency, "ORPHAN_AFTER_S", 600)
     servers, holder = [team.serve() for _ in range(instances)], team.operator.acquire("x")
     status, error = team.post(servers[0], "key", timeout=0.01)
@@ -168,12 +168,12 @@ def test_a_repeated_wait_keeps_its_place(
 
 
 def test_an_abandoned_wait_does_not_block_the_name_for_its_ttl(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(idempotency, "PLACE_KEPT_S", 600)
+    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 600)
     web = team.serve()
     with team.operator.lock("x"):
         assert team.post(web, "key", timeout=0.01)[0] == 409
     until(lambda: not team.operator.describe("x")[0].waiting, "the claim is granted")
-    monkeypatch.setattr(idempotency, "PLACE_KEPT_S", 0)
+    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 0)
     team.await_claims(0)
     assert team.post(web, "key")[0] == 201
 

@@ -37,10 +37,6 @@ if sys.platform == "linux":
     import fcntl
     import termios
 
-REMOVED_KEY_LINGER_S = 0.25
-"""How long the connection of a removed key stays open after its first dropped message. Closing it at once could discard
-the notices of its cancelled claims."""
-
 CHECK_MS = 100
 """The interval between checks. Whatever a fast sender transmits in this time is buffered in memory."""
 
@@ -258,7 +254,7 @@ class IngressGuard:
                 self.sender = self._identify(str(first.get("User-Id")))
                 self.address = str(first.get("Peer-Address")).removeprefix("::ffff:")
                 if self.sender is None:
-                    self._close_at.setdefault(get_source_fd(first), time.monotonic() + REMOVED_KEY_LINGER_S)
+                    self._close_at.setdefault(get_source_fd(first), time.monotonic() + limits.REMOVED_KEY_LINGER_S)
                     continue
             yield frames
 

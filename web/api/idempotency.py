@@ -7,8 +7,8 @@ Invariants:
 - A grant is reported only once it is recorded, and a key records only one (P6).
 - A grant is released only while it is certainly unrecorded. A twin's grant is never adopted: if its process was merely
   partitioned, it would release the grant on reconnecting, while the caller was still relying on it.
-- An attempt outlives its last request by `PLACE_KEPT_S`, so that a retry keeps its place in the queue (P7). Only the
-  first of several twins does so. A later twin therefore shows that a request is waiting in another process.
+- An attempt outlives its last request by `WEB_PLACE_KEPT_S`, so that a retry keeps its place in the queue (P7). Only
+  the first of several twins does so. A later twin therefore shows that a request is waiting in another process.
 - A grant is recorded only while a request is waiting for it. Otherwise it ends with its attempt, whatever its TTL.
 - An unwanted grant is never kept directly after another one. Otherwise callers that use a fresh key for each short
   wait would always be behind their own abandoned claims, and nobody would ever get the lock.
@@ -35,9 +35,6 @@ from ..errors import KeyReused, StillWaiting
 from .key_records import KeyRecords, KeyState
 from .markers import is_marker, make_marker
 from .requests import AcquireParams
-
-PLACE_KEPT_S: Final = 5.0
-"""How long a claim waits for a retry. This is also the longest that an abandoned wait can block a name."""
 
 POLL_INTERVAL_S: Final = 1.0
 """How often an attempt looks at its twins, while it has no request or is not the first."""
@@ -93,7 +90,7 @@ class _Attempt:
                 if await self._is_queued(client) and not self._is_recording and not self.task.done():
                     raise StillWaiting(
                         "the lease was not granted in time; to keep its place in the queue, repeat the request within "
-                        f"{PLACE_KEPT_S:g} seconds",
+                        f"{limits.WEB_PLACE_KEPT_S:g} seconds",
                         indefinite=True,
                     )
                 if time.monotonic() >= deadline + SETTLE_TIMEOUT_S:
@@ -140,7 +137,7 @@ class _Attempt:
         pages = await asyncio.gather(*[client.describe(resource.path) for resource in self._params.resources])
         self._may_keep_grant = not any(
             claim.claim < twins[0].claim
-            and (claim.waiting or claim.held_for < PLACE_KEPT_S + POLL_INTERVAL_S)
+            and (claim.waiting or claim.held_for < limits.WEB_PLACE_KEPT_S + POLL_INTERVAL_S)
             and any(is_marker(resource.path) or not resource.path for resource in claim.resources)
             for page in pages
             for claim in page
@@ -206,7 +203,7 @@ class _Attempt:
             lease = acquire.result() if acquire.done() else None
             if lease and self._requests:
                 return True
-            if not self._requests and (is_behind or time.monotonic() - self._wanted_at >= PLACE_KEPT_S):
+            if not self._requests and (is_behind or time.monotonic() - self._wanted_at >= limits.WEB_PLACE_KEPT_S):
                 return False
             if lease:
                 try:

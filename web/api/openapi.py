@@ -6,7 +6,7 @@ from ...core import limits
 from ...core.wire.codec import INT_MAX
 from ...core.wire.inspection import CLAIM_STATES, SORT_ORDERS
 from ..errors import ERROR_KINDS
-from .idempotency import KEY_PATTERN, PLACE_KEPT_S
+from .idempotency import KEY_PATTERN
 from .inspection import DEFAULT_BUCKETS, DEFAULT_LANES, DEFAULT_WINDOW_S
 from .views import NAMESPACE_SETTINGS
 
@@ -321,7 +321,7 @@ IDEMPOTENCY_KEY_PARAM: Final = (
     STRING | {"pattern": f'^({KEY_PATTERN}|"{KEY_PATTERN}")$'},
     (
         "A retry with the same key returns the original grant, 410 if that lease has ended, or 422 if the request "
-        f"differs. A wait that is repeated within {PLACE_KEPT_S:g} seconds keeps its place in the queue."
+        f"differs. A wait that is repeated within {limits.WEB_PLACE_KEPT_S:g} seconds keeps its place in the queue."
     ),
 )
 

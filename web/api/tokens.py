@@ -24,9 +24,6 @@ from ..errors import LeaseEnded
 from .cache import Json
 from .views import serialize_grant, serialize_lease
 
-REMEMBERED_MAX: Final = 10_000
-"""How many descriptions of leases a process keeps, at about a kilobyte each. Any other lease costs a lookup."""
-
 DETAILS_TIMEOUT_S: Final = 1.0
 """How long a response waits for what its caller can do without: a description, or why a lease has ended."""
 
@@ -115,7 +112,7 @@ class LeasesByToken:
     def _remember(self, description: Json) -> Json:
         self._remembered.pop(description["token"], None)
         self._remembered[description["token"]] = description
-        if len(self._remembered) > REMEMBERED_MAX:
+        if len(self._remembered) > limits.WEB_CACHED_LEASES_MAX:
             del self._remembered[next(iter(self._remembered))]
         return description
 
