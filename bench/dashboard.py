@@ -5,6 +5,9 @@
 The nodes and `lessor web` run in separate processes. The program first times each view without the cache. It then
 acquires and releases leases as fast as it can, in turns that alternate between no dashboard and one that polls the
 overview page and a search every second. Alternating makes background noise affect both cases equally.
+
+Expect the slowest view to take a fraction of a second, and the two rates of grants to differ by no more than the noise
+between turns.
 """
 
 import argparse

@@ -5,6 +5,9 @@
 One team holds --leases leases with a TTL of 10 s. Another acquires and releases --grants locks a second. One consumer
 of the second team's namespace keeps reading, and another resumes after --away seconds. The node has its own process.
 The program fails if either consumer reports a gap, or lacks a grant or release.
+
+With the defaults, the absent consumer needs 120,000 events, at about 100 bytes of disk each. That is well within
+`EVENT_ARCHIVE_BYTES_MAX`; an absence that exceeds it must fail.
 """
 
 import argparse

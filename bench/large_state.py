@@ -6,6 +6,10 @@ First it measures a learner in isolation: its longest step while it serves the s
 longest single write after all claims change at once. Then it starts two nodes that already have the claims, runs a
 client against them, and adds a third node with an empty directory. It prints the client's worst latency before the
 third node starts and while that node catches up. Last, all the leases of a new cluster expire at the same moment.
+
+The learner's longest step should take milliseconds, and a client's longest wait during the catch-up tens of them,
+whatever --claims is. The time to catch up and the longest write grow with --claims. During the expiry, expect waits of
+a few tenths of a second at most. The program fails if the cluster does, or is not done within --seconds.
 """
 
 import argparse

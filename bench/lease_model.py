@@ -1,9 +1,12 @@
 """Measures what leases cost a cluster: memory, CPU, disk writes, and the time of a restart.
 
-python bench/lease_model.py claims     100,000 claims of 1,000 sessions on three nodes
-python bench/lease_model.py pings      10,000 sessions with a timeout of 10 s, which ping all the time
-python bench/lease_model.py churn      a million names, each acquired and released once
-python bench/lease_model.py cost       CPU time of one claim among 10, 1,000 and 100,000 others, without a cluster
+    python bench/lease_model.py claims     100,000 claims of 1,000 sessions on three nodes
+    python bench/lease_model.py pings      10,000 sessions with a timeout of 10 s, which ping all the time
+    python bench/lease_model.py churn      a million names, each acquired and released once
+    python bench/lease_model.py cost       CPU time of one claim among 10, 1,000 and 100,000 others, without a cluster
+
+Expect `cost` to be independent of the number of other claims (decision 7), and the files to level off during `churn`.
+`pings` shows whether the leader keeps up with --sessions, each of which pings three times per --timeout.
 """
 
 import argparse

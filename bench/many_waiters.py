@@ -4,6 +4,8 @@
 
 The node runs in a separate process. Each waiter acquires and releases once. The shared lock must be granted in the
 order in which the claims arrived. The program prints the times, and the memory that the client needs for its waiters.
+
+Expect tens of kilobytes per thread, and about a quarter of that per task. It fails if a waiter misses its turn.
 """
 
 import argparse

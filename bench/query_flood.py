@@ -5,6 +5,9 @@
 The node holds as many claims as a cluster may, a tenth as many registers, semaphores, pins and namespaces, a long
 queue, and full histories. For each kind of query, this prints how many were answered and the slowest renewal. It exits
 with status 1 if the lease is lost.
+
+Expect the slowest renewal to take a small fraction of the TTL, because scans run in slices and pause for other work. An
+overloaded machine can still cost such a short lease.
 """
 
 import argparse

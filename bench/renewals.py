@@ -3,6 +3,8 @@
     python bench/renewals.py [--leases 100] [--rounds 20]
 
 The node runs in a separate process. The two methods alternate, and the program prints their median times.
+
+Expect `renew_all` to be tens of times faster, because it needs one round of consensus instead of one per lease.
 """
 
 import argparse

@@ -1,7 +1,12 @@
 """Measures whether a follower with a slow disk delays requests, given that a busy leader first asks only a majority.
 
+    python bench/slow_follower.py [--delays 0 5 100] [--workers 1] [--turns 4] [--seconds 3]
+
 Two clusters of three nodes run at the same time and are measured alternately. The second one is patched to send to
 all followers at once. The slow follower changes every turn, so the leader must rediscover the fast one.
+
+The program prints the median and the 99th percentile of an acquire for each delay of the slow follower's commits.
+Expect neither to grow much with the delay, and the first cluster's median to be a little lower (decision 15).
 """
 
 import argparse
@@ -35,7 +40,7 @@ class SlowCluster:
         self._client.acquire("warm-up", 30).release()
 
     def measure(self, turn: int, delay_ms: float, workers: int, seconds: float) -> list[float]:
-        """Return how many milliseconds each acquisition latency."""
+        """Return the latency of each acquire, in milliseconds."""
         slow = self._files / str(self._followers[turn % 2])
         slow.write_text(str(delay_ms), encoding="ascii")
         deadline = time.perf_counter() + seconds

@@ -7,8 +7,8 @@ load acquires and releases --rate new names per second. Once a second, a new cli
 writes a register, abandons ten leases and disconnects. At the end the member returns and must catch up.
 
 A node keeps bounded histories, which the default load fills in 17 minutes, and remembers a departed client for 33. The
-program therefore compares the peaks of the last two quarters of the run, and fails if one has grown by more than its
-tolerance.
+program therefore compares the peaks of the last two quarters of the run, and fails if memory or disk use has grown by
+more than 1 MB, or the descriptors by more than four. A shorter run may fail while the histories are still filling.
 """
 
 import argparse

@@ -7,6 +7,9 @@ measures half a second with the subscribers connected to the leader's feed and h
 order. ZeroMQ buffers the events during the measurement, and the subscribers read them afterwards. The program prints
 the medians, and the median difference within a turn with its standard error. Only the leader publishes to these
 subscribers, so its CPU time is the best indicator, and the one least affected by other load on the machine.
+
+Expect ten subscribers to cost a few percent of the throughput. With fewer turns, that is lost in the noise. The program
+fails if a subscriber misses events.
 """
 
 import argparse
