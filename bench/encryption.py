@@ -5,8 +5,7 @@
 Each round runs `lessor bench` on both. The program prints the medians of the rounds, and the CPU time of all nodes and
 the client per acquire/release pair.
 
-Expect keys to add a third or more to the CPU time of one worker, and nothing measurable with 16 or 64, whose requests
-share packets.
+Expect keys to add a third or more to the CPU time of one worker, and nothing measurable with 16 or 64.
 """
 
 import argparse

@@ -7,7 +7,7 @@ of the second team's namespace keeps reading, and another resumes after --away s
 The program fails if either consumer reports a gap, or lacks a grant or release.
 
 With the defaults, the absent consumer needs 120,000 events, at about 100 bytes of disk each. That is well within
-`EVENT_ARCHIVE_BYTES_MAX`; an absence that exceeds it must fail.
+`EVENT_ARCHIVE_BYTES_MAX`; beyond that, it misses events.
 """
 
 import argparse

@@ -5,7 +5,7 @@
     python bench/lease_model.py churn      a million names, each acquired and released once
     python bench/lease_model.py cost       CPU time of one claim among 10, 1,000 and 100,000 others, without a cluster
 
-Expect `cost` to be independent of the number of other claims (decision 7), and the files to level off during `churn`.
+Expect `cost` to be independent of the number of other claims (decision 7), and `leases.db` to level off in `churn`.
 `pings` shows whether the leader keeps up with --sessions, each of which pings three times per --timeout.
 """
 

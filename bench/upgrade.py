@@ -6,8 +6,6 @@ Three nodes run the code of another commit, by default the first release, extrac
 stopped gracefully and restarted on the same directory with the current code. Meanwhile workers acquire and release
 leases, other leases are held throughout, and a rival tries to take them. The program fails if a confirmed lease is lost
 or ends early. --rounds adds that many further rolling restarts with the current code.
-
-Expect the longest gap when the leader is stopped, since that takes an election.
 """
 
 import argparse
