@@ -545,22 +545,16 @@ class Proposer:
         assert self.candidacy is None
         assert term.ballot.epoch == self.epoch, "a membership change ends the term"
         now_ms, applied_upto = self.now_ms, self.applied_upto
-        stalled = gap_ms > limits.LEADER_STALL_MS
+        stalled_ms = gap_ms if gap_ms > limits.LEADER_STALL_MS else 0
         term.advance_clock(gap_ms)
-        term.followers.tick(now_ms, stalled=stalled)
-        if 1 + len(term.followers.active(now_ms)) < self.quorum:
-            self._step_down(term, effects)  # the majority may have another leader by now, so let clients fail over
-            return
-        self.warning = self._reason_to_step_down(term, gap_ms if stalled else 0)
-        if self.warning:
-            self._progress_timeout.record_step_down(now_ms, applied_upto)
-            self._abstention.start(now_ms)
-            self._step_down(term, effects)
-            return
-        self._ping_roles(effects)
-        if now_ms >= term.heartbeat_at_ms:
+        term.followers.tick(now_ms, stalled=stalled_ms > 0)
+        stuck_ms = self._progress_timeout.stuck_ms(now_ms, stalled_ms, has_slots_in_flight=bool(term.in_flight))
+        if now_ms >= term.heartbeat_at_ms:  # always true after a stall
+            if self._step_down_if_unfit(term, stuck_ms, stalled_ms, effects):
+                return
             term.heartbeat_at_ms = now_ms + limits.HEARTBEAT_MS
             self._send_heartbeat(term, effects)
+        self._ping_roles(effects)
         term.retransmit(now_ms, applied_upto, effects)
         if self.version < versions.LATEST and applied_upto >= term.lead_slot:
             term.submit_first(term.version_upgrade.tick(now_ms, self.version, self.members, self.random, effects))
@@ -568,13 +562,23 @@ class Proposer:
         if (due_ms := term.fan_out.due_ms) is not None and now_ms >= due_ms:
             term.fan_out.flush(now_ms, applied_upto, effects)
 
-    def _reason_to_step_down(self, term: LeaderTerm, stalled_ms: int) -> str:
+    def _step_down_if_unfit(self, term: LeaderTerm, stuck_ms: int, stalled_ms: int, effects: Effects) -> bool:
+        """Return whether the term has ended. Its timeouts span many heartbeats, so one check per heartbeat will do."""
+        if 1 + len(term.followers.active(self.now_ms)) < self.quorum:
+            self._step_down(term, effects)  # the majority may have another leader by now, so let clients fail over
+        elif warning := self._reason_to_step_down(term, stuck_ms, stalled_ms):
+            self.warning = warning
+            self._progress_timeout.record_step_down(self.now_ms, self.applied_upto)
+            self._abstention.start(self.now_ms)
+            self._step_down(term, effects)
+        return self.term is None
+
+    def _reason_to_step_down(self, term: LeaderTerm, stuck_ms: int, stalled_ms: int) -> str:
         """Return why another node should lead, or "" if this one is healthy."""
         if not self.peers:
             return ""
         if stalled_ms:
             self._roles.discount_stall(stalled_ms)
-        stuck_ms = self._progress_timeout.stuck_ms(self.now_ms, stalled_ms, has_slots_in_flight=bool(term.in_flight))
         timeout_ms = self._progress_timeout.timeout_ms
         if stuck_ms >= timeout_ms and stuck_ms >= min(timeout_ms + term.transfer_ms, limits.LEADER_STUCK_MS_MAX):
             return f"no command was decided for {stuck_ms} ms; is its disk hung, or is one of its ports blocked?"

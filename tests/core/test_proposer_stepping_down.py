@@ -246,6 +246,16 @@ def test_a_leader_with_a_role_that_hangs_steps_down_until_the_role_responds(hang
     start_pre_vote(proposer)
 
 
+def test_a_busy_leader_without_a_majority_steps_down_by_the_next_heartbeat() -> None:
+    proposer = leader()
+    due_ms = proposer.now_ms + limits.ELECTION_TIMEOUT_MIN_MS + limits.ELECTION_TIMEOUT_JITTER_MS
+    while proposer.core.stage is Stage.LEADER:
+        assert proposer.now_ms < due_ms + limits.HEARTBEAT_MS
+        sent = proposer.tick(7)
+        proposer.run(*[Alive(send.to.role) for send in health_checks(sent)])
+    assert proposer.now_ms >= due_ms
+
+
 def test_the_other_roles_are_checked_regularly_and_not_again_before_they_respond() -> None:
     proposer = CheckedProposer()
     lead(proposer)
