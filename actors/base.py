@@ -24,7 +24,6 @@ from ..transport.sockets import Socket
 from .inbox import Batch, Inbox, TurnEnded
 from .links import Links
 from .loop import Loop
-from .work_clock import WorkClock
 
 log = logging.getLogger("lessor.actors.shell")
 
@@ -64,7 +63,6 @@ class Supervisor:
         self._stop_events: list[threading.Event] = []
         self.loop = Loop(partial(self.fail, "loop", starting=False))
         self.guards: list[IngressGuard] = []
-        self.work_clock = WorkClock()
         self.is_stopping = False
         """Whether the node is shutting down. If a role stops while this is False, outside code has stopped it."""
 
@@ -119,6 +117,7 @@ class Shell(pykka.ThreadingActor):
         self.inbox.scheduler = supervisor.loop
         self.supervisor = supervisor
         self.links = links
+        self._work_clock = supervisor.loop.work_clock
         self._guards: list[IngressGuard] = []
         self._stop_event = supervisor.register_role()
         self._is_consistent = True  # False while a batch is being handled, and stays False if handling fails
@@ -141,13 +140,10 @@ class Shell(pykka.ThreadingActor):
 
     def take_turn(self) -> bool:
         """Run Pykka's loop until the inbox ends the turn. Return whether the actor is still running."""
-        self.supervisor.work_clock.start(self.role_name)
         try:
             self._actor_loop_running()
         except TurnEnded:
             return True
-        finally:
-            self.supervisor.work_clock.stop(self.role_name)
         self.inbox.close()
         self._actor_loop_teardown()
         return False
@@ -177,7 +173,7 @@ class Shell(pykka.ThreadingActor):
             sends += effects.sends
         # Read the clock only after the whole batch has arrived, so that no timestamp predates its message.
         wall_ms = time.time_ns() // 1_000_000
-        busy_ms = self.supervisor.work_clock.read_ms() if self.sheds_load else 0
+        busy_ms = self._work_clock.read_ms() if self.sheds_load else 0
         effects = core.step(Tick(now_ms(), random.random(), wall_ms, busy_ms))  # noqa: S311 - election jitter
         writes += effects.writes
         sends += effects.sends
@@ -223,9 +219,10 @@ class Shell(pykka.ThreadingActor):
             raise batch.error
         writes, sends = self.step_all(batch.messages)
         if writes:
-            self.supervisor.work_clock.stop(self.role_name)
+            was_working = self._work_clock.stop()
             self.commit(writes)
-            self.supervisor.work_clock.start(self.role_name)
+            if was_working:
+                self._work_clock.start()
         if sends:
             self.send_all(sends)
         self._is_consistent = True

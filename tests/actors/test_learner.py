@@ -10,7 +10,6 @@ import pytest
 import lessor
 from lessor.actors.inbox import Batch
 from lessor.actors.learner import LearnerShell
-from lessor.actors.work_clock import WorkClock
 from lessor.core import limits
 from lessor.core.effects import Effects
 from lessor.core.state.machine import StateMachine
@@ -34,7 +33,6 @@ def test_a_warning_of_the_core_is_counted_once() -> None:
     shell.links = SimpleNamespace(counters=SimpleNamespace(warn=lambda *args: warnings.append(args)), context=None)
     shell.inbox, shell._publish_state = SimpleNamespace(), lambda: None
     shell._download_progress = (0, 0)
-    shell.supervisor = SimpleNamespace(work_clock=WorkClock())
     shell.on_receive(Batch([]))
     shell.on_receive(Batch([]))
     assert warnings == [("snapshots_refused", "a snapshot is too large")]

@@ -199,8 +199,7 @@ def test_loop_resumes_after_a_long_turn_if_no_thread_can_start(actors, monkeypat
 
 def test_an_error_of_the_loop_is_reported_and_actors_can_still_stop(actors, errors, monkeypatch):
     def fail():
-        if threading.current_thread().name == "lessor-loop":  # the watchdog reads the clock too
-            monkeypatch.undo()
+        monkeypatch.undo()
         raise MemoryError
 
     monkeypatch.setattr(loop_module, "now_ms", fail)
