@@ -59,12 +59,16 @@ class Send:
     message: object
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, init=False)
 class Effects:
     """Ordered writes and sends. All writes must be durable before any message is sent (P2)."""
 
-    writes: list[Any] = field(default_factory=list)
-    sends: list[Send] = field(default_factory=list)
+    writes: list[Any]
+    sends: list[Send]
+
+    def __init__(self, writes: list[Any] | None = None, sends: list[Send] | None = None) -> None:
+        self.writes = writes or []  # every step creates one, and `default_factory` is much slower
+        self.sends = sends or []
 
     def write(self, row: Any) -> None:
         self.writes.append(row)

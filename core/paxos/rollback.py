@@ -193,7 +193,6 @@ class RollbackCheckingAcceptor(Acceptor):
         self._counts_commits = False
         self._pending_peers = tuple([member for member in self.members if member != self.node])
         self._deferred: deque[Prepare | Accept] = deque(maxlen=limits.DEFERRED_MESSAGES_MAX)
-        self._now_ms = 0
         self._request_at_ms = 0
         self._majority_at_ms: int | None = None  # when responses from a majority were first seen
         self._saved_positions: PeerPositions = ()
@@ -221,8 +220,7 @@ class RollbackCheckingAcceptor(Acceptor):
                     effects = super().step(message)
             case Tick():
                 effects = Effects()
-                self._now_ms = message.now_ms
-                self._tick(effects)
+                self._tick(message.now_ms, effects)
                 self._tick_pacers(message.now_ms)
             case PositionReport() if not self.is_voter:
                 return Effects()  # it has no votes to lose, and cannot yet tell current members from former ones
@@ -309,30 +307,30 @@ class RollbackCheckingAcceptor(Acceptor):
         if self.is_checking and not self._pending_peers:
             self._start_voting(effects)
 
-    def _tick(self, effects: Effects) -> None:
+    def _tick(self, now_ms: int, effects: Effects) -> None:
         if self._counts_commits and self._pending_peers:
-            self._request_positions(effects)
-        if self._counts_commits and self._has_new_writes and self._now_ms >= self._write_positions_at_ms:
-            self._write_positions_at_ms = self._now_ms + limits.JOURNAL_POSITIONS_SAVE_INTERVAL_MS
+            self._request_positions(now_ms, effects)
+        if self._counts_commits and self._has_new_writes and now_ms >= self._write_positions_at_ms:
+            self._write_positions_at_ms = now_ms + limits.JOURNAL_POSITIONS_SAVE_INTERVAL_MS
             observed = self._member_positions()
             if observed != self._saved_positions:
                 self._saved_positions = observed
                 effects.write(WritePeerPositions(observed))
         self._has_new_writes = False
 
-    def _request_positions(self, effects: Effects) -> None:
+    def _request_positions(self, now_ms: int, effects: Effects) -> None:
         if self.is_checking and len(self.members) - len(self._pending_peers) >= quorum(len(self.members)):
             if self._majority_at_ms is None:
-                self._majority_at_ms = self._now_ms
+                self._majority_at_ms = now_ms
             any_connected = any(peer in self.connected for peer in self._pending_peers)
             timeout_ms = (
                 limits.POSITION_QUERY_CONNECTED_TIMEOUT_MS if any_connected else limits.POSITION_QUERY_TIMEOUT_MS
             )
-            if self._now_ms - self._majority_at_ms >= timeout_ms:
+            if now_ms - self._majority_at_ms >= timeout_ms:
                 self._start_voting(effects)
-        if self._now_ms >= self._request_at_ms:
+        if now_ms >= self._request_at_ms:
             retry_ms = limits.ELECTION_RESEND_MS if self.is_checking else limits.POSITION_QUERY_RETRY_MS
-            self._request_at_ms = self._now_ms + retry_ms
+            self._request_at_ms = now_ms + retry_ms
             for peer in self._pending_peers:
                 effects.send(to_acceptor(peer), PositionQuery(self.node, self.boot_id))
 
