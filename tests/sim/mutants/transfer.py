@@ -39,7 +39,7 @@ def _chunks_of_a_fixed_size() -> Iterator[None]:
         yield
 
 
-@_mutant("a page of the log is requested again every 300 ms", TransferCost, 3, changes=QUIET | {"transfer": LOG})
+@_mutant("a page of the log is requested again every 300 ms", TransferCost, 10, changes=QUIET | {"transfer": LOG})
 def _pages_at_a_fixed_pace() -> Iterator[None]:
     with _fixed_timeouts():
         yield
