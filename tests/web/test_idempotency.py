@@ -3,6 +3,7 @@
 import asyncio
 import http.client
 import json
+import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -253,9 +254,8 @@ def test_a_wait_that_disconnected_keeps_its_place(
 
 @pytest.mark.parametrize("retry", [BODY | {"holder": "second"}, {name: BODY[name] for name in ("name", "ttl", "data")}])
 def test_an_abandoned_wait_does_not_take_another_holder_for_its_retry(
-    web: WebClient, other: WebClient, client: lessor.Client, retry: dict[str, Any]
+    web: WebClient, other: WebClient, key: str, client: lessor.Client, retry: dict[str, Any]
 ) -> None:
-    key = f"holder-{len(retry)}"
     with client.lock("x"):
         assert post(web, key, BODY | {"timeout": 0.01})[0] == 409
         connection = start_post(other, key, retry | {"timeout": 60})
@@ -276,6 +276,28 @@ def test_waits_with_fresh_keys_do_not_starve_each_other(
     assert post(web, f"{key}-0")[1]["claim"] == first.claim
     client.release(first.token)
     assert post(other, key, BODY | {"timeout": 30})[0] == 201
+
+
+def test_a_grant_that_arrives_during_a_look_at_the_queue_is_not_kept(
+    web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "WEB_PLACE_KEPT_S", 600)
+    paused, released, follow = threading.Event(), threading.Event(), idempotency._Attempt._follow
+
+    async def pause(attempt, *args, **kwargs):
+        if attempt._key == f"{key}-1" and attempt.is_idle:
+            paused.set()
+            await asyncio.to_thread(released.wait, 60)
+        return await follow(attempt, *args, **kwargs)
+
+    monkeypatch.setattr(idempotency._Attempt, "_follow", pause)
+    with client.lock("x"):
+        for number in range(2):
+            assert post(web, f"{key}-{number}", BODY | {"timeout": 0.01})[0] == 409
+        assert paused.wait(60)
+    client.release(post(web, f"{key}-0", BODY | {"timeout": 30})[1]["token"])
+    released.set()
+    assert post(web, key, BODY | {"timeout": 30})[0] == 201
 
 
 def test_a_grant_whose_key_may_have_been_deleted_is_not_released(

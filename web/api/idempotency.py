@@ -132,11 +132,14 @@ class _Attempt:
 
     async def _review_queue(self, client: Client, twins: list[LeaseView]) -> None:
         """Allow keeping a grant once no claim ahead can be the unwanted grant of another key. None can join them."""
-        if self._may_keep_grant or not twins or not all(twin.waiting for twin in twins):
+        if self._may_keep_grant or not twins or _find_own(twins, client) > 0 or not twins[0].waiting:
             return
+        own = twins[0].claim
         pages = await asyncio.gather(*[client.describe(resource.path) for resource in self._params.resources])
+        if not all(any(claim.claim == own and claim.waiting for claim in page) for page in pages):
+            return  # it was granted meanwhile, so these no longer show what was ahead
         self._may_keep_grant = not any(
-            claim.claim < twins[0].claim
+            claim.claim < own
             and (claim.waiting or claim.held_for < limits.WEB_PLACE_KEPT_S + POLL_INTERVAL_S)
             and any(is_marker(resource.path) or not resource.path for resource in claim.resources)
             for page in pages
