@@ -98,7 +98,7 @@ def parse_acquire_options(
         on_lost,
         keeper is not None,
     )
-    check_operation(options.to_claim(DEFAULT_NAMESPACE, "holder"))  # a client validates its own namespace and holder
+    check_operation(options.to_claim(DEFAULT_NAMESPACE, "holder"))  # the client validates the real ones
     return options
 
 

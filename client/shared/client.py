@@ -73,7 +73,7 @@ def check_option_names(names: Iterable[str]) -> None:
 
 
 class ClientConfig:
-    """Validates the arguments of `Client`, and builds protocols and claims from them."""
+    """Validates the arguments of `Client`, and builds protocols from them."""
 
     def __init__(
         self,

@@ -87,7 +87,7 @@ def check_operation(operation: Operation) -> None:
             _check_range("a session number", session, 1, INT_MAX)
             _check_duration("ttl", ttl_ms, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
         case OpenSession(key, timeout_ms, description, namespace):
-            _check_namespace(namespace)
+            check_namespace(namespace)
             _check_session(key, timeout_ms, description)
         case AttachSession(session, key, attach, timeout_ms, description, new_key):
             _check_number("session", session)
@@ -124,10 +124,10 @@ def check_operation(operation: Operation) -> None:
         case Transact(checks, steps):
             _check_transaction(checks, steps)
         case CreateNamespace(name, config) | AlterNamespace(name, config):
-            _check_namespace(name)
+            check_namespace(name)
             _check_config(config)
         case DropNamespace(name) | DescribeNamespace(name):
-            _check_namespace(name)
+            check_namespace(name)
         case ListClaims(namespace, after, limit):
             _check_page(namespace, after, limit)
         case ListRecords(kind, namespace, after, limit):
@@ -202,7 +202,7 @@ def _check_rule(name: str, key: bytes, grants: tuple[Grant, ...]) -> None:
     for grant in grants:
         _check_range("right", int(grant.right), min(Right), max(Right))
         if grant.namespace != ALL_NAMESPACES:
-            _check_namespace(grant.namespace)
+            check_namespace(grant.namespace)
         elif grant.path:
             raise BadRequest("a right on a path needs a namespace")
         if grant.right == Right.OPERATE and grant.namespace != ALL_NAMESPACES:
@@ -254,7 +254,7 @@ def _check_operation_on_path(operation: Any) -> None:
 
 
 def _check_claim(claim: Claim) -> None:
-    _check_namespace(claim.namespace)
+    check_namespace(claim.namespace)
     count, wants_all_free = len(claim.resources), False
     if not 1 <= count <= limits.RESOURCES_PER_CLAIM_MAX:
         raise BadRequest(f"a claim must have 1 to {limits.RESOURCES_PER_CLAIM_MAX} resources, got {count}")
@@ -391,7 +391,7 @@ def check_holder(holder: str) -> None:
 
 
 def _check_location(namespace: str, path: tuple[str, ...]) -> None:
-    _check_namespace(namespace)
+    check_namespace(namespace)
     check_path(path)
 
 
@@ -414,7 +414,7 @@ def check_path(path: tuple[str, ...]) -> None:
 
 def _check_page(namespace: str, after: int, limit: int) -> None:
     if namespace != "":
-        _check_namespace(namespace)
+        check_namespace(namespace)
     _check_number("claim", after)
     _check_range("page size", limit, 1, limits.LIST_PAGE_MAX)
 
@@ -431,7 +431,7 @@ def _check_version(version: int) -> None:
         _check_number("version", version)
 
 
-def _check_namespace(namespace: str) -> None:
+def check_namespace(namespace: str) -> None:
     _check_text("a namespace", namespace, limits.NAMESPACE_BYTES_MAX)
 
 

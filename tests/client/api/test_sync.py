@@ -511,3 +511,12 @@ def test_a_program_that_ends_without_closing_exits_at_once_and_its_session_soon_
     assert token > 0
     with lessor.connect(node.endpoints, "left open") as observer:
         until(lambda: observer.leases() == [], "its session ends")
+
+
+def test_an_invalid_namespace_assigned_later_leaves_the_client_open(client):
+    with client.lock("x") as lease:
+        namespace, client.namespace = client.namespace, "\udcff"
+        with pytest.raises(lessor.BadRequest, match="a namespace"):
+            client.acquire("y")
+        client.namespace = namespace
+        lease.renew()
