@@ -5,7 +5,7 @@
 Each round runs `lessor bench` on both. The program prints the medians of the rounds, and the CPU time of all nodes and
 the client per acquire/release pair.
 
-Expect keys to add a third or more to the CPU time of one worker, and nothing measurable with 16 or 64.
+Keys cost most with one worker, whose packets are not shared. On a noisy machine, even that may not show.
 """
 
 import argparse

@@ -8,7 +8,7 @@ order. ZeroMQ buffers the events during the measurement, and the subscribers rea
 the medians, and the median difference within a turn with its standard error. Only the leader publishes to these
 subscribers, so its CPU time is the best indicator, and the one least affected by other load on the machine.
 
-Expect ten subscribers to cost a few percent of the throughput. With fewer turns, that is lost in the noise. The program
+Expect ten subscribers to cost under a tenth of the throughput. With few turns, that is lost in the noise. The program
 fails if a subscriber misses events.
 """
 
