@@ -139,6 +139,16 @@ def test_pruning_a_marker_does_not_hide_the_commit_of_a_child(database, token):
             make_guard("mysql", "format").lock(early, fence(("a",), token), None)
 
 
+def test_pruning_counts_a_parent_that_goes_with_its_marker(database):
+    commit(database, ("a",), 1)
+    commit(database, ("a", "1"), 2)
+    assert prune(database) == 2
+    # Locking the parent to delete its marker leaves a row without a token, for the next run.
+    assert database.run("SELECT name, token FROM lessor_fencing WHERE name <> ''") == [(b"shop/a", 0)]
+    prune(database)
+    assert database.run("SELECT name FROM lessor_fencing") == [(b"",)]
+
+
 @pytest.mark.parametrize("paramstyle", ["format", "pyformat"])
 def test_a_table_in_another_schema_is_pruned(database, paramstyle):
     commit(database, ("a", "1"), 1)
