@@ -194,7 +194,7 @@ class AccessControl:
         return result
 
     def _put(self, name: str, rule: AccessRule, kind: str) -> Result:
-        if rule == self.rules.get(name):
+        if rule == self.rules.get(name, NO_RULE):
             return Done(changed=False)
         key = (RULES_NAMESPACE, (name,))
         if rule == NO_RULE:

@@ -261,6 +261,12 @@ def test_keys_and_rights_are_added_and_removed_one_by_one() -> None:
     assert list(service.state.access.rules) == ["eve"]
 
 
+def test_lifting_a_quota_of_a_name_without_a_rule_changes_nothing() -> None:  # P11
+    service = Service()
+    assert service.execute(service.admin, Allow("biling", b"", (), Quota(0, 0, 0))) == Done(changed=False)
+    assert "biling" not in service.state.access.rules
+
+
 def test_rules_are_limited_and_listed_in_pages(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
     service = Service()
     monkeypatch.setattr(limits, "KEY_NAMES_MAX", 5)
