@@ -24,7 +24,10 @@ from ..core.wire.codec import INT_MAX, dumps
 from .failures import corruption_error, data_loss_error
 
 PAGE_BYTES: Final = 4096
-"""SQLite's default page size. A commit adds at least one page to the write-ahead log for each table it changes."""
+"""The page size of every SQLite file. A commit adds at least one page to the write-ahead log for each table it changes.
+
+A page must fill a disk block. A lost write is detected by comparing pages, and would go unnoticed if it reverted a vote
+together with the page that holds the sum of the votes (P2)."""
 
 DISPLAY_NAMES: Final = {"journal": "the journal", "leases": "the lease state"}
 """What error messages call each kind of database, unless it has a file name."""

@@ -5,8 +5,11 @@ The old page is at the right offset and its checksums are correct, so only other
 
 import random
 import shutil
+import sqlite3
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -17,7 +20,7 @@ from lessor.core.wire.commands import Command, Ping, derive_proof
 from lessor.core.wire.entries import Batch
 from lessor.core.wire.messages import Truncate, WritePromise, WriteWatermark
 from lessor.storage.database import PAGE_BYTES, Owner
-from lessor.storage.directory import DataDirectory
+from lessor.storage.directory import DATABASE_FILES, DataDirectory
 from lessor.storage.journal import Journal, JournalContents, JournalWrite
 from lessor.storage.lease_tables import LeaseTables
 from lessor.storage.sqlite import SqliteStore
@@ -25,6 +28,9 @@ from lessor.storage.sqlite import SqliteStore
 from .histories import ALICE, LeaseHistory, vote
 
 FIRST, NEXT = Ballot(1, 1), Ballot(2, 3)
+
+BLOCK_BYTES = 4096
+"""What a disk writes, or loses, at once. It does not follow the page size of a database."""
 
 LAST_COMMITS: dict[str, list[JournalWrite]] = {
     "a vote": [vote(61)],
@@ -41,14 +47,14 @@ LAST_COMMITS: dict[str, list[JournalWrite]] = {
 }
 
 
-def revert_each_page(before: bytes, path: Path) -> Iterator[int]:
-    """Restore each changed page of a file to its content `before`, one at a time. At the end the file is as it was."""
+def revert_each_block(before: bytes, path: Path) -> Iterator[int]:
+    """Restore each changed block of a file to its content `before`, one at a time. At the end the file is as it was."""
     after = path.read_bytes()
-    for start in range(0, min(len(before), len(after)), PAGE_BYTES):
-        end = start + PAGE_BYTES
+    for start in range(0, min(len(before), len(after)), BLOCK_BYTES):
+        end = start + BLOCK_BYTES
         if before[start:end] != after[start:end]:
             path.write_bytes(after[:start] + before[start:end] + after[end:])
-            yield start // PAGE_BYTES
+            yield start // BLOCK_BYTES
     path.write_bytes(after)
 
 
@@ -58,6 +64,44 @@ def read_journal(path: Path, owner: Owner) -> JournalContents | Corrupt:
             return journal.load()
     except Corrupt as error:
         return error
+
+
+@pytest.mark.parametrize("default_page_bytes", [1024, 4096])
+def test_p2_no_two_pages_share_a_block(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, default_page_bytes: int
+) -> None:
+    """Otherwise one lost write could revert a vote together with the sum that would reveal it."""
+    connect = sqlite3.connect
+
+    def connect_to_another_build(*arguments: Any, **options: Any) -> sqlite3.Connection:
+        connection: sqlite3.Connection = connect(*arguments, **options)
+        connection.execute(f"PRAGMA page_size = {default_page_bytes}")
+        return connection
+
+    monkeypatch.setattr(sqlite3, "connect", connect_to_another_build)
+    DataDirectory(tmp_path / "data", ALICE).close()
+    for name in DATABASE_FILES:
+        with closing(connect(tmp_path / "data" / name)) as shell:
+            assert shell.execute("PRAGMA page_size").fetchone() == (PAGE_BYTES,), name
+    assert PAGE_BYTES % BLOCK_BYTES == 0
+
+
+@pytest.mark.parametrize("votes", [0, 1, 3])
+def test_p2_a_lost_block_write_in_a_nearly_empty_journal_stops_the_node(tmp_path: Path, votes: int) -> None:
+    """The votes still fit in their table's first page, which is next to that of the state row."""
+    path = tmp_path / "data"
+    file = path / "journal.db"
+    with DataDirectory(path, ALICE) as directory, directory.open_journal() as journal:
+        journal.commit([WritePromise(FIRST), *map(vote, range(1, votes + 1))])
+    for write in (vote(votes + 1), WritePromise(NEXT)):
+        before = file.read_bytes()
+        with DataDirectory(path, ALICE) as directory, directory.open_journal() as journal:
+            owner = directory._owner
+            journal.commit([write])
+            expected = journal.load()
+        results = [read_journal(path, owner) for _ in revert_each_block(before, file)]
+        assert all(isinstance(result, Corrupt) or result == expected for result in results)
+        assert sum(isinstance(result, Corrupt) for result in results) >= 2
 
 
 @pytest.mark.parametrize("writes", LAST_COMMITS.values(), ids=LAST_COMMITS.keys())
@@ -73,7 +117,7 @@ def test_p2_a_lost_page_write_in_the_journal_stops_the_node(tmp_path: Path, writ
         journal.commit(writes)
         expected = journal.load()
     detected = 0
-    for page in revert_each_page(before, file):
+    for page in revert_each_block(before, file):
         result = read_journal(path, owner)
         if isinstance(result, Corrupt):
             detected += 1
@@ -144,7 +188,7 @@ def test_p1_a_lost_page_write_in_the_lease_tables_stops_the_node(
         change(history, tables)
         expected = tables.load().snapshot()
     detected = 0
-    for page in revert_each_page(before, file):
+    for page in revert_each_block(before, file):
         try:
             with DataDirectory(path, ALICE) as directory, directory.open_lease_tables() as tables:
                 assert tables.load().snapshot() == expected, f"page {page}"
@@ -168,7 +212,7 @@ def test_p2_a_lost_page_write_in_the_roster_stops_the_node(tmp_path: Path, monke
     shutil.copytree(path, tmp_path / "original")
     for before in versions[:-1]:
         detected = 0
-        for _ in revert_each_page(before, file):
+        for _ in revert_each_block(before, file):
             with pytest.raises((Corrupt, ForeignDatabase), match="replace node 1"):
                 DataDirectory(path, ALICE)
             detected += 1
