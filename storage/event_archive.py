@@ -1,8 +1,8 @@
 """The long history of a node: every event but renewals, up to `EVENT_ARCHIVE_BYTES_MAX`, in `leases.db`.
 
 Each row holds a batch, and names the revision at which the previous row ends, so a reader notices one that is missing
-or corrupt. Renewals are not stored: a batch covers those that precede it, and the head covers those after the last one.
-Loading reads only the head.
+or corrupt, and the events that the node never saw because it caught up from a snapshot. Renewals are not stored: a
+batch covers those that precede it, and the head covers those after the last one. Loading reads only the head.
 """
 
 from collections.abc import Iterator, Sequence
@@ -12,8 +12,8 @@ from typing import Final, NamedTuple
 import sqlite_utils
 
 from ..core import limits
-from ..core.state.history import ArchivedBatch
-from ..core.wire.events import Event, EventOrRun, count_events, encode_events
+from ..core.state.history import ArchivedBatch, revision_before
+from ..core.wire.events import Event, EventOrRun, encode_events
 from .database import Database, Row, Table, append_checksum
 
 READ_BYTES: Final = 256 * 1024
@@ -67,21 +67,24 @@ def clear(database: Database, revision: int) -> Head:
 
 def append(database: Database, head: Head, batches: Sequence[tuple[list[EventOrRun], bytes]]) -> Head:
     """Archive consecutive batches, each given with its encoding, and delete the oldest rows beyond the limit."""
-    first = batches[0][0][0]
-    after = first.revision - count_events(first)
-    last, offset = head.last if after == head.upto else after, head.last_offset
+    head = skip_to(database, head, revision_before(batches[0][0][0]))
+    last = head.last
     rows = []
     for items, encoded in batches:
         if events := [item for item in items if type(item) is Event and item.kind != "renewed"]:
             batch = items[-1].revision, encoded if len(events) == len(items) else encode_events(events)
-            for end, data in (*_split_renewals(last, events[0].revision), batch):
-                offset += ROW_BYTES + len(data)
-                rows.append(append_checksum((end, last, offset, data)))
+            for end, data in (*[(end, _NO_EVENTS) for end in _midpoints(last, events[0].revision)], batch):
+                rows.append(ArchivedBatch(last, end, data))
                 last = end
-    if rows:
-        database.put_many(_BATCHES, rows)
-    head = Head(head.start, head.start_offset, last, offset, batches[-1][0][-1].revision)
-    return _write_head(database, _prune(database, head))
+    return _add_rows(database, head, rows, batches[-1][0][-1].revision)
+
+
+def skip_to(database: Database, head: Head, revision: int) -> Head:
+    """Leave a gap for any events up to `revision` that the archive does not cover. Its rows cover nothing."""
+    if revision <= head.upto:
+        return head
+    rows = [ArchivedBatch(last, last, _NO_EVENTS) for last in (*_midpoints(head.last, revision), revision)]
+    return _add_rows(database, head, rows, revision)
 
 
 def read(database: Database, head: Head, after: int) -> list[ArchivedBatch]:
@@ -98,14 +101,25 @@ def read(database: Database, head: Head, after: int) -> list[ArchivedBatch]:
     return [*batches, ArchivedBatch(head.last, head.upto, _NO_EVENTS)]
 
 
-def _split_renewals(after: int, before: int) -> Iterator[tuple[int, bytes]]:
-    """Yield empty batches for the renewals between two revisions, each of which covers half of the remaining ones.
+def _midpoints(after: int, before: int) -> Iterator[int]:
+    """Yield where to put empty rows between two revisions, so that each halves the remaining distance.
 
     A read doubles its window until it finds a row. Without these, it could end up selecting the whole archive.
     """
     while before - after > 2 * _FIRST_WINDOW:
         after = (after + before) // 2
-        yield after, _NO_EVENTS
+        yield after
+
+
+def _add_rows(database: Database, head: Head, batches: Sequence[ArchivedBatch], upto: int) -> Head:
+    last, offset = head.last, head.last_offset
+    rows = []
+    for after, last, data in batches:
+        offset += ROW_BYTES + len(data)
+        rows.append(append_checksum((last, after, offset, data)))
+    if rows:
+        database.put_many(_BATCHES, rows)
+    return _write_head(database, _prune(database, Head(head.start, head.start_offset, last, offset, upto)))
 
 
 def _prune(database: Database, head: Head) -> Head:

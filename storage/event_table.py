@@ -14,8 +14,8 @@ from typing import Final, NamedTuple
 import sqlite_utils
 
 from ..core import limits
-from ..core.state.history import History
-from ..core.wire.events import EventOrRun, count_events, decode_events, encode_events
+from ..core.state.history import History, revision_before
+from ..core.wire.events import EventOrRun, decode_events, encode_events
 from . import event_archive
 from .database import Database, Row, Table, append_checksum, checksum
 
@@ -53,23 +53,40 @@ class EventTable:
         events = history.after(revision)[:count]
         if not events:
             return 0
-        batches = [(items, encode_events(items)) for items in _split(events)]
-        database.put_many(_EVENTS, [append_checksum((items[-1].revision, len(items), data)) for items, data in batches])
+        batches = _put_rows(database, events)
         revision = events[-1].revision
         database.delete_upto(_EVENTS, revision - limits.EVENTS_RETAINED)
         if archive:
-            head = head or event_archive.clear(database, events[0].revision - count_events(events[0]))
+            head = head or event_archive.clear(database, revision_before(events[0]))
             head = event_archive.append(database, head, batches)
             history.archived_upto = revision
         self._written = _Position(revision, head)
         return (1 + archive) * sum(len(data) for _, data in batches)
 
-    def replace(self, database: Database, history: History, revision: int, *, archive: bool) -> None:
-        """Replace the table and the archive with the events in `history`, which end at `revision`."""
+    def replace(
+        self, database: Database, history: History, revision: int, earlier: History | None, *, archive: bool
+    ) -> None:
+        """Switch to the events in `history`, which end at `revision`.
+
+        `earlier` is the history that was saved until now, if the new one continues it. Its events are still true, so
+        the archive keeps them. Otherwise the archive starts again.
+        """
+        head = None
+        if earlier is not None:
+            self.write(database, earlier, archive=archive)
+            history.inherit(earlier, revision)
+            head = self._written.archive
         database.clear(_EVENTS)
-        self._written = _Position(0, event_archive.clear(database, revision - len(history)) if archive else None)
-        history.archived_upto = revision - len(history) if archive else None
-        self.write(database, history, archive=archive)
+        items = history.after(0)
+        if items:
+            _put_rows(database, items)
+        if archive:
+            start = revision_before(items[0]) if items else revision
+            head = event_archive.skip_to(database, head, start) if head else event_archive.clear(database, start)
+            if unseen := history.after(head.upto):
+                head = event_archive.append(database, head, _encode_batches(unseen))
+        history.archived_upto = revision if archive else None
+        self._written = _Position(revision, head)
 
     def on_commit(self) -> None:
         self._committed = self._written
@@ -99,11 +116,21 @@ class EventTable:
             read.batches = () if head is None else event_archive.read(database, head, read.after)
 
 
+def _put_rows(database: Database, events: list[EventOrRun]) -> list[tuple[list[EventOrRun], bytes]]:
+    batches = _encode_batches(events)
+    database.put_many(_EVENTS, [append_checksum((items[-1].revision, len(items), data)) for items, data in batches])
+    return batches
+
+
+def _encode_batches(events: list[EventOrRun]) -> list[tuple[list[EventOrRun], bytes]]:
+    return [(items, encode_events(items)) for items in _split(events)]
+
+
 def _split(items: list[EventOrRun]) -> Iterator[list[EventOrRun]]:
     """Split the items into rows. A row ends once it stands for `EVENTS_PER_ROW` events."""
     start = 0
     while start < len(items):
-        last_revision = items[start].revision - count_events(items[start]) + EVENTS_PER_ROW
+        last_revision = revision_before(items[start]) + EVENTS_PER_ROW
         end = bisect_left(items, last_revision, start, key=attrgetter("revision")) + 1
         yield items[start:end]
         start = end

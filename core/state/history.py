@@ -21,6 +21,11 @@ from .size import FRAME_BYTES
 from .work import DECODING_COST, EXPANSION_COST, PATH_COST, ROW_COST, Meter, Sliced
 
 
+def revision_before(item: EventOrRun) -> int:
+    """Return the revision that precedes an event, or the first event of a run."""
+    return item.revision - count_events(item)
+
+
 class ArchivedBatch(NamedTuple):
     """All events but renewals from revision `after + 1` to `last`, as encoded by `encode_events`."""
 
@@ -117,7 +122,7 @@ class History:
         if not self._items:
             return 0
         oldest, latest = self._items[0], self._items[-1].revision
-        return latest - max(oldest.revision - count_events(oldest), self._evictable_upto(latest))
+        return latest - max(revision_before(oldest), self._evictable_upto(latest))
 
     def _evictable_upto(self, latest: int) -> int:
         revision = latest - limits.EVENTS_RETAINED
@@ -139,6 +144,13 @@ class History:
                 break
             self._items.appendleft(item)
             revision -= count_events(item)
+
+    def inherit(self, earlier: "History", revision: int) -> None:
+        """Prepend the events that the node had before it installed a snapshot, if there is no gap in between."""
+        start = revision_before(self._items[0]) if self._items else revision
+        own = [item for item in earlier.after(0) if item.revision <= start]
+        if own and own[-1].revision == start:
+            self.restore([*own, *self._items], revision)
 
     def after(self, revision: int) -> list[EventOrRun]:
         """Return the events and runs in memory that end after `revision`."""

@@ -2,6 +2,7 @@
 
 import sqlite3
 from contextlib import closing
+from unittest.mock import Mock
 
 import pytest
 
@@ -33,12 +34,12 @@ def small_limits(monkeypatch):
 class Node:
     """Lease tables, and a record of everything that has happened."""
 
-    def __init__(self, directory, rng):
+    def __init__(self, directory, rng, version=versions.LATEST):
         self.directory, self.rng = directory, rng
         self.events: list[Event] = []
         self.tables: LeaseTables = directory.open_lease_tables()
         self.state = self.tables.load()
-        self.state.header.version, self.state.header.cluster = versions.LATEST, 2**60
+        self.state.header.version, self.state.header.cluster = version, 2**60
         self.tables.replace(self.state)
 
     def emit(self, count, renewals=0.5):
@@ -60,6 +61,20 @@ class Node:
 
     def save(self):
         self.tables.save(self.state)
+
+    def fall_behind(self, count, sent=RETAINED):
+        """Return the state of a peer that is `count` events ahead, with the last `sent` of them."""
+        own, self.state = self.state, StateMachine.restore(self.state.snapshot())
+        self.state.history.restore(own.history.after(0), own.revision)
+        self.emit(count, renewals=0)
+        peer, self.state = self.state, own
+        peer.history.restore(peer.history.after(peer.revision - sent), peer.revision)
+        return peer
+
+    def install(self, state):
+        self.state.discard()
+        self.state = state
+        self.tables.replace(state)
 
     def restart(self, statement=None):
         self.tables.close()
@@ -244,19 +259,107 @@ def test_a_damaged_head_restarts_the_archive(node, is_stale):
 
 
 @on_each_store
-def test_a_snapshot_restarts_the_archive(node):
+@pytest.mark.parametrize("absent", [0, 1, RETAINED])
+def test_a_snapshot_whose_events_connect_loses_nothing(node, absent):
     node.emit(50)
     node.save()
     node.emit(50)
-    recent = node.state.history.after(0)
-    node.state = StateMachine.restore(node.state.snapshot())
-    node.state.history.restore(recent, node.state.revision)
-    lost_upto = node.state.revision - RETAINED
-    node.tables.replace(node.state)
+    node.tables.save_partial(node.state, 3)
+    node.install(node.fall_behind(absent))
+    assert not node.follow(0)
     node.emit(50)
     node.save()
     node.restart()
-    assert 0 < max(node.follow(0)) <= lost_upto
+    assert not node.follow(0)
+
+
+def test_a_snapshot_with_few_events_leaves_the_recent_renewals_in_memory(node):
+    node.emit(50, renewals=1)
+    node.install(node.fall_behind(3, sent=3))
+    assert not node.follow(0)
+    node.restart()
+    assert not node.follow(0)
+
+
+@on_each_store
+@pytest.mark.parametrize("sent", [0, 1, RETAINED])
+def test_only_the_events_between_the_archive_and_a_snapshot_are_missed(node, sent):
+    gaps = set()
+    for _ in range(2):
+        node.emit(30)
+        node.save()
+        node.emit(5, renewals=0)
+        start = node.state.revision
+        node.install(node.fall_behind(100, sent=sent))
+        gaps |= set(range(start + 1, node.state.revision - sent + 1))
+        assert node.follow(0, limit=500) == gaps
+        node.restart()
+        assert node.follow(0, limit=500) == gaps
+    node.emit(50)
+    node.save()
+    assert node.follow(0, limit=500) == gaps
+
+
+def test_a_read_that_starts_in_a_gap_loads_few_of_the_rows_after_it(node, monkeypatch):
+    """P10."""
+    node.emit(5, renewals=0)
+    node.install(node.fall_behind(1_000))
+    end = node.state.revision - RETAINED
+    node.emit(700, renewals=0)
+    node.save()
+    counts = record_queries(node, monkeypatch)
+    for after in range(0, end, 13):
+        event_archive.read(node.tables._database, node.tables._events._written.archive, after)
+    assert max(counts) <= 10  # of the 100 that follow
+
+
+def test_events_before_a_gap_are_deleted_first(node, monkeypatch):
+    """P10."""
+    monkeypatch.setattr(limits, "EVENT_ARCHIVE_BYTES_MAX", 4_000)
+    for _ in range(10):
+        node.emit(12)
+        node.install(node.fall_behind(100))
+        rows = list(node.tables._database.rows(event_archive._BATCHES))
+        assert sum(event_archive.ROW_BYTES + len(row[3]) for row in rows) <= 4_000
+        assert node.follow(0) >= set(range(1, rows[0][1] + 1))
+
+
+@on_each_store
+@pytest.mark.parametrize("absent", [5, 100])
+def test_an_interrupted_install_leaves_the_archive_as_it_was(node, monkeypatch, absent):
+    node.emit(80)
+    node.save()
+    revision = node.state.revision
+    node.emit(10)
+    monkeypatch.setattr(node.tables._intervals, "replace", Mock(side_effect=KeyboardInterrupt))  # after the events
+    with pytest.raises(KeyboardInterrupt):
+        node.install(node.fall_behind(absent))
+    node.restart()
+    assert node.state.revision == revision
+    assert not node.follow(0)
+    node.install(node.fall_behind(5))
+    assert not node.follow(0)
+
+
+@on_each_store
+def test_a_snapshot_of_another_cluster_restarts_the_archive(node):
+    node.emit(50)
+    node.save()
+    state = node.fall_behind(5, sent=5)
+    state.header.cluster += 1
+    node.install(state)
+    assert node.follow(0) == set(range(1, state.revision - 5 + 1))
+
+
+def test_a_snapshot_that_brings_the_archive_keeps_the_events_in_memory(directory, rng):
+    node = Node(directory, rng, versions.EVENT_ARCHIVE - 1)
+    node.emit(RETAINED, renewals=0)
+    node.save()
+    state = node.fall_behind(RETAINED)
+    state.header.version = versions.EVENT_ARCHIVE
+    node.install(state)
+    with node.tables:
+        assert not node.follow(0)
 
 
 @on_each_store

@@ -103,12 +103,14 @@ def test_tables_without_events_can_be_opened_and_missing_events_are_reported(dir
 
 
 @on_each_store
-def test_a_snapshot_replaces_all_earlier_events(directory: DataDirectory) -> None:
+def test_a_snapshot_of_another_cluster_replaces_all_earlier_events(directory: DataDirectory) -> None:
     with directory.open_lease_tables() as tables:
         replay(tables.load(), HistoryGenerator(3, LATEST).generate(80))
         other = StateMachine()
         replay(other, HistoryGenerator(4, LATEST).generate(90))
         for known in (all_events(other), all_events(other)[-5:], []):
+            other = StateMachine.restore(other.snapshot())
+            other.header.cluster += 1
             other.history.restore(known, other.revision)
             tables.replace(other)
             assert all_events(load(directory)) == known
