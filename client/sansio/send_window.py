@@ -23,6 +23,11 @@ again.
 While one write is unfinished, the service must cache the responses to all later ones. New writes therefore wait once
 that cache is half full, and releases at three quarters, which leaves the rest to renewals."""
 
+BURST_START, BURST_MEMORY_MS = 128, 1_000
+"""A burst of new work starts with this many requests, and adds one per response, which doubles it per round trip. The
+client's renewals cannot overtake what it has sent, and a slow leader takes seconds to read the full windows of a few
+clients. A burst that follows another within this time continues at that one's size."""
+
 DATA_WINDOW_BYTES_MIN, DATA_WINDOW_BYTES_MAX = limits.DATA_BYTES_MAX, WINDOW * limits.DATA_BYTES_MAX
 """The range of the data that may be in flight. It adapts to the link, since a renewal cannot overtake what was sent."""
 
@@ -51,7 +56,8 @@ _WRITES = frozenset(kind for kind, traits in TRAITS.items() if traits.kind is Ki
 class SendWindow:
     """Renewals go before releases, and releases before new work.
 
-    New work slows down only when the leader says so: a late response may just as well mean a slow disk or link.
+    A burst of new work speeds up with the responses, and slows down only when the leader says so: a late response
+    may just as well mean a slow disk or link.
     """
 
     def __init__(self, timers: Timers) -> None:
@@ -67,6 +73,8 @@ class SendWindow:
         self._deferred: dict[int, Call] = {}  # new work that has a number, but must wait for its turn again
         self._work_count = 0  # of the new work in flight, including the deferred
         self._work_limit: float = WINDOW  # how much of it may be sent
+        self._burst_limit = BURST_START  # the same, by the responses so far
+        self._burst_ends_ms = 0
         self._slow_until = 0
         self._paused_until_ms = 0
 
@@ -77,7 +85,7 @@ class SendWindow:
         if not self._queues[priority] and self._has_room(call, priority):
             self._admit(call, priority)
             return
-        if len(self.in_flight) >= WINDOW or len(self._cached) >= 2 * WINDOW:
+        if len(self.in_flight) >= self._burst_limit or len(self._cached) >= 2 * WINDOW:
             call.delay_reason = "too many requests are in flight"
         else:
             call.delay_reason = BUSY if self._work_limit < WINDOW else "earlier data is still being sent"
@@ -93,6 +101,9 @@ class SendWindow:
         self.data_in_flight -= call.data_bytes
         assert self.data_in_flight >= 0 if self.in_flight else self.data_in_flight == 0
         if priority == _NEW_WORK:
+            if (self._work_count >= BURST_START or self._queues[_NEW_WORK]) and not call.abandoned:
+                self._burst_limit = min(self._burst_limit + 1, WINDOW)
+                self._burst_ends_ms = self._timers.now_ms + BURST_MEMORY_MS
             self._work_count -= 1
             if self._deferred.pop(call.number, None) is None and self._work_limit < WINDOW and not call.abandoned:
                 self.grow()
@@ -213,7 +224,7 @@ class SendWindow:
             or not self.data_in_flight
             or self.data_in_flight + call.data_bytes <= self.data_window.size
         )
-        return fits and len(self.in_flight) < WINDOW
+        return fits and len(self.in_flight) < WINDOW and self._work_count < self._burst_limit
 
     def _admit(self, call: Call, priority: int) -> None:
         call.number = self.take_number()
@@ -221,7 +232,10 @@ class SendWindow:
         if type(call.operation) in _WRITES:
             self._cached.append(call.number)
         call.data_in_flight = self.data_in_flight = self.data_in_flight + call.data_bytes
-        self._work_count += priority == _NEW_WORK
+        if priority == _NEW_WORK:
+            if not self._work_count and self._timers.now_ms >= self._burst_ends_ms:
+                self._burst_limit = BURST_START
+            self._work_count += 1
         self.due.append(call)
 
 

@@ -21,12 +21,13 @@ class TermClock:
         self._progress_ms = 0  # `elapsed_ms` when a slot was last chosen, or none was in flight
         self._arrivals_ms: deque[int] = deque()  # `elapsed_ms` at the arrival of each command without a slot
 
-    def record_queued(self, count: int, *, first: bool = False) -> None:
-        """Record new commands. If they go `first`, they inherit the age of the command that they overtake."""
-        if first and self._arrivals_ms:
-            self._arrivals_ms.extendleft([self._arrivals_ms[0]] * count)
-        else:
-            self._arrivals_ms.extend([self.elapsed_ms] * count)
+    def record_queued(self, count: int) -> None:
+        self._arrivals_ms.extend([self.elapsed_ms] * count)
+
+    def record_inserted(self, position: int) -> None:
+        """Record a command that overtakes others. It inherits their age, so the first one remains the oldest."""
+        arrivals_ms = self._arrivals_ms
+        arrivals_ms.insert(position, arrivals_ms[position] if position < len(arrivals_ms) else self.elapsed_ms)
 
     def record_proposed(self, count: int) -> None:
         for _ in range(count):

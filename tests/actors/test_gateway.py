@@ -137,9 +137,9 @@ def test_large_burst_of_responses_arrives_in_full(raw_client: RawClient) -> None
     assert received == numbers
 
 
-def test_one_read_returns_at_most_one_packets_worth_of_messages(
-    context: Context, monkeypatch: pytest.MonkeyPatch
-) -> None:  # P10: a small packet can hold many requests, and each response is larger than its request
+@pytest.fixture
+def shell(context, monkeypatch):
+    """A gateway that reads ten messages per turn, and only when the test tells it to."""
     monkeypatch.setattr(limits, "PACKET_MESSAGES_MAX", 10)
     endpoints = free_endpoints(1)
     port = bind_router(context, endpoints[1])
@@ -148,7 +148,53 @@ def test_one_read_returns_at_most_one_packets_worth_of_messages(
         Supervisor(lambda *_: None), links, port, links.admission.membership, Summary(0, 0, 0, 0, 0, 0, 0)
     )
     shell.set_up()
-    raw_client = RawClient(context, endpoints[1])
+    yield shell
+    shell.inbox.close()
+
+
+def read_numbers(shell):
+    shell._read(batch := [])
+    return [item.message.number for item in batch]
+
+
+def build_backlog(context, shell):
+    """Send requests until a turn leaves some over. Return the numbers of those sent, and of those read."""
+    raw_client, sent, numbers = RawClient(context, shell.core.settings.endpoints[1]), [], []
+
+    def has_backlog():
+        for _ in range(5):
+            sent.extend(range(len(sent), len(sent) + 10))
+            raw_client.send(*map(describe_request, sent[-10:]))
+        numbers.extend(read_numbers(shell))
+        return shell._backlog.size
+
+    until(has_backlog, "a backlog")
+    return sent, numbers
+
+
+def test_a_full_backlog_leaves_the_rest_in_the_socket_and_loses_nothing(context, shell, monkeypatch):  # P7, P10
+    monkeypatch.setattr(limits, "GATEWAY_BACKLOG_BYTES_MAX", 2_000)
+    sent, numbers = build_backlog(context, shell)
+
+    def has_read_all():
+        numbers.extend(read_numbers(shell))
+        assert shell._backlog.size < 3_000
+        return len(numbers) == len(sent)
+
+    until(has_read_all, "all that was sent", interval=0.001)
+    assert numbers == sent
+
+
+def test_the_backlog_of_a_revoked_key_is_dropped(context, shell):
+    build_backlog(context, shell)
+    shell.port.identify = lambda public_key: None
+    assert read_numbers(shell) == []
+    assert not shell._backlog.size
+
+
+def test_one_read_returns_at_most_one_packets_worth_of_messages(context, shell):
+    # P10: a small packet can hold many requests, and each response is larger than its request
+    raw_client = RawClient(context, shell.core.settings.endpoints[1])
     for number in range(20):
         raw_client.send(*[StatusRequest(number)] * 3, *[Busy(1)] * 3)
     batch_sizes: list[int] = []
@@ -161,8 +207,7 @@ def test_one_read_returns_at_most_one_packets_worth_of_messages(
 
     until(has_read_all, "all that was sent", interval=0.001)
     assert max(batch_sizes) == 6, "whole packets, until it is enough"
-    assert links.counters.counts["messages_malformed"] == 60
-    shell.inbox.close()
+    assert shell.links.counters.counts["messages_malformed"] == 60
 
 
 def test_a_client_may_put_an_empty_frame_before_its_packet(raw_client: RawClient) -> None:

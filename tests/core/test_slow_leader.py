@@ -39,6 +39,22 @@ def test_p13_the_clock_keeps_running_but_ages_no_queued_command_by_much(monkeypa
     assert term.elapsed_ms + core.counters.skipped_ms == 40_000
 
 
+@pytest.mark.parametrize("batch_size", [1, 2, 5])
+def test_p13_renewals_overtake_other_commands_without_starving_them(monkeypatch, batch_size):
+    monkeypatch.setattr(limits, "BATCH_COMMANDS_MAX", batch_size)
+    core, slots = leader().core, {}
+    core.step(Submit(core.ballot, (b"release",) * 100))
+    for _ in range(200 // batch_size):
+        core.step(Submit(core.ballot, (b"renew",) * batch_size, tuple(range(batch_size))))
+        for send in core.step(Tick(core.now_ms + 10)).sends:
+            if isinstance(send.message, Accept):
+                slots[send.message.slot] = decode(send.message.entry).commands
+        choose_next_slot(core)
+    proposed = [command for commands in slots.values() for command in commands]
+    assert proposed[0] == b"renew"
+    assert proposed.count(b"release") == 100
+
+
 def test_p13_the_clock_runs_even_if_every_tick_is_late():
     clock = TermClock()
     for _ in range(11):

@@ -10,7 +10,7 @@ import pytest
 
 from .project import ROOT
 
-COMMITS = {"0.4.0": "0521598", "0.5.0": "a914d18"}
+COMMITS = {"0.4.0": "0521598", "0.5.0": "a914d18", "0.6.0": "3df402e1"}
 
 
 def import_release(release, directory):

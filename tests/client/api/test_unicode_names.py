@@ -14,7 +14,7 @@ from lessor.fencing import resource_of
 
 from ...support.keyed import keyed
 from ...support.names import ESCAPED_NAME, UNICODE_NAME
-from ...support.releases import COMMITS, import_release
+from ...support.releases import import_release
 from ...support.sockets import free_endpoints
 from ...support.upgrades import wait_for_upgrade
 
@@ -99,7 +99,7 @@ def test_a_right_covers_exactly_its_name(tmp_path):
 
 
 @pytest.mark.deep
-@pytest.mark.parametrize("release", COMMITS)
+@pytest.mark.parametrize("release", ["0.4.0", "0.5.0"])
 def test_an_older_client_copes_with_the_name(client, node, release, tmp_path):
     old_lessor = importlib.import_module(import_release(release, tmp_path))
     with (
@@ -120,7 +120,7 @@ def test_an_older_client_copes_with_the_name(client, node, release, tmp_path):
 
 
 @pytest.mark.deep
-@pytest.mark.parametrize("release", COMMITS)
+@pytest.mark.parametrize("release", ["0.4.0", "0.5.0"])
 def test_the_name_is_rejected_until_the_last_older_node_is_replaced(release, tmp_path, monkeypatch):
     monkeypatch.setattr(limits, "UPGRADE_WAIT_MS", 0)
     old = importlib.import_module(f"{import_release(release, tmp_path / 'release')}.actors.node")

@@ -7,6 +7,8 @@ from random import Random
 
 import pytest
 
+from lessor.client.sansio import send_window
+
 from ...support.fake_service import World
 from ...support.releases import COMMITS, import_release
 
@@ -74,13 +76,14 @@ class Application:
         return len(self.granted) - granted, self.gateway.busy_count - refused
 
 
-@pytest.fixture(params=[CURRENT, *COMMITS])
+@pytest.fixture(params=[CURRENT, *(pytest.param(release, marks=pytest.mark.deep) for release in COMMITS)])
 def package(request, tmp_path_factory):
     return "lessor" if request.param == CURRENT else import_release(request.param, tmp_path_factory.mktemp("release"))
 
 
 @pytest.mark.parametrize("names", PATHS)
-def test_an_application_recovers_from_an_overload_and_keeps_its_order(package, names):  # P7
+def test_an_application_recovers_from_an_overload_and_keeps_its_order(package, names, monkeypatch):  # P7
+    monkeypatch.setattr(send_window, "BURST_START", send_window.WINDOW)  # a smaller burst would not be refused
     app = Application(package, names)
     world = app.world
     world.service.commits_stalled = True

@@ -1,7 +1,8 @@
 """A client slows down its new work when the leader says so, and for no other reason."""
 
+from lessor.client.sansio import send_window
 from lessor.client.sansio.calls import Call, ignore_result
-from lessor.client.sansio.send_window import WINDOW, SendWindow
+from lessor.client.sansio.send_window import BURST_MEMORY_MS, WINDOW, SendWindow
 from lessor.client.sansio.timers import Timers
 from lessor.core.wire.commands import Claim, Describe, Release
 from lessor.core.wire.requests import Busy
@@ -15,7 +16,32 @@ def refuse(window, call):
     assert window.defer(call)
 
 
-def test_refused_work_pauses_and_then_resumes_in_order():  # P7
+def send_burst(window, count):
+    """Answer each round of a burst at once, and return the sizes of the rounds."""
+    for _ in range(count):
+        window.add(Call(CLAIM, ignore_result))
+    rounds = []
+    while calls := list(window.in_flight.values()):
+        rounds.append(len(calls))
+        for call in calls:
+            window.remove(call)
+        window.due.clear()
+        window.fill()
+    return rounds
+
+
+def test_a_burst_starts_small_and_doubles_with_each_round_trip():
+    timers = Timers()
+    window = SendWindow(timers)
+    assert send_burst(window, 3_000) == [128, 256, 512, 1_024, 1_024, 56]
+    timers.now_ms += BURST_MEMORY_MS - 1
+    assert send_burst(window, 1_000) == [1_000]
+    timers.now_ms += BURST_MEMORY_MS
+    assert send_burst(window, 300) == [128, 172]
+
+
+def test_refused_work_pauses_and_then_resumes_in_order(monkeypatch):  # P7
+    monkeypatch.setattr(send_window, "BURST_START", WINDOW)
     timers = Timers()
     window = SendWindow(timers)
 
@@ -137,6 +163,7 @@ def test_callers_that_give_up_do_not_raise_the_limit():
 def test_silence_does_not_slow_a_client_down():
     timers = Timers()
     window = SendWindow(timers)
+    send_burst(window, WINDOW)
     for timers.now_ms in range(0, 5_000, 10):
         window.add(call := Call(CLAIM, ignore_result))
         window.fill()

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from lessor.core.effects import Address, ClientConnection, DirectAddress, Effects, Role, Send
-from lessor.core.gateway import StatusUpdate
+from lessor.core.gateway import ClientMessage, StatusUpdate
 from lessor.core.wire.events import expand_runs
 from lessor.core.wire.messages import Events, InboundPositionQuery, LaterEpoch, PeerLost, PositionQuery, Tick
 
@@ -62,11 +62,15 @@ class Arrivals:
     """A role's messages that have not been stepped yet, in order of arrival."""
 
     local: deque[Arrival] = field(default_factory=deque)
-    remote: deque[Arrival] = field(default_factory=deque)
+    remote: dict[ClientConnection | None, deque[Arrival]] = field(default_factory=dict)
+
+    def get_remote(self, message: Any) -> deque[Arrival]:
+        """Return the queue for a message from a socket. Each client connection has its own."""
+        return self.remote.setdefault(message.connection if type(message) is ClientMessage else None, deque())
 
     def take(self, message: Any) -> bool:
-        """Consume the message and return True if it is next in either queue."""
-        for queue in (self.local, self.remote):
+        """Consume the message and return True if it is next in its queue."""
+        for queue in (self.local, self.get_remote(message)):
             while queue and queue[0][1](queue[0][0]):
                 queue.popleft()
             if queue and queue[0][0] == message:
@@ -100,7 +104,8 @@ class ActorContract(Checker):
     ) -> None:
         """Record a message for a role."""
         arrivals = self.arrivals.setdefault((node.uid, role), Arrivals())
-        (arrivals.local if local else arrivals.remote).extend([(message, skips) for message in messages])
+        for message in messages:
+            (arrivals.local if local else arrivals.get_remote(message)).append((message, skips))
 
     def stepped(self, node: "ShellNode", turn: Turn, message: Any, effects: Effects) -> None:
         """Check a message given to a core."""
