@@ -6,6 +6,7 @@ is opened on a copy of its subdirectory, and is only read.
 """
 
 import json
+import math
 import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
@@ -14,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from ..core.errors import BadRequest, LessorError
+from ..core.paxos.entry_failure import EntryFailed
 from ..core.paxos.learner import Learner
 from ..core.state.machine import StateMachine
 from ..core.wire.messages import Learn, Watermark
@@ -90,8 +92,7 @@ def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None)
             if isinstance(spec, CustomStore):
                 backend = stack.enter_context(closing(KeyValueBackend(spec, scratch, owner.node, read_only=True)))
                 commits = backend.commits
-            with lease_tables.LeaseTables(backend, owner) as tables:
-                state = tables.load()
+            state = _load_state(backend, owner)
         except BadRequest:
             raise
         except LessorError as error:
@@ -103,7 +104,12 @@ def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None)
         except LessorError as error:  # on their own, the lease tables are still a valid earlier state of the cluster
             warnings.append(f"only the lease tables were backed up, because {describe(error)}")
         else:
-            _replay(state, contents, owner.node, initial_members)
+            try:
+                _replay(state, contents, owner.node, initial_members)
+            except EntryFailed as failure:
+                warnings.append(f"the backup ends at slot {failure.slot - 1}, because {failure.problem}")
+                state = _load_state(backend, owner)  # the entry has left the first one half changed
+                _replay(state, contents, owner.node, initial_members, before=failure.slot)
     try:
         warnings += _find_lost_commits(commits, CommitMarks(scratch / MARKS_FILE, owner.node))
     except LessorError as error:
@@ -192,15 +198,25 @@ def _read_identity(path: Path) -> tuple[Owner, tuple[int, ...]]:
     return owner, tuple(json.loads(row[1]))
 
 
+def _load_state(backend: Store, owner: Owner) -> StateMachine:
+    with lease_tables.LeaseTables(backend, owner) as tables:
+        return tables.load()
+
+
 def _replay(
-    state: StateMachine, contents: journal.JournalContents, node: int, initial_members: tuple[int, ...]
+    state: StateMachine,
+    contents: journal.JournalContents,
+    node: int,
+    initial_members: tuple[int, ...],
+    before: float = math.inf,
 ) -> None:
-    """Apply the entries that the node would apply on its next start, before contacting any peer.
+    """Apply the entries `before` a slot that the node would apply on its next start, without contacting any peer.
 
     The node's own vote forms a quorum only in a single-node cluster. If the initial members are unknown, assume that
     the node has a peer.
     """
     learner = Learner(node, initial_members or (node, UNKNOWN_NODE), state)
     for vote in contents.votes:
-        learner.step(Learn(vote))
+        if vote.slot < before:
+            learner.step(Learn(vote))
     learner.step(Watermark(*contents.watermark))

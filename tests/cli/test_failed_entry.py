@@ -1,0 +1,119 @@
+"""A bug that raises while an entry is applied stops the nodes with an explanation, and there are two ways out."""
+
+import importlib
+import re
+from contextlib import ExitStack, suppress
+
+import pytest
+
+import lessor
+from lessor.actors import node as current
+from lessor.cli import exit_codes
+from lessor.cli.commands.serve_exit import choose_exit_code
+from lessor.core.state.access import AccessControl
+from lessor.core.state.query_scheduler import QueryScheduler
+
+from ..support.releases import import_release
+from ..support.sockets import free_endpoints
+from ..support.upgrades import wait_for_upgrade
+from ..support.waiting import until
+
+pytestmark = pytest.mark.system
+
+
+def start_nodes(stack, endpoints, root, release=current):
+    configs = [release.NodeConfig(node, endpoints, root / f"node{node}") for node in endpoints]
+    return [stack.enter_context(release.Node(config)).start() for config in configs]
+
+
+def connect(endpoints):
+    return lessor.connect(list(endpoints.values()), request_timeout=60)
+
+
+def stop_cluster(endpoints, root, request, release=current):
+    """Write a register, and send a request that stops the nodes. Return the last token and the first failure."""
+    with ExitStack() as stack:
+        start_nodes(stack, endpoints, root, release)
+        wait_for_upgrade(endpoints.values())
+        with connect(endpoints) as client, client.lock("config") as lease:
+            lease.write(b"precious")
+    with ExitStack() as stack:  # the clean stop has put the register beyond the recent writes that a backup may lack
+        nodes = start_nodes(stack, endpoints, root, release)
+
+        def send():
+            with suppress(lessor.Unavailable), lessor.connect(list(endpoints.values()), request_timeout=1) as client:
+                request(client)
+            return next((node.failure[1] for node in nodes if node.failure), None)
+
+        return lease.token, until(send, "a node to fail")
+
+
+def lift_quota(client):
+    client.allow_key("biling", requests=0)
+
+
+def check_cluster(endpoints, root, last_token):
+    with ExitStack() as stack:
+        start_nodes(stack, endpoints, root)
+        with connect(endpoints) as client:
+            assert client.read_register("config").data == b"precious"
+            assert client.acquire("other", timeout=60).token > last_token
+            assert not client.keys()
+
+
+def allow_and_fail(self, operation):
+    self._table.drop(("default", ("config",)))  # a half-applied entry must reach neither the disk nor a backup
+    raise KeyError("planted\nbug")
+
+
+@pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.deep)])
+def test_a_backup_from_the_data_of_a_failed_node_ends_before_the_entry(size, run, tmp_path, monkeypatch):
+    monkeypatch.setattr(AccessControl, "allow", allow_and_fail)
+    endpoints = free_endpoints(size)
+    token, error = stop_cluster(endpoints, tmp_path, lift_quota)
+    slot = int(re.match(r"the Allow command in slot (\d+) raised KeyError.*--from-data.*restore`$", str(error))[1])
+    assert choose_exit_code(error, started=True) == exit_codes.NODE_FAILED
+
+    with ExitStack() as stack:  # it is never skipped
+        nodes = start_nodes(stack, endpoints, tmp_path)
+        assert until(lambda: next((node.failure for node in nodes if node.failure), None), "a failure")[1].slot == slot
+
+    backups = {}
+    for node in endpoints:
+        file = str(tmp_path / f"{node}.lessor")
+        result = run("backup", file, "--from-data", str(tmp_path / f"node{node}"), "--json")
+        backups[result.json["slot"]] = file
+    assert max(backups) < slot
+    assert size > 1 or f"ends at slot {slot - 1}, because the Allow command" in result.err
+    members = ",".join(f"{node}={endpoint}" for node, endpoint in endpoints.items())
+    into = ("--into", str(tmp_path / "new"), "--longest-lease", "0")
+    assert run("restore", backups[max(backups)], "--cluster", members, *into).code == exit_codes.OK
+    check_cluster(endpoints, tmp_path / "new", token)
+
+
+def test_a_cluster_that_0_6_0_has_stopped_starts_after_an_upgrade(tmp_path):
+    old = importlib.import_module(f"{import_release('0.6.0', tmp_path / 'release')}.actors.node")
+    endpoints = free_endpoints(3)
+    token, error = stop_cluster(endpoints, tmp_path, lift_quota, old)
+    assert isinstance(error, KeyError)
+    check_cluster(endpoints, tmp_path, token)
+
+
+@pytest.mark.parametrize("is_postponed", [False, True])
+def test_a_restart_gets_past_a_failed_query(is_postponed, tmp_path, monkeypatch):
+    endpoints = free_endpoints(1)
+    monkeypatch.setattr(AccessControl, "page", lambda *_: 1 / 0)
+    if is_postponed:
+        submit = QueryScheduler.submit
+
+        def postpone(self, *arguments):
+            self._resume_at_ms = self._now_ms + 1
+            return submit(self, *arguments)
+
+        monkeypatch.setattr(QueryScheduler, "submit", postpone)
+    token, error = stop_cluster(endpoints, tmp_path, lambda client: client.keys())
+    assert re.match(r"the ListKeys command in slot \d+ raised ZeroDivisionError.*restart the node", str(error))
+    with ExitStack() as stack:
+        start_nodes(stack, endpoints, tmp_path)
+        with connect(endpoints) as client:
+            assert client.acquire("other", timeout=60).token > token
