@@ -90,7 +90,8 @@ class HostReports:
     def take(self, summary: Summary, leading: Ballot, tag: int) -> ReportHost | None:
         """Return the command to submit under `tag`, if one is due."""
         # Once this leader's `Lead` is applied, so is everything that earlier nodes left in the journal.
-        is_ready = summary.term == leading != NO_BALLOT and summary.version >= versions.HOST_REPORTS
+        # The only node of a directory upgrades at once, so that even its first report follows the latest rules.
+        is_ready = summary.term == leading != NO_BALLOT and summary.version >= versions.LATEST
         if self.tag or not self.parts or not is_ready:
             return None
         if self._advance_to_ms is None:  # computed once, so that applying a command twice changes nothing

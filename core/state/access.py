@@ -33,7 +33,7 @@ from ..wire.results import NOT_ALLOWED, TOO_MANY, Done, Failed, Result
 from .backlog import Backlog
 from .claims import Claims
 from .context import Context, failed
-from .records import ClaimRecord, RegisterRecord
+from .records import ClaimRecord, RegisterRecord, TombstoneRecord
 from .registers import Registers
 from .sessions import Sessions
 
@@ -69,6 +69,9 @@ class _StateLookup(Lookup):
 
     def claim(self, number: int, /) -> Iterable[ClaimRecord]:
         return self._records((number,))
+
+    def tombstone(self, claim: int, /) -> Iterable[TombstoneRecord]:
+        return filter(None, (self._claims.find_blocking_tombstone(claim),))
 
     def claims_on(self, namespace: str, path: tuple[str, ...], /) -> Iterable[ClaimRecord]:
         queues = self._claims.queues.get(namespace)

@@ -48,10 +48,14 @@ class Backlog:
         """End a session that has timed out. Nobody awaits a response, so its grants are not counted."""
         self._start(Sweep(causes.SESSION_EXPIRED, session.record.session))
 
-    def end_dead_sessions(self, sessions: Iterable[Session]) -> None:
-        """End the sessions of clients that have died. All are doomed first, so that no dead waiter is granted."""
+    def end_together(self, dead: Iterable[Session], expired: Iterable[Session]) -> None:
+        """End the sessions of dead clients, and those that have timed out. All are doomed first, so none is granted."""
         context, sweeps = self._context, self._claims.sweeps
-        started = [Sweep(causes.HOLDER_DIED, number) for number in {item.record.session: None for item in sessions}]
+        cause_by_session = {session.record.session: causes.HOLDER_DIED for session in dead}
+        for session in expired:
+            if not session.has_ended:
+                cause_by_session.setdefault(session.record.session, causes.SESSION_EXPIRED)
+        started = [Sweep(cause, number) for number, cause in cause_by_session.items()]
         for sweep in started:
             self._add(sweep)
         for sweep in started:

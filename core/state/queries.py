@@ -23,6 +23,7 @@ from ..wire.commands import (
     Inspection,
     ListClaims,
     ListRecords,
+    ListTombstones,
     Query,
     ReadEvents,
     ReadRegisters,
@@ -31,7 +32,7 @@ from ..wire.commands import (
 from ..wire.events import count_events
 from ..wire.inspection import ListBlockers, QueueInfo, ReadActivity, ReadTimeline, Search, SortKey
 from ..wire.labels import split_label
-from ..wire.resources import ALL_UNITS, Mode
+from ..wire.resources import ALL_UNITS, Mode, overlaps
 from ..wire.results import (
     ClaimInfo,
     ClaimPage,
@@ -47,6 +48,7 @@ from ..wire.results import (
     SemaphoreInfo,
     SessionInfo,
     SessionOpened,
+    TombstoneInfo,
     Valid,
 )
 from .access import Visibility, all_visible
@@ -58,12 +60,12 @@ from .namespaces import Namespaces
 from .paging import claim_bytes, limit_by_paths, paginate, paginate_claims, slice_after
 from .pins import Pins
 from .query_scheduler import Slices
-from .records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, SessionRecord
+from .records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, SessionRecord, TombstoneRecord
 from .registers import Registers
 from .semaphores import Semaphores
 from .sessions import Sessions
 from .timeline_queries import TimelineQueries
-from .tombstones import Tombstones
+from .tombstones import Tombstones, describe_tombstone, is_listed
 from .work import COPIES_PER_UNIT, PATH_COST, QUERY_COST, ROW_COST, Meter, Sliced
 
 
@@ -145,6 +147,8 @@ class Queries:
                 return (yield from self._list_namespaces(query))
             case ListRecords():
                 return self._list(query)
+            case ListTombstones():
+                return self._list_tombstones(query)
             case ReadRegisters():
                 return self._read_registers(query)
             case ReadEvents():
@@ -252,6 +256,25 @@ class Queries:
             return record if record is not None and self._is_record_visible(record) else None
 
         return self._paginate(table.numbers_after(query.after), find_visible, query.namespace, query.limit, describe)
+
+    def _list_tombstones(self, query: ListTombstones) -> RecordPage:
+        def find(number: int) -> TombstoneRecord | None:
+            record = self._tombstones.record(number)
+            if record is None or not is_listed(record):
+                return None
+            if not record.token:  # the pause after a restore blocks every client, and belongs to none
+                return record
+            self._meter.work += len(record.resources)
+            paths = [resource.path for resource in record.resources]
+            is_match = query.namespace in ("", record.namespace) and any(overlaps(query.path, path) for path in paths)
+            return record if is_match and any(self._can_see(record.namespace, path) for path in paths) else None
+
+        def describe(record: TombstoneRecord) -> TombstoneInfo:
+            self._meter.work += PATH_COST * len(record.resources)
+            return TombstoneInfo(record.number, record.namespace, record.resources, describe_tombstone(record))
+
+        self._meter.work += len(self._tombstones) // COPIES_PER_UNIT
+        return self._paginate(self._tombstones.numbers_after(query.after), find, "", limits.LIST_PAGE_MAX, describe)
 
     def _read_registers(self, query: ReadRegisters) -> RecordPage:
         table, depth = self._registers.table, len(query.path)
@@ -511,7 +534,9 @@ def _has_writer(claims: Claims, record: SemaphoreRecord) -> bool:
 
 def _row_bytes(row: Any) -> int:
     """Estimate the encoded size of a row in a listing."""
-    names = (*getattr(row, "path", ()), *getattr(row, "entities", ()))
+    names = [*getattr(row, "path", ()), *getattr(row, "entities", ())]
+    if isinstance(row, TombstoneInfo):
+        names += [row.tombstone.holder, row.tombstone.reason, *[name for item in row.resources for name in item.path]]
     return len(getattr(row, "data", b"")) + 200 + sum(len(name.encode()) for name in names)
 
 

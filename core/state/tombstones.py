@@ -177,6 +177,12 @@ class Tombstones:
         number = self._by_claim.get(claim)
         return None if number is None else self._records[number]
 
+    def list_pause(self) -> list[TombstoneRecord]:
+        """Return the tombstones that pause a restored cluster: the global one and its copies, oldest first."""
+        numbers = [number for name in self.blocking_by_namespace for number in self._by_key.get((name, ()), ())]
+        records = map(self._records.__getitem__, sorted(numbers))
+        return [record for record in records if record.closed_until_ms and not record.token]
+
     def numbers_after(self, number: int) -> Iterator[int]:
         """Yield the tombstone numbers above `number` in ascending order."""
         return numbers_after(list(self._records), number)
@@ -206,6 +212,11 @@ class Tombstones:
             numbers.pop(record.number, None)
             if not numbers:
                 del self._by_key[key]
+
+
+def is_listed(record: TombstoneRecord) -> bool:
+    """Return whether operators can see and end a tombstone's block. The global tombstone stands for its copies."""
+    return record.closed_until_ms > 0 and (record.token > 0 or record.namespace == ALL_NAMESPACES)
 
 
 def describe_tombstone(record: TombstoneRecord) -> Tombstone:

@@ -29,6 +29,7 @@ from .results import (
     RegisterInfo,
     SearchPage,
     Tombstone,
+    TombstoneInfo,
     Transacted,
     truncate_detail,
 )
@@ -143,6 +144,7 @@ _CONVERTERS: Final[dict[type, Callable[[Any], Any]]] = {
     Declined: _convert_declined,
     Transacted: lambda transacted: Transacted(_convert_all(transacted.results)),
     Tombstone: _convert_tombstone,
+    TombstoneInfo: lambda info: replace(info, tombstone=_convert_tombstone(info.tombstone)),
     PathInfo: _convert_path_info,
     ClaimPage: _convert_claim_page,
     RegisterInfo: lambda info: replace(info, data=b"") if info.data else info,

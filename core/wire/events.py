@@ -25,6 +25,7 @@ KINDS = (
     "released",
     "expired",
     "broken",
+    "unblocked",
     "cancelled",
     "timed_out",
     "amended",
@@ -46,10 +47,12 @@ KINDS = (
     "members_changed",
 )
 """All event kinds. `cancelled` and `timed_out` end a waiting claim; `released`, `expired` and `broken` end a grant.
-`registers_purged` follows the `erased` events for registers that an operator erased without a lease."""
+`registers_purged` follows the `erased` events for registers that an operator erased without a lease. `unblocked`
+means that an operator ended a lock delay or a hold from a restore early."""
 
 AUDITED = (
     "broken",
+    "unblocked",
     "semaphore_created",
     "semaphore_updated",
     "semaphore_deleted",

@@ -19,6 +19,9 @@ ALL_FREE: Final = INT_MAX - 1
 MARKER_SUFFIX: Final = ".started"
 """Appended to a job's name, this names its marker: the lease that records when the job last started."""
 
+MARKER_DATA_PREFIX: Final = b"started_ms="
+"""How the data of a marker begins. It goes on with the time of the start."""
+
 
 class Mode(enum.IntEnum):
     """How a claim uses a resource."""

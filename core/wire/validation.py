@@ -37,6 +37,7 @@ from .commands import (
     KeepAlive,
     ListClaims,
     ListRecords,
+    ListTombstones,
     NamespaceConfig,
     OpenSession,
     Operation,
@@ -55,6 +56,7 @@ from .commands import (
     Step,
     TokenHeld,
     Transact,
+    Unblock,
     Unpin,
     UpdateSemaphore,
     Validate,
@@ -121,6 +123,9 @@ def check_operation(operation: Operation) -> None:
         case Break(token, reason):
             _check_number("token", token)
             _check_text("a reason", reason, limits.DESCRIPTION_BYTES_MAX)
+        case Unblock(claim, reason):
+            _check_number("claim", claim)
+            _check_text("a reason", reason, limits.DESCRIPTION_BYTES_MAX)
         case Transact(checks, steps):
             _check_transaction(checks, steps)
         case CreateNamespace(name, config) | AlterNamespace(name, config):
@@ -133,6 +138,9 @@ def check_operation(operation: Operation) -> None:
         case ListRecords(kind, namespace, after, limit):
             _check_choice("record kind", kind, RECORD_KINDS)
             _check_page(namespace, after, limit)
+        case ListTombstones(namespace, path, after):
+            _check_optional_location(namespace, path)
+            _check_number("tombstone", after)
         case ReadRegisters(namespace, path, with_data, after, numbers):
             _check_optional_location(namespace, path)
             check_flag("data", with_data)

@@ -12,6 +12,7 @@ from lessor.cli import exit_codes
 from lessor.cli.commands.serve_exit import choose_exit_code
 from lessor.core.state.access import AccessControl
 from lessor.core.state.query_scheduler import QueryScheduler
+from lessor.core.wire import versions
 
 from ..support.releases import import_release
 from ..support.sockets import free_endpoints
@@ -30,11 +31,11 @@ def connect(endpoints):
     return lessor.connect(list(endpoints.values()), request_timeout=60)
 
 
-def stop_cluster(endpoints, root, request, release=current):
+def stop_cluster(endpoints, root, request, release=current, version=versions.LATEST):
     """Write a register, and send a request that stops the nodes. Return the last token and the first failure."""
     with ExitStack() as stack:
         start_nodes(stack, endpoints, root, release)
-        wait_for_upgrade(endpoints.values())
+        wait_for_upgrade(endpoints.values(), version=version)
         with connect(endpoints) as client, client.lock("config") as lease:
             lease.write(b"precious")
     with ExitStack() as stack:  # the clean stop has put the register beyond the recent writes that a backup may lack
@@ -94,7 +95,7 @@ def test_a_backup_from_the_data_of_a_failed_node_ends_before_the_entry(size, run
 def test_a_cluster_that_0_6_0_has_stopped_starts_after_an_upgrade(tmp_path):
     old = importlib.import_module(f"{import_release('0.6.0', tmp_path / 'release')}.actors.node")
     endpoints = free_endpoints(3)
-    token, error = stop_cluster(endpoints, tmp_path, lift_quota, old)
+    token, error = stop_cluster(endpoints, tmp_path, lift_quota, old, version=7)
     assert isinstance(error, KeyError)
     check_cluster(endpoints, tmp_path, token)
 

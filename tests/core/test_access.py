@@ -18,12 +18,14 @@ from lessor.core.wire.commands import (
     FOREVER,
     Break,
     Command,
+    CreateNamespace,
     Describe,
     EndSession,
     HeldBy,
     KeepAlive,
     ListClaims,
     ListRecords,
+    NamespaceConfig,
     OpenSession,
     Operation,
     Pin,
@@ -34,6 +36,7 @@ from lessor.core.wire.commands import (
     Release,
     Renew,
     Transact,
+    Unblock,
     Validate,
 )
 from lessor.core.wire.events import AUDITED
@@ -94,6 +97,9 @@ def test_without_a_right_no_operation_reads_or_changes_anything(operation: Opera
     service = Service()
     held = service.execute(service.admin, replace(claim("nightly", namespace="default"), ttl_ms=60_000))
     assert held.token == 1
+    if isinstance(operation, Unblock):
+        service.execute(service.admin, CreateNamespace("default", NamespaceConfig(lock_delay_ms=9_000)))
+        service.execute(service.admin, Break(1, "it hangs"))
     revision = service.state.revision
     rules = service.state.access
     name = type(operation).__name__

@@ -212,6 +212,9 @@ hold_until_ms chain watermark owner last_session last_attach unconfirmed
 218 Withdraw numbers
 219 ReportHost advance_to_ms dead
 220 Condition name level node cause remedy
+221 Unblock claim reason
+222 ListTombstones namespace path after
+223 TombstoneInfo number namespace resources tombstone
 230 SortKey number words record
 231 Search kind sort descending namespace text holder mode state session after before cursor limit
 232 ListBlockers claim

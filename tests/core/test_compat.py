@@ -30,7 +30,7 @@ FIELDS: Final = {
     131: 7, 132: 7, 133: 1, 134: 1, 135: 4, 136: 2, 137: 3, 138: 1, 139: 1, 140: 6, 141: 8, 142: 7, 143: 4, 144: 5,
     145: 2, 146: 3, 147: 1, 148: 3, 151: 5,
     # responses to requests that only newer clients send
-    190: 3, 191: 3, 195: 3, 196: 2, 197: 3, 201: 2, 216: 2,
+    190: 3, 191: 3, 195: 3, 196: 2, 197: 3, 201: 2, 216: 2, 223: 4,
     230: 3, 236: 4, 237: 13, 238: 5, 239: 2, 240: 5, 241: 4, 242: 6, 243: 2, 244: 6, 245: 10, 246: 3,
 }  # fmt: skip
 """The number of fields in the first release, by code, for everything inside a response, notice or event."""

@@ -27,7 +27,7 @@ SESSION_KEY = b"s" * 16
 OPERATIONS: list[tuple[Any, Right | None]] = [
     *((item, None) for item in (c.KeepAlive(()), c.Validate(1), c.ListClaims("", 0, 9))),
     *((item, None) for item in (c.ListRecords("pins", "", 0, 9), c.ReadEvents("", (), True, 0, 9))),
-    (c.ReadRegisters("", (), True, 0), None),
+    *((item, None) for item in (c.ReadRegisters("", (), True, 0), c.ListTombstones("", (), 0))),
     (c.Withdraw((1,)), None),  # reaches only the client's own requests
     (c.RenewMany((1,), 30_000, 2, 0), None),  # skips what the key may not hold; see test_renew_many.py
     *((item, None) for item in (Search("claims", "name"), ListBlockers(1))),
@@ -47,7 +47,7 @@ OPERATIONS: list[tuple[Any, Right | None]] = [
         for item in (c.ResizeSemaphore(*AT, 2), c.DeleteSemaphore(*AT, True), c.PurgeRegisters(*AT, True))
     ),
     *((kind("n", c.NamespaceConfig()), MANAGE) for kind in (c.CreateNamespace, c.AlterNamespace)),
-    (c.DropNamespace("n", True), MANAGE),
+    *((item, MANAGE) for item in (c.DropNamespace("n", True), c.Unblock(1, "r"))),
     *((item, OPERATE) for item in (Allow("carl", KEY, ()), Revoke("ann", b"", ()), ListKeys(0, 9))),
 ]
 """Each operation with the right it needs. All are sent in session 2, whose claim 1 holds `AT` under token 1."""
@@ -83,6 +83,9 @@ def test_an_operation_needs_its_right_on_what_it_touches(operation: Any, needed:
         service = Service()
         service.execute(0, c.OpenSession(SESSION_KEY, 9_000, "", "n"))
         service.execute(2, replace(claim("x"), detached=True))
+        if isinstance(operation, c.Unblock):
+            service.execute(2, c.CreateNamespace("n", c.NamespaceConfig(lock_delay_ms=9_000)))
+            service.execute(2, c.Break(1, "r"))
         service.execute(service.admin, Allow("bob", KEY, (grant,)))
         revision = service.state.revision
         allowed = needed is None or (grant.right >= needed and (grant.namespace, grant.path) in scopes)

@@ -73,9 +73,9 @@ def test_a_deferral_that_runs_out_is_refused_definitely(harness: GatewayHarness,
 def test_a_report_waits_for_the_journal_and_the_upgrade(harness: GatewayHarness) -> None:
     harness.step(summary(1_000, Ballot(4, 2)), HostReport((), 500))
     harness.step(LEADING)
-    harness.step(summary(3_020, base_ms=3_000, version=versions.HOST_REPORTS - 1))
+    harness.step(summary(3_020, base_ms=3_000, version=versions.LATEST - 1))
     assert harness.submitted == []
-    harness.step(Applied(OWN_BALLOT, 3_030, ((0, Done(True)),), (), version=versions.HOST_REPORTS))
+    harness.step(Applied(OWN_BALLOT, 3_030, ((0, Done(True)),), (), version=versions.LATEST))
     assert operations(harness) == [ReportHost(3_500, ())]
     assert not harness.gateway.has_applied_reports
 

@@ -72,7 +72,7 @@ def test_a_restored_node_decides_like_the_others_at_every_limit(
         with monkeypatch.context() as patch:
             for name in rng.sample(list(SMALL), 3):
                 patch.setattr(limits, name, rng.choice(SMALL[name]))
-            error = find_failure(HistoryGenerator(seed, version).generate(60), run_with_restored_nodes)
+            error = find_failure(HistoryGenerator(seed, version, unblocks=True).generate(60), run_with_restored_nodes)
         assert error is None, f"LESSOR_SEED={seed}: {error!r}"
 
 
@@ -84,7 +84,7 @@ def test_random_histories_match_the_model(run: Run, version: int) -> None:  # P1
     counts: Counter[str] = Counter()
     histories = HISTORIES if run is run_with_model else HISTORIES // 5  # restoring before every entry is slow
     for seed in range(histories) if ONLY is None else [int(ONLY)]:
-        generator = HistoryGenerator(seed, version)
+        generator = HistoryGenerator(seed, version, unblocks=True)
         try:
             run(generator.generate(60), StateMachine, counts)  # type: ignore[call-arg]
         except Exception as error:  # noqa: BLE001 - report any exception with the command that reproduces it
@@ -102,7 +102,7 @@ def test_restored_nodes_agree_on_postponed_work(monkeypatch: pytest.MonkeyPatch,
     for seed in range(histories) if ONLY is None else [int(ONLY)]:
         set_budget(monkeypatch, 1 + seed % 3 // 2)
         monkeypatch.setattr(limits, "SWEEPS_MAX", 1 if seed % 5 == 4 else 100)
-        generator = HistoryGenerator(seed, versions.LATEST)
+        generator = HistoryGenerator(seed, versions.LATEST, unblocks=True)
         entries = generator.generate(60)
         leases = StateDriver(generator.state)
         leases.lead()
@@ -129,7 +129,15 @@ def check_coverage(counts: Counter[str], version: int) -> None:
     kinds = [kind for kind in KINDS if not kind.startswith(("key_", "members_"))]
     expected = [*kinds, *failures, *operations, *responses, "notice", "straggler", "deep queue position"]
     too_new = (
-        ("requested PurgeRegisters", "registers_purged", "requested RenewMany", "requested Withdraw")
+        (
+            "requested PurgeRegisters",
+            "registers_purged",
+            "requested RenewMany",
+            "requested Withdraw",
+            "requested Unblock",
+            "unblocked",
+            "requested ListTombstones",
+        )
         if version == versions.FIRST
         else ()
     )

@@ -292,6 +292,7 @@ def test_every_change_causes_an_event_in_order() -> None:
         "2600 session_attached 4",
         "2600 adopted 8",
         "2600 broken 8",
+        "2600 unblocked 8",
         "2600 semaphore_deleted 0",
         "2600 namespace_dropped 0",
         "2600 key_allowed 0",

@@ -13,6 +13,7 @@ from lessor.core.wire.commands import (
     FOREVER,
     Adopt,
     AttachSession,
+    Break,
     Command,
     CreateNamespace,
     NamespaceConfig,
@@ -31,7 +32,7 @@ HOUR_MS = 3_600_000
 
 @pytest.fixture
 def leases() -> StateDriver:
-    return StateDriver(version=versions.HOST_REPORTS)
+    return StateDriver(version=versions.LATEST)
 
 
 def identify(leases: StateDriver, *sessions: int) -> tuple[int, ...]:
@@ -74,6 +75,46 @@ def test_a_repeated_or_stale_report_does_not_move_the_clock(leases: StateDriver)
     report(leases, advance_to_ms=5_000)
     leases.advance(1)
     assert leases.state.clock_ms == 5_008
+
+
+@pytest.mark.parametrize("budget", [1, 100])
+@pytest.mark.parametrize("ending", ["death", "ttl", "session", "lock delay", "waiter ahead"])
+def test_nothing_is_granted_to_a_session_that_the_downtime_ends(
+    leases: StateDriver, monkeypatch: pytest.MonkeyPatch, ending: str, budget: int
+) -> None:
+    """Its client would never learn of the grant, which would block the name for its whole TTL."""
+    anna, ben = leases.session(2_000), leases.session(HOUR_MS)
+    if ending == "lock delay":
+        leases.execute(ben, CreateNamespace(NAMESPACE, NamespaceConfig(lock_delay_ms=1_000)))
+    ttl_ms = {"session": 0, "death": HOUR_MS}.get(ending, 1_000)
+    held = leases.claim(anna, "x", ttl_ms=ttl_ms)
+    if ending == "lock delay":
+        leases.execute(ben, Break(held.token, "it hangs"))
+    for _ in range(3 if ending == "waiter ahead" else 1):
+        leases.claim(leases.session(10_000), "x", ttl_ms=30_000, wait_ms=FOREVER)
+    leases.claim(ben, "x", ttl_ms=30_000, wait_ms=FOREVER)
+    monkeypatch.setattr(limits, "ENTRY_WORK_MAX", budget)
+    monkeypatch.setattr(limits, "COMMAND_WORK_MIN", budget)
+    report(leases, identify(leases, anna) if ending == "death" else (), advance_to_ms=10_000)
+    for _ in range(20):
+        leases.advance(0)
+    assert [event.session for event in leases.events if event.kind == "granted"] == [ben]
+    assert replay_log(leases.log).snapshot() == leases.state.snapshot()
+
+
+def test_a_lease_outlives_a_session_that_the_downtime_ends(leases: StateDriver) -> None:  # P4
+    leases.claim(leases.session(2_000), "x", ttl_ms=60_000)
+    report(leases, advance_to_ms=10_000)
+    assert endings(leases) == [("session_expired", "")]
+    assert leases.holder("x")
+
+
+def test_an_older_state_version_expires_the_sessions_last() -> None:  # P1
+    leases = StateDriver(version=versions.DOWNTIME_ENDS_SESSIONS_FIRST - 1)
+    leases.claim(leases.session(HOUR_MS), "x", ttl_ms=1_000)
+    leases.claim(leases.session(10_000), "x", ttl_ms=30_000, wait_ms=FOREVER)
+    report(leases, advance_to_ms=10_000)
+    assert leases.pop_event_kinds() == ["expired", "granted", "session_expired"]
 
 
 def test_a_waiter_granted_by_the_jump_gets_its_whole_ttl(leases: StateDriver) -> None:

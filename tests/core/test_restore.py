@@ -10,12 +10,13 @@ from lessor.core.errors import Malformed
 from lessor.core.state import restore
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import StateHeader
-from lessor.core.state.restore import build_initial_state, max_lease_lifetime_ms
+from lessor.core.state.restore import build_initial_state, find_longest_lease, max_lease_lifetime_ms
 from lessor.core.wire import versions
 from lessor.core.wire.codec import INT_MAX
 from lessor.core.wire.commands import (
     ANY_VERSION,
     FOREVER,
+    Claim,
     CreateNamespace,
     CreateSemaphore,
     Describe,
@@ -25,7 +26,7 @@ from lessor.core.wire.commands import (
     PutRegister,
     Transact,
 )
-from lessor.core.wire.entries import INITIAL_MEMBERS, Members, Voter
+from lessor.core.wire.entries import INITIAL_MEMBERS, Batch, Members, Voter
 from lessor.core.wire.events import Event
 from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import Mode, Resource
@@ -171,6 +172,46 @@ def test_a_lease_known_to_last_longer_keeps_its_own_name_closed_for_longer() -> 
             if event.kind == "granted":
                 at_ms.setdefault(event.path[0], event.clock_ms - start_ms)
     assert at_ms == {"free": 1_000, "of the session": 30_000, "long": 60_000}
+
+
+def start_job(leases: StateDriver, name: str = "job.started", data: bytes = b"started_ms=1") -> Any:
+    return leases.execute(leases.session(), Claim("default", (Resource((name,)),), "cron", data, 60_000, 0, True))
+
+
+@pytest.mark.parametrize("closed_ms", [0, 5_000])
+def test_a_marker_keeps_only_its_remaining_time(closed_ms: int) -> None:
+    old = StateDriver(version=versions.LATEST)
+    token = start_job(old).token
+    old.advance(40_000)
+    assert find_longest_lease(old.state) is None
+    leases = restored(closed_ms, old)
+    assert isinstance(start_job(leases), Denied)
+    assert StateMachine.restore(leases.state.snapshot()).snapshot() == leases.state.snapshot()
+    leases.advance(19_999)
+    assert leases.holding_token("job.started") == token
+    leases.advance(1)
+    assert start_job(leases).token > token
+
+
+@pytest.mark.parametrize(("name", "data"), [("job.started", b""), ("job", b"started_ms=1")])
+def test_a_lease_that_only_resembles_a_marker_is_not_restored(name: str, data: bytes) -> None:  # P3
+    old = StateDriver(version=versions.LATEST)
+    start_job(old, name, data)
+    old.advance(40_000)
+    leases = restored(0, old)
+    leases.advance(59_999)
+    assert (leases.state.held, type(start_job(leases, name))) == (0, Denied)
+
+
+def test_a_marker_is_dated_by_the_wall_clock_of_the_old_cluster() -> None:
+    old = StateDriver(version=versions.LATEST)
+    old.apply(Batch(old.term, 0, (), WALL_MS - 7_000))
+    start_job(old)
+    new = StateDriver(build_initial_state(old.state, 5, WALL_MS, 0))
+    new.lead()
+    new.apply(Batch(new.term, 0, (), WALL_MS))
+    [marker] = new.state.claims.records()
+    assert new.state.intervals.start_ms(marker, is_hold=True) == WALL_MS - 7_000
 
 
 def test_records_that_outlive_sessions_are_restored() -> None:

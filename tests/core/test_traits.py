@@ -29,6 +29,7 @@ FORMATS = {
     5: {44: 10, 46: 4, 47: 3, 210: 5, 215: 4},
     6: {53: 8, 155: 7, 156: 6, 218: 1},
     7: {219: 2},
+    8: {221: 2, 222: 3},
 }  # fmt: skip
 """The codes that each state version added or extended, with their field counts. A released version never changes."""
 
@@ -87,7 +88,7 @@ def test_a_write_that_refers_to_a_lease_acts_for_its_holder() -> None:  # P3
         for kind, traits in TRAITS.items()
         if traits.kind is Kind.WRITE and {"token", "tokens", "claim"} & {field.name for field in fields(kind)}
     }
-    exempt = {c.Break, c.Adopt, c.Cancel}  # two are meant for others' leases, and one works only in the lease's session
+    exempt = {c.Break, c.Unblock, c.Adopt, c.Cancel}  # meant for others' leases, or only for the lease's session
     for_holders = {kind for kind, traits in TRAITS.items() if traits.holder}
     assert on_leases - exempt == for_holders == {c.RenewMany, *get_args(c.HolderOperation)}
 

@@ -35,6 +35,7 @@ from lessor.core.wire.commands import (
     KeepAlive,
     ListClaims,
     ListRecords,
+    ListTombstones,
     NamespaceConfig,
     OpenSession,
     Operation,
@@ -52,6 +53,7 @@ from lessor.core.wire.commands import (
     ResizeSemaphore,
     TokenHeld,
     Transact,
+    Unblock,
     Unpin,
     UpdateSemaphore,
     Upgrade,
@@ -77,8 +79,12 @@ NAMESPACES = ("n", "n", "n", "o")
 class HistoryGenerator:
     """Generates one history, and applies it along the way so that operations often target existing records."""
 
-    def __init__(self, seed: int, version: int = versions.FIRST) -> None:
-        """`version` is the state version that the history upgrades to, either at the start or partway through."""
+    def __init__(self, seed: int, version: int = versions.FIRST, *, unblocks: bool = False) -> None:
+        """`version` is the state version that the history upgrades to, either at the start or partway through.
+
+        With `unblocks`, an operator sometimes ends a block early, which voids what the block guarantees.
+        """
+        self.unblocks = unblocks
         self.rng = Random(seed)
         self.version = version
         self.upgrade_at = Random(seed).choice((2, 2, 2, 15)) if version > versions.FIRST else 0
@@ -165,6 +171,9 @@ class HistoryGenerator:
         roll = self.rng.random()
         if roll < 0.01 and self.state.header.version >= versions.WITHDRAWALS:  # of past requests, and of future ones
             return Withdraw(tuple(self.number + self.rng.randrange(-6, 4) for _ in range(4)))
+        if roll < 0.05 and self.unblocks and self.state.header.version >= versions.UNBLOCKING and self.state.tombstones:
+            tombstone = self.rng.choice(self.state.tombstones.records())
+            return Unblock(tombstone.claim, "it is gone") if roll < 0.04 else ListTombstones(tombstone.namespace, (), 0)
         if roll < 0.36:
             return self.claim()
         if roll < 0.7:

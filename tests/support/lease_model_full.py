@@ -1,6 +1,7 @@
 """The full reference model, which adds sessions, cached responses and all other records to the claims model."""
 
 import copy
+from dataclasses import replace
 from functools import lru_cache
 from typing import Any
 
@@ -46,6 +47,7 @@ from lessor.core.wire.commands import (
     ResizeSemaphore,
     TokenHeld,
     Transact,
+    Unblock,
     Unpin,
     UpdateSemaphore,
     Upgrade,
@@ -286,6 +288,14 @@ class LeaseModel(ClaimsModel):
                 if held is not None:
                     self.end(held, "broken", notify=True, reason=reason)
                 return NotHeld() if held is None else Released()
+            case Unblock(number, reason):
+                blocking = [item for item in self.tombstones if item.number == number and item.closed_until_ms]
+                for tombstone in blocking:
+                    self.emit("unblocked", replace(tombstone, session=0), reason=reason)
+                    tombstone.closed_until_ms = 0
+                    self.trim_tombstones()
+                    self.release_names(tombstone)
+                return Done(bool(blocking))
             case PurgeRegisters():
                 return self.purge(operation)
             case Transact():

@@ -41,6 +41,7 @@ from lessor.core.wire.commands import (
     PutRegister,
     Release,
     Renew,
+    Unblock,
     Unpin,
     UpdateSemaphore,
     Upgrade,
@@ -249,6 +250,7 @@ def _add_other_operations(leases: StateDriver, ben: int) -> None:
     leases.execute(0, AttachSession(carl, leases.last_number.to_bytes(16, "big"), 1, 60_000, "again"))
     leases.execute(carl, Adopt(held.token), number=REQUEST_NUMBERS_PER_ATTACH + 1)
     leases.execute(ben, Break(held.token, "it hangs"))
+    leases.execute(ben, Unblock(held.claim, "its host is off"))
     leases.execute(ben, DeleteSemaphore("n", ("s",), force=True))
     leases.execute(ben, DropNamespace("n", force=True))
     leases.execute(ben, Allow("ann", b"k" * 32, (Grant(Right.HOLD, "n", ()),)))

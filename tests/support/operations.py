@@ -27,6 +27,7 @@ from lessor.core.wire.commands import (
     HeldBy,
     ListClaims,
     ListRecords,
+    ListTombstones,
     NamespaceConfig,
     OpenSession,
     PathIsFree,
@@ -43,6 +44,7 @@ from lessor.core.wire.commands import (
     ResizeSemaphore,
     TokenHeld,
     Transact,
+    Unblock,
     Unpin,
     UpdateSemaphore,
     Validate,
@@ -74,6 +76,7 @@ ALL_OPERATIONS = [
     ),
     *(EraseRegister(*LOCATION, 1, ANY_VERSION), CreateNamespace("n", CONFIG), AlterNamespace("n", CONFIG)),
     *(DropNamespace("n", force=False), DescribeNamespace("n"), ListRecords("sessions", "", 0, 10)),
+    *(Unblock(1, "its host is off"), ListTombstones(*LOCATION, 7)),
     ReadEvents(*LOCATION, below=True, after=7, limit=100),
     ReadRegisters(*LOCATION, with_data=True, after=7, numbers=(3,)),
     *(
