@@ -23,6 +23,9 @@ to the same cluster and agree on a leader, and that the nodes can reach each oth
 clocks, disks, file descriptors, and that --strict-namespaces matches. Members missing from --endpoints are contacted
 at their --cluster addresses.
 
+It also lists what blocks names without a running holder: leases from before a restore, lock delays, the markers of
+jobs, and pins. Only the first kind is a warning.
+
 Each line gives a finding, its cause and the fix, followed by the condition's name if it has one:
 
   fault     something is broken
@@ -31,7 +34,7 @@ Each line gives a finding, its cause and the fix, followed by the condition's na
 
 "all is well" means that the cluster can grant leases and tolerate as many node failures as its size allows.
 
-The command is read-only. Even if no node responds, it finishes within three times --request-timeout plus a few seconds.
+The command is read-only. It finishes within four times --request-timeout plus a few seconds, even if no node responds.
 """
 EXAMPLES = """
 lessor doctor --endpoints tcp://h1:7411,tcp://h2:7411,tcp://h3:7411

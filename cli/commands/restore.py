@@ -15,6 +15,7 @@ from ...core.errors import BadRequest, ForeignDatabase, Malformed
 from ...core.wire.codec import INT_MAX
 from .. import exit_codes
 from ..errors import guard_server_import
+from ..names import quote_path
 from ..options import add_json, duration, non_empty_str
 from ..output import format_duration, pluralize, print_error, print_json, printable
 from ..parser import Commands, Parser
@@ -29,14 +30,16 @@ First shut down every node of the old cluster permanently. Then move each node's
 one into its place, and start all nodes with the --cluster and --cluster-name that you passed to this command.
 Run it only once: each run creates a different cluster, whose nodes ignore those from other runs.
 
-Semaphores, pins, registers and namespaces are restored. Sessions and leases are not, so clients have to start over. New
-fencing tokens are higher than any that the old cluster could have issued.
+Semaphores, pins, registers, namespaces and the last start of each job (--min-hold) are restored. Sessions and leases
+are not, so clients have to start over. New fencing tokens are higher than any that the old cluster could have issued.
 
 Keys and rights stored in the cluster are also restored and listed. Repeat any revocations made since the backup.
 
 --longest-lease: clients of the old cluster may still hold leases, including ones granted after the backup was taken, so
 the new cluster grants nothing for this long after it starts. A lease lasts for its TTL or, if it has none, for its
-session's timeout plus its namespace's session grace. Pass 0 if all clients of the old cluster have exited.
+session's timeout plus its namespace's session grace. Pass 0 if all clients of the old cluster have exited. A longer
+lease in the backup blocks its own names for longer. `lessor break --unblock` ends either early. Do not count a job's
+--min-hold, unless a job that started after the backup must not start again within it.
 """
 EXAMPLES: Final = """
 lessor restore monday.lessor --cluster 1=tcp://h1:7411,2=tcp://h2:7411,3=tcp://h3:7411 --into ./new --longest-lease 5m
@@ -96,7 +99,7 @@ def run(options: argparse.Namespace) -> int:
         from ...storage.failures import StorageFailed
         from ...storage.new_cluster import create_directories
     from ...core.state.machine import StateMachine
-    from ...core.state.restore import build_initial_state, max_lease_lifetime_ms
+    from ...core.state.restore import build_initial_state, find_longest_lease
 
     name = "stdin" if options.file == STANDARD_STREAM else options.file
     try:
@@ -104,8 +107,10 @@ def run(options: argparse.Namespace) -> int:
         state = StateMachine.restore(snapshot)
         if options.longest_lease is None:
             hint = "The backup contains no leases, but some may have been granted since"
-            if duration_ms := max_lease_lifetime_ms(state):
-                hint = f"The longest lease in the backup lasts {format_duration(duration_ms / 1000)}"
+            if longest := find_longest_lease(state):
+                lease, duration_ms = longest
+                location = f"{quote_path(lease.resources[0].path)} in namespace {lease.namespace!r}"
+                hint = f"The longest lease in the backup lasts {format_duration(duration_ms / 1000)}, on {location}"
             options.parser.error(
                 f"missing --longest-lease: specify how long a lease from the old cluster can last. {hint}"
             )
@@ -162,6 +167,11 @@ def run(options: argparse.Namespace) -> int:
         else ""
     )
     print(f"{delay}tokens start above {state.header.last_token}")
+    if holds_ms := [record.closed_until_ms - state.clock_ms for record in state.tombstones.records() if record.token]:
+        print(
+            f"the names of {pluralize(len(holds_ms), 'lease')} in the backup stay blocked for up to "
+            f"{format_duration(max(holds_ms) / 1000)} after startup; `lessor doctor` says how to free them sooner"
+        )
     return exit_codes.OK
 
 

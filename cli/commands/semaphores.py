@@ -7,6 +7,7 @@ from ...client.errors import SemaphoreInUse
 from ...client.operations import Semaphore
 from ...client.ops.serialization import data_fields
 from .. import exit_codes
+from ..blocks import find_blocks
 from ..claims import claims_at
 from ..connection import connect_client
 from ..name_hints import connect_for_name
@@ -178,12 +179,12 @@ def run_delete(options: argparse.Namespace) -> int:
 def run_show(options: argparse.Namespace) -> int:
     path = get_path(options)
     with connect_for_name(options) as client:
-        info = client.about(path)
+        info, blocks = client.about(path), find_blocks(client, path)
     claims = claims_at(path, info.leases)
     if options.json:
-        print_json(details_to_json(options.namespace, claims, info, {}, []))
+        print_json(details_to_json(options.namespace, claims, info, blocks, []))
     elif info.created:
-        print_details(options.namespace, claims, info, {}, [])
+        print_details(options.namespace, claims, info, blocks, [])
     else:
         hint = "; run `lessor show` to see the current holder" if claims.held else ""
         print_error(get_command_name(options), f"semaphore {quote_path(path)} was not created{hint}")

@@ -140,7 +140,8 @@ def _check_progress(status: StatusResponse, observations: Observations) -> Itera
         yield ConditionKind.PAUSED_AFTER_RESTORE.create(
             0,
             f"the cluster was restored from a backup, so no leases will be granted for up to {seconds} s",
-            "wait: clients may still hold leases from the old cluster until then",
+            "wait: clients may still hold leases from the old cluster until then. If all have stopped, run "
+            "`lessor break --path / --unblock`",
         )
 
 

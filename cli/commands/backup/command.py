@@ -127,6 +127,8 @@ def _back_up_stopped_node(options: argparse.Namespace, destination: Destination)
     with guard_server_import("lessor backup --from-data"):
         from ....storage.postgresql_url import PostgresqlUrl
         from ....storage.stopped_node import UnusableNode, read_stopped_node, require_data_directory
+    from ....core.state.snapshots import make_snapshot
+
     if isinstance(options.store, PostgresqlUrl) and find_spec("psycopg") is None:
         raise MissingExtra("psycopg is not installed", "postgresql")
     data_dir = options.from_data
@@ -144,7 +146,7 @@ def _back_up_stopped_node(options: argparse.Namespace, destination: Destination)
             node = read_stopped_node(data_dir, scratch.path, options.store)
         except OSError as error:
             raise UnusableNode(f"cannot copy {error.filename or data_dir} to {parent}: {error.strerror}") from None
-    snapshot = node.state.snapshot()
+    snapshot = b"".join(next(filter(None, make_snapshot(node.state))).chunks)  # with the timeline, as a node sends it
     chunk = BackupChunk(0, node.state.applied_upto, 0, len(snapshot), snapshot)
     header = destination.write(_new_header(node.owner.cluster, node.state.header.cluster), [chunk])
     stale_warning = f"this is the state of node {node.owner.node} when it stopped; recent writes may be missing"

@@ -12,14 +12,16 @@ from contextlib import suppress
 from itertools import product
 
 from ....client.errors import NotAllowed
+from ....client.ops.blocks import is_marker
 from ....client.shared.recipes import cooldown_path
 from ....client.sync.client import Client
 from ....client.sync.recipes.markers import make_marker_data, release_overdue_marker
 from ....core import limits
 from ....core.wire.resources import Mode, Resource, overlaps
 from ....core.wire.validation import check_path
+from ...blocks import find_blocks
 from ...claims import claims_at
-from ...markers import describe_marker, find_marker, is_marker
+from ...markers import describe_marker, find_marker
 from ...names import quote_path
 from ...output import format_duration
 
@@ -71,7 +73,7 @@ def describe_recent_start(client: Client, options: argparse.Namespace) -> str:
     """Describe the run that has started too recently for the job to run again. Return "" if there is none."""
     for resource in options.resources if options.markers else ():
         if marker := find_marker(client, resource.path):
-            return describe_marker(marker, resource.path)
+            return describe_marker(client, marker, resource.path)
     return ""
 
 
@@ -80,7 +82,11 @@ def is_routine_skip(client: Client, options: argparse.Namespace) -> bool:
 
     With `--min-hold`, the cause must be another run of the same job, since otherwise no host has run it. Without it,
     the cause can be anything but a marker, which blocks its parent paths even though nothing is running.
+    A restore is never routine.
     """
+    paths = [resource.path for resource in (*options.resources, *options.markers)]
+    if any(block.is_from_restore for path in paths for block in find_blocks(client, path)):
+        return False
     if not options.markers:
         return not any(is_marker(view) for resource in options.resources for view in client.describe(resource.path))
     # Check in the order of acquisition. A run that releases its lease in the meantime has left its marker by then.

@@ -5,7 +5,7 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind
-from . import connectivity, consensus, hosts
+from . import connectivity, consensus, hosts, names
 from .model import LEVELS, Finding, ProbedCluster, ProbeResult
 
 _KINDS_BY_CHECK: Final = {
@@ -74,6 +74,7 @@ CHECKS: Final[tuple[Callable[[ProbedCluster], list[Finding]], ...]] = (
     hosts.check_clocks,
     hosts.check_disks,
     hosts.check_descriptors,
+    names.check_names,
 )
 
 

@@ -1,17 +1,31 @@
 """The data model of `lessor doctor`: probe results, the cluster they describe, and findings."""
 
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
 
 from ....core.diagnostics.conditions import FAULT, WARNING
 from ....core.diagnostics.diagnosis import diagnose_cluster, filter_members, newest_status
 from ....core.wire.requests import Condition, StatusResponse
+from ...operations import Pinned
+from ...views import LeaseView
+from ..blocks import Block
 from ..status import ClusterStatus, NodeStatus
 
 GOOD: Final = "good"
 LEVELS: Final = (FAULT, WARNING, GOOD)
+
+
+@dataclass(frozen=True, slots=True)
+class BlockedNames:
+    """What can block a name without a running holder, as far as the client's key may see it."""
+
+    blocks: Sequence[Block] = ()
+    markers: Sequence[LeaseView] = ()
+    pins: Sequence[Pinned] = ()
+    error: str = ""
+    """Why they could not be listed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +43,7 @@ class ProbeResult:
     """The endpoints whose event feed is reachable."""
     wall_ns: int = 0
     """The offset of the local wall clock from `awake_ns`."""
+    names: BlockedNames = field(default_factory=BlockedNames)
 
 
 @dataclass(frozen=True, slots=True)

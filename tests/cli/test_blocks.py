@@ -1,0 +1,179 @@
+"""Whatever blocks a name appears in `show`, `lock`, `break` and `doctor`, with a command that frees it."""
+
+import re
+import shlex
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+import lessor
+from lessor.actors.node import Node, NodeConfig
+from lessor.cli import exit_codes
+from lessor.client.sansio.protocol import Protocol
+from lessor.client.sync.recipes.markers import make_marker_data, mark_start
+from lessor.core.wire import versions
+
+from ..support.waiting import until
+from .commands import CliResult, Run
+
+Restore = Callable[..., CliResult]
+
+
+@pytest.fixture
+def cli(service: str, run: Run, monkeypatch: pytest.MonkeyPatch) -> Run:
+    monkeypatch.setenv("LESSOR_ENDPOINTS", service)
+    monkeypatch.setenv("LESSOR_REQUEST_TIMEOUT", "60")
+    return run
+
+
+@pytest.fixture
+def restore(cli: Run, endpoint: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Restore]:
+    """Back up the service unless a backup exists, restore it, and direct later commands to the new cluster."""
+    with ExitStack() as stack:
+
+        def restore(*options: str) -> CliResult:
+            if not (backup := tmp_path / "backup").exists():
+                assert cli("backup", str(backup)).code == exit_codes.OK
+            result = cli("restore", str(backup), "--cluster", f"1={endpoint}", "--into", str(tmp_path), *options)
+            if result.code == exit_codes.OK:
+                stack.enter_context(Node(NodeConfig(1, {1: endpoint}, tmp_path / "node1"))).start()
+                monkeypatch.setenv("LESSOR_ENDPOINTS", endpoint)
+                until(lambda: cli("status").code == exit_codes.OK, "the restored node to lead")
+            return result
+
+        yield restore
+
+
+def follow_hint(cli: Run, text: str) -> None:
+    hint = re.search(r"lessor (break --.*--reason \w+)", text)
+    assert hint is not None, text
+    assert cli(*shlex.split(hint[1]), "--yes").code == exit_codes.OK
+
+
+def diagnose(cli: Run) -> list[tuple[str, str]]:
+    findings = cli("doctor", "--json").json["findings"]
+    return [(finding["level"], finding["text"]) for finding in findings if finding["check"] == "names"]
+
+
+def try_lock(cli: Run, *options: str) -> CliResult:
+    """Run `lessor lock` on a name that is expected to be blocked."""
+    return cli("lock", *options, "--timeout", "0", "--", "true")
+
+
+def delay(client: lessor.Client, name: str | tuple[str, ...]) -> int:
+    client.create_namespace("default", lock_delay=60)
+    token = client.acquire(name, 60).token
+    client.break_lease(token, "it hangs")
+    return token
+
+
+def test_a_lock_delay_below_a_name_is_explained_and_can_be_ended(client: lessor.Client, cli: Run) -> None:
+    token = delay(client, ("a", "b"))
+    shown = cli("show", "a")
+    assert "on '/a/b' (lock delay)" in shown.out
+    assert cli("show", "a", "--json").json["closed_for"] > 0
+    hint = f"lessor break --token {token} --unblock"
+    assert hint in try_lock(cli, "a").err
+    for target in (("a",), ("--token", str(token))):
+        refused = cli("break", *target, "--reason", "r", "--yes")
+        assert (refused.code, hint in refused.err) == (exit_codes.FAILED, True)
+    [(level, text)] = diagnose(cli)
+    assert (level, "'a/b' in namespace 'default'" in text) == ("good", True)
+    assert client.try_acquire("a") is None
+    follow_hint(cli, shown.out)
+    assert client.try_acquire("a") is not None
+
+
+def test_unblock_needs_a_confirmation_and_never_ends_a_lease(client: lessor.Client, cli: Run) -> None:
+    token, lease = delay(client, "x"), client.acquire("y")
+    assert cli("break", "x", "--unblock", "--reason", "r").code == exit_codes.USAGE
+    for target in (("y",), ("--token", str(lease.token))):
+        assert cli("break", *target, "--unblock", "--reason", "r", "--yes").code == exit_codes.FAILED
+    assert cli("break", "x", "--unblock", "--reason", "r", "--yes", "--json").json == {
+        "unblocked": [{"name": "x", "path": ["x"], "namespace": "default", "holder": "tester", "token": token}],
+        "reason": "r",
+    }
+    assert client.validate(lease.token) is not None
+
+
+def test_an_older_cluster_still_shows_a_lock_delay(
+    client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    delay(client, "x")
+    monkeypatch.setattr(Protocol, "state_version", versions.UNBLOCKING - 1)
+    shown = cli("show", "--path", "x/y").out
+    assert ("on 'x' (lock delay)" in shown, "--unblock" in shown) == (True, False)
+    refused = cli("break", "x", "--unblock", "--reason", "r", "--yes")
+    assert (refused.code, "on every node" in refused.err) == (exit_codes.FAILED, True)
+
+
+def test_a_lock_delay_on_a_marker_is_explained_for_its_job(client: lessor.Client, cli: Run) -> None:
+    delay(client, "job.started")
+    follow_hint(cli, cli("show", "job").err)
+    assert mark_start(client, ("job.started",), 60)
+
+
+@pytest.mark.parametrize(("name", "pinned"), [("a", ("a", "b")), ("job", ("job.started",))])
+def test_a_pin_that_keeps_an_overdue_lease_is_named(
+    service: str, client: lessor.Client, cli: Run, name: str, pinned: tuple[str, ...]
+) -> None:
+    client.pin(pinned, "ticket-42")
+    with lessor.connect(service) as holder:
+        holder.acquire(pinned, 0.5, data=make_marker_data(), detached=True, auto_renew=False)
+    until(lambda: not client.describe(pinned)[0].expires_in, "the lease to be overdue")
+    shown = cli("show", name)
+    assert "ticket-42 pinned" in shown.out + shown.err
+    assert "ticket-42 pinned" in try_lock(cli, name, "--min-hold", "1h").err
+    assert any("by ticket-42" in text for _, text in diagnose(cli))
+    follow_hint(cli, shown.out + shown.err)
+    assert not client.describe(pinned)
+
+
+@pytest.mark.system
+def test_the_holds_and_the_pause_after_a_restore_can_be_ended(
+    client: lessor.Client, cli: Run, restore: Restore, endpoint: str
+) -> None:
+    client.acquire("long", 7200)
+    client.acquire("longer", 9000)
+    assert "the names of 2 leases in the backup stay blocked for up to 2h30m" in restore("--longest-lease", "1h").out
+    [(level, text)] = diagnose(cli)
+    assert (level, "'long' in namespace 'default'" in text) == ("warning", True)
+    assert "restored from a backup" in try_lock(cli, "long", "--min-hold", "1h", "-q", "-E", "0").err
+    with lessor.connect(endpoint, request_timeout=60) as new:
+        ended = cli("break", "long", "--unblock", "--reason", "r", "--yes")
+        assert (ended.code, new.try_acquire("long")) == (exit_codes.OK, None)
+        follow_hint(cli, ended.err)
+        assert new.try_acquire("long") is not None
+        assert new.try_acquire("longer") is not None
+
+
+@pytest.mark.system
+def test_a_restored_marker_holds_off_its_job_until_it_is_broken(
+    client: lessor.Client, cli: Run, restore: Restore, endpoint: str
+) -> None:
+    assert mark_start(client, ("job.started",), 20 * 3600)
+    client.acquire("x", 60)
+    assert "The longest lease in the backup lasts 1m00s, on 'x'" in restore().err
+    restore("--longest-lease", "0")
+    assert any("1 job held off by --min-hold: 'job.started'" in text for _, text in diagnose(cli))
+    with lessor.connect(endpoint, request_timeout=60) as new:
+        assert not mark_start(new, ("job.started",), 60)
+        follow_hint(cli, cli("show", "job").err)
+        assert mark_start(new, ("job.started",), 60)
+
+
+@pytest.mark.system
+@pytest.mark.deep
+def test_a_restore_does_not_extend_min_hold(cli: Run, restore: Restore, endpoint: str, tmp_path: Path) -> None:
+    with lessor.embedded(tmp_path / "old") as node, lessor.connect(node.endpoints, request_timeout=60) as old:
+        assert mark_start(old, ("job.started",), 8)
+    due = time.monotonic() + 8.5
+    assert cli("backup", str(tmp_path / "backup"), "--from-data", str(tmp_path / "old")).code == exit_codes.OK
+    until(lambda: time.monotonic() > due, "the interval to pass")
+    restore("--longest-lease", "0")
+    assert "holds off" not in cli("show", "job").err
+    with lessor.connect(endpoint, request_timeout=60) as new:
+        assert [mark_start(new, ("job.started",), 3600) for _ in range(2)] == [True, False]
