@@ -1,6 +1,5 @@
-"""Fixtures for CLI tests: an environment without LESSOR_* variables, and a single-node service."""
+"""Fixtures for CLI tests: a terminal of fixed width, and a single-node service."""
 
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,9 +14,7 @@ from .commands import Run, run_main
 
 
 @pytest.fixture(autouse=True)
-def _plain_environment(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name in [name for name in os.environ if name.startswith("LESSOR_")]:
-        monkeypatch.delenv(name)
+def _fixed_width(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "100")
 
 

@@ -21,7 +21,7 @@ def test_the_first_example_of_the_readme_needs_no_server():
 @pytest.mark.parametrize("block", LOCAL, ids=lambda block: block.page)
 def test_the_example_runs_as_pasted(block, tmp_path):
     assert '"local:locks"' in block.text, "the test stops only the node of this directory"
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("LESSOR_")}
+    environment = dict(os.environ)
     environment["LESSOR_IDLE_TIMEOUT"] = "60"  # in case the test run is killed
     directory = LocalDirectory(tmp_path.resolve() / "locks")
     try:

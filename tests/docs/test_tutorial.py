@@ -32,7 +32,7 @@ class Terminal:
     def __init__(self, directory: Path) -> None:
         self._transcript = directory / "transcript"
         self._start = 0
-        environment = {name: value for name, value in os.environ.items() if not name.startswith("LESSOR_")}
+        environment = dict(os.environ)
         environment["PATH"] = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
         environment["TMPDIR"] = str(directory)
         environment["XDG_STATE_HOME"] = str(directory / "state")

@@ -32,7 +32,7 @@ with lessor.testing.Cluster(1, processes=True) as cluster, lessor.connect(cluste
 
 def run(*argv: str | Path, **settings: str | Path) -> str:
     """Run a command outside the checkout, without variables that could help it to find lessor."""
-    plain = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "LESSOR_", "GIT_"))}
+    plain = {name: value for name, value in os.environ.items() if not name.startswith(("PYTHON", "GIT_"))}
     result = subprocess.run(argv, capture_output=True, text=True, check=False, env=plain, **({"cwd": "/"} | settings))  # type: ignore[call-overload]
     assert result.returncode == 0, f"{argv}\n{result.stdout}\n{result.stderr}"
     return str(result.stdout)

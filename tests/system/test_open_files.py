@@ -39,7 +39,7 @@ def run(tmp_path):
         "def test_node(lessor_node): lessor_node.client().acquire('x')\n"
         "def test_cluster(lessor_cluster): lessor_cluster.client().acquire('x')\n"
     )
-    env = {name: value for name, value in os.environ.items() if not name.startswith("LESSOR_")}
+    env = dict(os.environ)
     env["TMPDIR"] = str(tmp_path)
 
     def run(ulimit, arguments):

@@ -59,7 +59,6 @@ def test_a_namespace_is_never_ignored_silently(lessor_node, monkeypatch, caplog,
 def url(node, monkeypatch):
     monkeypatch.setattr(settings, "_configured", None)
     monkeypatch.setattr(settings, "_implicit_clients", weakref.WeakKeyDictionary())
-    monkeypatch.delenv("LESSOR_NAMESPACE", raising=False)
     settings._warn_ignored.cache_clear()
     return node.endpoints.replace("tcp://", "lessor://") + "/shop"
 

@@ -1,0 +1,18 @@
+"""Keeps the settings for a developer's own cluster out of the tests."""
+
+import os
+
+TEST_VARIABLES = frozenset(
+    f"LESSOR_{name}"
+    for name in (
+        "DAMAGES DEEP_EVERY DEEP_PART HISTORIES MUTANTS_EVERY SEED SHELLS_SECONDS SHELLS_SEED SLOW_SEEDS SWARM_SECONDS "
+        "SWARM_SEED"
+    ).split()
+)
+"""The variables that configure the tests themselves."""
+
+
+def remove_product_variables():
+    for name in list(os.environ):
+        if name.startswith(("LESSOR_", "LOCKTOPUS_")) and name not in TEST_VARIABLES:
+            del os.environ[name]
