@@ -1,6 +1,6 @@
 """Measures the dashboard's API on a large cluster, and how much an open dashboard slows down grants.
 
-    python bench/dashboard.py [--leases 100000] [--nodes 3] [--turns 6] [--seconds 10]
+    python -m bench.dashboard [--leases 100000] [--nodes 3] [--turns 6] [--seconds 10]
 
 The nodes and `lessor web` run in separate processes. The program first times each view without the cache. It then
 acquires and releases leases as fast as it can, in turns that alternate between no dashboard and one that polls the
@@ -24,12 +24,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from typing import Any
 
-from processes import cpu_s
-from raw import RawClient
-
 from lessor.core.wire.commands import Claim, Release
 from lessor.core.wire.resources import Resource
 from lessor.testing.local_cluster import LocalCluster
+
+from .processes import cpu_s
+from .raw import RawClient
 
 TTL_MS = 3_600_000
 SESSION_TIMEOUT_MS = 1_800_000

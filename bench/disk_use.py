@@ -1,6 +1,6 @@
 """Measures how large a data directory grows when millions of commands pass through one node's core and storage.
 
-    python bench/disk_use.py [--commands 10000000] [--held 20000] [--bytes 50] [--directory DIR]
+    python -m bench.disk_use [--commands 10000000] [--held 20000] [--bytes 50] [--directory DIR]
 
 It uses a node's real journal and lease tables on a real disk, but no sockets, threads or peers, so it runs as fast as
 one core can apply commands. Every command acquires or releases a lease with a unique name and --bytes of data, and

@@ -1,6 +1,6 @@
 """Measures the cost of encryption by alternating the same load between a plain and an encrypted cluster.
 
-    python bench/encryption.py [--rounds 3] [--seconds 4] [--workers 1,16,64]
+    python -m bench.encryption [--rounds 3] [--seconds 4] [--workers 1,16,64]
 
 Each round runs `lessor bench` on both. The program prints the medians of the rounds, and the CPU time of all nodes and
 the client per acquire/release pair.

@@ -1,6 +1,6 @@
 """Measures what a consumer of events misses while it is away from a busy node, and what the history costs the node.
 
-    python bench/event_history.py [--away 600] [--leases 10000] [--grants 100]
+    python -m bench.event_history [--away 600] [--leases 10000] [--grants 100]
 
 One team holds --leases leases with a TTL of 10 s. Another acquires and releases --grants locks a second. One consumer
 of the second team's namespace keeps reading, and another resumes after --away seconds. The node has its own process.
@@ -14,10 +14,10 @@ import argparse
 import asyncio
 import time
 
-from processes import cpu_s, memory_bytes
-
 import lessor.aio
 from lessor.testing.local_cluster import LocalCluster
+
+from .processes import cpu_s, memory_bytes
 
 TTL_S = 10
 MB = 1_000_000

@@ -1,6 +1,6 @@
 """Measures how long clients stall while an empty node fetches a large snapshot, and while many leases expire.
 
-    python bench/large_state.py [--claims 60000] [--seconds 300]
+    python -m bench.large_state [--claims 60000] [--seconds 300]
 
 First it measures a learner in isolation: its longest step while it serves the snapshot and applies commands, and its
 longest single write after all claims change at once. Then it starts two nodes that already have the claims, runs a

@@ -1,9 +1,9 @@
 """Measures what leases cost a cluster: memory, CPU, disk writes, and the time of a restart.
 
-    python bench/lease_model.py claims     100,000 claims of 1,000 sessions on three nodes
-    python bench/lease_model.py pings      10,000 sessions with a timeout of 10 s, which ping all the time
-    python bench/lease_model.py churn      a million names, each acquired and released once
-    python bench/lease_model.py cost       CPU time of one claim among 10, 1,000 and 100,000 others, without a cluster
+    python -m bench.lease_model claims     100,000 claims of 1,000 sessions on three nodes
+    python -m bench.lease_model pings      10,000 sessions with a timeout of 10 s, which ping all the time
+    python -m bench.lease_model churn      a million names, each acquired and released once
+    python -m bench.lease_model cost       CPU time of one claim among 10, 1,000 and 100,000 others, without a cluster
 
 Expect `cost` to be independent of the number of other claims (decision 7), and `leases.db` to level off in `churn`.
 `pings` shows whether the leader keeps up with --sessions, each of which pings three times per --timeout. On two cores,
@@ -17,9 +17,6 @@ from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
 
-from processes import cpu_s, memory_bytes, written_bytes
-from raw import RawClient
-
 from lessor.core.ballot import Ballot
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import encode
@@ -28,6 +25,9 @@ from lessor.core.wire.entries import Batch, Lead
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus, Pong
 from lessor.testing.local_cluster import LocalCluster
+
+from .processes import cpu_s, memory_bytes, written_bytes
+from .raw import RawClient
 
 WEEK_MS = 7 * 24 * 3600 * 1000
 TERM = Ballot(1, 1)

@@ -1,6 +1,6 @@
 """Measures a node's per-client overhead while 5,000 clients hold one lock each.
 
-    python bench/many_clients.py [--clients 5000] [--processes 5] [--seconds 30]
+    python -m bench.many_clients [--clients 5000] [--processes 5] [--seconds 30]
 
 The node is a separate process with its default limits. Each client process runs many asyncio clients. The program
 prints the memory and file descriptors that the node needs for each client, and its CPU time while all clients renew
@@ -18,11 +18,11 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from processes import cpu_s, memory_bytes, open_files
-
 import lessor
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.fd_limits import raise_fd_limit
+
+from .processes import cpu_s, memory_bytes, open_files
 
 CONCURRENT_CONNECTS = 20
 """How many clients in one process may connect concurrently."""
@@ -64,7 +64,7 @@ def run_workers(endpoint: str, clients: int, processes: int) -> Iterator[list["s
     shares = [clients // processes + (number < clients % processes) for number in range(processes)]
     running = [
         subprocess.Popen(
-            [sys.executable, __file__, "--hold", endpoint, "--clients", str(count), "--name", str(number)],
+            [sys.executable, "-m", __spec__.name, "--hold", endpoint, "--clients", str(count), "--name", str(number)],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,

@@ -1,6 +1,6 @@
 """Measures one client with many waiters: 500 threads or 5,000 asyncio tasks, on one shared lock and on separate locks.
 
-    python bench/many_waiters.py [--threads 500] [--tasks 5000]
+    python -m bench.many_waiters [--threads 500] [--tasks 5000]
 
 The node runs in a separate process. Each waiter acquires and releases once. The shared lock must be granted in the
 order in which the claims arrived. The program prints the times, and the memory that the client needs for its waiters.
@@ -15,10 +15,10 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from processes import memory_bytes
-
 import lessor
 from lessor.testing.local_cluster import LocalCluster
+
+from .processes import memory_bytes
 
 
 class Measurement:

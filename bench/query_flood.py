@@ -1,6 +1,6 @@
 """Floods a node with each kind of query while another client renews a lease with a TTL of three seconds.
 
-    python bench/query_flood.py [--claims 1000000] [--seconds 5] [--rate 2000]
+    python -m bench.query_flood [--claims 1000000] [--seconds 5] [--rate 2000]
 
 The node holds as many claims as a cluster may, a tenth as many registers, semaphores, pins and namespaces, a long
 queue, and full histories. For each kind of query, this prints how many were answered and the slowest renewal. It exits

@@ -1,6 +1,6 @@
 """Measures how long one client takes to renew 100 leases: in one request, and one after the other.
 
-    python bench/renewals.py [--leases 100] [--rounds 20]
+    python -m bench.renewals [--leases 100] [--rounds 20]
 
 The node runs in a separate process. The two methods alternate, and the program prints their median times.
 
@@ -12,9 +12,9 @@ import statistics
 import time
 from collections.abc import Callable
 
-from many_waiters import run_node
-
 import lessor
+
+from .many_waiters import run_node
 
 
 def time_call(function: Callable[[], object]) -> float:

@@ -1,6 +1,6 @@
 """Measures whether a follower with a slow disk delays requests, given that a busy leader first asks only a majority.
 
-    python bench/slow_follower.py [--delays 0 5 100] [--workers 1] [--turns 4] [--seconds 3]
+    python -m bench.slow_follower [--delays 0 5 100] [--workers 1] [--turns 4] [--seconds 3]
 
 Two clusters of three nodes run at the same time and are measured alternately. The second one is patched to send to
 all followers at once. The slow follower changes every turn, so the leader must rediscover the fast one.

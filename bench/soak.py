@@ -1,6 +1,6 @@
 """Checks that each node's memory, file descriptors and disk use level off under steady load with one member away.
 
-    python bench/soak.py [--minutes 60] [--rate 40]
+    python -m bench.soak [--minutes 60] [--rate 40]
 
 A follower of a three-node cluster is killed at the start, so the others must not keep anything for it indefinitely. The
 load acquires and releases --rate new names per second. Once a second, a new client also connects, watches a name,
@@ -18,10 +18,10 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from processes import memory_bytes, open_files
-
 import lessor
 from lessor.testing.local_cluster import LocalCluster
+
+from .processes import memory_bytes, open_files
 
 MB = 1_000_000
 QUARTERS = 4

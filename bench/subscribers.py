@@ -1,6 +1,6 @@
 """Measures the cost of event feed subscribers by alternating the same load with and without them.
 
-    python bench/subscribers.py [--subscribers 10] [--threads 64] [--turns 200]
+    python -m bench.subscribers [--subscribers 10] [--threads 64] [--turns 200]
 
 Three nodes run on this machine, and each thread of one client acquires and releases a lease in a tight loop. Every turn
 measures half a second with the subscribers connected to the leader's feed and half a second without, in alternating
@@ -24,7 +24,6 @@ from contextlib import closing, contextmanager
 from typing import NamedTuple
 
 import zmq
-from processes import cpu_s
 
 import lessor
 from lessor.core.effects import Role
@@ -32,6 +31,8 @@ from lessor.core.endpoints import for_role
 from lessor.testing.local_cluster import LocalCluster
 from lessor.transport import sockets
 from lessor.transport.subscriptions import Subscriptions
+
+from .processes import cpu_s
 
 SAMPLE_S = 0.5
 SETTLE_S = 0.1
@@ -66,7 +67,7 @@ def run_subscribers(endpoint: str, subscribers: int) -> Iterator[Callable[[], in
 
     It returns the number of events that they received.
     """
-    command = [sys.executable, __file__, "--feed", endpoint, "--subscribers", str(subscribers)]
+    command = [sys.executable, "-m", __spec__.name, "--feed", endpoint, "--subscribers", str(subscribers)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdin is not None
         assert process.stdout is not None

@@ -1,6 +1,6 @@
 """Breaks down the CPU time of an acquire/release pair by process and thread.
 
-    python bench/threads.py [--workers 0 1 16 64] [--seconds 10] [--directory DIR] [--json]
+    python -m bench.threads [--workers 0 1 16 64] [--seconds 10] [--directory DIR] [--json]
 
 Three nodes run on this machine, each in its own process, and each worker of one client acquires and releases a lease in
 a tight loop. With --workers 0 the cluster is idle, and the program prints CPU utilization instead.
@@ -17,10 +17,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
-from processes import cpu_s
-
 import lessor
 from lessor.testing.local_cluster import LocalCluster
+
+from .processes import cpu_s
 
 NODES = 3
 WARM_UP_S = 2.0

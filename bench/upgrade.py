@@ -1,6 +1,6 @@
 """Performs a rolling upgrade under load, and measures the longest gap between grants.
 
-    python bench/upgrade.py [--from COMMIT] [--workers 4] [--rounds 1]
+    python -m bench.upgrade [--from COMMIT] [--workers 4] [--rounds 1]
 
 Three nodes run the code of another commit, by default the first release, extracted with `git archive`. Each in turn is
 stopped gracefully and restarted on the same directory with the current code. Meanwhile workers acquire and release

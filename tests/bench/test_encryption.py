@@ -5,13 +5,11 @@ import sys
 
 import pytest
 
-from ..support.project import ROOT
-
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 def test_both_modes_are_measured() -> None:
-    command = [sys.executable, str(ROOT / "bench" / "encryption.py"), "--rounds", "1", "--seconds", "0.5"]
+    command = [sys.executable, "-m", "bench.encryption", "--rounds", "1", "--seconds", "0.5"]
     done = subprocess.run([*command, "--workers", "2"], capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     rows = [line.split() for line in done.stdout.splitlines()[1:]]

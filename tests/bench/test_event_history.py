@@ -5,13 +5,11 @@ import sys
 
 import pytest
 
-from ..support.project import ROOT
-
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 def test_reports_what_each_consumer_received() -> None:
-    command = [sys.executable, str(ROOT / "bench" / "event_history.py"), "--away", "1", "--leases", "10"]
+    command = [sys.executable, "-m", "bench.event_history", "--away", "1", "--leases", "10"]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     assert done.stdout.count("200 of 200 grants and releases, 0 gaps") == 2

@@ -5,14 +5,13 @@ import sys
 
 import pytest
 
-from ..support.project import ROOT
 from .conftest import Program
 
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 def run(*argv: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, str(ROOT / "bench" / "large_state.py"), *argv]
+    command = [sys.executable, "-m", "bench.large_state", *argv]
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 

@@ -13,14 +13,13 @@ from lessor.core.wire.commands import Operation, Release
 from lessor.core.wire.results import ClaimPhase, ClaimStatus, Released
 from lessor.testing.local_cluster import LocalCluster
 
-from ..support.project import ROOT
 from .conftest import Program
 
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 def run(*argv: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, str(ROOT / "bench" / "lease_model.py"), *argv]
+    command = [sys.executable, "-m", "bench.lease_model", *argv]
     return subprocess.run(command, capture_output=True, text=True, check=False)
 
 

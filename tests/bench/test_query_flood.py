@@ -7,7 +7,6 @@ import pytest
 
 from lessor.core.wire.traits import QUERIES
 
-from ..support.project import ROOT
 from .conftest import Program
 
 
@@ -20,7 +19,7 @@ def test_every_kind_of_query_is_flooded(program: Program) -> None:
 def test_each_flood_is_reported(program: Program) -> None:
     options = ["--claims", "300", "--seconds", "0.1", "--rate", "100"]
     done = subprocess.run(
-        [sys.executable, str(ROOT / "bench" / "query_flood.py"), *options], capture_output=True, text=True, check=False
+        [sys.executable, "-m", "bench.query_flood", *options], capture_output=True, text=True, check=False
     )
     names = [line.partition(":")[0] for line in done.stdout.splitlines()]
     assert names == list(program("query_flood").make_queries(300)), done.stderr

@@ -5,13 +5,11 @@ import sys
 
 import pytest
 
-from ..support.project import ROOT
-
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 def test_both_variants_are_measured() -> None:
-    command = [sys.executable, str(ROOT / "bench" / "slow_follower.py"), "--delays", "5", "--turns", "1"]
+    command = [sys.executable, "-m", "bench.slow_follower", "--delays", "5", "--turns", "1"]
     done = subprocess.run([*command, "--seconds", "1"], check=False, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     _, *rows = done.stdout.splitlines()

@@ -5,13 +5,11 @@ import sys
 
 import pytest
 
-from ..support.project import ROOT
-
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 def test_the_cost_of_subscribers_is_printed() -> None:
-    command = [sys.executable, str(ROOT / "bench" / "subscribers.py"), "--subscribers", "2", "--threads", "3"]
+    command = [sys.executable, "-m", "bench.subscribers", "--subscribers", "2", "--threads", "3"]
     done = subprocess.run([*command, "--turns", "2"], check=False, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     without, with_them, *costs = done.stdout.splitlines()

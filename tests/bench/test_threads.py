@@ -6,13 +6,11 @@ import sys
 
 import pytest
 
-from ..support.project import ROOT
-
 pytestmark = [pytest.mark.system, pytest.mark.deep]
 
 
 def test_each_node_is_measured() -> None:
-    command = [sys.executable, str(ROOT / "bench" / "threads.py"), "--workers", "0", "2", "--seconds", "0.5", "--json"]
+    command = [sys.executable, "-m", "bench.threads", "--workers", "0", "2", "--seconds", "0.5", "--json"]
     done = subprocess.run(command, check=False, capture_output=True, text=True)
     assert done.returncode == 0, done.stderr
     found = json.loads(done.stdout)
