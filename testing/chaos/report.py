@@ -8,6 +8,7 @@ from html import escape
 from pathlib import Path
 from typing import Final
 
+from ...client.ops.formatting import format_duration
 from .checkers.verdict import Verdict
 from .history import filename_in_errors
 from .outages import latencies_by_request, longest_outages, outages_by_fault, percentile
@@ -118,7 +119,7 @@ def _render_outages(result: RunResult) -> str:
     if by_fault := outages_by_fault(result.history):
         rows = [_statistics_row(outages.fault, outages.durations) for outages in by_fault]
         return _render_table(("fault", "count", "median", "99th percentile", "longest"), rows)
-    longest = [(_format_seconds(duration), f"{start:.1f} s") for start, duration in longest_outages(result)]
+    longest = [(format_duration(duration), f"{start:.1f} s") for start, duration in longest_outages(result)]
     return _render_table(("duration", "start"), longest)
 
 
@@ -128,9 +129,5 @@ def _render_latencies(result: RunResult) -> str:
 
 
 def _statistics_row(label: str, durations: tuple[float, ...]) -> list[str]:
-    percentiles = [_format_seconds(percentile(durations, fraction)) for fraction in (0.5, 0.99, 1.0)]
+    percentiles = [format_duration(percentile(durations, fraction)) for fraction in (0.5, 0.99, 1.0)]
     return [escape(label), str(len(durations)), *percentiles]
-
-
-def _format_seconds(seconds: float) -> str:
-    return f"{seconds * 1000:.0f}ms" if seconds < 1 else f"{seconds:.1f}s"

@@ -12,7 +12,7 @@ from lessor.cli import exit_codes
 from lessor.cli.app import main
 from lessor.cli.commands import manual
 
-from ..support.parsers import commands
+from ..support.parsers import commands, env_vars
 from .commands import Run
 
 MACROS = set("TH SH PP TP RS RE".split())
@@ -31,7 +31,7 @@ def test_each_command_has_a_page_with_its_options(pages: dict[str, Path]) -> Non
     assert set(pages) == {"lessor", *["-".join(["lessor", *name.split()]) for name in commands()]}
     for name, parser in commands().items():
         page = pages["-".join(["lessor", *name.split()])].read_text()
-        assert [flag for flag in parser.env_vars() if f"\\fB{flag}".replace("-", "\\-") not in page] == []
+        assert [flag for flag in env_vars(parser) if f"\\fB{flag}".replace("-", "\\-") not in page] == []
 
 
 def test_the_pages_are_well_formed(pages: dict[str, Path]) -> None:

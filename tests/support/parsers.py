@@ -19,5 +19,10 @@ def commands(top: Parser | None = None) -> dict[str, Parser]:
     return parsers
 
 
+def env_vars(parser: Parser) -> dict[str, str]:
+    """Map each flag to its environment variable."""
+    return {f"--{option.name}": option.env_var for option in parser._options if option.env_var}
+
+
 PARSERS = commands()
 COMMANDS = sorted(PARSERS)

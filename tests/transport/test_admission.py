@@ -103,10 +103,10 @@ def test_without_free_descriptors_new_connections_are_dropped_until_some_are_fre
 ) -> None:
     limits.append(NOTHING)
     with port.peer():
-        until(lambda: port.turn() is not None and port.guard._admission.is_blocking, "admission to close")
+        until(lambda: port.turn() is not None and port.guard._admission._blocked, "admission to close")
         assert not can_connect(port)
     limits.append(AMPLE)
-    until(lambda: port.turn() is not None and not port.guard._admission.is_blocking, "admission to reopen")
+    until(lambda: port.turn() is not None and not port.guard._admission._blocked, "admission to reopen")
     with port.peer() as peer:
         peer.send(zmtp_frame(b"at last"))
         assert until(port.turn, "the request", interval=0.002)[0][1:] == [b"at last"]

@@ -66,13 +66,13 @@ def test_a_message_without_a_known_source_is_read_while_a_connection_is_suspect(
     with port.peer() as suspect, RawPeer(port.number) as old:
         suspect.send(PART * 5)
         until(
-            lambda: port.turn() is not None and port.guard.suspect_count,
+            lambda: port.turn() is not None and len(port.guard._suspects),
             "the connection to become suspect",
             interval=0.002,
         )
         old.send(b"\x01\x00" + b"\x06\x00hello")  # ZMTP 1.0: no greeting, an empty identity, and a message
         assert until(port.turn, "the message", interval=0.002)[0][1:] == [b"hello"]
-        assert port.guard.suspect_count == 1
+        assert len(port.guard._suspects) == 1
 
 
 def test_an_endless_message_after_whole_messages_is_detected(port: GuardedPort) -> None:  # P10, P11
@@ -199,7 +199,7 @@ def test_a_connection_with_many_whole_messages_is_not_closed(port: GuardedPort, 
                 assert struct.unpack(">I", frames[-1][:4]) == (received,), "nothing is lost, and nothing out of order"
                 received += 1
             port.guard.check()
-            suspected |= bool(port.guard.suspect_count)
+            suspected |= bool(len(port.guard._suspects))
         sender.join()
         assert suspected, "the guard had reason to inspect it"
         assert port.counts.texts == []
@@ -222,7 +222,7 @@ def test_a_connection_that_sends_while_the_reader_is_paused_is_not_closed(port: 
             return len(totals) > 10 and totals[-10] == totals[-1] > limits.UNCHECKED_BYTES_MAX
 
         until(is_blocked, "the sender to block or finish")
-        assert port.guard.suspect_count == 1
+        assert len(port.guard._suspects) == 1
         received = [frames[-1][:4] for frames in port.guard.iter_messages()]
         while len(received) < len(messages):
             assert port.socket.poll(30_000), port.counts.texts
@@ -267,7 +267,7 @@ def test_short_lived_connections_leak_nothing_in_the_guard(port: GuardedPort) ->
     until(
         lambda: port.turn() is not None and port.counts["connections_ended"] == 1_000, "all disconnects", interval=0.002
     )
-    assert (port.guard.connection_count, port.guard.suspect_count, port.counts["connections_open"]) == (0, 0, 0)
+    assert (port.guard.connection_count, len(port.guard._suspects), port.counts["connections_open"]) == (0, 0, 0)
     port.turn()
     assert port.guard._fds_to_recheck == port.guard._round_robin == []
     # one more is the epoll descriptor of the guard; ZeroMQ reports the end of a connection before it closes it
@@ -323,7 +323,7 @@ def test_checks_are_frequent_while_a_suspect_connection_sends(
         peer.send(PART * 4)
         until(lambda: port.guard.check() == CHECK_SUSPECT_MS, "the data", interval=0.001)
         until(lambda: port.guard.check() == CHECK_MS, "the peer to pause", interval=0.001)
-        assert port.guard.suspect_count
+        assert len(port.guard._suspects)
 
 
 def test_long_checks_run_less_often(port: GuardedPort, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -369,12 +369,12 @@ def test_a_connection_that_sends_much_more_than_is_read_is_closed(
         assert port.counts["connections_flooding"] == 1
         assert "still unread" in port.counts.texts[0]
         assert sent > guard_module.BACKLOG_BYTES
-        assert port.guard._admission.is_blocking, "nobody can connect and send as much again"
+        assert port.guard._admission._blocked, "nobody can connect and send as much again"
         other.send(zmtp_frame(b"still served"))
         until(lambda: any(b"still served" in frames for frames in port.turn()), "the other's message", interval=0)
         while port.turn():  # a million messages, which a slow machine cannot read within any fixed time
             pass
-        until(lambda: port.turn() == [] and not port.guard._admission.is_blocking, "the port to be drained", interval=0)
+        until(lambda: port.turn() == [] and not port.guard._admission._blocked, "the port to be drained", interval=0)
     with port.peer() as late:
         late.send(zmtp_frame(b"admitted"))
         assert until(port.turn, "its message", interval=0.002)[0][1:] == [b"admitted"]
@@ -415,9 +415,9 @@ def test_unread_port_is_shut_when_its_backlog_exceeds_the_limit(
             "the port to be shut",
         )
         assert peer.is_closed()
-        assert port.guard._admission.is_blocking
+        assert port.guard._admission._blocked
         assert other_port.counts.texts == []
-        until(lambda: port.turn() == [] and not port.guard._admission.is_blocking, "the port to be read again")
+        until(lambda: port.turn() == [] and not port.guard._admission._blocked, "the port to be read again")
         other.send(zmtp_frame(b"still served"))
         until(lambda: any(b"still served" in frames for frames in other_port.turn()), "the other port's message")
     with port.peer() as late:

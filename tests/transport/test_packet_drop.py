@@ -51,7 +51,7 @@ def test_a_port_that_cannot_be_paused_says_so_once(monkeypatch, caplog):
         admission = AdmissionControl(7411, (listener.fileno(),), peers_only=False)
         for _ in range(2):
             admission.hold()
-            assert not admission.is_blocking
+            assert not admission._blocked
             admission.release()
     [record] = caplog.records
     assert record.levelname == "WARNING"

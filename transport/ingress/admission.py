@@ -49,11 +49,6 @@ class AdmissionControl:
         """Whether `hold` is in effect, which blocks new connections until the port's backlog has been read."""
 
     @property
-    def is_blocking(self) -> bool:
-        """Whether the kernel is dropping new connections."""
-        return bool(self._blocked)
-
-    @property
     def reserve_size(self) -> int:
         """The number of reserved descriptors. A connection to this port that is assigned one of them is temporary."""
         return min(limits.DESCRIPTORS_RESERVED, get_fd_limit() // 8) // self._reserve_divisor
