@@ -204,7 +204,7 @@ class Sessions:
         record = session.record
         del self._sessions[record.session]
         del self._by_key[record.key]
-        if len(self._numbers) > 2 * len(self._sessions) + 1000:
+        if len(self._numbers) > 2 * len(self._sessions) + limits.STALE_ENTRIES_MIN:
             self._numbers = sorted(self._sessions)
         self.count_by_namespace[record.namespace] -= 1
         if not self.count_by_namespace[record.namespace]:

@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from typing import Generic, Protocol, TypeVar
 
+from .. import limits
 from .paging import numbers_after
 from .size import StateSize, record_bytes
 
@@ -64,7 +65,7 @@ class Table(Generic[R]):
         self.changed[number] = None
         self._account(number, 0, "")
         record = self._records.pop(number)
-        if len(self._numbers) > 2 * len(self._records) + 1000:
+        if len(self._numbers) > 2 * len(self._records) + limits.STALE_ENTRIES_MIN:
             self._numbers = sorted(self._records)
         return record
 
