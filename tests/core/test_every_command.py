@@ -1,0 +1,33 @@
+"""No command that passes validation can stop a node (P11). A chosen command that raises would stop all of them."""
+
+from itertools import product
+from typing import get_args
+
+import pytest
+
+from lessor.core.wire import versions
+from lessor.core.wire.commands import Check, Command, Step, Transact
+from lessor.core.wire.results import Result
+
+from ..support.command_runs import run_commands, run_every_version
+from ..support.seeds import derive_seed
+from ..support.wire_values import shapes
+
+EXTRA_RUNS_MAX = 40
+
+
+def test_every_command_succeeds_and_none_raises() -> None:
+    missing = {*shapes(Command)["operation"].kind, *product([Transact], get_args(Check | Step)), *get_args(Result)}
+    seed = derive_seed("every command")
+    missing -= run_every_version(seed).keys()
+    for extra in range(1, EXTRA_RUNS_MAX):  # so that the verdict on a rare success does not depend on the seed
+        if missing:
+            missing -= run_commands(seed - extra, versions.LATEST, has_keys=False, steps=400).keys()
+    assert not missing, "teach `odd_operations` the arguments with which these commands succeed, or these results occur"
+
+
+@pytest.mark.deep
+@pytest.mark.parametrize("has_keys", [False, True])
+@pytest.mark.parametrize("version", [versions.FIRST, versions.LATEST - 1, versions.LATEST])
+def test_no_command_raises_in_a_long_run(version: int, *, has_keys: bool) -> None:
+    run_commands(derive_seed("long runs of every command"), version, has_keys=has_keys, steps=2_000)

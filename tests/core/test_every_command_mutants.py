@@ -1,0 +1,68 @@
+"""Mutation tests: the quick run of every command must catch each of these faults, which need an odd argument."""
+
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+
+from lessor.core.errors import Malformed
+from lessor.core.state.access import NO_RULE, AccessControl
+from lessor.core.state.claims import Claims
+from lessor.core.state.pins import Pins
+from lessor.core.state.timeline_queries import TimelineQueries
+from lessor.core.wire import compat
+from lessor.core.wire.access import RULES_NAMESPACE
+
+from ..support.command_runs import run_every_version
+from ..support.seeds import derive_seed
+
+pytestmark = pytest.mark.mutants
+
+
+def empty_rule_for_an_unknown_name(
+    put: Callable[..., Any], self: AccessControl, name: str, rule: Any, kind: str
+) -> Any:
+    if rule == NO_RULE and name not in self.rules:
+        self._table.drop((RULES_NAMESPACE, (name,)))
+    return put(self, name, rule, kind)
+
+
+def unpin_by_another_entity(unpin: Callable[..., Any], self: Pins, operation: Any) -> Any:
+    if entities := self.get_entities(operation.namespace, operation.path):
+        entities.index(operation.entity)
+    return unpin(self, operation)
+
+
+def token_repeated_in_a_renewal(renew: Callable[..., Any], self: Claims, operation: Any, *args: Any) -> Any:
+    held = dict(self.by_token)
+    for token in filter(self.by_token.__contains__, operation.tokens):
+        del held[token]
+    return renew(self, operation, *args)
+
+
+def activity_buckets_of_no_length(read: Callable[..., Any], self: TimelineQueries, query: Any, can_see: Any) -> Any:
+    divmod(query.scope.end_ms, query.scope.duration_ms // query.buckets)
+    return read(self, query, can_see)
+
+
+def long_reason_for_an_old_client(_truncate: Callable[..., Any], text: str) -> str:
+    return text
+
+
+MUTANTS = [
+    (AccessControl, "_put", empty_rule_for_an_unknown_name, KeyError),
+    (Pins, "unpin", unpin_by_another_entity, ValueError),
+    (Claims, "renew_many", token_repeated_in_a_renewal, KeyError),
+    (TimelineQueries, "read_activity", activity_buckets_of_no_length, ZeroDivisionError),
+    (compat, "truncate_detail", long_reason_for_an_old_client, Malformed),
+]
+
+
+@pytest.mark.parametrize(("owner", "name", "around", "error"), MUTANTS, ids=[row[2].__name__ for row in MUTANTS])
+def test_a_mutant_is_caught(
+    owner: Any, name: str, around: Callable[..., Any], error: type[Exception], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    original = getattr(owner, name)
+    monkeypatch.setattr(owner, name, lambda *args: around(original, *args))
+    with pytest.raises(error):
+        run_every_version(derive_seed("every command"))

@@ -1,0 +1,299 @@
+"""One seeded run of odd operations against a `CheckedNode`, between elections, restarts, upgrades and restores."""
+
+from collections import Counter, deque
+from contextlib import ExitStack, closing
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from random import Random
+from tempfile import TemporaryDirectory
+from typing import Any
+from unittest import mock
+
+from lessor.core import limits
+from lessor.core.ballot import Ballot
+from lessor.core.effects import ClientConnection
+from lessor.core.gateway import ClientMessage
+from lessor.core.host_reports import DeadClient, HostReport
+from lessor.core.state.restore import build_initial_state, max_lease_lifetime_ms
+from lessor.core.wire import versions
+from lessor.core.wire.access import Allow, Grant, Right
+from lessor.core.wire.codec import INT_MAX, decode, encode
+from lessor.core.wire.commands import (
+    REQUEST_NUMBERS_PER_ATTACH,
+    AttachSession,
+    Claim,
+    CloseSession,
+    Command,
+    CreateNamespace,
+    CreateSemaphore,
+    EndSession,
+    NamespaceConfig,
+    OpenSession,
+    PutRegister,
+    RenewMany,
+    Transact,
+    Upgrade,
+    derive_proof,
+)
+from lessor.core.wire.entries import Batch, Lead, Members, NoOp, Voter
+from lessor.core.wire.requests import Announce, Request, Response
+from lessor.core.wire.resources import Resource
+from lessor.core.wire.results import SESSION_STOLEN, STALE_NUMBER, Failed, SessionOpened
+from lessor.core.wire.traits import downgrade
+from lessor.storage.directory import DataDirectory, Identity
+
+from .checked_node import CLIENT_VERSIONS, CheckedNode
+from .odd_operations import KEY_NAMES, OPERATIONS, OddOperations
+
+SMALL_LIMITS = {
+    "BLOCKERS_MAX": 2, "CLAIMS_MAX": 12, "CLAIMS_SCANNED_PER_WORK": 1, "CLAIMS_SEARCH_MAX": 3,
+    "CLOCK_SAMPLES_RETAINED": 2, "CONTENTION_SEARCH_MAX": 2, "DEADLOCK_BYTES_MAX": 20, "DEADLOCK_LINKS_MAX": 2,
+    "DEADLOCK_SEARCH_MAX": 2, "EVENTS_RETAINED": 20, "INTERVALS_RETAINED": 5, "KEYS_PAGE_MAX": 1,
+    "KEYS_PER_NAME_MAX": 1, "KEY_NAMES_MAX": 3, "KEY_RESERVE_BYTES": 500, "LIST_SEARCH_MAX": 3,
+    "LONG_INTERVAL_MS": 500, "NAMESPACES_MAX": 1, "NOTABLE_INTERVALS_RETAINED": 3, "PAGE_BYTES": 300,
+    "PAGE_BYTES_FOR_CLIENTS": 100, "PINS_MAX": 2, "PINS_PER_NAME_MAX": 1, "PURGE_REGISTERS_MAX": 1,
+    "PURGE_SEARCH_MAX": 2, "QUERY_SLICE_WORK_MAX": 10, "QUERY_WAIT_MS_MAX": 10, "QUERY_WORK_PER_TURN": 20,
+    "REGISTERS_MAX": 2, "REPLIES_BYTES_PER_SESSION_MAX": 1_500, "REPLIES_PER_SESSION_MAX": 8,
+    "REPLIES_WHEN_FULL_MAX": 2, "SAVE_SLICE_RECORDS": 2, "SEMAPHORES_MAX": 2, "SESSIONS_MAX": 5,
+    "SNAPSHOT_CHUNK_BYTES": 1_000, "SNAPSHOT_SLICE_RECORDS": 2, "STATE_BYTES_MAX": 12_000, "SWEEPS_MAX": 1,
+    "STALE_ENTRIES_MIN": 0,
+    "TIMELINE_CLAIMS_MAX": 2, "TIMELINE_INTERVALS_MAX": 4, "TIMELINE_MARKERS_MAX": 1, "TIMELINE_SIBLING_LANES_MAX": 1,
+    "TOMBSTONES_MAX": 2, "TOMBSTONE_RETENTION_MS": 2_000, "WAITERS_COUNTED_MAX": 2,
+}  # fmt: skip
+"""Values that a short run can reach. Each run uses some of them."""
+
+FREQUENCIES = {Claim: 10, Transact: 8, Allow: 2, RenewMany: 2, AttachSession: 0.5, CloseSession: 0.3, EndSession: 0.3}
+"""How many times more often than the others an operation is sent."""
+
+FURNITURE = (
+    CreateSemaphore("default", ("s",), 2, b""),
+    CreateSemaphore("default", ("a", "s"), 3, b""),
+    CreateNamespace("n", NamespaceConfig(lock_delay_ms=500)),
+)
+
+CLIENT_COUNT = 4
+
+
+@dataclass
+class Client:
+    identity: bytes
+    key_name: str
+    version: int | None
+    session: int = 0
+    proof: int = 0
+    last_number: int = 0
+    sent: deque[Request] = field(default_factory=lambda: deque(maxlen=20))
+
+
+def run_commands(seed: int, version: int, *, has_keys: bool, steps: int) -> Counter[Any]:
+    """Start at a state version, and raise at the first fault. Return `CheckedNode.seen`."""
+    rng = Random(f"{seed} {version} {has_keys}")
+    share = rng.choice((0, 0.15, 0.4))
+    patched = {name: value for name, value in SMALL_LIMITS.items() if rng.random() < share}
+    if rng.random() < 0.6:
+        patched |= {"ENTRY_WORK_MAX": rng.choice((1, 2, 4)), "COMMAND_WORK_MIN": 1}
+    patched["SAVE_EVERY_MS"] = 5_000  # each save waits for the disk
+    with ExitStack() as stack:
+        stack.enter_context(mock.patch.multiple(limits, **patched))
+        path = Path(stack.enter_context(TemporaryDirectory()))
+        run = _Run(rng, stack.enter_context(DataDirectory(path, Identity("test", 1, (1,)))), has_keys=has_keys)
+        stack.enter_context(closing(run.node))
+        try:
+            run.run(version, steps)
+        except Exception as error:
+            error.add_note(f"in run_commands({seed}, {version}, has_keys={has_keys}, steps={steps}), with {patched}")
+            error.add_note("\n".join(["the last requests:", *(f"{request!r:.500}" for request in run.recent)]))
+            raise
+    return run.node.seen
+
+
+def run_every_version(seed: int) -> Counter[Any]:
+    """Run briefly at each state version, with and without keys. The latest version gets the most steps."""
+    seen: Counter[Any] = Counter()
+    for has_keys in (False, True):
+        for version in range(versions.FIRST, versions.LATEST):
+            seen += run_commands(seed, version, has_keys=has_keys, steps=200)
+        for index in range(4):
+            seen += run_commands(seed + index, versions.LATEST, has_keys=has_keys, steps=400)
+    return seen
+
+
+class _Run:
+    def __init__(self, rng: Random, directory: DataDirectory, *, has_keys: bool) -> None:
+        self.recent: deque[Request] = deque(maxlen=5)
+        self._rng = rng
+        self._operations = OddOperations(rng)
+        self._pending: dict[tuple[bytes, int], tuple[Client, Request]] = {}
+        key_names = ("admin", *KEY_NAMES, KEY_NAMES[0]) if has_keys else ("",) * CLIENT_COUNT
+        self._clients = [Client(bytes([n]), name, rng.choice(CLIENT_VERSIONS)) for n, name in enumerate(key_names)]
+        # Runs differ in what they send most, because a state only grows deep if little tears it down.
+        factors = rng.choice(((1,), (0.2, 1, 2), (0.2, 0.2, 0.2, 0.2, 3)))
+        self._weights = [
+            FREQUENCIES.get(kind, 1) * (1 if kind is Claim else rng.choice(factors)) for kind in OPERATIONS
+        ]
+        self._pace = rng.choice((0.1, 1, 1))
+        self._commit_share = rng.choice((0.2, 0.6))
+        self.node = CheckedNode(directory, self._receive, strict=rng.random() < 0.1)
+
+    @property
+    def _version(self) -> int:
+        return self.node.state.header.version
+
+    def run(self, version: int, steps: int) -> None:
+        rng, node = self._rng, self.node
+        self._upgrade(version)
+        self._connect()
+        for step in range(steps):
+            if step % 100 == 10 or step == 3:
+                self._give_rights()
+            self._act(rng.choice(self._clients))
+            if rng.random() < self._commit_share:
+                node.now_ms += int(self._pace * rng.choice((0, 0, 1, 20, 100, 400)))
+                node.commit()
+            if rng.random() < 0.015:
+                node.start_snapshot()
+            if rng.random() < 0.025:
+                self._disturb(may_upgrade=step > steps // 2)
+        self._await_responses()
+        node.restart()
+
+    # --- clients -----------------------------------------------------------------------------------------------------
+
+    def _act(self, client: Client) -> None:
+        rng, state = self._rng, self.node.state
+        if state.open_sessions.get(client.session) is None and rng.random() < 0.9:
+            self._open_session(client)
+        elif client.sent and rng.random() < 0.03:
+            self._send_request(client, rng.choice(client.sent))
+        elif self.recent and rng.random() < 0.06:
+            self._send(client, rng.choice(self.recent).operation)
+        elif client.sent and rng.random() < 0.06:
+            self._send(client, rng.choice(client.sent).operation)
+        else:
+            (kind,) = rng.choices(OPERATIONS, self._weights)
+            operation = self._operations.build(kind, state, client.session)
+            if rng.random() < 0.95:
+                operation = downgrade(operation, self._version)
+            for _ in range(rng.choices((1, 2, 6), (94, 4, 2))[0]):
+                self._send(client, operation)
+
+    def _open_session(self, client: Client) -> None:
+        self._send(client, OpenSession(self._rng.randbytes(limits.SESSION_KEY_BYTES), 30_000, "pid 7 on host-1"))
+        self.node.commit()
+        if self._rng.random() < 0.6:
+            self._furnish(client)
+
+    def _furnish(self, client: Client) -> None:
+        """Create what other operations act on. Left to chance, the state would often be empty."""
+        paths = [("own", str(client.session), name) for name in "xy"]
+        for path in paths:
+            self._send(client, Claim("default", (Resource(path),), "h1", b"", 60_000, 0, detached=False))
+        self.node.commit()
+        self._send(client, PutRegister("default", paths[-1], self.node.state.header.last_token, 0, b"data"))
+        self._send(client, self._rng.choice(FURNITURE))
+
+    def _give_rights(self) -> None:
+        """Let the restricted keys in, again and again, since other operations revoke their rights."""
+        admin = self._clients[0]
+        if admin.key_name:
+            if self.node.state.open_sessions.get(admin.session) is None:
+                self._open_session(admin)
+            wide = self._rng.choice((Grant(Right.OPERATE, "", ()), Grant(Right.MANAGE, "", ())))
+            narrow = Grant(self._rng.choice((Right.HOLD, Right.MANAGE)), "default", self._rng.choice(((), ("a",))))
+            for name, grant in zip(KEY_NAMES, (wide, narrow), strict=True):
+                self._send(admin, Allow(name, b"", (grant,)))
+
+    def _send(self, client: Client, operation: Any) -> None:
+        rng = self._rng
+        client.last_number += 1
+        acked_below = max(0, client.last_number - rng.choice((3, 10, 30)))
+        request = Request(client.session, client.last_number, acked_below, operation, client.proof)
+        if rng.random() < 0.02:
+            name = rng.choice(("session", "number", "acked_below", "proof"))
+            request = replace(request, **{name: rng.choice((0, 1, client.last_number + 1, INT_MAX - 1, INT_MAX))})
+        client.sent.append(request)
+        self._send_request(client, request)
+
+    def _send_request(self, client: Client, request: Request) -> None:
+        self.recent.append(request)
+        self._pending[client.identity, request.number] = client, request
+        self.node.to_gateway(ClientMessage(self._connection(client), decode(encode(request))))
+
+    def _connection(self, client: Client) -> ClientConnection:
+        if not client.key_name:
+            return ClientConnection(client.identity)
+        rule = self.node.state.access.rules.get(client.key_name)
+        restricted = client.key_name in KEY_NAMES and (self._version >= versions.ACCESS_CONTROL or client.version == 2)
+        return ClientConnection(client.identity, client.key_name, restricted, rule.quota.requests if rule else 0, "::1")
+
+    def _connect(self) -> None:
+        self._pending.clear()
+        for client in self._clients:
+            if client.version is not None:
+                self.node.to_gateway(ClientMessage(self._connection(client), Announce(client.version)))
+
+    def _receive(self, connection: ClientConnection, message: Any) -> None:
+        client, request = self._pending.pop((connection.identity, getattr(message, "number", None)), (None, None))
+        if client is None or not isinstance(message, Response):
+            return
+        match message.result, request.operation:
+            case SessionOpened(session, _, attach), (OpenSession() | AttachSession()) as operation:
+                client.session = session
+                client.proof = derive_proof(getattr(operation, "new_key", b"") or operation.key)
+                client.last_number %= REQUEST_NUMBERS_PER_ATTACH
+                client.last_number += attach * REQUEST_NUMBERS_PER_ATTACH
+            case Failed(code), _ if code in (SESSION_STOLEN, STALE_NUMBER) and self._rng.random() < 0.4:
+                client.session = 0
+
+    def _await_responses(self) -> None:
+        for _ in range(1_000):
+            if not self._pending:
+                return
+            self.node.now_ms += 50
+            self.node.commit()
+        raise AssertionError(f"requests without a response: {[request for _, request in self._pending.values()]}")
+
+    # --- everything but requests -------------------------------------------------------------------------------------
+
+    def _disturb(self, *, may_upgrade: bool) -> None:
+        rng, node, version = self._rng, self.node, self._version
+        earlier_term = Ballot(node.term.counter - 1, 1)
+        match rng.choice(
+            ("elect", "restart", "idle", "wall clock", "straggler", "members", "deaths", "upgrade", "restore")
+        ):
+            case "elect":
+                node.elect()
+            case "restart":
+                has_host = version >= versions.HOST_REPORTS and rng.random() < 0.5
+                node.restart(self._report(rng.choice((0, 1, 1_000, 40_000))) if has_host else None)
+                self._connect()
+            case "idle":
+                node.now_ms += rng.choice((1_000, 3_000, 10_000, 70_000, limits.TTL_MS_MAX))
+            case "wall clock":
+                node.wall_offset_ms += rng.choice((-3_600_000, -500, 500, 3_600_000))
+            case "straggler":
+                node.choose(
+                    rng.choice((NoOp(), Lead(earlier_term), Batch(earlier_term, INT_MAX, tuple(node.queue)[:1])))
+                )
+            case "members" if version >= versions.MEMBERSHIP_CHANGES:
+                voters = tuple(Voter(n, f"tcp://h{n}:7411") for n in range(1, rng.choice((1, 2, limits.NODES_MAX)) + 1))
+                node.choose(Members(node.state.header.members.epoch + 1, voters, *rng.choice(((), ("admin", "::1")))))
+            case "deaths" if version >= versions.HOST_REPORTS:
+                node.to_gateway(self._report())
+            case "upgrade" if may_upgrade:
+                self._upgrade(rng.randint(version, versions.LATEST))
+            case "restore" if may_upgrade and rng.random() < 0.4:
+                closed_ms = min(rng.choice((0, 1_000, 3_000)), max_lease_lifetime_ms(node.state))
+                node.replace_state(build_initial_state(node.state, 78, node.now_ms + node.wall_offset_ms, closed_ms))
+                self._connect()
+
+    def _upgrade(self, version: int) -> None:
+        if version > versions.FIRST:
+            voters = (Voter(1, "", 5),) if version >= versions.INCARNATIONS else ()
+            self.node.queue.append(encode(Command(0, 0, 0, 0, Upgrade(version, 77, voters))))
+            self.node.commit()
+
+    def _report(self, downtime_ms: int = 0) -> HostReport:
+        dead = self._rng.choices(self._clients, k=self._rng.choice((0, 1, 3)))
+        attached = ((client, client.last_number // REQUEST_NUMBERS_PER_ATTACH) for client in dead)
+        return HostReport(tuple(DeadClient(c.session, attach, c.proof) for c, attach in attached), downtime_ms)
