@@ -3,6 +3,7 @@
 from collections import Counter, deque
 from contextlib import ExitStack, closing
 from dataclasses import dataclass, field, replace
+from itertools import product
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -110,11 +111,10 @@ def run_commands(seed: int, version: int, *, has_keys: bool, steps: int) -> Coun
 def run_every_version(seed: int) -> Counter[Any]:
     """Run briefly at each state version, with and without keys. The latest version gets the most steps."""
     seen: Counter[Any] = Counter()
-    for has_keys in (False, True):
-        for version in range(versions.FIRST, versions.LATEST):
-            seen += run_commands(seed, version, has_keys=has_keys, steps=200)
-        for index in range(4):
-            seen += run_commands(seed + index, versions.LATEST, has_keys=has_keys, steps=400)
+    for index, has_keys in product(range(4), (False, True)):
+        seen += run_commands(seed + index, versions.LATEST, has_keys=has_keys, steps=400)
+    for version, has_keys in product(range(versions.FIRST, versions.LATEST), (False, True)):
+        seen += run_commands(seed, version, has_keys=has_keys, steps=200)
     return seen
 
 
