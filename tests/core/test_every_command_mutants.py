@@ -5,7 +5,8 @@ from typing import Any
 
 import pytest
 
-from lessor.core.errors import Malformed
+from lessor.core.errors import InvariantBroken, Malformed
+from lessor.core.state import transactions
 from lessor.core.state.access import NO_RULE, AccessControl
 from lessor.core.state.claims import Claims
 from lessor.core.state.pins import Pins
@@ -49,7 +50,12 @@ def long_reason_for_an_old_client(_truncate: Callable[..., Any], text: str) -> s
     return text
 
 
+def steps_run_in_the_order_given(_rank: Callable[..., Any], _step: Any) -> int:
+    return 0
+
+
 MUTANTS = [
+    (transactions, "_step_rank", steps_run_in_the_order_given, InvariantBroken),
     (AccessControl, "_put", empty_rule_for_an_unknown_name, KeyError),
     (Pins, "unpin", unpin_by_another_entity, ValueError),
     (Claims, "renew_many", token_repeated_in_a_renewal, KeyError),

@@ -71,6 +71,9 @@ PLAUSIBLE: dict[Any, tuple[Any, ...]] = {
 }
 """Values that make operations collide and succeed, by field name, or by class and field name."""
 
+LENGTHS = {"checks": (0, 0, 0, 1, 1, 2), "steps": (0, 1, 1, 2, 2, 2, 3, 4)}
+"""One failed check declines a transaction, and its steps can only interfere if there are several."""
+
 LIMITS = sorted({value for name, value in vars(limits).items() if name.isupper() and type(value) is int})
 ODD_TEXTS = ("", " ", "/", "'\"\\", "%s{0}", "\0", "\u00a0", "\u202e", "\U0010ffff", "İß", MARKER_SUFFIX, "default")
 SMALLEST = (0, 1, limits.TTL_MS_MIN, limits.SESSION_TIMEOUT_MS_MIN)
@@ -136,7 +139,7 @@ class OddOperations:
             return []
         if kind is Claim and rng.random() < 0.6:  # otherwise all claims would end up on one path
             return tables["semaphores"].records() if rng.random() < 0.3 else []
-        needs_grant = bool(shapes(kind).keys() & {"token", "tokens"})
+        needs_grant = bool(shapes(kind).keys() & {"token", "tokens", "steps"})
         for name, table in tables.items():
             if name.removesuffix("s") in kind.__name__.lower() and rng.random() < 0.8:
                 records = [record for record in table.records() if not needs_grant or self._find_grant(record)]
@@ -201,7 +204,7 @@ class OddOperations:
                 return choice
         if spec.kind is tuple:
             items = []
-            for _ in range(min(spec.bound, rng.choice((0, 0, 1, 1, 1, 1, 1, 2, 3)))):
+            for _ in range(min(spec.bound, rng.choice(LENGTHS.get(name, (0, 0, 1, 1, 1, 1, 1, 2, 3))))):
                 if items and rng.random() < 0.5 and owner is not Transact:
                     self._choose_subject(owner)
                 items.append(self._plausible(owner, name, shape(spec.item)))
@@ -215,7 +218,7 @@ class OddOperations:
         if spec.kind is bytes:
             return rng.randbytes(spec.bound if name.endswith("key") else min(spec.bound, rng.choice((0, 0, 3, 700))))
         kind = rng.choice(spec.kind)
-        if len(spec.kind) > 1 and rng.random() < 0.4:  # the other parts of a transaction act on the same record
+        if len(spec.kind) > 1 and rng.random() < 0.25:  # most parts of a transaction act on the same record
             self._choose_subject(kind)
         return self._plausible_instance(kind)
 
