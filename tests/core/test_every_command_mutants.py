@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from lessor.core.errors import InvariantBroken, Malformed
+from lessor.core.paxos.entry_failure import EntryFailed
 from lessor.core.state import transactions
 from lessor.core.state.access import NO_RULE, AccessControl
 from lessor.core.state.claims import Claims
@@ -70,5 +71,6 @@ def test_a_mutant_is_caught(
 ) -> None:
     original = getattr(owner, name)
     monkeypatch.setattr(owner, name, lambda *args: around(original, *args))
-    with pytest.raises(error):
+    with pytest.raises((EntryFailed, error)) as caught:
         run_every_version(derive_seed("every command"))
+    assert error in (caught.type, type(caught.value.__cause__))
