@@ -224,7 +224,7 @@ class Application:
             operation, on_done=lambda outcome: self._end(op, outcome), deadline_ms=self._deadline()
         )
 
-    def close(self) -> None:
+    def close(self, timeout_ms: int = 0) -> None:
         """Close the client; during the fault phase it soon reopens."""
         if self.closed:
             return
@@ -239,7 +239,8 @@ class Application:
             if not self.draining:
                 world.call_at(world.now_us + 20 * MS, self._reopen, generation)
 
-        client.protocol.close(on_done=done, deadline_ms=client.now_ms + world.options.request_timeout_ms)
+        deadline_ms = client.now_ms + (timeout_ms or world.options.request_timeout_ms)
+        client.protocol.close(on_done=done, deadline_ms=deadline_ms)
         world.mark("a client closed")
         client.wake()
 

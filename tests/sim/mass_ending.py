@@ -46,7 +46,7 @@ class MassEndingPhase(HealthyPhase):
         world.count_fault("many leases that end together")
         world.options = options.replace(commit_us=COMMIT_MS * MS)
         if options.mass_ending == CLOSE:
-            holder.close()
+            holder.close(TIMEOUT_MS)  # a gateway with little room may refuse it for longer than a request's timeout
         else:
             holder.client.die()
 
