@@ -30,14 +30,18 @@ class ProgressTimeout:
         self._stepped_down_at_ms: int | None = None
         self._applied_upto = 0  # as of the last step-down
 
-    def start_term(self, now_ms: int, promise_ms: int) -> None:
-        """Set the timeout for a new term. `promise_ms` is how long this node's disk took to store its promise."""
+    def start_term(self, now_ms: int, promise_ms: int, peers_ms: int) -> None:
+        """Set the timeout for a new term.
+
+        `promise_ms` is how long this node's disk took to store its promise. `peers_ms` is how long the peers then took
+        to give theirs, which counts as the first wait: like a slot, it needs a round trip and their disks.
+        """
         self._progress_at_ms = now_ms
         stepped_down_ms = self._stepped_down_at_ms
         repeated = stepped_down_ms is not None and now_ms - stepped_down_ms < limits.LEADER_STUCK_WINDOW_MS
         # A slot may have to wait for three commits: the previous one, its own, and one by the learner.
         timeout_ms = max(limits.LEADER_STUCK_MS, 4 * promise_ms, 2 * self._base_ms if repeated else 0)
-        self._base_ms, self._waits_ms = min(timeout_ms, limits.LEADER_STUCK_MS_MAX), ()
+        self._base_ms, self._waits_ms = min(timeout_ms, limits.LEADER_STUCK_MS_MAX), (peers_ms,)
 
     @property
     def timeout_ms(self) -> int:

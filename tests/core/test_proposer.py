@@ -162,8 +162,13 @@ class Rule:
         self.sends.append(to_proposer(message.node, response))
 
     def prevoteresponse(self, message: PreVoteResponse) -> None:
-        """One grant makes two of three, and phase 1 starts with the local acceptor alone."""
+        """One grant makes two of three, and phase 1 starts with the local acceptor alone.
+
+        A peer's pre-vote for itself announces its phase 1, which ends this node's pre-vote.
+        """
         self.see(message.highest_ballot)
+        if self.stage is Stage.PRE_CANDIDATE and message.ballot.node == message.node and message.node in PEERS:
+            self.follow()
         if (
             self.stage is Stage.PRE_CANDIDATE
             and message.ballot == self.ballot
@@ -474,6 +479,8 @@ def test_p1_the_local_acceptor_promises_before_any_peer_is_contacted(size: int) 
         assert proposer.tick(30) == [], "however long the own acceptor takes"
     peers = [to_acceptor(peer, request) for peer in members if peer != NODE]
     assert proposer.run(promise(proposer, NODE)) == peers
+    announcement = PreVoteResponse(request.ballot, NODE, True, request.ballot)
+    assert proposer.tick() == [to_proposer(peer, announcement) for peer in members if peer != NODE], "its disk is slow"
     assert proposer.tick(29) == []
     assert proposer.tick(1) == peers, "retries"
     if quorum(size) > 2:
@@ -534,11 +541,59 @@ def test_p1_a_candidate_gives_up_in_time_and_tries_again_under_another_ballot() 
     sent: list[Send] = []
     while proposer.core.stage is Stage.CANDIDATE:
         sent = proposer.tick(proposer.core.wake_at_ms - proposer.now_ms)
-    assert proposer.now_ms == since_ms + 600
+    assert proposer.now_ms == since_ms + 4_000
     assert sent == announcements("follower")
     assert proposer.run(Promise(ballot, 1, APPLIED + 1, (), 0, 0)) == [], "too late"
     prepare(proposer)
     assert proposer.core.ballot > ballot
+
+
+def announcement_times(proposer: CheckedProposer) -> list[int]:
+    """Return when a candidate announces itself to node 1, counted from now, until it gives up."""
+    since_ms, times_ms = proposer.now_ms, []
+    announcement = to_proposer(1, PreVoteResponse(proposer.core.ballot, NODE, True, proposer.core.ballot))
+    while proposer.core.stage is Stage.CANDIDATE:
+        if announcement in proposer.tick(max(0, proposer.core.wake_at_ms - proposer.now_ms)):
+            times_ms.append(proposer.now_ms - since_ms)
+    return times_ms
+
+
+def test_p12_a_candidate_holds_up_the_others_only_if_it_expects_a_slow_election_and_only_until_it_is_overdue() -> None:
+    proposer = CheckedProposer()
+    prepare(proposer)
+    proposer.run(promise(proposer, NODE))
+    assert announcement_times(proposer) == []
+    prepare(proposer)
+    proposer.run(promise(proposer, NODE))
+    assert announcement_times(proposer) == list(range(100, 1_200, 100)), "the previous ballot has failed"
+    for promise_ms, until_ms in ((500, 2_000), (5_000, 4_000)):
+        proposer = CheckedProposer()
+        prepare(proposer)
+        for _ in range(promise_ms // 100):
+            proposer.tick(100)
+        proposer.run(promise(proposer, NODE))
+        assert announcement_times(proposer) == list(range(0, until_ms, 100)), "its own disk was slow"
+
+
+@pytest.mark.parametrize("random", RANDOM_VALUES)
+def test_p12_a_node_stays_out_of_the_election_while_a_candidate_announces_itself(random: float) -> None:
+    proposer, rival = CheckedProposer(), Ballot(9, 3)
+    start_pre_vote(proposer)
+    for _ in range(50):
+        proposer.run(PreVoteResponse(rival, 3, True, rival))
+        proposer.tick(100, random)
+        assert proposer.core.stage is Stage.FOLLOWER
+    assert time_to_election(proposer, random) == 300 + int(random * 150)
+
+
+@pytest.mark.parametrize(("waited_ms", "stage"), [(599, Stage.CANDIDATE), (600, Stage.FOLLOWER)])
+def test_an_overdue_candidate_yields_to_a_rival(waited_ms: int, stage: Stage) -> None:
+    proposer = CheckedProposer()
+    prepare(proposer)
+    proposer.run(promise(proposer, NODE))
+    proposer.tick(waited_ms)
+    assert proposer.run(PreVote(Ballot(9, 3), 3))[-1].message.granted is (stage is Stage.FOLLOWER)
+    assert proposer.core.stage is stage
 
 
 def test_a_single_node_leads_at_its_first_tick() -> None:

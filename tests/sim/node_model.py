@@ -43,7 +43,7 @@ from .learner import WatchedLearner
 
 MEMBERS: Final = (1, 2, 3)
 ROLES: Final = (Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER)
-UNDELIVERED: Final = (PreVote, HeartbeatResponse, Leadership)
+UNDELIVERED: Final = (PreVote, PreVoteResponse, HeartbeatResponse, Leadership)
 """Never delivered: pre-votes are always granted, and the others only affect liveness or client responses."""
 
 MAX_ELECTION_TICKS: Final = 100
@@ -105,6 +105,9 @@ PACING_FIELDS = (
     "_responded_at_ms",
     "_waits_ms",
     "resend_ms",
+    "peers_asked_at_ms",
+    "announce_at_ms",
+    "is_slow",
 )
 """These only decide how long a timer takes, and here any timer may fire at any moment."""
 
