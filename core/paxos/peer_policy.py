@@ -1,4 +1,4 @@
-"""Peer admission and routing, and the rule for when a node must yield to an older cluster.
+"""Whose packets a node accepts, where it sends its own, and when it must yield to an older cluster.
 
 A member is identified by its node ID and the incarnation of its data directory, both recorded in the log. An address
 proves nothing, so a node is free to try several addresses for a peer. Before state version 4, each peer instead trusts

@@ -75,7 +75,7 @@ def test_only_the_lowest_node_founds_and_only_within_the_limit():
 
 
 def test_a_node_contacted_by_an_existing_cluster_does_not_found_another():
-    admission = PeerPolicy(NodeSettings(1, "test", "0", {1: "tcp://a:1"}, incarnation=11, joined=True))
-    admission.bind(5)
+    policy = PeerPolicy(NodeSettings(1, "test", "0", {1: "tcp://a:1"}, incarnation=11, joined=True))
+    policy.bind(5)
     with pytest.raises(BadRequest, match="lessor member replace 1"):
-        Bootstrapper(admission).bootstrap(0, 0, LONG)
+        Bootstrapper(policy).bootstrap(0, 0, LONG)

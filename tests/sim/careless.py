@@ -126,7 +126,7 @@ class CarelessOperator:
 
     def _is_established(self) -> bool:
         """Return whether all members know the latest epoch and each other's incarnations, and none would yield."""
-        views = [node.admission.membership for node in self._intact_members() if node.up]
+        views = [node.policy.membership for node in self._intact_members() if node.up]
         return len(views) == len(self._intact_members()) and all(
             view.epoch == self.changes.epoch
             and (view.epoch > bool(self.world.options.founding) or len(view.voters) >= 3)

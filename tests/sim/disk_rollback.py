@@ -71,7 +71,7 @@ class DiskRollback:
         boots = (*copy.boots, JournalPosition(next_boot_id(copy.boots, 0.5), copy.position))
         awake = [other for other in world.nodes.values() if other.up and world.now_us >= other.paused_until_us]
         peer = (node.number, node.incarnation)
-        others = [other for other in awake if other.admission.incarnation_of(node.number) == node.incarnation]
+        others = [other for other in awake if other.policy.incarnation_of(node.number) == node.incarnation]
         positions = [other.links.journals.positions(peer) for other in others if other is not node]
         if not node.up or not any(was_rolled_back(boots, position) for position in positions):
             return

@@ -38,10 +38,10 @@ class Header:
 class SimLinks:
     """The links of one boot of a node, shared by all its roles."""
 
-    def __init__(self, node: "Node", admission: PeerPolicy) -> None:
+    def __init__(self, node: "Node", policy: PeerPolicy) -> None:
         self.node = node
-        self.admission = admission
-        self.founding = Bootstrapper(admission)
+        self.policy = policy
+        self.founding = Bootstrapper(policy)
         self.journals = PeerJournals()
         self.greet_at_ms = 0
         self._routes: dict[int, tuple[str, ...]] = {}
@@ -53,7 +53,7 @@ class SimLinks:
     @property
     def routes(self) -> dict[int, tuple[str, ...]]:
         """The addresses of each peer, briefly including its former ones."""
-        current, now_us = self.admission.routes, self.node.world.now_us
+        current, now_us = self.policy.routes, self.node.world.now_us
         if current is not self._current:
             self._current, self._former_until_us = current, now_us + int(STALE_ROUTE_S * 1000 * MS)
             self._routes = {
@@ -66,16 +66,16 @@ class SimLinks:
 
     def send(self, endpoint: str, role: Role, messages: Sequence[Any], greeting: PeerHello | None = None) -> None:
         """Send a packet to whichever node listens at `endpoint`."""
-        node, admission, world = self.node, self.admission, self.node.world
+        node, policy, world = self.node, self.policy, self.node.world
         other = world.hosts.get(endpoint)
         if other is None or role in node.blocked_outbound or node.isolated or other.isolated:
             return
         if node.downgraded_since_us is not None:
             messages = [message for message in messages if type(message) is not SupportedVersion]
-        incarnation = 0 if node.joined and not admission.bound_cluster else node.incarnation
+        incarnation = 0 if node.joined and not policy.bound_cluster else node.incarnation
         same_members = node.endpoints.keys() == other.endpoints.keys()
-        epoch, addresses = admission.membership.epoch, admission.addresses if greeting else ()
-        origin = Origin(node.number, incarnation, admission.cluster, node.joined, same_members, epoch, addresses)
+        epoch, addresses = policy.membership.epoch, policy.addresses if greeting else ()
+        origin = Origin(node.number, incarnation, policy.cluster, node.joined, same_members, epoch, addresses)
         remembered = node.disk.boot and node.acceptor.publishes_position
         position = JournalPosition(node.disk.boot, node.disk.position) if remembered else UNKNOWN_POSITION
         header = Header(node, origin, position, greeting)
@@ -93,15 +93,15 @@ class SimLinks:
     # --- receiving ---------------------------------------------------------------------------------------------------
 
     def read(self, header: Header, messages: Sequence[Any]) -> list[Any]:
-        """Return the messages of a packet that pass admission."""
+        """Return the messages of a packet that the peer policy allows."""
         node, origin = self.node, header.origin
         if node.downgraded_since_us is not None:
             messages = [message for message in messages if type(message) is not VersionQuery]
-        later_epoch = header.greeting and self.admission.receive_hello(origin, header.greeting)
-        verdict = self.admission.classify(origin)
+        later_epoch = header.greeting and self.policy.receive_hello(origin, header.greeting)
+        verdict = self.policy.classify(origin)
         if verdict is SenderKind.FIRST_CONTACT:
             node.roster[origin.node] = origin.incarnation
-            verdict = self.admission.classify(origin)
+            verdict = self.policy.classify(origin)
         if verdict is not SenderKind.MEMBER:
             messages = [message for message in messages if verdict.allows(message)]
             if any(verdict.requires_cluster_binding(message) for message in messages):
@@ -120,9 +120,9 @@ class SimLinks:
 
     def must_yield(self, origin: Origin, greeting: PeerHello) -> bool:
         """Process a greeting, and return whether the node must stop permanently."""
-        node, admission = self.node, self.admission
+        node, policy = self.node, self.policy
         self.founding.receive(origin.node, greeting, node.clock.now_ms(node.world.now_us))
-        disowned = admission.is_incarnation_mismatch(
+        disowned = policy.is_incarnation_mismatch(
             origin, greeting.cluster_name, greeting.to_node, greeting.to_incarnation
         )
-        return disowned and admission.must_yield(greeting.age_ms)
+        return disowned and policy.must_yield(greeting.age_ms)

@@ -127,8 +127,8 @@ class Node:
         return NO_HOOKS if self.stray else self.world.hooks
 
     @property
-    def admission(self) -> PeerPolicy:
-        return self.links.admission
+    def policy(self) -> PeerPolicy:
+        return self.links.policy
 
     @property
     def gateway(self) -> Gateway:
@@ -181,12 +181,12 @@ class Node:
         self.links = links = SimLinks(self, PeerPolicy(settings, self.roster))
         self._publish(learner)
         load_peer_positions(
-            links.journals, self.disk.heard, learner.membership, self.disk.promised, links.admission.incarnation_of
+            links.journals, self.disk.heard, learner.membership, self.disk.promised, links.policy.incarnation_of
         )
         acceptor = self.disk.acceptor(self.number, members, state, links.journals, world.random())
         version = state.header.version
         proposer = Proposer(self.number, members, acceptor.promised, state.applied_upto, version, self.incarnation)
-        gateway = Gateway(settings, links.admission, links.founding)
+        gateway = Gateway(settings, links.policy, links.founding)
         gateway.step(learner.summary())
         gateway.step(learner.membership)
         cores = (learner, gateway, ExpiryTimer(self.number), acceptor, proposer)
@@ -204,10 +204,10 @@ class Node:
 
     def _publish(self, learner: Learner) -> None:
         """Publish the lease state's membership and cluster ID to all roles; see `actors/learner.py`."""
-        admission = self.links.admission
-        admission.update_cluster(learner.state.header)
-        if learner.membership is not admission.membership:
-            admission.change_members(learner.membership)
+        policy = self.links.policy
+        policy.update_cluster(learner.state.header)
+        if learner.membership is not policy.membership:
+            policy.change_members(learner.membership)
 
     def crash(self) -> None:
         """Lose everything that is not on the disk."""

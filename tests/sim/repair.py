@@ -67,9 +67,9 @@ class Repair:
     def _is_contacted(self, node: Node) -> bool:
         """Return whether a node has founded a cluster by accident, at an address where a member looks for a peer."""
         world = self.world
-        if not (node.stray and node.up) or node.admission.cluster in (FOREIGN_ID, world.referee.state.header.cluster):
+        if not (node.stray and node.up) or node.policy.cluster in (FOREIGN_ID, world.referee.state.header.cluster):
             return False
-        views = [member.admission for member in world.nodes.values() if member.up]
+        views = [member.policy for member in world.nodes.values() if member.up]
         return any(
             view.membership.is_voter and view.incarnation_of(node.number) and node.endpoint in view.routes[node.number]
             for view in views
@@ -117,7 +117,7 @@ class Repair:
             return (
                 leader.applied_upto >= leader.term.lead_slot
                 and all(node.acceptor.epoch == self.changes.epoch for node in intact)
-                and all(node.admission._planned == INITIAL_MEMBERS for node in intact)
+                and all(node.policy._planned == INITIAL_MEMBERS for node in intact)
                 and not (leader.term.change or leader.term.sealed)
             )
 

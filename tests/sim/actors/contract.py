@@ -24,7 +24,7 @@ ERROR_COUNTERS = frozenset(
 
 NON_MEMBER_COUNTERS = frozenset("packets_foreign packets_of_strangers called_a_stranger".split())
 """Counters that also rise during membership changes, because future and former members keep sending.
-`AdmissionMonitor` then checks each packet instead."""
+`PeerPolicyMonitor` then checks each packet instead."""
 
 
 MAX_IDLE_TURNS = 10
@@ -179,7 +179,7 @@ def _has_stopped(node: "ShellNode", to: Address | DirectAddress | ClientConnecti
 
 def _expand_routes(node: "ShellNode", role: Role, sends: Sequence[Send]) -> list[Send]:
     """Expand each send to all addresses of its peer, including former ones that are still being tried."""
-    current, former = node.admission.routes, node.shells[role].links.routes
+    current, former = node.policy.routes, node.shells[role].links.routes
     routed = []
     for send in sends:
         to = send.to

@@ -27,7 +27,7 @@ class Packet:
         return not self.verdict.allows(message) or (self.stale and type(message) is not PositionQuery)
 
 
-class AdmissionMonitor:
+class PeerPolicyMonitor:
     """Checks that a node accepts a sender if and only if it is a member in the epoch that the node knows."""
 
     def __init__(self, node: "ShellNode") -> None:
@@ -41,7 +41,7 @@ class AdmissionMonitor:
         return packet
 
     def watch(self, role: Role, links: Any) -> None:
-        """Intercept the admission verdict for each packet that a role reads."""
+        """Intercept the peer policy's verdict for each packet that a role reads."""
         decide, node = links._classify_sender, self.node
 
         def judge(sender: Sender, header: Header, *args: Any) -> SenderKind:

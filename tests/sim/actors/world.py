@@ -44,7 +44,7 @@ from ..world import World
 from .contract import ActorContract, Turn
 from .disk import WatchedDirectory
 from .fakes import SimInbox, SimSocket, simulated
-from .members import AdmissionMonitor
+from .members import PeerPolicyMonitor
 
 CHECKERS: tuple[type[Checker], ...] = (*ALL, ActorContract)
 RAM_DISK = Path("/dev/shm")
@@ -76,7 +76,7 @@ class ShellNode(Node):
 
     def __init__(self, world: "ShellWorld", number: int, endpoints: dict[int, str], *, joined: bool) -> None:
         super().__init__(world, number, endpoints, joined=joined)
-        self.admission_monitor = AdmissionMonitor(self)
+        self.policy_monitor = PeerPolicyMonitor(self)
         self.production: ProductionNode | None = None
         self.shells: dict[Role, Shell] = {}
         self.ports: dict[Role, SimSocket] = {}
@@ -93,7 +93,7 @@ class ShellNode(Node):
         return self.clock.now_ms(self.world.now_us)
 
     @property
-    def admission(self) -> PeerPolicy:
+    def policy(self) -> PeerPolicy:
         return self.shells[Role.LEARNER].links.admission
 
     @property
@@ -158,7 +158,7 @@ class ShellNode(Node):
         self.shells[role] = actor
         inbox = _inbox(actor)
         inbox.role, inbox.scheduler = role, inbox
-        self.admission_monitor.watch(role, actor.links)
+        self.policy_monitor.watch(role, actor.links)
         self.turn = turn = Turn(role, starting=True)
         try:
             actor._actor_loop_setup()
@@ -224,7 +224,7 @@ class ShellNode(Node):
         self.production = None
         self.shells, self.ports, self.dealers = {}, {}, []
         self.scheduled, self.busy_until_us = {}, {}
-        self.admission_monitor = AdmissionMonitor(self)
+        self.policy_monitor = PeerPolicyMonitor(self)
         if self.world.contract is not None:
             self.world.contract.forget(self)
 
@@ -460,7 +460,7 @@ class ShellNode(Node):
     def arrive_packet(self, role: Role, sender: "ShellNode", frames: Sequence[bytes], messages: Sequence[Any]) -> None:
         """Receive a packet from another node."""
         if self.up and role not in self.blocked_inbound:
-            packet = self.admission_monitor.expect(role, sender)
+            packet = self.policy_monitor.expect(role, sender)
             if self.world.contract is not None:
                 self.world.contract.arrived(self, role, messages, local=False, skips=packet.skips)
             self.ports[role].arrive([b"peer", *frames])

@@ -29,7 +29,7 @@ class OperatorSafety(Checker):
 
     def accepted_as_member(self, node: "Node", sender: "Node") -> None:
         """The sender's incarnation must be a member in the epoch that the receiver knows."""
-        epoch = node.admission.membership.epoch
+        epoch = node.policy.membership.epoch
         members = self.world.member_changes.epochs[epoch]
         if sender not in members and node in self.world.nodes.values():
             raise self.fail(f"node {node.number} mistakes an unknown node for node {sender.number} in epoch {epoch}")
