@@ -484,7 +484,7 @@ class Node:
         else:
             replaced = any(isinstance(write, ReplaceState) for write in writes)
             if replaced and not self.stray and not self.world.referee.state.applied_upto:
-                self.world.careless.founded(running.core.state)
+                self.world.mistakes.founded(running.core.state)
             elif replaced:
                 self.world.mark("catch-up by a snapshot")
             self.disk.write(running.core.state, writes)

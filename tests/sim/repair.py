@@ -10,11 +10,11 @@ from lessor.core.ballot import quorum
 from lessor.core.wire.entries import INITIAL_MEMBERS
 from lessor.core.wire.requests import ChangeKind, ChangeMember
 
-from .careless import FOREIGN_ID
 from .clock import MS
 from .majority import known_epoch
 from .member_changes import Command
 from .node import Node
+from .operator_mistakes import FOREIGN_ID
 
 if TYPE_CHECKING:
     from .world import World
@@ -29,12 +29,12 @@ MAX_STEPS: Final = 15
 
 
 class Repair:
-    """The last phase of a world with a careless operator."""
+    """The last phase of a world with operator mistakes."""
 
     def __init__(self, world: "World") -> None:
         """End the faults and the operator's commands."""
         self.world = world
-        self.careless, self.changes = world.careless, world.member_changes
+        self.mistakes, self.changes = world.mistakes, world.member_changes
         world.stop_faults()
         self.changes.finish()
 
@@ -77,9 +77,9 @@ class Repair:
         )
 
     def _start_members(self) -> None:
-        world, careless = self.world, self.careless
+        world, mistakes = self.world, self.mistakes
         if self._needs_lost_directory():
-            careless.lost = None  # the majority is gone with it, so it had better be found again
+            mistakes.lost = None  # the majority is gone with it, so it had better be found again
         correct: dict[int, str] = {}
         for number, address in world.endpoints().items():
             correct[number] = address if address not in correct.values() else world.new_endpoint(number)
@@ -87,8 +87,8 @@ class Repair:
             if node.downgraded_since_us is not None:
                 world.undeploy(node)
                 node.downgraded_since_us = None
-            if node is not careless.lost:
-                careless.restart(node, correct)
+            if node is not mistakes.lost:
+                mistakes.restart(node, correct)
             else:
                 node.endpoints[number] = correct[number]
         self.changes.update_clients()
@@ -96,7 +96,7 @@ class Repair:
     def _needs_lost_directory(self) -> bool:
         """Return whether the intact members fall short of the conditions of P12."""
         world, epoch = self.world, self.changes.epoch
-        intact = [node for node in world.nodes.values() if node is not self.careless.lost]
+        intact = [node for node in world.nodes.values() if node is not self.mistakes.lost]
         previous = self.changes.epochs.get(epoch - 1)
         needs_previous = previous and all(known_epoch(node) < epoch for node in intact)
         if needs_previous and sum(node in previous for node in intact) < quorum(len(previous)):
@@ -106,7 +106,7 @@ class Repair:
     def _wait_until_stable(self) -> bool:
         """Wait until no change is planned, and all members follow a leader. Return False if the members change."""
         world, nodes = self.world, self.world.nodes
-        intact = [node for node in nodes.values() if node is not self.careless.lost]
+        intact = [node for node in nodes.values() if node is not self.mistakes.lost]
 
         def is_stable() -> bool:
             if world.nodes is not nodes:
@@ -125,7 +125,7 @@ class Repair:
         return world.nodes is nodes
 
     def _next_command(self) -> Command | None:
-        world, changes, lost = self.world, self.changes, self.careless.lost
+        world, changes, lost = self.world, self.changes, self.mistakes.lost
         for voter in world.referee.state.header.members.voters:
             node = world.nodes[voter.node]
             if node is not lost and voter.endpoint not in ("", node.endpoint):

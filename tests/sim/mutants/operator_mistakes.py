@@ -15,34 +15,34 @@ from ..checkers.operator_safety import OperatorSafety
 from .member import CHANGING, judge_by_number
 from .registry import _mutant, _replacing
 
-CARELESS: Final = {"careless": 100, "hurried": 1, "nodes": 3, "clients": 1, "duration_ms": 2000, "fault_every_ms": 0}
+MISTAKES: Final = {"careless": 100, "hurried": 1, "nodes": 3, "clients": 1, "duration_ms": 2000, "fault_every_ms": 0}
 
 
-@_mutant("any node with the number of a member is taken for that member", OperatorSafety, 40, changes=CARELESS)
+@_mutant("any node with the number of a member is taken for that member", OperatorSafety, 40, changes=MISTAKES)
 def _admitted_by_number() -> Iterator[None]:
     with _replacing(PeerPolicy, "classify", judge_by_number):
         yield
 
 
-@_mutant("an address is stored without a probe", OperatorSafety, 100, changes=CARELESS)
+@_mutant("an address is stored without a probe", OperatorSafety, 100, changes=MISTAKES)
 def _no_probes() -> Iterator[None]:
     with mock.patch.object(reconfiguration, "_find_unprobed_role", return_value=None):
         yield
 
 
-@_mutant("a cluster that was founded by accident does not give way", OperatorSafety, 100, changes=CARELESS)
+@_mutant("a cluster that was founded by accident does not give way", OperatorSafety, 100, changes=MISTAKES)
 def _no_giving_way() -> Iterator[None]:
     with mock.patch.object(PeerPolicy, "must_yield", return_value=False):
         yield
 
 
-@_mutant("an established cluster gives way to a stranger", OperatorSafety, 100, changes=CARELESS)
+@_mutant("an established cluster gives way to a stranger", OperatorSafety, 100, changes=MISTAKES)
 def _established_gives_way() -> Iterator[None]:
     with mock.patch.object(PeerPolicy, "must_yield", lambda self, age_ms: self.age_ms <= age_ms):
         yield
 
 
-@_mutant("the version is raised on what members said earlier", OperatorSafety, 100, changes=CARELESS | {"founding": 0})
+@_mutant("the version is raised on what members said earlier", OperatorSafety, 100, changes=MISTAKES | {"founding": 0})
 def _version_on_stale_report() -> Iterator[None]:
     def wrap(original: Any) -> Any:
         def tick(self: VersionUpgrade, *arguments: Any) -> Any:

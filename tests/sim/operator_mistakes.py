@@ -1,4 +1,4 @@
-"""A careless operator, who makes mistakes while other faults are injected. repair.py fixes them afterwards.
+"""An operator makes mistakes while other faults are injected. repair.py fixes them afterwards.
 
 At most one member loses its directory at a time, and only if the rest form a majority; anything worse needs a backup.
 Nodes without `--join` appear only after the members' directories have been recorded. Before that, nodes trust their
@@ -49,7 +49,7 @@ TERMINAL: Final = ClientConnection(b"terminal")
 """The connection for requests whose responses are ignored."""
 
 
-class CarelessOperator:
+class OperatorMistakes:
     """Bootstraps a world's cluster and then mismanages it."""
 
     def __init__(self, world: "World") -> None:
