@@ -3,7 +3,7 @@
 from lessor.client.errors import AcquireTimeout, ClientClosed, Unavailable
 from lessor.core import limits
 from lessor.core.wire.commands import Break, Describe, Release
-from lessor.core.wire.requests import Busy
+from lessor.core.wire.requests import Busy, Redirect
 from lessor.core.wire.results import ClaimPage, SessionClosed
 
 from ...support.fake_clients import disconnect, finished
@@ -38,6 +38,25 @@ def test_a_withdrawal_refused_as_busy_is_retried(monkeypatch):
         patch.setattr(limits, "REPLIES_PER_SESSION_MAX", 0)
         client.abandon(waiting)
         world.run(100)
+        assert world.claims(waiting.tag)
+    world.run(500)
+    assert not world.claims(waiting.tag)
+
+
+def test_a_withdrawal_is_retried_if_it_is_refused_after_a_copy_with_an_unknown_outcome(monkeypatch):
+    """That refusal is indefinite. Without a retry, the claim would be granted to nobody."""
+    world = World()
+    finished(world, world.client().acquire())
+    client = world.client()
+    waiting = client.acquire()
+    world.run(100)
+    world.service.reply = lambda _, request: Redirect(request.number, 0, "", indefinite=True)
+    client.abandon(waiting)
+    world.run(10)
+    world.service.reply = lambda *_: None
+    with monkeypatch.context() as patch:
+        patch.setattr(limits, "REPLIES_PER_SESSION_MAX", 0)
+        world.run(500)
         assert world.claims(waiting.tag)
     world.run(500)
     assert not world.claims(waiting.tag)
