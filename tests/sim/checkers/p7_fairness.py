@@ -46,7 +46,8 @@ class Fairness(Checker):
                 if event.claim not in queue:
                     raise self.fail(f"claim {event.claim} on {name!r} ended ({event.kind}) a second time")
                 queue.remove(event.claim)
-        if self.world.referee.state.clock_ms < self.world.replacement.closed_until_ms:
+        if self._is_closed():
+            self.postponed = touched
             return
         for name in touched:
             queue = self.queues[name]
@@ -55,3 +56,11 @@ class Fairness(Checker):
                 if claim is None or not self.world.ledger.backlog.may_wait(claim):
                     raise self.fail(f"claim {queue[0]} is first in the queue of {name!r} but still waits")
                 self.postponed[name] = None
+
+    def _is_closed(self) -> bool:
+        """Return whether a restore still blocks all names. Like any deadline, its end can wait for a later batch."""
+        state, until_ms = self.world.referee.state, self.world.replacement.closed_until_ms
+        if not until_ms or state.clock_ms < until_ms:
+            return bool(until_ms)
+        is_due = any(record.closed_until_ms == until_ms for record in state.tombstones.records())
+        return is_due and self.world.ledger.backlog.is_exhausted
