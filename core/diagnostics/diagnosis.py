@@ -141,7 +141,7 @@ def _check_progress(status: StatusResponse, observations: Observations) -> Itera
             0,
             f"the cluster was restored from a backup, so no leases will be granted for up to {seconds} s",
             "wait: clients may still hold leases from the old cluster until then. If all have stopped, run "
-            "`lessor break --path / --unblock`",
+            "`lessor break --path / --unblock --reason TEXT`",
         )
 
 

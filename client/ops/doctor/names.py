@@ -28,11 +28,11 @@ def check_names(cluster: ProbedCluster) -> list[Finding]:
         for view in names.markers
     ]
     pins = [f"{_format_name(pin.namespace, pin.path)} by {', '.join(pin.entities)}" for pin in names.pins]
-    unblock = "if a holder has stopped, `lessor break --token N --unblock` frees its names"
+    unblock = "if a holder has stopped, `lessor break --token N --unblock --reason TEXT` frees its names"
     kinds = (
         (WARNING, holds, "lease", "from before a restore, still blocking", unblock),
         (GOOD, delays, "lock delay", "in effect", unblock),
-        (GOOD, markers, "job", "held off by --min-hold", "`lessor break NAME.started` allows a run now"),
+        (GOOD, markers, "job", "held off by --min-hold", "break NAME.started to allow a run now"),
         (GOOD, pins, "name", "pinned, where leases do not expire", "`lessor unpin` removes a pin"),
     )
     return [
