@@ -15,11 +15,12 @@ from lessor.core.ballot import Ballot
 from lessor.core.effects import ClientConnection
 from lessor.core.gateway import ClientMessage
 from lessor.core.host_reports import DeadClient, HostReport
-from lessor.core.state.restore import build_initial_state, max_lease_lifetime_ms
+from lessor.core.state.restore import build_initial_state
 from lessor.core.wire import versions
-from lessor.core.wire.access import Allow, Grant, Right
+from lessor.core.wire.access import Allow, Grant, Revoke, Right
 from lessor.core.wire.codec import INT_MAX, decode, encode
 from lessor.core.wire.commands import (
+    FOREVER,
     REQUEST_NUMBERS_PER_ATTACH,
     AttachSession,
     Claim,
@@ -27,6 +28,7 @@ from lessor.core.wire.commands import (
     Command,
     CreateNamespace,
     CreateSemaphore,
+    DropNamespace,
     EndSession,
     NamespaceConfig,
     OpenSession,
@@ -38,13 +40,13 @@ from lessor.core.wire.commands import (
 )
 from lessor.core.wire.entries import Batch, Lead, Members, NoOp, Voter
 from lessor.core.wire.requests import Announce, Request, Response
-from lessor.core.wire.resources import Resource
+from lessor.core.wire.resources import MARKER_DATA_PREFIX, MARKER_SUFFIX, Mode, Resource
 from lessor.core.wire.results import SESSION_STOLEN, STALE_NUMBER, Failed, SessionOpened
 from lessor.core.wire.traits import downgrade
 from lessor.storage.directory import DataDirectory, Identity
 
 from .checked_node import CLIENT_VERSIONS, CheckedNode
-from .odd_operations import KEY_NAMES, OPERATIONS, OddOperations
+from .odd_operations import KEY_NAMES, OPERATIONS, PATHS, OddOperations
 
 SMALL_LIMITS = {
     "BLOCKERS_MAX": 2, "CLAIMS_MAX": 12, "CLAIMS_SCANNED_PER_WORK": 1, "CLAIMS_SEARCH_MAX": 3,
@@ -70,6 +72,8 @@ FURNITURE = (
     CreateSemaphore("default", ("s",), 2, b""),
     CreateSemaphore("default", ("a", "s"), 3, b""),
     CreateNamespace("n", NamespaceConfig(lock_delay_ms=500)),
+    CreateNamespace("default", NamespaceConfig(lock_delay_ms=3_000)),
+    Claim("default", (Resource(("a" + MARKER_SUFFIX,)),), "h1", MARKER_DATA_PREFIX, 60_000, 0, detached=True),
 )
 
 CLIENT_COUNT = 4
@@ -114,7 +118,7 @@ def run_every_version(seed: int) -> Counter[Any]:
     for index, has_keys in product(range(4), (False, True)):
         seen += run_commands(seed + index, versions.LATEST, has_keys=has_keys, steps=400)
     for version, has_keys in product(range(versions.FIRST, versions.LATEST), (False, True)):
-        seen += run_commands(seed, version, has_keys=has_keys, steps=200)
+        seen += run_commands(seed, version, has_keys=has_keys, steps=150)
     return seen
 
 
@@ -259,7 +263,20 @@ class _Run:
         rng, node, version = self._rng, self.node, self._version
         earlier_term = Ballot(node.term.counter - 1, 1)
         match rng.choice(
-            ("elect", "restart", "idle", "wall clock", "straggler", "members", "deaths", "upgrade", "restore")
+            (
+                "elect",
+                "restart",
+                "crowd",
+                "crowd",
+                "crowd",
+                "idle",
+                "wall clock",
+                "straggler",
+                "members",
+                "deaths",
+                "upgrade",
+                "restore",
+            )
         ):
             case "elect":
                 node.elect()
@@ -267,6 +284,8 @@ class _Run:
                 has_host = version >= versions.HOST_REPORTS and rng.random() < 0.5
                 node.restart(self._report(rng.choice((0, 1, 1_000, 40_000))) if has_host else None)
                 self._connect()
+            case "crowd":
+                self._crowd()
             case "idle":
                 node.now_ms += rng.choice((1_000, 3_000, 10_000, 70_000, limits.TTL_MS_MAX))
             case "wall clock":
@@ -282,10 +301,30 @@ class _Run:
                 node.to_gateway(self._report())
             case "upgrade" if may_upgrade:
                 self._upgrade(rng.randint(version, versions.LATEST))
-            case "restore" if may_upgrade and rng.random() < 0.4:
-                closed_ms = min(rng.choice((0, 1_000, 3_000)), max_lease_lifetime_ms(node.state))
+            case "restore" if may_upgrade:
+                closed_ms = rng.choice((0, 1_000, 3_000))
                 node.replace_state(build_initial_state(node.state, 78, node.now_ms + node.wall_offset_ms, closed_ms))
                 self._connect()
+
+    def _crowd(self) -> None:
+        """Let one client make many claims and another act on them at once, so that commands meet unfinished work."""
+        rng, (first, second) = self._rng, self._rng.sample(self._clients, 2)
+        self._send(first, Claim("default", (Resource(rng.choice(PATHS)),), "h1", b"", 500, 0, detached=False))
+        for _ in range(8):
+            resource = Resource(rng.choice(PATHS), int(rng.choice((Mode.READ, Mode.READ, Mode.WRITE, Mode.OBSERVE))))
+            self._send(second, Claim("default", (resource,), "h2", b"", rng.choice((0, 500)), FOREVER, detached=False))
+        self.node.commit()
+        self.node.now_ms += rng.choice((0, 1_000))
+        endings = (
+            EndSession(second.session),
+            Revoke(second.key_name or "ann", b"", ()),
+            DropNamespace("default", True),
+        )
+        self._send(self._clients[0], rng.choice(endings))
+        for _ in range(8):
+            self._act(rng.choice(self._clients))
+        if rng.random() < 0.5:
+            self._give_rights()
 
     def _upgrade(self, version: int) -> None:
         if version > versions.FIRST:

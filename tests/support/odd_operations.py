@@ -17,9 +17,9 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import ClaimRecord
 from lessor.core.wire.access import Allow, Grant, Revoke, Right
 from lessor.core.wire.codec import INT_MAX
-from lessor.core.wire.commands import ANY_VERSION, FOREVER, AttachSession, Claim, Operation, Transact
+from lessor.core.wire.commands import ANY_VERSION, FOREVER, KEEP, AttachSession, Claim, Operation, Transact, Unblock
 from lessor.core.wire.inspection import CLAIM_STATES, SORT_ORDERS, Search
-from lessor.core.wire.resources import ALL_FREE, MARKER_SUFFIX, Mode, Resource, covers
+from lessor.core.wire.resources import ALL_FREE, MARKER_DATA_PREFIX, MARKER_SUFFIX, Mode, Resource, covers
 from lessor.core.wire.results import RECORD_KINDS
 from lessor.core.wire.validation import check_operation
 
@@ -60,8 +60,11 @@ PLAUSIBLE: dict[Any, tuple[Any, ...]] = {
     "limit": (1, 2, 3, 50),
     "bytes_max": (0, 2_000, 20_000),
     "max_hold_ms": (0, 0, 2_000, 100_000),
+    "default_ttl_ms": (0, 500, 60_000, KEEP),
+    "ttl_max_ms": (0, 3_000, 60_000, KEEP),
     "claims_max": (0, 0, 5, 100),
     (Claim, "detached"): (False, False, False, True),
+    (Claim, "data"): (b"", b"", MARKER_DATA_PREFIX, b"x" * 700),
     (Claim, "chain"): (0, 1, 1, 1, 2),
     (Grant, "namespace"): ("", "default", "default", "n"),
     (Grant, "path"): ((), (), ("a",), ("a", "b"), ("s",)),
@@ -139,6 +142,8 @@ class OddOperations:
             return []
         if kind is Claim and rng.random() < 0.6:  # otherwise all claims would end up on one path
             return tables["semaphores"].records() if rng.random() < 0.3 else []
+        if kind is Unblock:
+            return tables["lapses"].records()
         needs_grant = bool(shapes(kind).keys() & {"token", "tokens", "steps"})
         for name, table in tables.items():
             if name.removesuffix("s") in kind.__name__.lower() and rng.random() < 0.8:
