@@ -40,16 +40,16 @@ from lessor.core.wire.commands import (
 )
 from lessor.core.wire.entries import Batch, Lead, Members, NoOp, Voter
 from lessor.core.wire.requests import Announce, Request, Response
-from lessor.core.wire.resources import MARKER_DATA_PREFIX, MARKER_SUFFIX, Mode, Resource
+from lessor.core.wire.resources import MARKER_DATA_PREFIX, MARKER_SUFFIX, Resource
 from lessor.core.wire.results import SESSION_STOLEN, STALE_NUMBER, Failed, SessionOpened
 from lessor.core.wire.traits import downgrade
 from lessor.storage.directory import DataDirectory, Identity
 
 from .checked_node import CLIENT_VERSIONS, CheckedNode
-from .odd_operations import KEY_NAMES, OPERATIONS, PATHS, OddOperations
+from .odd_operations import KEY_NAMES, OPERATIONS, PATHS, RESOURCE_KINDS, OddOperations
 
 SMALL_LIMITS = {
-    "BLOCKERS_MAX": 2, "CLAIMS_MAX": 12, "CLAIMS_SCANNED_PER_WORK": 1, "CLAIMS_SEARCH_MAX": 3,
+    "BLOCKERS_MAX": 2, "CLAIMS_MAX": 25, "CLAIMS_SCANNED_PER_WORK": 1, "CLAIMS_SEARCH_MAX": 3,
     "CLOCK_SAMPLES_RETAINED": 2, "CONTENTION_SEARCH_MAX": 2, "DEADLOCK_BYTES_MAX": 20, "DEADLOCK_LINKS_MAX": 2,
     "DEADLOCK_SEARCH_MAX": 2, "EVENTS_RETAINED": 20, "INTERVALS_RETAINED": 5, "KEYS_PAGE_MAX": 1,
     "KEYS_PER_NAME_MAX": 1, "KEY_NAMES_MAX": 3, "KEY_RESERVE_BYTES": 500, "LIST_SEARCH_MAX": 3,
@@ -58,7 +58,7 @@ SMALL_LIMITS = {
     "PURGE_SEARCH_MAX": 2, "QUERY_SLICE_WORK_MAX": 10, "QUERY_WAIT_MS_MAX": 10, "QUERY_WORK_PER_TURN": 20,
     "REGISTERS_MAX": 2, "REPLIES_BYTES_PER_SESSION_MAX": 1_500, "REPLIES_PER_SESSION_MAX": 8,
     "REPLIES_WHEN_FULL_MAX": 2, "SAVE_SLICE_RECORDS": 2, "SEMAPHORES_MAX": 2, "SESSIONS_MAX": 5,
-    "SNAPSHOT_CHUNK_BYTES": 1_000, "SNAPSHOT_SLICE_RECORDS": 2, "STATE_BYTES_MAX": 12_000, "SWEEPS_MAX": 1,
+    "SNAPSHOT_CHUNK_BYTES": 1_000, "SNAPSHOT_SLICE_RECORDS": 2, "STATE_BYTES_MAX": 20_000, "SWEEPS_MAX": 1,
     "STALE_ENTRIES_MIN": 0,
     "TIMELINE_CLAIMS_MAX": 2, "TIMELINE_INTERVALS_MAX": 4, "TIMELINE_MARKERS_MAX": 1, "TIMELINE_SIBLING_LANES_MAX": 1,
     "TOMBSTONES_MAX": 2, "TOMBSTONE_RETENTION_MS": 2_000, "WAITERS_COUNTED_MAX": 2,
@@ -189,12 +189,16 @@ class _Run:
 
     def _furnish(self, client: Client) -> None:
         """Create what other operations act on. Left to chance, the state would often be empty."""
-        paths = [("own", str(client.session), name) for name in "xy"]
+        paths = [("own", str(client.session), name) for name in "xyz"]
         for path in paths:
             self._send(client, Claim("default", (Resource(path),), "h1", b"", 60_000, 0, detached=False))
         self.node.commit()
         self._send(client, PutRegister("default", paths[-1], self.node.state.header.last_token, 0, b"data"))
         self._send(client, self._rng.choice(FURNITURE))
+        if self._version >= versions.BULK_RENEWALS:
+            token = self.node.state.header.last_token
+            self.node.now_ms += 1
+            self._send(client, RenewMany(tuple(range(max(token - 3, 0), token + 1)), 60_000, client.session, 0))
 
     def _give_rights(self) -> None:
         """Let the restricted keys in, again and again, since other operations revoke their rights."""
@@ -307,20 +311,18 @@ class _Run:
                 self._connect()
 
     def _crowd(self) -> None:
-        """Let one client make many claims and another act on them at once, so that commands meet unfinished work."""
-        rng, (first, second) = self._rng, self._rng.sample(self._clients, 2)
-        self._send(first, Claim("default", (Resource(rng.choice(PATHS)),), "h1", b"", 500, 0, detached=False))
-        for _ in range(8):
-            resource = Resource(rng.choice(PATHS), int(rng.choice((Mode.READ, Mode.READ, Mode.WRITE, Mode.OBSERVE))))
-            self._send(second, Claim("default", (resource,), "h2", b"", rng.choice((0, 500)), FOREVER, detached=False))
+        """Fill the queues, and often end many claims at once, so that the next commands meet unfinished work."""
+        rng, clients = self._rng, self._rng.sample(self._clients, 2)
+        for _ in range(10):
+            resource = Resource(rng.choice(PATHS), *map(int, rng.choice(RESOURCE_KINDS)))
+            ttl_ms, chain = rng.choice((0, 500, 60_000)), rng.choice((0, 1, 2))
+            self._send(rng.choice(clients), Claim("default", (resource,), "h2", b"", ttl_ms, FOREVER, False, 0, chain))
         self.node.commit()
-        self.node.now_ms += rng.choice((0, 1_000))
-        endings = (
-            EndSession(second.session),
-            Revoke(second.key_name or "ann", b"", ()),
-            DropNamespace("default", True),
-        )
-        self._send(self._clients[0], rng.choice(endings))
+        self.node.now_ms += rng.choice((0, 0, 1_000))
+        if rng.random() < 0.6:
+            revoke = Revoke(clients[0].key_name or "ann", b"", ())
+            ending = rng.choice((EndSession(clients[0].session), revoke, DropNamespace("default", force=True)))
+            self._send(self._clients[0], ending)
         for _ in range(8):
             self._act(rng.choice(self._clients))
         if rng.random() < 0.5:

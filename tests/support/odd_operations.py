@@ -17,7 +17,17 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import ClaimRecord
 from lessor.core.wire.access import Allow, Grant, Revoke, Right
 from lessor.core.wire.codec import INT_MAX
-from lessor.core.wire.commands import ANY_VERSION, FOREVER, KEEP, AttachSession, Claim, Operation, Transact, Unblock
+from lessor.core.wire.commands import (
+    ANY_VERSION,
+    FOREVER,
+    KEEP,
+    Amend,
+    AttachSession,
+    Claim,
+    Operation,
+    Transact,
+    Unblock,
+)
 from lessor.core.wire.inspection import CLAIM_STATES, SORT_ORDERS, Search
 from lessor.core.wire.resources import ALL_FREE, MARKER_DATA_PREFIX, MARKER_SUFFIX, Mode, Resource, covers
 from lessor.core.wire.results import RECORD_KINDS
@@ -63,6 +73,8 @@ PLAUSIBLE: dict[Any, tuple[Any, ...]] = {
     "default_ttl_ms": (0, 500, 60_000, KEEP),
     "ttl_max_ms": (0, 3_000, 60_000, KEEP),
     "claims_max": (0, 0, 5, 100),
+    (Amend, "count"): (KEEP, KEEP, 1, 2),
+    (Amend, "wait_ms"): (KEEP, 0, 500, FOREVER),
     (Claim, "detached"): (False, False, False, True),
     (Claim, "data"): (b"", b"", MARKER_DATA_PREFIX, b"x" * 700),
     (Claim, "chain"): (0, 1, 1, 1, 2),
@@ -151,6 +163,8 @@ class OddOperations:
                 if records:
                     return records
         claims = [claim for claim in self._state.claims.records() if claim.token or not needs_grant]
+        if rng.random() < 0.5:
+            claims = [claim for claim in claims if not claim.token] or claims
         return [claim for claim in claims if claim.session == self._session and rng.random() < 0.7] or claims
 
     def _describe(self, record: Any) -> dict[Any, Any]:
@@ -262,7 +276,7 @@ class OddOperations:
         if spec.kind is int:
             return rng.choice((INT_MAX, INT_MAX - 1, rng.choice(LIMITS), rng.choice(LIMITS[-20:])))
         if spec.kind is str:
-            letter = rng.choice("x'é😀")
+            letter = rng.choice("x'İ😀")
             return letter * (spec.bound // len(letter.encode()))
         if spec.kind is bytes:
             return b"\xff" * spec.bound
