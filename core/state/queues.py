@@ -610,8 +610,7 @@ def _unmark_active(nodes: NodePath) -> None:
     for node, parent in _walk_up(nodes):
         if node.waiting or node.observers or node.active:
             return
-        if node.segment in parent.active:
-            del parent.active[node.segment]
+        del parent.active[node.segment]
 
 
 def _prune(nodes: NodePath) -> None:
