@@ -16,6 +16,7 @@ from lessor.actors.gateway import GatewayShell
 from lessor.actors.links import Links, NodeCounters
 from lessor.actors.peer_state import PeerState
 from lessor.core.effects import ClientConnection, Role, Send
+from lessor.core.fair_queue import FairQueue
 from lessor.core.gateway import ClientMessage
 from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.wire.messages import Heartbeat
@@ -88,6 +89,7 @@ class PeerIngress(Links):
 class ClientIngress:
     """The gateway actor's own methods for reading client packets, without sockets."""
 
+    _decode: Any = GatewayShell._decode
     _dispatch: Any = GatewayShell._dispatch
     _respond: Any = GatewayShell._respond
 
@@ -95,8 +97,9 @@ class ClientIngress:
         self.links = node.ingress
         self.port = FakeSocket([b"hostile", frame])
         self._guard = SimpleNamespace(
-            iter_messages=partial(iter_messages, cast(Any, self.port)), sender=None, is_drained=bool
+            iter_messages=partial(iter_messages, cast(Any, self.port)), sender=None, address="", is_drained=bool
         )
+        self._backlog: FairQueue[Any] = FairQueue()
         self.inbox = SimpleNamespace(mark_used=lambda _: None)
         self.core = node.running_roles[Role.GATEWAY].core
 
