@@ -12,8 +12,9 @@ from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.paxos.rollback import PeerJournals, PeerPositions, RollbackCheckingAcceptor, next_boot_id
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.records import StateHeader
 from lessor.core.wire import versions
-from lessor.core.wire.codec import dumps
+from lessor.core.wire.codec import dumps, from_list, loads
 from lessor.core.wire.events import Event
 from lessor.core.wire.messages import (
     JournalPosition,
@@ -89,6 +90,11 @@ class Disk:
         else:
             for write in writes:
                 state.take_changes(write.count)
+
+    def header(self) -> StateHeader:
+        """Return the header of the last saved lease state, even if a bug has left its records inconsistent."""
+        header: StateHeader = StateMachine().header if self.tables is None else from_list(loads(dumps(self.tables[0])))
+        return header
 
     def lease_state(self) -> StateMachine:
         """Return the last saved lease state."""

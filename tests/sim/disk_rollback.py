@@ -61,7 +61,7 @@ class DiskRollback:
         world, node, copy = self.world, self.node, self.copy
         if node is None or copy is None or world.nodes.get(self.number) is not node:
             return
-        members = copy.lease_state().header.members
+        members = copy.header().members
         old_membership = resolve_membership(
             members, tuple(node.endpoints), self.number, node.incarnation, joined=node.joined
         )

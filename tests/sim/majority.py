@@ -121,4 +121,4 @@ class MajorityPhase:
 
 def known_epoch(node: Node) -> int:
     """Return the epoch that a node has reached, or will start in."""
-    return (node.learner.state if node.up else node.disk.lease_state()).header.members.epoch
+    return (node.learner.state.header if node.up else node.disk.header()).members.epoch

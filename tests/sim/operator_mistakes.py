@@ -136,7 +136,7 @@ class OperatorMistakes:
 
     def restart(self, node: Node, endpoints: dict[int, str]) -> None:
         """Restart a node with a new `--cluster`. A founder rejects other node IDs until it has seen a change."""
-        if not node.joined and not node.disk.lease_state().header.members.epoch:
+        if not node.joined and not node.disk.header().members.epoch:
             endpoints = {number: endpoints.get(number, address) for number, address in node.endpoints.items()}
         if endpoints != node.endpoints:
             self.world.undeploy(node)
@@ -237,7 +237,7 @@ class OperatorMistakes:
     def _can_learn_of_cluster(self, outsider: Node) -> bool:
         """Return whether a peer of this node knows the cluster. Otherwise, `lessor init` rightly founds another."""
         peers = [node for node in self._intact_members() if node.number != outsider.number]
-        return len(outsider.endpoints) > 1 and any(peer.disk.lease_state().header.applied_upto for peer in peers)
+        return len(outsider.endpoints) > 1 and any(peer.disk.header().applied_upto for peer in peers)
 
     def _change_members(self) -> None:
         """Run `lessor member`, without waiting for anything, and often with a mistake."""
