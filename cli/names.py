@@ -4,6 +4,7 @@ import argparse
 from typing import Any, Final
 
 from ..client.errors import NotAllowed
+from ..client.ops.formatting import join_path
 from ..core.errors import BadRequest
 from .output import printable
 from .parser import Parser
@@ -81,18 +82,12 @@ def format_path(path: Path) -> str:
     >>> [format_path(path) for path in ((), ("a/b",), ("users", "42"), ("a/b", "c"))]
     ['/', 'a/b', '/users/42', '/a\\/b/c']
     """
-    return printable(_join(path))
+    return printable(join_path(path))
 
 
 def quote_path(path: Path) -> str:
     """Format a path for use in a message."""
-    return repr(_join(path)) if path else "the whole namespace"
-
-
-def _join(path: Path) -> str:
-    if len(path) == 1:
-        return path[0]
-    return "/" + "/".join(segment.replace("\\", "\\\\").replace("/", "\\/") for segment in path)
+    return repr(join_path(path)) if path else "the whole namespace"
 
 
 def path_fields(options: argparse.Namespace) -> dict[str, Any]:

@@ -86,7 +86,7 @@ class SendWindow:
             self._admit(call, priority)
             return
         if len(self.in_flight) >= self._burst_limit or len(self._cached) >= 2 * WINDOW:
-            call.delay_reason = "too many requests are in flight"
+            call.delay_reason = "too many requests are in flight from this client; start fewer calls at once"
         else:
             call.delay_reason = BUSY if self._work_limit < WINDOW else "earlier data is still being sent"
         self._queues[priority][call] = None

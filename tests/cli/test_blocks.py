@@ -13,6 +13,7 @@ import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.client.sansio.protocol import Protocol
+from lessor.client.sync.recipes import markers
 from lessor.client.sync.recipes.markers import make_marker_data, mark_start
 from lessor.core.wire import versions
 
@@ -74,17 +75,44 @@ def test_a_lock_delay_below_a_name_is_explained_and_can_be_ended(client: lessor.
     token = delay(client, ("a", "b"))
     shown = cli("show", "a")
     assert "on '/a/b' (lock delay)" in shown.out
-    assert cli("show", "a", "--json").json["closed_for"] > 0
+    details = cli("show", "a", "--json").json
+    assert details["closed_for"] > 0
+    assert [(block["paths"], block["token"]) for block in details["closed_by"]] == [([["a", "b"]], token)]
+    assert "pass --path" in cli("show", "a/b").err
     hint = f"lessor break --token {token} --unblock"
     assert hint in try_lock(cli, "a").err
     for target in (("a",), ("--token", str(token))):
         refused = cli("break", *target, "--reason", "r", "--yes")
         assert (refused.code, hint in refused.err) == (exit_codes.FAILED, True)
     [(level, text)] = diagnose(cli)
-    assert (level, "'a/b' in namespace 'default'" in text) == ("good", True)
+    assert (level, "'/a/b' in namespace 'default'" in text) == ("good", True)
     assert client.try_acquire("a") is None
     follow_hint(cli, shown.out)
     assert client.try_acquire("a") is not None
+
+
+def test_breaking_by_token_reports_the_lock_delay_of_another_namespace(client, cli):
+    client.create_namespace("default", lock_delay=60)
+    token = client.acquire("x", 60).token
+    follow_hint(cli, cli("break", "--token", str(token), "--namespace", "other", "--reason", "r", "--yes").out)
+    assert client.try_acquire("x") is not None
+
+
+@pytest.mark.system
+def test_ending_the_pause_names_the_namespaces_that_are_still_blocked(client, cli, restore):
+    client.acquire("long", 7200)
+    restore("--longest-lease", "1h")
+    ended = cli("break", "--path", "/", "--namespace", "typo", "--unblock", "--reason", "r", "--yes")
+    assert "still blocks names in 'default'" in ended.err
+
+
+def test_the_age_of_a_job_includes_the_time_that_the_lease_clock_left_out(client, cli, monkeypatch):
+    assert mark_start(client, ("job.started",), 20 * 3600)
+    time_ns = time.time_ns
+    monkeypatch.setattr(time, "time_ns", lambda: time_ns() + 5 * 3600 * 10**9)
+    monkeypatch.setattr(markers, "_host_id", lambda: b"another")
+    until(lambda: "started it 5h00m ago" in cli("show", "job").err, "the cluster to record its wall clock")
+    assert "further runs for 14h5" in cli("show", "job").err
 
 
 def test_unblock_needs_a_confirmation_and_never_ends_a_lease(client: lessor.Client, cli: Run) -> None:
@@ -158,7 +186,7 @@ def test_a_restored_marker_holds_off_its_job_until_it_is_broken(
     client.acquire("x", 60)
     assert "The longest lease in the backup lasts 1m00s, on 'x'" in restore().err
     restore("--longest-lease", "0")
-    assert any("1 job held off by --min-hold: 'job.started'" in text for _, text in diagnose(cli))
+    assert any("1 job that --min-hold may hold off: 'job.started'" in text for _, text in diagnose(cli))
     with lessor.connect(endpoint, request_timeout=60) as new:
         assert not mark_start(new, ("job.started",), 60)
         follow_hint(cli, cli("show", "job").err)

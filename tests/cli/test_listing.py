@@ -29,7 +29,16 @@ KEYS = {
     "data_base64",
     "waiting",
 }
-SHOW_KEYS = KEYS | {"overlapping", "kept_back_by", "semaphore", "pins", "closed_for", "lapsed", "register_version"}
+SHOW_KEYS = KEYS | {
+    "overlapping",
+    "kept_back_by",
+    "semaphore",
+    "pins",
+    "closed_for",
+    "closed_by",
+    "lapsed",
+    "register_version",
+}
 
 
 @pytest.fixture

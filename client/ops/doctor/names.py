@@ -7,9 +7,8 @@ from collections.abc import Sequence
 from typing import Final
 
 from ....core.diagnostics.conditions import WARNING
-from ....core.wire.resources import format_quoted_path
 from ..blocks import Block
-from ..formatting import format_duration, pluralize
+from ..formatting import format_duration, join_path, pluralize
 from .model import GOOD, Finding, ProbedCluster
 
 EXAMPLES_MAX: Final = 3
@@ -28,11 +27,14 @@ def check_names(cluster: ProbedCluster) -> list[Finding]:
         for view in names.markers
     ]
     pins = [f"{_format_name(pin.namespace, pin.path)} by {', '.join(pin.entities)}" for pin in names.pins]
-    unblock = "if a holder has stopped, `lessor break --token N --unblock --reason TEXT` frees its names"
+    unblock = (
+        "`lessor show --path /` lists those of a namespace; if a holder has stopped, "
+        "`lessor break --token N --unblock --reason TEXT` frees its names"
+    )
     kinds = (
         (WARNING, holds, "lease", "from before a restore, still blocking", unblock),
         (GOOD, delays, "lock delay", "in effect", unblock),
-        (GOOD, markers, "job", "held off by --min-hold", "break NAME.started to allow a run now"),
+        (GOOD, markers, "job", "that --min-hold may hold off", "break NAME.started to allow a run now"),
         (GOOD, pins, "name", "pinned, where leases do not expire", "`lessor unpin` removes a pin"),
     )
     return [
@@ -48,7 +50,7 @@ def _format_block(block: Block) -> str:
 
 
 def _format_name(namespace: str, path: tuple[str, ...]) -> str:
-    return f"{format_quoted_path(path)} in namespace {namespace!r}" if path else f"the whole namespace {namespace!r}"
+    return f"{join_path(path)!r} in namespace {namespace!r}" if path else f"the whole namespace {namespace!r}"
 
 
 def _abbreviate(items: Sequence[str]) -> str:
