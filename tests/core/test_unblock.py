@@ -9,8 +9,8 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.state.restore import build_initial_state
 from lessor.core.wire import versions
 from lessor.core.wire.access import Right
-from lessor.core.wire.commands import FOREVER, Break, CreateNamespace, ListTombstones, NamespaceConfig, Unblock
-from lessor.core.wire.resources import Mode
+from lessor.core.wire.commands import FOREVER, Break, Claim, CreateNamespace, ListTombstones, NamespaceConfig, Unblock
+from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import Denied, Done
 
 from ..support.access import Service, claim, is_refused
@@ -37,6 +37,19 @@ def listed(leases: StateDriver, namespace: str = "", *path: str) -> list[int]:
 
 def restore(old: StateDriver, closed_ms: int) -> StateMachine:
     return build_initial_state(StateMachine.restore(old.state.snapshot()), 5, 10**12, closed_ms)
+
+
+def test_a_state_loads_in_which_the_pause_blocks_a_reader_beside_a_restored_one():
+    def read_all(ttl_ms, wait_ms):
+        return Claim("default", (Resource((), Mode.READ),), "reader", b"", ttl_ms, wait_ms, False)
+
+    old = StateDriver(version=versions.LATEST)
+    old.execute(old.session(), read_all(60_000, 0))
+    new = StateDriver(restore(old, 10_000))
+    new.lead()
+    new.execute(new.session(), read_all(0, FOREVER))
+    assert new.state.waiting == 1
+    assert StateMachine.restore(new.state.snapshot()).snapshot() == new.state.snapshot()
 
 
 def test_the_listing_has_the_blocks_on_above_and_below_a_path(service: Service) -> None:
