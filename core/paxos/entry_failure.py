@@ -4,7 +4,6 @@ from ..errors import Corrupt, ForeignDatabase, InvariantBroken
 from ..text import printable
 from ..wire.commands import Command
 from ..wire.results import truncate_detail
-from ..wire.traits import QUERIES
 
 NOT_BUGS = (Corrupt, ForeignDatabase, MemoryError)
 """The errors that have a remedy of their own."""
@@ -20,11 +19,9 @@ class EntryFailed(InvariantBroken):
         if command is not None and command.key_name:
             subject += f" of the key {printable(command.key_name)}"
         self.problem = f"{subject} in slot {slot} raised {printable(truncate_detail(repr(error)))}"
-        if command is not None and isinstance(command.operation, QUERIES):
-            remedy = "It only reads, so restart the node, and stop the client that sends it"
-        else:
-            remedy = (
-                "The node will fail there at every start. Install a release that fixes the bug, or save the state "
-                "before that slot with `lessor backup FILE --from-data DIR`, and run `lessor restore`"
-            )
-        super().__init__(f"{self.problem}, which is a bug in lessor. {remedy}")
+        # Only a restart can tell whether the bug is in the change, or in the response, which a replay does not build.
+        super().__init__(
+            f"{self.problem}, which is a bug in lessor. Restart the node. If it fails at this slot again, install a "
+            "release that fixes the bug, or save the state before it with `lessor backup FILE --from-data DIR`, and "
+            "run `lessor restore`"
+        )

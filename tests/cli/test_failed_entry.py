@@ -113,7 +113,7 @@ def test_a_restart_gets_past_a_failed_query(is_postponed, tmp_path, monkeypatch)
 
         monkeypatch.setattr(QueryScheduler, "submit", postpone)
     token, error = stop_cluster(endpoints, tmp_path, lambda client: client.keys())
-    assert re.match(r"the ListKeys command in slot \d+ raised ZeroDivisionError.*restart the node", str(error))
+    assert re.match(r"the ListKeys command in slot \d+ raised ZeroDivisionError.*Restart the node", str(error))
     with ExitStack() as stack:
         start_nodes(stack, endpoints, tmp_path)
         with connect(endpoints) as client:
