@@ -13,6 +13,7 @@ import lessor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.client.sansio.protocol import Protocol
+from lessor.client.sync.inspector import Inspector
 from lessor.client.sync.recipes import markers
 from lessor.client.sync.recipes.markers import make_marker_data, mark_start
 from lessor.core.wire import versions
@@ -104,6 +105,21 @@ def test_ending_the_pause_names_the_namespaces_that_are_still_blocked(client, cl
     restore("--longest-lease", "1h")
     ended = cli("break", "--path", "/", "--namespace", "typo", "--unblock", "--reason", "r", "--yes")
     assert "still blocks names in 'default'" in ended.err
+
+
+def test_a_refusal_to_end_one_block_neither_stops_nor_hides_the_others(client, cli, monkeypatch):
+    first, unblock = delay(client, ("a", "b")), Inspector.unblock
+    client.break_lease(client.acquire(("a", "c"), 60).token, "it hangs")
+
+    def refuse_once(*_):
+        monkeypatch.setattr(Inspector, "unblock", unblock)
+        raise lessor.NotAllowed("needs manage")
+
+    monkeypatch.setattr(Inspector, "unblock", refuse_once)
+    result = cli("break", "a", "--unblock", "--reason", "r", "--yes", "--json")
+    assert (result.code, "needs manage" in result.err) == (exit_codes.FAILED, True)
+    [ended] = result.json["unblocked"]
+    assert client.try_acquire(("a", "b" if ended["token"] == first else "c")) is not None
 
 
 def test_the_age_of_a_job_includes_the_time_that_the_lease_clock_left_out(client, cli, monkeypatch):
