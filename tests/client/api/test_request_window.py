@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from lessor.client.errors import AcquireTimeout, Unavailable
+from lessor.client.sansio import send_window
 from lessor.client.sansio.send_window import WINDOW
 from lessor.core import limits
 from lessor.core.wire.commands import Describe, Renew
@@ -13,6 +14,12 @@ from lessor.core.wire.results import ClaimPage, NotHeld
 from lessor.transport.packets import encode_packet
 
 from ...support.fake_service import FakeClient, Outcome, World
+
+
+@pytest.fixture(autouse=True)
+def _open_window(monkeypatch):
+    """These tests are about the full window, which a burst reaches only after a few round trips."""
+    monkeypatch.setattr(send_window, "BURST_START", WINDOW)
 
 
 def open_requests(client: FakeClient) -> int:
