@@ -11,6 +11,8 @@ import pytest
 import lessor
 import lessor.fencing
 from lessor.core.errors import LessorError
+from lessor.core.paxos import entry_failure  # noqa: F401 - its error is listed whichever tests ran before
+from lessor.core.wire.commands import Command, Ping
 from lessor.core.wire.results import ChainLink
 
 
@@ -33,6 +35,8 @@ SAMPLES: dict[str, Any] = {
     "int": 7,
     "bool": True,
     "float": 1.5,
+    "Exception": KeyError("x"),
+    "command": Command(1, 0, 0, 0, Ping(())),
     "loss": lessor.Loss.BROKEN,
     "circle": (ChainLink("h", "default", ("x",), 1),),
 }
