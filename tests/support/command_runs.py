@@ -40,7 +40,7 @@ from lessor.core.wire.commands import (
 )
 from lessor.core.wire.entries import Batch, Lead, Members, NoOp, Voter
 from lessor.core.wire.requests import Announce, Request, Response
-from lessor.core.wire.resources import MARKER_DATA_PREFIX, MARKER_SUFFIX, Resource
+from lessor.core.wire.resources import MARKER_DATA_PREFIX, MARKER_SUFFIX, Mode, Resource
 from lessor.core.wire.results import SESSION_STOLEN, STALE_NUMBER, Failed, SessionOpened
 from lessor.core.wire.traits import downgrade
 from lessor.storage.directory import DataDirectory, Identity
@@ -135,6 +135,7 @@ class _Run:
         self._weights = [
             FREQUENCIES.get(kind, 1) * (1 if kind is Claim else rng.choice(factors)) for kind in OPERATIONS
         ]
+        self._narrow_path = rng.choice(((), ("a",), ("a", "b")))
         self._pace = rng.choice((0.1, 1, 1))
         self._commit_share = rng.choice((0.2, 0.6))
         self.node = CheckedNode(directory, self._receive, strict=rng.random() < 0.1)
@@ -207,7 +208,7 @@ class _Run:
             if self.node.state.open_sessions.get(admin.session) is None:
                 self._open_session(admin)
             wide = self._rng.choice((Grant(Right.OPERATE, "", ()), Grant(Right.MANAGE, "", ())))
-            narrow = Grant(self._rng.choice((Right.HOLD, Right.MANAGE)), "default", self._rng.choice(((), ("a",))))
+            narrow = Grant(self._rng.choice((Right.HOLD, Right.MANAGE)), "default", self._narrow_path)
             for name, grant in zip(KEY_NAMES, (wide, narrow), strict=True):
                 self._send(admin, Allow(name, b"", (grant,)))
 
@@ -306,22 +307,34 @@ class _Run:
             case "upgrade" if may_upgrade:
                 self._upgrade(rng.randint(version, versions.LATEST))
             case "restore" if may_upgrade:
+                self._fill_queues()
                 closed_ms = rng.choice((0, 1_000, 3_000))
                 node.replace_state(build_initial_state(node.state, 78, node.now_ms + node.wall_offset_ms, closed_ms))
                 self._connect()
+                self._fill_queues()
+                node.start_snapshot()
 
-    def _crowd(self) -> None:
-        """Fill the queues, and often end many claims at once, so that the next commands meet unfinished work."""
+    def _fill_queues(self) -> Client:
+        """Let two clients make many claims on a few paths, in a few modes. Return one of them."""
         rng, clients = self._rng, self._rng.sample(self._clients, 2)
+        for client in clients:
+            if self.node.state.open_sessions.get(client.session) is None:
+                self._open_session(client)
+        paths, kinds = rng.sample(PATHS, 3), [*rng.sample(RESOURCE_KINDS, 2), (Mode.READ, 0, 0)]
         for _ in range(10):
-            resource = Resource(rng.choice(PATHS), *map(int, rng.choice(RESOURCE_KINDS)))
+            resource = Resource(rng.choice(paths), *map(int, rng.choice(kinds)))
             ttl_ms, chain = rng.choice((0, 500, 60_000)), rng.choice((0, 1, 2))
             self._send(rng.choice(clients), Claim("default", (resource,), "h2", b"", ttl_ms, FOREVER, False, 0, chain))
         self.node.commit()
+        return clients[0]
+
+    def _crowd(self) -> None:
+        """Fill the queues, and often end many claims at once, so that the next commands meet unfinished work."""
+        rng, victim = self._rng, self._fill_queues()
         self.node.now_ms += rng.choice((0, 0, 1_000))
         if rng.random() < 0.6:
-            revoke = Revoke(clients[0].key_name or "ann", b"", ())
-            ending = rng.choice((EndSession(clients[0].session), revoke, DropNamespace("default", force=True)))
+            revoke = Revoke(victim.key_name or "ann", b"", ())
+            ending = rng.choice((EndSession(victim.session), revoke, DropNamespace("default", force=True)))
             self._send(self._clients[0], ending)
         for _ in range(8):
             self._act(rng.choice(self._clients))
