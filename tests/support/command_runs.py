@@ -136,6 +136,7 @@ class _Run:
             FREQUENCIES.get(kind, 1) * (1 if kind is Claim else rng.choice(factors)) for kind in OPERATIONS
         ]
         self._narrow_path = rng.choice(((), ("a",), ("a", "b")))
+        self._busy_paths = rng.sample(PATHS, 3)
         self._pace = rng.choice((0.1, 1, 1))
         self._commit_share = rng.choice((0.2, 0.6))
         self.node = CheckedNode(directory, self._receive, strict=rng.random() < 0.1)
@@ -320,9 +321,9 @@ class _Run:
         for client in clients:
             if self.node.state.open_sessions.get(client.session) is None:
                 self._open_session(client)
-        paths, kinds = rng.sample(PATHS, 3), [*rng.sample(RESOURCE_KINDS, 2), (Mode.READ, 0, 0)]
+        kinds = [*rng.sample(RESOURCE_KINDS, 2), (Mode.READ, 0, 0)]
         for _ in range(10):
-            resource = Resource(rng.choice(paths), *map(int, rng.choice(kinds)))
+            resource = Resource(rng.choice(self._busy_paths), *map(int, rng.choice(kinds)))
             ttl_ms, chain = rng.choice((0, 500, 60_000)), rng.choice((0, 1, 2))
             self._send(rng.choice(clients), Claim("default", (resource,), "h2", b"", ttl_ms, FOREVER, False, 0, chain))
         self.node.commit()
