@@ -39,7 +39,7 @@ from lessor.core.wire.results import (
 from ..support import backlogs
 from ..support.backlogs import BUDGET, BURSTS, COUNT, drain, has_backlog, hold_many
 from ..support.history_checks import run_with_restored_nodes
-from ..support.leases import NAMESPACE, StateDriver
+from ..support.leases import NAMESPACE, StateDriver, check_consistent
 
 
 @pytest.fixture
@@ -285,3 +285,16 @@ def test_earlier_versions_still_count_doomed_grants_as_deadlocks(monkeypatch):
     claim_in_task(leases, anna, "x")
     start_slow_drop(leases)
     assert isinstance(claim_in_task(leases, anna, "x"), DeadlockDetected)
+
+
+def test_a_renewed_lease_that_a_deletion_dooms_ends_without_its_deadline(monkeypatch):
+    backlogs.set_budget(monkeypatch, BUDGET)
+    leases = StateDriver(version=versions.LATEST)
+    session = hold_many(leases, ttl_ms=1000)
+    leases.renew(session, 1, ttl_ms=60_000)
+    leases.execute(session, DropNamespace("default", force=True))
+    leases.advance(1000)
+    assert 1 in leases.state.claims.by_token
+    check_consistent(leases.state)
+    drain(leases)
+    assert leases.state.held == 0

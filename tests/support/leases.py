@@ -350,7 +350,9 @@ def check_deadlines(state: StateMachine) -> None:
         if record.session not in state.claims.sweeps
     }
     for record in state.claims.records():
-        is_exempt = (record.token and state.pins.is_pinned(record)) or state.claims.sweeps.find_deletion(record)
+        if state.claims.sweeps.find_deletion(record):
+            continue  # the sweep ends it, so an entry that fires is not scheduled again, even after a renewal
+        is_exempt = record.token and state.pins.is_pinned(record)
         if record.ends_at_ms > state.clock_ms or (record.ends_at_ms and not is_exempt):
             due[LEASE_ENDS if record.token else WAIT_ENDS, record.claim] = record.ends_at_ms
     for tombstone in state.tombstones.records():
