@@ -69,8 +69,8 @@ class AcceptorShell(Shell):
         self.journal = self.directory.open_journal()
         state = self.journal.reconcile(self.journal.load(), self.applied_upto, self.snapshot_upto)
         self.stored_upto = max(self.applied_upto, state.truncated_upto, *(vote.slot for vote in state.votes))
-        headers, admission = self.links.headers, self.links.admission
-        load_peer_positions(headers, state.peer_positions, self.membership, state.promised, admission.incarnation_of)
+        headers, policy = self.links.headers, self.links.policy
+        load_peer_positions(headers, state.peer_positions, self.membership, state.promised, policy.incarnation_of)
         self.core = RollbackCheckingAcceptor(
             self.links.sender.node,
             self.members,

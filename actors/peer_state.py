@@ -13,10 +13,10 @@ from ..transport.headers import Header, encode_header
 class PeerState(PeerJournals):
     """Thread-safe and shared by a node's roles, since each of them needs to see the headers that the others receive."""
 
-    def __init__(self, admission: PeerPolicy) -> None:
-        self.admission = admission
+    def __init__(self, policy: PeerPolicy) -> None:
+        self.policy = policy
         """Kept up to date by the learner."""
-        self.bootstrapper = Bootstrapper(admission)
+        self.bootstrapper = Bootstrapper(policy)
         self.get_journal_position: Callable[[], JournalPosition] = lambda: UNKNOWN_POSITION
         """Returns this node's durable journal position, which is unknown until it can vote. Set by the acceptor."""
         self.recently_seen: tuple[int, ...] = ()
@@ -30,9 +30,9 @@ class PeerState(PeerJournals):
 
     def encode_outgoing(self, addresses: tuple[str, ...] = ()) -> bytes:
         """Return the header frame for an outgoing packet."""
-        admission, position = self.admission, self.get_journal_position()
+        policy, position = self.policy, self.get_journal_position()
         return encode_header(
-            Header(admission.cluster, position, admission.settings.joined, admission.membership.epoch, addresses)
+            Header(policy.cluster, position, policy.settings.joined, policy.membership.epoch, addresses)
         )
 
     def observe(self, peer: Peer, position: JournalPosition) -> bool:

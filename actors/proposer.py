@@ -110,9 +110,9 @@ class ProposerShell(Shell):
         if now >= self._next_hello_ms:
             self._next_hello_ms = now + (HELLO_INTERVAL_WAITING_MS if is_waiting else HELLO_INTERVAL_MS)
             connected = self.links.send_hello(Role.PROPOSER)
-            admission = self.links.admission
+            policy = self.links.policy
             for line in self.links.peers.check(now, connected):
-                if admission.membership.is_voter or admission.is_joining:  # a removed node is expected to be ignored
+                if policy.membership.is_voter or policy.is_joining:  # a removed node is expected to be ignored
                     log.warning("%s", line)
             self.links.headers.recently_seen = self.links.peers.get_recently_seen()
         if is_waiting:

@@ -108,7 +108,7 @@ class NodeLinks:
 
     @property
     def endpoints(self) -> dict[int, str]:
-        return self.links.admission.settings.endpoints
+        return self.links.policy.settings.endpoints
 
     def remote(self, node: int, role: Role) -> Any:
         return self.links.get_remote(self.endpoints[node], role)
@@ -128,7 +128,7 @@ class NodeLinks:
         read = self.links.make_reader(self.ports[role], role)
         sentinel = encode_peer_packet(Sender(CLUSTER, PEER, INCARNATIONS[PEER]), [PEER_MESSAGES[role][0]])
         assert send(
-            sender_socket, [encode_header(Header(self.links.admission.bound_cluster)), sentinel]
+            sender_socket, [encode_header(Header(self.links.policy.bound_cluster)), sentinel]
         )  # once the sentinel arrives, all earlier messages have been read
 
         def has_sentinel() -> bool:

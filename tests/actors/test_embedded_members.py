@@ -336,7 +336,7 @@ def test_no_thread_or_port_outlives_a_failure_even_if_the_callback_raises(
 def test_a_member_that_lost_its_directory_fails_while_the_others_carry_on(members: Members) -> None:  # P1
     nodes = members.start_all()
     token = lock_once(members.endpoints)
-    until(lambda: all(node._node._headers.admission.incarnation_of(3) for node in nodes.values()), "node 3 is known")
+    until(lambda: all(node._node._headers.policy.incarnation_of(3) for node in nodes.values()), "node 3 is known")
     nodes[3].stop()
     shutil.rmtree(members.root / "3")
     with pytest.raises(lessor.ForeignDatabase, match=r"join=True.*`lessor member replace 3`"):  # noqa: PT012 - a peer may object during startup or afterwards

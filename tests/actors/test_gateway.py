@@ -145,7 +145,7 @@ def shell(context, monkeypatch):
     port = bind_router(context, endpoints[1])
     links = make_links(context, endpoints, [])
     shell = GatewayShell(
-        Supervisor(lambda *_: None), links, port, links.admission.membership, Summary(0, 0, 0, 0, 0, 0, 0)
+        Supervisor(lambda *_: None), links, port, links.policy.membership, Summary(0, 0, 0, 0, 0, 0, 0)
     )
     shell.set_up()
     yield shell

@@ -353,9 +353,9 @@ def test_packets_of_a_cluster_with_the_same_name_and_another_identity_are_ignore
     foreign_packet = encode_peer_packet(Sender(CLUSTER + 1, PEER, INCARNATIONS[PEER]), [GREETING])
 
     def is_accepted(own: int, claimed: int, frame: bytes = packet) -> bool:
-        node1.links.admission.cluster = own
+        node1.links.policy.cluster = own
         accepted = node1.deliver(Role.LEARNER, [encode_header(Header(claimed)), frame]) == [GREETING]
-        node1.links.admission.cluster = 0
+        node1.links.policy.cluster = 0
         return accepted
 
     assert is_accepted(77, 77)

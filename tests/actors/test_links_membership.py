@@ -24,7 +24,7 @@ HEARTBEAT = Heartbeat(Ballot(9, ME), 1)
 def admit(node1: NodeLinks, *voters: Voter) -> None:
     """Apply a membership change as if it came from the log."""
     voters = (Voter(ME, node1.endpoints[ME], 11), *voters)
-    node1.links.admission.change_members(Membership(1, tuple(voter.node for voter in voters), True, voters))
+    node1.links.policy.change_members(Membership(1, tuple(voter.node for voter in voters), True, voters))
 
 
 def receive_messages(port: Socket) -> list[object]:
@@ -59,10 +59,10 @@ def test_addresses_that_keep_changing_do_not_accumulate(node1: NodeLinks, monkey
 
     monkeypatch.setattr("lessor.actors.links.RemoteRef", connect)
     links, hello = node1.links, node1.links.headers.bootstrapper.hello(PEER, 0)
-    links.admission.bind(99)
+    links.policy.bind(99)
     for number in range(200):
         origin = Origin(4, 44, 99, epoch=1, addresses=(f"tcp://127.0.0.1:{10 * number + 10}",))
-        assert links.admission.receive_hello(origin, hello)
+        assert links.policy.receive_hello(origin, hello)
         links.connect(Role.PROPOSER)
     assert sum(not remote.close.called for remote in remotes) <= 3 + STALE_ROUTES_MAX
     assert links.routes[4][0] == origin.addresses[0]
@@ -89,14 +89,14 @@ def test_joining_node_hides_its_incarnation_until_a_member_contacts_it(node1: No
         return decode_peer_packet(frames[-1])[0].incarnation
 
     assert advertised_incarnation() == 0
-    assert node1.links.admission.bind(5)
+    assert node1.links.policy.bind(5)
     assert advertised_incarnation() == node1.links.sender.incarnation
     node1.links.close()
 
 
 def test_a_new_node_stores_its_cluster_before_it_copies_anything(node1: NodeLinks) -> None:
     node1.links = make_links(node1.context, node1.endpoints, [], joined=True)
-    assert node1.links.admission.bind(5)
+    assert node1.links.policy.bind(5)
 
     def is_accepted(message: object, cluster: int = 5) -> bool:
         packet = encode_peer_packet(Sender(CLUSTER, OTHER, INCARNATIONS[OTHER]), [message])

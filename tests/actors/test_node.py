@@ -339,8 +339,8 @@ def test_a_node_that_lost_its_journal_cannot_vote_and_stops_with_the_reason(
     leader = cluster.leader()
     survivor, follower = sorted(set(cluster.endpoints) - {leader})
     lost, absent = (follower, leader) if victim == "a follower" else (leader, follower)
-    admission = cluster.running[survivor]._headers.admission
-    until(lambda: admission.incarnation_of(lost), "the survivor to record the victim's incarnation")
+    policy = cluster.running[survivor]._headers.policy
+    until(lambda: policy.incarnation_of(lost), "the survivor to record the victim's incarnation")
     cluster.stop(follower, leader)  # in this order, so that no other leader is elected meanwhile
     shutil.rmtree(cluster.data(lost))
     caplog.set_level("INFO", "lessor.actors.proposer")

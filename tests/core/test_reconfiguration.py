@@ -44,9 +44,9 @@ class Network:
             self.copy(gateway)
 
     def copy(self, gateway):
-        settings = gateway.admission.settings
+        settings = gateway.policy.settings
         now = resolve_membership(self.recorded, (), settings.node, settings.incarnation, joined=settings.joined)
-        gateway.admission.change_members(now)
+        gateway.policy.change_members(now)
         gateway.step(now)
         gateway.step(Summary(100, 100, 0, 0, 0, 0, 0, version=self.version, cluster=5 * (self.version > 1)))
 
@@ -62,7 +62,7 @@ class Network:
                 self.step(gateway, send.message)
             else:
                 for endpoint in (
-                    [to.endpoint] if isinstance(to, DirectAddress) else gateway.admission.routes.get(to.node, ())
+                    [to.endpoint] if isinstance(to, DirectAddress) else gateway.policy.routes.get(to.node, ())
                 ):
                     if endpoint in self.hosts and (gateway.settings.node, endpoint, to.role) not in self.closed:
                         self.step(self.hosts[endpoint], send.message)
@@ -157,12 +157,12 @@ def test_an_address_is_stored_only_if_the_member_is_reachable_there():
 def test_an_abandoned_change_yields_and_leaves_nothing_behind():
     network, other = Network(), ChangeMember(1, ChangeKind.REMOVE, 3, "", 0, 0)
     network.outcome(ADD, 500)
-    assert 4 in network.hosts[at(2)].admission.routes
+    assert 4 in network.hosts[at(2)].policy.routes
     assert network.send(other).progress == "a membership change for node 4 is in progress"
     network.run(limits.CHANGE_ABANDONED_MS)
     assert len(network.outcome(other).voters) == 2
     network.run(2 * limits.CHANGE_REPORT_TIMEOUT_MS)
-    assert all(4 not in gateway.admission.routes for gateway in network.hosts.values())
+    assert all(4 not in gateway.policy.routes for gateway in network.hosts.values())
 
 
 def test_a_cached_refusal_is_not_returned_to_a_much_later_request():

@@ -152,7 +152,7 @@ class Node:
 
     def disowned(self, peer: int, age_ms: int) -> None:
         """Mirror actors/node.py when a peer knows this node by another incarnation."""
-        if self.peer_gate.admission.must_yield(age_ms):
+        if self.peer_gate.policy.must_yield(age_ms):
             self.world.log(OUTCOMES, f"{self.name} stops for good: the cluster knows it with another journal")
             self.stop()
 

@@ -49,7 +49,7 @@ class PeerPolicyMonitor:
             packet.verdict = decide(sender, header, *args)
             accepted = packet.verdict is SenderKind.MEMBER
             packet.stale = accepted and links.headers.is_stale((sender.node, sender.incarnation), header.journal.boot)
-            contract, membership = node.world.contract, links.admission.membership
+            contract, membership = node.world.contract, links.policy.membership
             is_member = packet.sender in node.world.member_changes.epochs[membership.epoch]
             # a node that joins hides its incarnation until it is called
             if contract is not None and membership.is_voter and sender.incarnation and accepted != is_member:

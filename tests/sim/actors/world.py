@@ -94,7 +94,7 @@ class ShellNode(Node):
 
     @property
     def policy(self) -> PeerPolicy:
-        return self.shells[Role.LEARNER].links.admission
+        return self.shells[Role.LEARNER].links.policy
 
     @property
     def gateway(self) -> Gateway:
