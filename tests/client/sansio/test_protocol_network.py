@@ -18,6 +18,7 @@ from lessor.client.sansio.requests import (
     RequestHooks,
     RequestTable,
 )
+from lessor.client.sansio.send_window import BURST_START
 from lessor.client.sansio.timers import Timers
 from lessor.core import limits
 from lessor.core.wire.commands import Claim, Describe
@@ -381,10 +382,10 @@ def test_requests_of_many_callers_travel_in_one_packet() -> None:
     world = World()
     client = warm(world)
     before = client.packets
-    taken = call_together(client, lambda: [client.acquire(f"name {number}") for number in range(200)])
+    taken = call_together(client, lambda: [client.acquire(f"name {number}") for number in range(BURST_START)])
     world.finish(*taken)
     assert client.packets - before == 1
-    assert sorted(outcome.lease.token for outcome in taken) == list(range(2, 202))
+    assert sorted(outcome.lease.token for outcome in taken) == list(range(2, 2 + BURST_START))
 
 
 def test_no_packet_exceeds_the_services_size_limit() -> None:
