@@ -45,9 +45,9 @@ def build_overview(leases: Iterable[LeaseView], namespace: str = "") -> Overview
             held.append(lease)
         elif lease.resources[0].mode != Mode.OBSERVE:
             waiter_count += 1
-            for path in dict.fromkeys(resource.path for resource in lease.resources):
-                if listing.shows(lease.namespace, path):
-                    queues.setdefault((lease.namespace, path), []).append(lease)
+            shown = (one.path for one in lease.resources if listing.shows_resource(lease.namespace, one.path, one.mode))
+            for path in dict.fromkeys(shown):
+                queues.setdefault((lease.namespace, path), []).append(lease)
     oldest = sorted(held, key=lambda lease: -lease.held_for)[:LIST_LENGTH_MAX]
     longest_queues = sorted(queues.items(), key=lambda queue: -len(queue[1]))[:LIST_LENGTH_MAX]
     return Overview(

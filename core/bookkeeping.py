@@ -15,7 +15,8 @@ from .wire.events import Event
 from .wire.resources import Mode, Resource
 
 READY_PATH: Final = (".ready",)
-"""What a readiness check of `lessor web` locks."""
+READY_HOLDER: Final = "lessor readiness check"
+"""What a readiness check of `lessor web` locks, and as whom. Its events have no mode, so only the holder marks them."""
 
 WEB_NAMESPACE: Final = "lessor-web"
 RECORD_PREFIX: Final = "idempotency"
@@ -38,6 +39,10 @@ def is_marker(path: tuple[str, ...]) -> bool:
     return len(path) == 2 and path[0] == MARKER_PREFIX and path[1].isdigit()
 
 
+def is_record(namespace: str, path: tuple[str, ...]) -> bool:
+    return namespace == WEB_NAMESPACE and len(path) == 2 and path[0] == RECORD_PREFIX
+
+
 def _is_own_path(path: tuple[str, ...]) -> bool:
     is_adoption = len(path) == 2 and path[0] == ADOPTION_PREFIX and len(path[1]) == 32
     return path == READY_PATH or is_marker(path) or is_adoption
@@ -56,7 +61,7 @@ class Listing:
 
     def shows(self, namespace: str, path: tuple[str, ...] = ()) -> bool:
         """Return whether to list a path or, without one, something that belongs to a namespace."""
-        if namespace == WEB_NAMESPACE and path[:1] in ((), (RECORD_PREFIX,)):
+        if namespace == WEB_NAMESPACE and (not path or is_record(namespace, path)):
             return self.namespace == WEB_NAMESPACE or WEB_NAMESPACE in self.text.lower()
         if path and path[0] in _ROOTS and _is_own_path(path):
             return self.path[:1] == path[:1] or path[0] in self.text.lower()
@@ -77,4 +82,9 @@ class Listing:
         return is_created or self.shows(name)
 
     def shows_event(self, event: Event) -> bool:
-        return any(self.shows(event.namespace, path) for path in (event.path, *event.others))
+        """Whoever follows a listing needs every event of the claims in it."""
+        paths = (event.path, *event.others)
+        if not event.claim:
+            return any(self.shows(event.namespace, path) for path in paths)
+        mode = Mode.READ if event.holder == READY_HOLDER else Mode.WRITE
+        return any(self.shows_resource(event.namespace, path, mode) for path in paths)

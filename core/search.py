@@ -90,8 +90,8 @@ def _omit_bookkeeping(rows: list[Any], query: Search) -> list[Any]:
     match query.kind:
         case "claims":
             return [row for row in rows if listing.shows_claim(row.namespace, row.resources)]
-        case "queues":
-            return [row for row in rows if listing.shows(row.namespace, row.path)]
+        case "queues":  # the scan has already omitted waiting probes
+            return [row for row in rows if listing.shows_resource(row.namespace, row.path, Mode.WRITE)]
         case "sessions":
             return [row for row in rows if listing.shows(row.namespace)]
         case "namespaces":

@@ -1,5 +1,6 @@
 """lessor's own locks and records appear in no listing, over HTTP or on the command line, unless they are asked for."""
 
+import asyncio
 import http.client
 import json
 import re
@@ -7,6 +8,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from itertools import takewhile
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -14,8 +16,17 @@ import pytest
 import lessor
 from lessor.cli import app
 from lessor.cli.commands.top.poller import ClusterPoller
-from lessor.core.bookkeeping import ADOPTION_PREFIX, READY_PATH, RECORD_PREFIX, WEB_NAMESPACE, make_marker
+from lessor.core.bookkeeping import (
+    ADOPTION_PREFIX,
+    READY_HOLDER,
+    READY_PATH,
+    RECORD_PREFIX,
+    WEB_NAMESPACE,
+    Listing,
+    make_marker,
+)
 from lessor.core.wire import versions
+from lessor.core.wire.events import Event
 from lessor.web.api import events
 
 from ..cli.commands import finish, lessor_process
@@ -43,7 +54,7 @@ def web(service: str) -> Iterator[WebClient]:
         assert web.request("POST", "/api/leases", {"name": "report", "ttl": 600}, {"Idempotency-Key": "held"})[0] == 201
         for path in USER_PATHS:
             client.acquire(lessor.write(*path), None)
-        client.break_lease(client.acquire(lessor.read(*READY_PATH), None).token, "stuck")
+        client.break_lease(client.acquire(lessor.read(*READY_PATH), None, holder=READY_HOLDER).token, "stuck")
         client.acquire(lessor.write(ADOPTION_PREFIX, "0" * 32), None)
         client.write_register(path := make_marker("swept"), b"", client.acquire(path, None).token)
         records.acquire((RECORD_PREFIX, "1"), None)
@@ -146,6 +157,16 @@ def test_a_stream_of_a_namespace_skips_it_but_the_whole_feed_does_not(web: WebCl
     assert OWN_NAMES.search(read_until_the_wait(""))
 
 
+def test_hidden_events_do_not_postpone_a_checkpoint(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def next_probe(**_: Any) -> Event:
+        await asyncio.sleep(0)
+        return Event(1, 1, 0, "granted", "default", READY_PATH, 1, 1, 1, READY_HOLDER, 0)
+
+    monkeypatch.setattr(events, "KEEPALIVE_INTERVAL_S", 0.01)
+    read = events._read_event(SimpleNamespace(next=next_probe), Listing("default"))
+    assert asyncio.run(asyncio.wait_for(read, 60)) is None
+
+
 def test_the_python_client_sees_everything(web: WebClient, service: str) -> None:
     with lessor.connect(service) as client:
         for listing in (client.leases, client.sessions, client.registers):
@@ -165,15 +186,28 @@ def test_it_explains_the_wait_that_it_causes() -> None:
 
 
 @pytest.mark.parametrize(
-    ("namespace", "path"), [("default", READY_PATH), (WEB_NAMESPACE, ("mine",)), (WEB_NAMESPACE, ())]
+    ("namespace", "path"),
+    [("default", READY_PATH), *[(WEB_NAMESPACE, path) for path in (("mine",), (RECORD_PREFIX,), ())]],
 )
 def test_a_lock_that_lessor_would_not_take_is_listed(capfd, namespace: str, path: tuple[str, ...]) -> None:
-    with lessor.embedded() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints, namespace) as client:
+    with (
+        ThreadPoolExecutor() as executor,
+        lessor.embedded() as node,
+        run_app(node.endpoints) as web,
+        lessor.connect(node.endpoints, namespace) as client,
+    ):
         wait_for_upgrade([node.endpoints])
-        client.acquire(lessor.write(*path), None, holder="ann")
+        lease = client.acquire(lessor.write(*path), None, holder="ann")
         assert (get(web, "leases")["total"], get(web, "overview")["held"]) == (1, 1)
         assert '"ann"' in run_cli("ls --all", node.endpoints, capfd)
         assert [lane["path"] for lane in get(web, "timeline")["lanes"]] == [list(path)]
+        waiter = executor.submit(client.acquire, lessor.write(*path), None)
+        until(lambda: get(web, "overview")["waiting"] == 1, "the claim waits")
+        assert [queue["path"] for queue in get(web, "overview")["queues"]] == [list(path)]
+        client.break_lease(lease.token, "stuck")
+        waiter.result(60)
+        kinds = [event.kind for event in client.events(since=0).events if event.claim and Listing().shows_event(event)]
+        assert kinds == ["granted", "queued", "broken", "granted"]
 
 
 def test_an_older_cluster_is_not_asked_to_omit_it(web: WebClient, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -22,9 +22,7 @@ from .requests import get_query_flag, get_query_param, list_name_warnings, parse
 from .views import serialize_event, serialize_missed
 
 KEEPALIVE_INTERVAL_S: Final = 15
-"""How long a stream may be idle before a checkpoint is sent to keep proxies from closing the connection.
-
-It also tells the subscriber that the stream is up to date, so it needs a fresh response from the cluster."""
+"""How long a stream may be silent before a checkpoint is sent to keep proxies from closing the connection."""
 
 HEADERS: Final = {"Cache-Control": "no-store, no-transform", "X-Accel-Buffering": "no"}
 """Disable compression and buffering in proxies such as nginx, since both delay events."""
@@ -111,7 +109,7 @@ class _EventStreamResponse(StreamingResponse):
 
 
 async def _read_event(watch: Watch, listing: Listing | None) -> WatchEvent | None:
-    """Return the next event to send, or None if the stream is idle and the cluster has just confirmed that."""
+    """Return the next event to send, or None for a checkpoint. Silence may be an outage, so it is checked."""
     deadline = time.monotonic() + KEEPALIVE_INTERVAL_S  # hidden events must not postpone the checkpoint
     while True:
         event = await watch.next(timeout=max(0, deadline - time.monotonic()))

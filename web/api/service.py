@@ -15,7 +15,7 @@ from ...client.ops.doctor.findings import run_checks, serialize_findings
 from ...client.ops.doctor.probe import probe_cluster
 from ...client.ops.status import query_status
 from ...client.resources import read
-from ...core.bookkeeping import READY_PATH
+from ...core.bookkeeping import READY_HOLDER, READY_PATH
 from ..clients import ClientPool
 from ..errors import GrantEnded, LeaseEnded, Stopping, classify, error_response
 from . import inspection
@@ -164,7 +164,8 @@ class HttpApi:
             raise Stopping(indefinite=False)
         async with self._clients.borrow(namespace) as client:
             # A denial is proof too: someone holds the whole namespace.
-            if lease := await client.try_acquire(read(*path or READY_PATH), None, timeout=READY_TIMEOUT_S):
+            resource = read(*path or READY_PATH)
+            if lease := await client.try_acquire(resource, None, holder=READY_HOLDER, timeout=READY_TIMEOUT_S):
                 await lease.release(timeout=READY_TIMEOUT_S)
         return JSONResponse({"ready": True})
 
