@@ -15,7 +15,7 @@ import pytest
 
 import lessor
 from lessor.core import limits
-from lessor.core.bookkeeping import RECORD_PREFIX, WEB_NAMESPACE
+from lessor.core.bookkeeping import MARKER_PREFIX, RECORD_PREFIX, WEB_NAMESPACE
 from lessor.web.api import idempotency, key_records
 from lessor.web.api.key_events import KeyEvents
 from lessor.web.api.key_records import KeyRecords
@@ -371,19 +371,50 @@ def test_only_old_keys_of_ended_grants_are_deleted(monkeypatch: pytest.MonkeyPat
 def test_a_key_is_refused_only_while_the_table_is_full_of_held_leases(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_KEYS_MAX", 1)
     monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_KEYS_KEPT", 0)
-    monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0)
-    with lessor.embedded() as node, run_app(node.endpoints) as web:
+    monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0.05)
+    with lessor.embedded() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
         token = post(web, "first")[1]["token"]
         assert post(web, "first")[0] == 201
-        until(lambda: post(web, "second")[0] == 503, "the limit is enforced")
-        web.request("DELETE", f"/api/leases/{token}")
-        until(lambda: post(web, "second")[0] == 201, "the first key is deleted")
+        assert post(web, "second")[0] == 503
+        client.release(token)
+        until(lambda: not client.registers(all_namespaces=True), "the first key is deleted, without any request")
+        assert post(web, "second")[0] == 201
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_namespace_is_forgotten_once_it_cannot_be_swept_further(
+    monkeypatch: pytest.MonkeyPatch, fails
+) -> None:  # P10
+    instances, sweep = [], KeyRecords.sweep
+
+    async def note_and_sweep(self: KeyRecords, namespace: str) -> None:
+        instances.append(self)
+        if fails:
+            raise lessor.NotAllowed("the right is gone")
+        await sweep(self, namespace)
+
+    monkeypatch.setattr(KeyRecords, "sweep", note_and_sweep)
+    monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_S", 0)
+    monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0.05)
+    with lessor.embedded() as node, run_app(node.endpoints) as web:
+        for key in ("first", "second"):
+            instances.clear()
+            web.request("DELETE", f"/api/leases/{post(web, key)[1]['token']}")
+            until(lambda: bool(instances) and not instances[0].sweeps and not instances[0]._counts, "the sweeps end")
 
 
 def test_a_short_maximum_ttl_in_the_key_namespace_does_no_harm() -> None:
     with lessor.embedded() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
         client.create_namespace(WEB_NAMESPACE, ttl_max=1)
         assert post(web, "key")[0] == 201
+
+
+FOREIGN_REGISTERS = {
+    ("foreign",): b"not a key",
+    (RECORD_PREFIX, "text"): b"\xff",
+    (RECORD_PREFIX, "list"): b"[]",
+    (MARKER_PREFIX, "7"): b"{}",
+}
 
 
 def sweep_records(ages_s: list[float], sweepers: int = 1) -> list[int]:
@@ -399,13 +430,15 @@ def sweep_records(ages_s: list[float], sweepers: int = 1) -> list[int]:
 
     with lessor.embedded() as node, lessor.connect(node.endpoints, WEB_NAMESPACE) as client:
         with client.lock(lessor.write()) as lease:
-            lease.write(b"not a key", "foreign")
+            for path, data in FOREIGN_REGISTERS.items():
+                lease.write(data, path)
             for number, age_s in enumerate(ages_s):
                 record = key_records.KeyRecord("", 0, time.time() - age_s, lease.token)
                 lease.write(record.encode(), (RECORD_PREFIX, str(number)))
         asyncio.run(sweep_together(node.endpoints))
-        assert client.read_register("foreign")
-        return sorted(int(register.path[1]) for register in client.registers(RECORD_PREFIX))
+        paths = {register.path for register in client.registers()}
+        assert paths >= FOREIGN_REGISTERS.keys()
+        return sorted(int(path[1]) for path in paths - FOREIGN_REGISTERS.keys())
 
 
 def test_concurrent_sweeps_leave_the_newest_keys(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -417,6 +450,11 @@ def test_concurrent_sweeps_leave_the_newest_keys(monkeypatch: pytest.MonkeyPatch
 def test_each_key_expires_by_its_own_time() -> None:
     """The clocks of the instances may differ."""
     assert sweep_records([0, 2 * limits.WEB_IDEMPOTENCY_S]) == [0]
+
+
+def test_a_full_table_loses_all_expired_keys_before_any_other(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_KEYS_KEPT", 3)
+    assert sweep_records([0, *[2 * limits.WEB_IDEMPOTENCY_S] * 3]) == [0]
 
 
 def test_the_users_of_one_key_do_not_keep_waking_each_other() -> None:

@@ -138,7 +138,7 @@ def test_keys_survive_a_change_of_rights(team: Team, monkeypatch: pytest.MonkeyP
 
 
 def test_keys_in_the_namespace_expire(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0)
+    monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0.05)
     web = team.serve()
     team.operator.release(team.post(web, "key")[1]["token"])
     monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_S", 0)
@@ -270,7 +270,7 @@ def test_a_full_table_forgets_the_oldest_keys_of_ended_leases(
 ) -> None:
     home = WEB_NAMESPACE if is_shared else team.name
     team.operator.allow_key(team.name, right="hold", namespace=home)
-    monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0)
+    monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0.05)
     monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_KEYS_KEPT", 10)
     monkeypatch.setattr(key_records, "SWEEP_BATCH_SIZE", 4)
     web, keys = team.serve(), [f"{team.name}-{number}" for number in range(30)]

@@ -23,7 +23,7 @@ from ...client.aio.client import Client, Lease
 from ...client.resources import read, write
 from ...client.views import LeaseView
 from ...core import limits
-from ...core.bookkeeping import RECORD_PREFIX, WEB_NAMESPACE, is_marker, make_marker
+from ...core.bookkeeping import RECORD_PREFIX, WEB_NAMESPACE, is_marker, is_record, make_marker
 from ...core.wire import commands
 from ...core.wire.resources import Resource
 from ..clients import ClientPool
@@ -72,7 +72,7 @@ class KeyRecords:
     def __init__(self, clients: ClientPool) -> None:
         self._clients = clients
         self._counts: Counter[str] = Counter()  # by namespace, as of its last sweep, plus this process's changes
-        self.sweeps: dict[str, asyncio.Task[None]] = {}  # each stays until the next one is due
+        self.sweeps: dict[str, asyncio.Task[None]] = {}
         self._may_see = self._may_hold = False
         self._rights_expire_at = 0.0
 
@@ -90,8 +90,6 @@ class KeyRecords:
             checks.append(commands.RegisterHasVersion(namespace, path, register.version))
             if register:
                 records.append(KeyRecord.decode(register.data))
-        if home[0] not in self.sweeps:  # only requests tell which namespaces have keys
-            self.sweeps[home[0]] = asyncio.create_task(self._sweep_in_background(home[0]))
         if self._counts[home[0]] >= (limit := limits.WEB_IDEMPOTENCY_KEYS_MAX) and not records:
             raise errors.ServiceBusy(f"too many idempotency keys (limit {limit}); retry later")
         return KeyState(resource, home, max(records, key=lambda record: record.token, default=None), tuple(checks))
@@ -104,6 +102,8 @@ class KeyRecords:
             step = commands.PutRegister(namespace, path, token, commands.ANY_VERSION, data)
             is_recorded = await _transact(client, (*state.unchanged, commands.TokenHeld(lease.token)), step)
         self._counts[namespace] += is_recorded
+        if namespace not in self.sweeps:  # only requests tell which namespaces have keys
+            self.sweeps[namespace] = asyncio.create_task(self._sweep_in_background(namespace))
         return is_recorded
 
     async def release_unrecorded(self, client: Client, state: KeyState, grant: LeaseView) -> None:
@@ -121,8 +121,7 @@ class KeyRecords:
         async with self._clients.borrow(namespace) as client:
             # Only a listing of all registers tolerates concurrent writes.
             registers = sorted(await client.registers(), key=lambda register: register.version)
-            shared = [(RECORD_PREFIX,)] if namespace == WEB_NAMESPACE else []
-            paths = [one.path for one in registers if is_marker(one.path) or one.path[:1] in shared]
+            paths = [one.path for one in registers if is_marker(one.path) or is_record(namespace, one.path)]
             self._counts[namespace] = len(paths)
             for start in range(0, len(paths), SWEEP_BATCH_SIZE):
                 if not await self._delete_ended(client, paths[start : start + SWEEP_BATCH_SIZE]):
@@ -130,13 +129,15 @@ class KeyRecords:
 
     async def _delete_ended(self, client: Client, paths: list[tuple[str, ...]]) -> bool:
         """Sweep a batch of keys, oldest first. Return False if all are too recent, and so are all later ones."""
-        registers = zip(paths, await asyncio.gather(*map(client.read_register, paths)), strict=True)
-        keys = [(path, one.version, KeyRecord.decode(one.data)) for path, one in registers if one]
-        self._counts[client.namespace] -= len(paths) - len(keys)  # another process has deleted them
+        keys, cutoff = [], time.time() - limits.WEB_IDEMPOTENCY_S
+        for path, register in zip(paths, await asyncio.gather(*map(client.read_register, paths)), strict=True):
+            with suppress(ValueError, KeyError, TypeError):  # another process has deleted it, or it is a user's
+                keys.append((KeyRecord.decode(register.data), path, register.version))
+        self._counts[client.namespace] -= len(paths) - len(keys)
         excess = max(0, self._counts[client.namespace] - limits.WEB_IDEMPOTENCY_KEYS_KEPT)
-        due = [key for key in keys if excess or key[2].time + limits.WEB_IDEMPOTENCY_S <= time.time()]
-        ended = compress(due, await asyncio.gather(*[_has_ended(client, record.token) for *_, record in due]))
-        versions = {path: version for path, version, _ in list(ended)[: excess or None]}
+        due = sorted((key for key in keys if excess or key[0].time <= cutoff), key=lambda key: key[0].time > cutoff)
+        ended = enumerate(compress(due, await asyncio.gather(*[_has_ended(client, key[0].token) for key in due])))
+        versions = {path: version for n, (record, path, version) in ended if n < excess or record.time <= cutoff}
         self._counts[client.namespace] -= len(versions)  # even if another process wins, so as to spare younger keys
         if versions and (lock := await client.try_acquire([write(*path) for path in versions], None)):
             steps = [commands.EraseRegister(client.namespace, path, lock.token, versions[path]) for path in versions]
@@ -185,13 +186,14 @@ class KeyRecords:
             self._may_see, self._may_hold, self._rights_expire_at = may_see, may_hold, time.monotonic() + RIGHTS_TTL_S
 
     async def _sweep_in_background(self, namespace: str) -> None:
-        try:
-            await self.sweep(namespace)
-        except errors.LessorError as error:
-            log.warning("failed to delete expired idempotency keys, will retry: %s", error)
-        finally:
-            self._counts = +self._counts  # forgets the namespaces that have no keys
-            asyncio.get_running_loop().call_later(SWEEP_INTERVAL_S, self.sweeps.pop, namespace)
+        while self._counts[namespace] > 0:
+            try:
+                await self.sweep(namespace)
+            except errors.LessorError as error:
+                log.warning("failed to delete expired idempotency keys, will retry after the next new key: %s", error)
+                del self._counts[namespace]  # the namespace may be gone for good
+            await asyncio.sleep(SWEEP_INTERVAL_S)
+        del self.sweeps[namespace], self._counts[namespace]
 
 
 async def _transact(client: Client, checks: tuple[commands.Check, ...], *steps: commands.Step) -> bool:
