@@ -551,6 +551,7 @@ def test_the_page_of_a_name_defaults_to_the_servers_namespace(page: Page, servic
         page.open("about:blank")
 
 
+@pytest.mark.deep
 def test_sessions_semaphores_namespaces_and_the_cluster_have_pages(page: Page, visit: Visit, connect: Connect) -> None:
     client = connect("encoder", "media")
     client.create_namespace("media", ttl_max=90)
