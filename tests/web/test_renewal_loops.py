@@ -59,12 +59,13 @@ def start(request: pytest.FixtureRequest, web: WebClient, tmp_path: Path) -> Ite
     (tmp_path / "report.sh").write_text(JOB)
     (tmp_path / "report.sh").chmod(0o755)
 
-    def run(ttl: int, name: str = "nightly-report") -> "subprocess.Popen[str]":
+    def run(ttl: int, name: str = "nightly-report", *, at_once: bool = True) -> "subprocess.Popen[str]":
         if request.param == "bash":
-            text = manual.example("./report.sh", "/renew").text.replace("ttl=30 every=10", f"ttl={ttl} every=0")
+            text = manual.example("./report.sh", "/renew").text.replace("ttl=30", f"ttl={ttl}")
         else:
-            text = manual.example("function withLease").text.replace("performance.now() < due", "false")
-            text += CALLER.replace("TTL", str(ttl))
+            text = manual.example("function withLease").text + CALLER.replace("TTL", str(ttl))
+        if at_once:
+            text = text.replace("every=10", "every=0").replace("performance.now() < due", "false")
         (tmp_path / "loop.mjs").write_text(text.replace("127.0.0.1:9009", web.address).replace("nightly-report", name))
         pipe = subprocess.PIPE
         process = subprocess.Popen([request.param, "loop.mjs"], cwd=tmp_path, stdout=pipe, stderr=pipe, text=True)
@@ -117,6 +118,25 @@ def test_a_renewal_that_hangs_does_not_hold_up_the_next(
             until(lambda: getattr(watch.next(timeout=1), "kind", "") == "renewed", "the lease is renewed")
     finally:
         over.set()
+
+
+@pytest.mark.deep
+def test_the_lease_is_renewed_on_the_printed_schedule(start: Start, client: lessor.Client) -> None:
+    with client.watch("nightly-report") as watch:
+        start(30, at_once=False)
+        granted, renewed = watch.next(timeout=60), watch.next(timeout=60)
+    assert (granted.kind, renewed.kind) == ("granted", "renewed")
+
+
+@pytest.mark.usefixtures("client")
+@pytest.mark.deep
+def test_a_slow_response_is_awaited(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def answer_late(*_: Any) -> None:
+        await asyncio.sleep(4)
+        raise lessor.NotHeldError("a late answer")
+
+    monkeypatch.setattr(LeasesByToken, "renew", answer_late)
+    assert "a late answer" in start(600).communicate(timeout=120)[1]
 
 
 def test_the_work_stops_when_the_lease_is_lost(start: Start, client: lessor.Client) -> None:
