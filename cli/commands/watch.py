@@ -8,6 +8,7 @@ import textwrap
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
@@ -265,7 +266,8 @@ def _print_event(event: Event, options: argparse.Namespace, estimated_time: dt.d
     kind = f"{event.kind:15}"
     if supports_colour(sys.stdout) and event.kind in COLOURS:
         kind = colourize(kind, COLOURS[event.kind])
-    others = [path for path in event.others if options.all or Listing(event.namespace).shows(event.namespace, path)]
+    shows = Listing(event.namespace).shows_event
+    others = [path for path in event.others if options.all or shows(replace(event, path=path, others=()))]
     name = ", ".join(format_path(path) for path in (event.path, *others)) if event.path or event.claim else ""
     if event.kind == "members_changed":  # its path lists the node IDs
         name = f"the members are now {', '.join(event.path)}"

@@ -1,6 +1,7 @@
 """lessor's own locks and records appear in no listing, over HTTP or on the command line, unless they are asked for."""
 
 import asyncio
+import datetime as dt
 import http.client
 import json
 import re
@@ -15,6 +16,7 @@ import pytest
 
 import lessor
 from lessor.cli import app
+from lessor.cli.commands import watch
 from lessor.cli.commands.top.poller import ClusterPoller
 from lessor.core.bookkeeping import (
     ADOPTION_PREFIX,
@@ -208,6 +210,12 @@ def test_a_lock_that_lessor_would_not_take_is_listed(capfd, namespace: str, path
         waiter.result(60)
         kinds = [event.kind for event in client.events(since=0).events if event.claim and Listing().shows_event(event)]
         assert kinds == ["granted", "queued", "broken", "granted"]
+
+
+def test_lessor_watch_names_a_users_resources_but_no_marker(capfd: pytest.CaptureFixture[str]) -> None:
+    event = Event(1, 1, 0, "granted", "default", ("report",), 1, 1, 1, "ann", 0, (READY_PATH, MARKER))
+    watch._print_event(event, SimpleNamespace(json=False, all=False), dt.datetime.now(dt.UTC))
+    assert OWN_NAMES.findall(capfd.readouterr().out) == [".ready"]
 
 
 def test_an_older_cluster_is_not_asked_to_omit_it(web: WebClient, monkeypatch: pytest.MonkeyPatch) -> None:
