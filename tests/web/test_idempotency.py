@@ -375,16 +375,24 @@ def test_a_key_is_refused_only_while_the_table_is_full_of_held_leases(monkeypatc
     with lessor.embedded() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
         token = post(web, "first")[1]["token"]
         assert post(web, "first")[0] == 201
-        assert post(web, "second")[0] == 503
+        until(lambda: post(web, "second")[0] == 503, "the limit is enforced")
+        failures = []
+
+        async def fail(*_: Any) -> bool:
+            failures.append(RuntimeError() if len(failures) % 2 else lessor.ServiceBusy("over quota"))
+            raise failures[-1]
+
+        with monkeypatch.context() as patched:
+            patched.setattr(KeyRecords, "_delete_ended", fail)
+            until(lambda: len(failures) > 2, "sweeps go on after any error")
+            assert post(web, "second")[0] == 503
         client.release(token)
         until(lambda: not client.registers(all_namespaces=True), "the first key is deleted, without any request")
         assert post(web, "second")[0] == 201
 
 
 @pytest.mark.parametrize("fails", [False, True])
-def test_a_namespace_is_forgotten_once_it_cannot_be_swept_further(
-    monkeypatch: pytest.MonkeyPatch, fails
-) -> None:  # P10
+def test_the_count_of_an_idle_namespace_is_forgotten(monkeypatch: pytest.MonkeyPatch, fails) -> None:  # P10
     instances, sweep = [], KeyRecords.sweep
 
     async def note_and_sweep(self: KeyRecords, namespace: str) -> None:
@@ -394,7 +402,6 @@ def test_a_namespace_is_forgotten_once_it_cannot_be_swept_further(
         await sweep(self, namespace)
 
     monkeypatch.setattr(KeyRecords, "sweep", note_and_sweep)
-    monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_S", 0)
     monkeypatch.setattr(key_records, "SWEEP_INTERVAL_S", 0.05)
     with lessor.embedded() as node, run_app(node.endpoints) as web:
         for key in ("first", "second"):
@@ -413,6 +420,7 @@ FOREIGN_REGISTERS = {
     ("foreign",): b"not a key",
     (RECORD_PREFIX, "text"): b"\xff",
     (RECORD_PREFIX, "list"): b"[]",
+    (RECORD_PREFIX, "types"): b'{"fingerprint": "", "marker": 0, "time": "x", "token": 0}',
     (MARKER_PREFIX, "7"): b"{}",
 }
 

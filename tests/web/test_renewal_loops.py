@@ -53,7 +53,7 @@ def client(service: str) -> Iterator[lessor.Client]:
 
 @pytest.fixture(params=["bash", "node"])
 def start(request: pytest.FixtureRequest, web: WebClient, tmp_path: Path) -> Iterator[Start]:
-    """Starts an example with a given TTL, changed only to renew at once, and waits until its job is running."""
+    """Starts an example with a given TTL, by default changed to renew at once, and waits until its job is running."""
     if not all(map(shutil.which, ["node"] if request.param == "node" else ["bash", "curl", "jq"])):
         pytest.skip("needs node, or bash, curl and jq")
     (tmp_path / "report.sh").write_text(JOB)

@@ -75,8 +75,7 @@ class _Attempt:
         self.fingerprint = _compute_fingerprint(params)
         self.may_wait = params.timeout > 0
         self._records, self._events = records, events
-        self._key = key
-        self._params = params
+        self._key, self._params = key, params
         self._requests = 0
         self._wanted_at = time.monotonic()
         self._is_stopping = self._is_recording = self._may_keep_grant = False

@@ -53,7 +53,7 @@ class KeyRecord(NamedTuple):
     @classmethod
     def decode(cls, data: bytes) -> Self:
         fields = json.loads(data)
-        return cls(fields["fingerprint"], fields["marker"], fields["time"], fields["token"])
+        return cls(fields["fingerprint"], fields["marker"], float(fields["time"]), int(fields["token"]))
 
     def encode(self) -> bytes:
         return json.dumps(self._asdict()).encode()
@@ -90,6 +90,8 @@ class KeyRecords:
             checks.append(commands.RegisterHasVersion(namespace, path, register.version))
             if register:
                 records.append(KeyRecord.decode(register.data))
+        if home[0] not in self.sweeps:  # only requests tell which namespaces have keys
+            self.sweeps[home[0]] = asyncio.create_task(self._sweep_in_background(home[0]))
         if self._counts[home[0]] >= (limit := limits.WEB_IDEMPOTENCY_KEYS_MAX) and not records:
             raise errors.ServiceBusy(f"too many idempotency keys (limit {limit}); retry later")
         return KeyState(resource, home, max(records, key=lambda record: record.token, default=None), tuple(checks))
@@ -101,9 +103,8 @@ class KeyRecords:
         async with self._lock(state, lease) as token:
             step = commands.PutRegister(namespace, path, token, commands.ANY_VERSION, data)
             is_recorded = await _transact(client, (*state.unchanged, commands.TokenHeld(lease.token)), step)
-        self._counts[namespace] += is_recorded
-        if namespace not in self.sweeps:  # only requests tell which namespaces have keys
-            self.sweeps[namespace] = asyncio.create_task(self._sweep_in_background(namespace))
+        if is_recorded and namespace in self.sweeps:  # otherwise the next sweep counts it
+            self._counts[namespace] += 1
         return is_recorded
 
     async def release_unrecorded(self, client: Client, state: KeyState, grant: LeaseView) -> None:
@@ -186,22 +187,22 @@ class KeyRecords:
             self._may_see, self._may_hold, self._rights_expire_at = may_see, may_hold, time.monotonic() + RIGHTS_TTL_S
 
     async def _sweep_in_background(self, namespace: str) -> None:
-        while self._counts[namespace] > 0:
+        while True:
             try:
                 await self.sweep(namespace)
-            except errors.LessorError as error:
-                log.warning("failed to delete expired idempotency keys, will retry after the next new key: %s", error)
-                del self._counts[namespace]  # the namespace may be gone for good
+            except Exception as error:  # noqa: BLE001 - without sweeps, the table would fill up for good
+                log.warning("failed to delete expired idempotency keys, will retry: %s", error)
             await asyncio.sleep(SWEEP_INTERVAL_S)
+            if self._counts[namespace] <= limits.WEB_IDEMPOTENCY_KEYS_KEPT:
+                break  # a higher count could refuse a request, so it must stay current
         del self.sweeps[namespace], self._counts[namespace]
 
 
 async def _transact(client: Client, checks: tuple[commands.Check, ...], *steps: commands.Step) -> bool:
-    try:
+    with suppress(errors.TransactionDeclined):
         errors.check_result(await client._execute(commands.Transact(checks, steps)))  # noqa: SLF001 - spans namespaces
-    except errors.TransactionDeclined:
-        return False
-    return True
+        return True
+    return False
 
 
 async def _has_ended(client: Client, token: int) -> bool:
