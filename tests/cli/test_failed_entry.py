@@ -10,6 +10,7 @@ import lessor
 from lessor.actors import node as current
 from lessor.cli import exit_codes
 from lessor.cli.commands.serve_exit import choose_exit_code
+from lessor.core.paxos.entry_failure import EntryFailed
 from lessor.core.state.access import AccessControl
 from lessor.core.state.query_scheduler import QueryScheduler
 from lessor.core.wire import versions
@@ -76,8 +77,12 @@ def test_a_backup_from_the_data_of_a_failed_node_ends_before_the_entry(size, run
     assert choose_exit_code(error, started=True) == exit_codes.NODE_FAILED
 
     with ExitStack() as stack:  # it is never skipped
-        nodes = start_nodes(stack, endpoints, tmp_path)
-        assert until(lambda: next((node.failure for node in nodes if node.failure), None), "a failure")[1].slot == slot
+        try:
+            nodes = start_nodes(stack, endpoints, tmp_path)
+            error = until(lambda: next((node.failure for node in nodes if node.failure), None), "a failure")[1]
+        except EntryFailed as failure:  # the learner reached the entry before its node had started
+            error = failure
+        assert error.slot == slot
 
     backups = {}
     for node in endpoints:
