@@ -8,6 +8,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -131,12 +132,17 @@ def test_the_lease_is_renewed_on_the_printed_schedule(start: Start, client: less
 @pytest.mark.usefixtures("client")
 @pytest.mark.deep
 def test_a_slow_response_is_awaited(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
+    over = threading.Event()
+
     async def answer_late(*_: Any) -> None:
-        await asyncio.sleep(4)
+        await asyncio.to_thread(over.wait, 4)  # the injected latency; the loop retries if a stall adds to it
         raise lessor.NotHeldError("a late answer")
 
     monkeypatch.setattr(LeasesByToken, "renew", answer_late)
-    assert "a late answer" in start(600).communicate(timeout=120)[1]
+    try:
+        assert "a late answer" in start(600).communicate(timeout=120)[1]
+    finally:
+        over.set()
 
 
 def test_the_work_stops_when_the_lease_is_lost(start: Start, client: lessor.Client) -> None:
@@ -182,7 +188,21 @@ def test_the_children_of_a_job_are_gone_before_the_release(
         monkeypatch.setattr(LeasesByToken, "borrow", note_and_borrow)
         process = start(600)
         process.terminate()
-        assert (process.wait(60), client.leases(), was_gone[-1]) == (1, [], True)
+        assert process.wait(60) == 1
+        until(lambda: not client.leases(), "the lease is released")  # the script waits only 2 seconds for that
+        assert was_gone[-1]
+
+
+@pytest.mark.parametrize("start", ["bash"], indirect=True)
+def test_a_signal_just_as_the_job_starts_stops_it(start: Start, client: lessor.Client, monkeypatch) -> None:
+    example = manual.example("./report.sh", "/renew")
+    text = example.text.replace("& job=$!", "& while :; do sleep 0.05; done; job=$!")
+    assert text != example.text
+    monkeypatch.setattr(manual, "example", lambda *_: SimpleNamespace(text=text))
+    process = start(600)
+    process.terminate()
+    assert (process.wait(60), process.communicate(timeout=60)[0]) == (1, "stopped\n")
+    until(lambda: not client.leases(), "the lease is released")
 
 
 @pytest.mark.usefixtures("client")
