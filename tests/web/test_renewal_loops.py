@@ -188,9 +188,7 @@ def test_the_children_of_a_job_are_gone_before_the_release(
         monkeypatch.setattr(LeasesByToken, "borrow", note_and_borrow)
         process = start(600)
         process.terminate()
-        assert process.wait(60) == 1
-        until(lambda: not client.leases(), "the lease is released")  # the script waits only 2 seconds for that
-        assert was_gone[-1]
+        assert (process.wait(60), client.leases(), was_gone[-1]) == (1, [], True)
 
 
 @pytest.mark.parametrize("start", ["bash"], indirect=True)
