@@ -2,6 +2,7 @@
 
 import http.client
 import logging
+import re
 import signal
 import socket
 import subprocess
@@ -178,7 +179,7 @@ def test_open_event_streams_do_not_delay_shutdown(service: str) -> None:
         assert response.readline() == b": watching\n"
         assert response.readline().startswith(b"id: ")
         process.send_signal(signal.SIGTERM)
-        assert response.read() == b"event: checkpoint\ndata\n\n"
+        assert re.fullmatch(rb"event: checkpoint\ndata:.*\n\n", response.read())
         result = finish(process)
         assert (result.code, result.out, without_progress(result.err)) == (exit_codes.OK, "", "")
 

@@ -1,14 +1,18 @@
 """A subscriber can resume a quiet stream, and can read the state and then follow it as the manual describes."""
 
+import asyncio
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing
-from http.client import HTTPConnection, HTTPResponse
+from http.client import HTTPConnection
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 import lessor
+from lessor.client.sansio.watch import Missed
+from lessor.core.wire.events import Event
 from lessor.web.api import events
 
 from .browser import CHROMIUM, launch_browser
@@ -24,15 +28,42 @@ for (const type of ["checkpoint", "event", "message"]) {{
 """
 
 
-def read_messages(stream: HTTPResponse) -> Iterator[dict[str, str]]:
+def read_messages(stream: Iterable[bytes]) -> Iterator[dict[str, str]]:
     fields = {}
     for line in stream:
         if line == b"\n":
             yield fields
             fields = {}
         else:
-            name, _, value = line.decode().strip().partition(": ")
-            fields[name] = value
+            name, _, value = line.decode().strip().partition(":")
+            fields[name] = value.removeprefix(" ")
+
+
+@pytest.fixture
+def every_kind(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
+    """The lines of a stream that sends each kind of message."""
+    change = Event(7, 1, 0, "granted", "default", ("job",), 1, 1, 1, "cron", 0)
+    script = [None, Missed(1, 5), Missed(1, 6, reset=True), change, lessor.NotAllowed("no right")]
+    monkeypatch.setattr(events, "_read_event", AsyncMock(side_effect=script))
+
+    async def read() -> str:
+        stream = events.EventStreams(Mock())._stream(Mock(revision=4, closed=False), ["an odd name"], None)
+        return "".join([chunk async for chunk in stream])
+
+    return asyncio.run(read()).encode().splitlines(keepends=True)
+
+
+def test_every_dispatched_event_has_a_json_object_as_its_data(every_kind: list[bytes]) -> None:
+    dispatched = [message for message in read_messages(every_kind) if "data" in message]
+    data = {message["event"]: json.loads(message["data"]) for message in dispatched}
+    assert list(data) == ["checkpoint", "missed", "reset", "event", "error"]
+    assert all(isinstance(value, dict) for value in data.values())
+    assert data["checkpoint"] == {"kind": "checkpoint", "revision": 4}
+
+
+def test_a_subscriber_that_selects_data_lines_does_not_see_checkpoints(every_kind: list[bytes]) -> None:
+    selected = [json.loads(line.removeprefix(b"data: ")) for line in every_kind if line.startswith(b"data: ")]
+    assert [data.get("kind") for data in selected] == [None, "reset", "granted", None]
 
 
 @pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")

@@ -132,10 +132,11 @@ def _parse_since(request: Request) -> int | None:
 def _format_checkpoint(comment: str, watch: Watch) -> str:
     """Format the event that tells a subscriber where to resume, although nothing has happened.
 
-    `EventSource` hides an event without a data field from scripts. The field is empty and has no colon, because
-    line-based subscribers take every line that starts with "data:" for a change.
+    `EventSource` hides an event without data from scripts, and other libraries' users decode every event's data as
+    JSON. The optional space after "data:" is omitted, because line-based subscribers take "data: " for a change.
     """
-    return f": {comment}\nid: {watch.revision}\nevent: checkpoint\ndata\n\n"
+    data = json.dumps({"kind": "checkpoint", "revision": watch.revision})
+    return f": {comment}\nid: {watch.revision}\nevent: checkpoint\ndata:{data}\n\n"
 
 
 def _format_error(error: LessorError) -> str:

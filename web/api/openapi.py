@@ -591,7 +591,8 @@ def build_spec() -> Schema:
                 "get": _operation(
                     "streamEvents",
                     "Stream server-sent events: `event` for each change, and `missed` for events that are no longer "
-                    "retained. `checkpoint`, whose data is empty, comes first and after every 15 idle seconds. "
+                    "retained. The data of every event is a JSON object. `checkpoint` comes first and after every 15 "
+                    "idle seconds; its data has the `kind` `checkpoint`, and the `revision` that the stream is at. "
                     "Each `id` is a revision; send it as `Last-Event-ID` to resume. If the cluster has been "
                     "restored or replaced since then, `reset` announces that the stream starts over with the new "
                     "cluster's events. If the key is rejected "

@@ -86,7 +86,7 @@ class EventLog {
   #listen(type, callback) {
     this.#source.addEventListener(type, (message) => {
       this.#revision = message.lastEventId;
-      callback(message.data && JSON.parse(message.data)); // a checkpoint has no data
+      callback(JSON.parse(message.data));
       redraw();
     });
   }
