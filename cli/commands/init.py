@@ -19,10 +19,14 @@ from .status import describe_non_members, find_cluster_conflict, format_members
 SUMMARY: Final = "Initialize a cluster from nodes started with --join on empty data directories."
 NOTES: Final = """
 The command waits until all members are running, can reach each other and have matching options, and returns once a
-leader is elected. It succeeds if the cluster already exists, so it is safe to run on every deployment.
+leader is elected. It succeeds if the cluster already exists. Run it once, by hand: if every deployment ran it, a
+cluster that had lost all its data would start again, and grant locks that are still held.
 
-If a node later loses its data directory, use `lessor member replace`, and keep all members in the node's --cluster.
-If the node lists only itself and the existing cluster cannot reach it, this command would create a second cluster.
+On a single server that has lost its data, old clients may still hold its locks. Restore a backup instead, or first wait
+until the longest TTL has passed since the old server stopped.
+
+If a node of a larger cluster loses its data, use `lessor member replace`, and keep all members in its --cluster. If the
+node lists only itself and the existing cluster cannot reach it, this command would create a second cluster.
 """
 EXAMPLES: Final = """
 lessor init --endpoints tcp://h1:7411,tcp://h2:7411,tcp://h3:7411

@@ -33,8 +33,9 @@ if TYPE_CHECKING:
 
 SUMMARY = "Run one node of a cluster in the foreground until SIGTERM or Ctrl-C."
 NOTES = """
-One server: --data without --node-id, --cluster and --join runs a cluster of one, as node 1. It listens on 127.0.0.1,
-and accepts another --bind only with a secret or --keys. On an empty directory, its tokens start from the clock.
+One server: --data without --node-id and --cluster runs a cluster of one, as node 1. It listens on 127.0.0.1, and
+accepts another --bind only with a secret or --keys. On an empty directory, its tokens start from the clock. In
+production, add --join and run `lessor init` once, so that a server that has lost its data grants nothing.
 
 Development: --dev runs a single node on 127.0.0.1 and needs no other options. Its data is deleted on exit, unless you
 pass --data.
@@ -68,6 +69,7 @@ Shutdown: SIGTERM, Ctrl-C or SIGHUP stops the node gracefully, with exit code 0.
 EXAMPLES = """
 lessor serve --dev                                                                 for development
 lessor serve --data /var/lib/lessor                                                one server
+lessor serve --data /var/lib/lessor --join                                         the same, but wait for `lessor init`
 lessor serve --node-id 2 --cluster 1=tcp://h1:7411,2=tcp://h2:7411,3=tcp://h3:7411 --data /var/lib/lessor
 LESSOR_NODE_ID=3 LESSOR_CLUSTER=... LESSOR_DATA=/data lessor serve --bind 0.0.0.0  in a container
 """

@@ -38,7 +38,7 @@ def add_options(parser: Parser) -> None:
 
 
 def _is_short_form(options: argparse.Namespace) -> bool:
-    return not (options.dev or options.node_id or options.cluster or options.join)
+    return not (options.dev or options.node_id or options.cluster)
 
 
 def _check_member_options(options: argparse.Namespace) -> None:

@@ -6,6 +6,7 @@ same rules and passes all others through.
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import Final
 
 from .. import limits
@@ -28,6 +29,14 @@ PEER_DISCOVERY_US: Final = 3_000_000
 RECOVERY_HINT: Final = (
     "If the majority is lost for good, `lessor backup FILE --from-data DIR` saves the state of a stopped node"
 )
+
+EMPTY_SERVER: Final = ConditionKind.WAITING_FOR_INIT.create(
+    0,
+    "the server is waiting for `lessor init`: it is new, or has lost its data, and then its locks may still be held",
+    "run that command once on a new server. Otherwise bring back its volume, restore a backup, or first wait until "
+    "the longest TTL has passed since the old server stopped",
+)
+"""The condition of a single server that was started with `--join`. Clients print only the cause, so that warns too."""
 
 _RECOMPUTED_KINDS: Final = (
     ConditionKind.WAITING_FOR_INIT,
@@ -114,6 +123,8 @@ def _diagnose_non_voter(status: StatusResponse, *, contacted: bool) -> Condition
     if contacted:  # a cluster contacts only its members' addresses, unless it is currently adding one
         alternative = f" (or `lessor member add {node} ENDPOINT`, if it is not a member yet)"
         return _admission_condition(node, f"lessor member replace {node}", alternative)
+    if _is_single_server(status):
+        return replace(EMPTY_SERVER, node=node)
     remedy = f"run it once all nodes are up; to join an existing cluster, run `lessor member add {node} ENDPOINT` there"
     return ConditionKind.WAITING_FOR_INIT.create(node, f"node {node} is empty and waiting for `lessor init`", remedy)
 
@@ -292,6 +303,8 @@ def _diagnose_uninitialized(
     remedy = "create a new cluster with `lessor init`, or start the existing one"
     if None in responses.values() or len(statuses) < len(newest_status(statuses).members):
         remedy = "start and query the other nodes, which may hold an existing cluster's data"
+    elif all(map(_is_single_server, statuses)) and not any(awaiting_admission):
+        return [EMPTY_SERVER]
     return list(filter(None, awaiting_admission)) or [
         ConditionKind.WAITING_FOR_INIT.create(0, "the nodes that responded have no data", remedy)
     ]
@@ -321,6 +334,10 @@ def _check_leader_agreement(members: Sequence[StatusResponse]) -> Iterator[Condi
 
 def _is_empty(status: StatusResponse) -> bool:
     return bool(status.joined_as) and not status.applied_upto
+
+
+def _is_single_server(status: StatusResponse) -> bool:
+    return [member.endpoint for member in status.members] == [""]
 
 
 def _is_member(status: StatusResponse, reference: StatusResponse) -> bool:

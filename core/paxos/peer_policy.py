@@ -55,6 +55,7 @@ class NodeSettings:
     strict: bool = False  # whether a namespace must be created before it is used
     incarnation: int = 0
     joined: bool = False  # whether it was started with --join or restored, and so votes only if the log lists it
+    awaits_init: bool = False  # whether it is running with --join but no --cluster, and so may become a cluster of one
 
 
 @value
@@ -294,7 +295,7 @@ class PeerPolicy:
         """Return a warning for each member whose address in `--cluster` differs from the stored one."""
         membership, configured, node = self.membership, self.settings.endpoints, self.settings.node
         if not configured[node]:
-            if membership.nodes == (node,) and membership.is_voter:
+            if membership.nodes == (node,) and (membership.is_voter or self.settings.awaits_init):
                 return []
             return ["; ".join(describe_missing_cluster(node, membership.voters))]
         return [

@@ -49,9 +49,9 @@ def test_without_a_secret_it_refuses_to_listen_beyond_loopback(host: str, run: R
 
 
 @pytest.mark.usefixtures("_never_starts")
-@pytest.mark.parametrize("option", ["--join", "--node-id=1", "--node-id=2"])
-def test_a_member_that_has_lost_its_cluster_option_does_not_start(option: str, run: Run, tmp_path: Path) -> None:
-    result = run("serve", "--data", str(tmp_path), option)
+@pytest.mark.parametrize("options", ["--node-id=1 --join", "--node-id=1", "--node-id=2"])
+def test_a_member_that_has_lost_its_cluster_option_does_not_start(options: str, run: Run, tmp_path: Path) -> None:
+    result = run("serve", "--data", str(tmp_path), *options.split())
     assert result.code == exit_codes.USAGE
     assert "--cluster (or LESSOR_CLUSTER)" in result.err
 
@@ -91,6 +91,37 @@ def test_leases_survive_a_crash_and_tokens_survive_a_lost_disk(tmp_path: Path) -
         assert client.acquire("x").token > token + 1
 
 
+def test_with_join_an_empty_server_grants_nothing_until_init(endpoint: str, run: Run, tmp_path: Path) -> None:  # P3, P5
+    def init() -> bool:
+        result = run("init", "--json", "--endpoints", endpoint, *PATIENT)
+        assert result.code == exit_codes.OK, result.err
+        return result.json["founded"]
+
+    def explain_refusal() -> str:
+        with lessor.connect(endpoint, request_timeout=1) as client, pytest.raises(lessor.Unavailable) as caught:
+            client.try_acquire("x")
+        return str(caught.value)
+
+    with serving(*short_form(tmp_path, endpoint), "--join"):
+        until(lambda: "its locks may still be held" in explain_refusal(), "the client says why it gets no lock")
+        assert "restore a backup" in run("doctor", "--endpoints", endpoint, *PATIENT).out
+        before_init_us = time.time_ns() // 1_000_000 * 1000
+        assert [init(), init()] == [True, False]
+        with connect(endpoint) as client:
+            token = client.acquire("x", ttl=600, detached=True).token
+        assert before_init_us < token < 2**53
+    with serving(*short_form(tmp_path, endpoint), "--join"), connect(endpoint) as client:
+        assert client.validate(token)
+
+
+@pytest.mark.deep
+def test_join_can_be_added_to_a_server_that_has_data(endpoint: str, tmp_path: Path) -> None:
+    with serving(*short_form(tmp_path, endpoint)), connect(endpoint) as client:
+        token = client.acquire("x", ttl=600, detached=True).token
+    with serving(*short_form(tmp_path, endpoint), "--join"), connect(endpoint) as client:
+        assert client.validate(token)
+
+
 @contextmanager
 def contending(endpoint: str) -> Iterator[list[int]]:
     """Take turns at one lock during the block, and yield the growing list of its tokens."""
@@ -115,10 +146,11 @@ def contending(endpoint: str) -> Iterator[list[int]]:
 
 
 @pytest.mark.deep
-def test_it_grows_to_three_nodes_under_load(run: Run, tmp_path: Path) -> None:  # P3, P4, P5
+@pytest.mark.parametrize("joins", [False, True])
+def test_it_grows_to_three_nodes_under_load(run: Run, tmp_path: Path, *, joins: bool) -> None:  # P3, P4, P5
     at = free_endpoints(3)
     cluster = ",".join(f"{node}={endpoint}" for node, endpoint in at.items())
-    short = short_form(tmp_path / "1", at[1])
+    short = [*short_form(tmp_path / "1", at[1]), *["--join"] * joins]
 
     def long_form(node: int) -> list[str]:
         return ["serve", "--node-id", str(node), "--cluster", cluster, "--join", "--data", str(tmp_path / str(node))]
@@ -133,6 +165,7 @@ def test_it_grows_to_three_nodes_under_load(run: Run, tmp_path: Path) -> None:  
 
     with ExitStack() as stack:
         first = stack.enter_context(serving(*short))
+        assert run("init", "--endpoints", at[1], *PATIENT).code == exit_codes.OK
         for node in (2, 3):
             stack.enter_context(serving(*long_form(node)))
         held = stack.enter_context(connect(at[1])).acquire("held", ttl=120)
