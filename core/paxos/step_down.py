@@ -19,8 +19,8 @@ RECENT_WAITS: Final = 4
 class ProgressTimeout:
     """How long a leader waits for a slot to be chosen before it steps down.
 
-    The timeout is longer if the leader's promise or its latest slots were slow. It doubles if this node is re-elected
-    soon after stepping down and no other leader made prompt progress in between.
+    The timeout is longer if the leader's promise or its latest slots were slow, until a slot is chosen promptly. It
+    doubles if this node is re-elected soon after stepping down and no other leader made prompt progress in between.
     """
 
     def __init__(self) -> None:
@@ -47,8 +47,16 @@ class ProgressTimeout:
     def timeout_ms(self) -> int:
         return min(max(self._base_ms, 4 * max(self._waits_ms, default=0)), limits.LEADER_STUCK_MS_MAX)
 
-    def record_progress(self, now_ms: int) -> None:
-        self._waits_ms = (*self._waits_ms, now_ms - self._progress_at_ms)[-RECENT_WAITS:]
+    def record_progress(self, now_ms: int, proposed_at_ms: int) -> None:
+        """Record that slots have been chosen, the last of which was first proposed at `proposed_at_ms`."""
+        if now_ms - proposed_at_ms < limits.PROMPT_SLOT_MS:
+            # Whatever was slow before, such as a lost packet, is over, and must not prolong the outage of a hung disk.
+            # Doubling stays for a while, because it is for stalls that return between prompt slots.
+            self._waits_ms, stepped_down_ms = (), self._stepped_down_at_ms
+            if stepped_down_ms is None or now_ms - stepped_down_ms >= limits.LEADER_STUCK_WINDOW_MS:
+                self._base_ms = limits.LEADER_STUCK_MS
+        else:
+            self._waits_ms = (*self._waits_ms, now_ms - self._progress_at_ms)[-RECENT_WAITS:]
         self._progress_at_ms = now_ms
 
     def stuck_ms(self, now_ms: int, stalled_ms: int, *, has_slots_in_flight: bool) -> int:

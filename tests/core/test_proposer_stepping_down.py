@@ -190,6 +190,65 @@ def test_a_leader_with_a_slow_disk_waits_longer_before_it_steps_down(promise_ms:
     assert proposer.core.stage is Stage.FOLLOWER
 
 
+def choose_after(proposer: CheckedProposer, delay_ms: int) -> None:
+    """Propose a slot, and let it be chosen with all earlier ones after the delay."""
+    propose(proposer)
+    pass_time(proposer, delay_ms)
+    apply(proposer, proposer.core.term.next_slot - 1)
+
+
+def measure_timeout_ms(proposer: CheckedProposer) -> int:
+    """Let the leader's disk hang, and return how long it goes on leading, to within a heartbeat."""
+    propose(proposer)
+    start_ms = proposer.now_ms
+    pass_time(proposer, 100 * STUCK)
+    return (proposer.now_ms - start_ms) // limits.HEARTBEAT_MS * limits.HEARTBEAT_MS
+
+
+@pytest.mark.parametrize(("next_slot_ms", "timeout_ms"), [(10, STUCK), (100, 3_200)], ids=["prompt", "slow"])
+def test_a_slot_that_lost_packets_held_up_is_forgotten_after_a_prompt_one(next_slot_ms: int, timeout_ms: int) -> None:
+    proposer = leader()
+    choose_after(proposer, 800)
+    choose_after(proposer, next_slot_ms)
+    assert measure_timeout_ms(proposer) == timeout_ms
+
+
+def test_a_slot_that_closely_follows_a_slow_one_is_not_prompt() -> None:
+    proposer = leader()
+    propose(proposer)
+    propose(proposer)
+    pass_time(proposer, 800)
+    apply(proposer, proposer.applied + 1)
+    apply(proposer, proposer.applied + 1)
+    assert measure_timeout_ms(proposer) == 3_200
+
+
+@pytest.mark.parametrize(("own_ms", "peer_ms"), [(3_000, 0), (0, 3_000)], ids=["own", "peer"])
+def test_a_slow_promise_is_forgotten_after_a_prompt_slot(own_ms: int, peer_ms: int) -> None:
+    proposer = CheckedProposer()
+    prepare(proposer)
+    for node, delay_ms in ((NODE, own_ms), (1, peer_ms)):
+        for _ in range(delay_ms // 100):
+            proposer.tick(100)
+        proposer.run(promise(proposer, node))
+    proposer.tick()
+    apply(proposer, proposer.applied + 1)
+    assert measure_timeout_ms(proposer) == STUCK
+
+
+@pytest.mark.parametrize(("led_ms", "timeout_ms"), [(0, 2 * STUCK), (limits.LEADER_STUCK_WINDOW_MS, STUCK)])
+def test_a_doubled_timeout_outlasts_prompt_slots_for_a_minute(led_ms: int, timeout_ms: int) -> None:
+    proposer = leader()
+    measure_timeout_ms(proposer)
+    apply(proposer, proposer.applied + 1)
+    lead(proposer)
+    proposer.tick()
+    apply(proposer, proposer.applied + 1)
+    pass_time(proposer, led_ms)
+    choose_after(proposer, 10)
+    assert measure_timeout_ms(proposer) == timeout_ms
+
+
 @pytest.mark.parametrize(("promise_ms", "delay_ms"), [(1_000, 2_000), (600_000, 10_000)], ids=["slow", "hung"])
 def test_with_a_slow_disk_the_wait_after_a_failed_election_is_longer(promise_ms: int, delay_ms: int) -> None:
     """But once storage that hung under all nodes is back, they must not wait for as long again (P12)."""
