@@ -1,6 +1,7 @@
 """The expiry timer, which asks for a log entry shortly after each deadline in order to advance the lease clock.
 
-It is only a trigger: the lease clock alone decides whether a deadline has passed.
+It is only a trigger: the lease clock alone decides whether a deadline has passed. The learner reports a distant
+deadline in steps of `CLOCK_RECORD_MS`, so that a quiet leader logs the clock.
 """
 
 from typing import assert_never

@@ -306,7 +306,7 @@ def test_the_timer_of_a_leader_is_never_set_later_than_the_next_deadline() -> No
             before, deadlines = learner.last_deadline, learner.step_and_collect(Tick(slot), NextDeadline)
             sent += len(deadlines)
             state = learner.core.state
-            clock, deadline = state.clock_ms, state.next_deadline_ms()
+            clock, deadline = state.clock_ms, min(state.next_deadline_ms(), state.clock_ms + limits.CLOCK_RECORD_MS)
             if slot <= start:
                 assert deadlines == [], "a follower has no deadlines to keep"
                 continue
@@ -319,6 +319,16 @@ def test_the_timer_of_a_leader_is_never_set_later_than_the_next_deadline() -> No
         learner.step(Leadership("leader", Ballot(100, ME), ME))
         assert bool(learner.step_and_collect(Tick(10**6), NextDeadline)) == bool(learner.core.state.next_deadline_ms())
         assert start or sent
+
+
+def test_p13_a_quiet_leader_asks_for_entries_until_the_last_deadline_has_passed() -> None:
+    learner = CheckedLearner.at(2)  # one session, which times out at 60,020 ms
+    learner.step(Leadership("leader", Ballot(99, ME), ME))
+    asked_ms: list[int] = []
+    while deadline_ms := learner.step_and_collect(Tick(len(asked_ms)), NextDeadline)[0].deadline_ms:
+        asked_ms.append(deadline_ms)
+        learner.step(Chosen(Vote(learner.applied_upto + 1, TERM, encode(Batch(TERM, deadline_ms, ())))))
+    assert asked_ms == [10_020, 20_020, 30_020, 40_020, 50_020, 60_020]
 
 
 # --- progress and saving ---------------------------------------------------------------------------------------------

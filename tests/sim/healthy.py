@@ -23,14 +23,16 @@ class Loader(Application):
     def _schedule_action(self) -> None:
         """Take no random actions."""
 
-    def acquire(self, data_bytes: int, ttl_ms: int = 0, *, name: str = "", wait_ms: int = 0) -> None:
+    def acquire(
+        self, data_bytes: int, ttl_ms: int = 0, *, name: str = "", wait_ms: int = 0, detached: bool = False
+    ) -> None:
         client = self.client
         client.protocol.now_ms = client.now_ms
         op = self._begin("acquire", name or f"bulk{len(self.world.history.ops)}", ttl_ms=ttl_ms, wait_ms=wait_ms)
         op.holder = f"c{client.number}#{op.number}"
         self.world.history.acquires[op.holder] = op
-        claim = Claim(NAMESPACE, (Resource((op.name,)),), op.holder, bytes(data_bytes), ttl_ms, wait_ms, detached=False)
-        terms = LeaseTerms(auto_renew=True)
+        claim = Claim(NAMESPACE, (Resource((op.name,)),), op.holder, bytes(data_bytes), ttl_ms, wait_ms, detached)
+        terms = LeaseTerms(auto_renew=not detached)
         client.protocol.acquire(claim, on_done=lambda outcome: self._on_acquired(op, claim, outcome), terms=terms)
         client.wake()
 
@@ -67,6 +69,10 @@ class HealthyPhase:
         world.clients.append(client)
         assert isinstance(client.app, Loader)
         return client.app
+
+    def _has_leader(self) -> bool:
+        """Return whether a term has begun, so that the lease clock runs."""
+        return any(node.proposer.ballot == node.learner.state.header.term for node in self.world.leaders())
 
     def _wait_for_grants(self) -> None:
         self._wait("the leases are granted", lambda: not self.loader.open_calls)

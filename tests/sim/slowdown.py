@@ -45,7 +45,7 @@ class SlowdownPhase(HealthyPhase):
         with mock.patch.object(limits, "BATCH_COMMANDS_MAX", batch_size):
             while world.ledger.grants[token].ended_us is None and led_us + leaderless_us < TIMEOUT_MS * MS:
                 world.run_until(world.now_us + STEP_US)
-                if any(node.proposer.ballot == node.learner.state.header.term for node in world.leaders()):
+                if self._has_leader():
                     led_us += STEP_US
                 else:  # disks that suddenly turn slow may look hung, which causes an election
                     leaderless_us += STEP_US

@@ -117,6 +117,9 @@ class Checker:
     def outlived(self, led_us: int, ttl_ms: int, leaderless_us: int) -> None:
         """A lease has outlived its holder for `led_us` under a leader, and `leaderless_us` without one."""
 
+    def idle_lease_held(self, led_us: int, ttl_ms: int, elections: int) -> None:
+        """A quiet cluster has kept a lease that nobody renews for `led_us` under a leader."""
+
     def idle_refused(self, busy: Busy) -> None:
         """A slow but idle cluster has refused a request."""
 
@@ -158,6 +161,7 @@ class Hooks:
     transferred: list[Checker]
     flooded: list[Checker]
     outlived: list[Checker]
+    idle_lease_held: list[Checker]
     idle_refused: list[Checker]
     idle_call_ended: list[Checker]
     finished: list[Checker]

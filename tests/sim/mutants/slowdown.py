@@ -1,12 +1,14 @@
-"""Mutants that stop expiry in a slow cluster."""
+"""Mutants that stop expiry in a slow or quiet cluster."""
 
 from collections.abc import Iterator
 from typing import Any
+from unittest import mock
 
 from lessor.core import limits
 from lessor.core.paxos.leader import LeaderTerm
 
 from ..checkers.p13_expiry import BoundedExpiry
+from ..idle_lease import KILLED
 from ..slowdown import OVERLOAD, SLOW_DISKS
 from .registry import _mutant, _replacing
 from .transfer import QUIET
@@ -31,4 +33,10 @@ def _a_queue_stops_the_clock() -> Iterator[None]:
         return lambda self, gap_ms: original(self, 0 if self.pending else gap_ms)
 
     with _replacing(LeaderTerm, "advance_clock", wrap):
+        yield
+
+
+@_mutant("a quiet leader does not log its clock", BoundedExpiry, 3, changes=QUIET | {"idle_lease": KILLED})
+def _quiet_clock_not_logged() -> Iterator[None]:
+    with mock.patch.object(limits, "CLOCK_RECORD_MS", 10**12):
         yield
