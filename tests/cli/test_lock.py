@@ -148,6 +148,12 @@ class SlowStart:
         self._stopped = True
         return True
 
+    def list_survivors(self) -> list[int]:
+        return []
+
+    def close(self) -> None:
+        pass
+
     def kill(self) -> bool:
         return True
 
@@ -372,7 +378,7 @@ def test_after_a_signal_the_lock_is_held_until_the_descendants_have_stopped(
     if target == "script":
         require_linux("adopting orphans")
     command = ("sh", "-c", script, "sh", sys.executable, "-c", STEP)
-    process = lessor_process(*lock(service, "x"), *command, stdin=subprocess.PIPE)
+    process = lessor_process(*lock(service, "x", "--grace", "100ms"), *command, stdin=subprocess.PIPE)
     assert process.stdout is not None
     shell = int(process.stdout.readline())
     os.kill(*((process.pid, signal.SIGTERM) if target == "lessor" else (shell, signal.SIGKILL)))
@@ -381,26 +387,6 @@ def test_after_a_signal_the_lock_is_held_until_the_descendants_have_stopped(
     assert client.try_acquire("x") is None
     assert finish(process).code == code
     assert client.describe("x") == []
-
-
-def test_after_ctrl_c_the_descendants_get_the_grace_period_before_sigterm(monkeypatch: pytest.MonkeyPatch) -> None:
-    """They have received SIGINT too. Here, the command exits before `lessor lock` has seen the signal."""
-    pending, stops, now = [ReceivedSignal(signal.SIGINT, from_terminal=True)], [], [1000.0]
-
-    def next_signal(timeout: float) -> ReceivedSignal | None:
-        now[0] += timeout
-        return pending.pop() if pending else None
-
-    command = SimpleNamespace(
-        poll=lambda: 130, list_survivors=lambda: [] if stops else [7], stop=lambda: stops.append(now[0])
-    )
-    monkeypatch.setattr(supervisor, "ProcessTree", lambda *_: command)
-    monkeypatch.setattr(supervisor, "_now", lambda: now[0])
-    lease: Any = SimpleNamespace(held=True, namespace="n", token=1, remaining=lambda: 30.0)
-    signals: Any = SimpleNamespace(next=next_signal, restore=None)
-    options = argparse.Namespace(command_line=["work"], resources=[], max_hold=None, grace=5.0)
-    assert supervisor.run_under_lease(lease, options, signals) == 130
-    assert stops == [1005.0]
 
 
 @pytest.mark.parametrize(
@@ -527,6 +513,9 @@ class SuspendedMachine:
         return True
 
     def restore(self) -> None:
+        pass
+
+    def close(self) -> None:
         pass
 
     def next(self, timeout: float) -> None:

@@ -9,7 +9,7 @@ from typing import Final
 
 from ....client.errors import AcquireTimeout, Refused, Unavailable
 from ....client.resources import units
-from ....client.shared import progress_log
+from ....client.shared import loss_log, progress_log
 from ....client.sync.client import Lease
 from ....core.errors import LessorError
 from ....core.wire.resources import Mode, Resource
@@ -103,7 +103,7 @@ def acquire_and_run(options: argparse.Namespace, callback: LeaseCallback, *, for
     """
     # Block the signals before the client starts its threads. They inherit the mask, so only this thread gets signals.
     signals = SignalReceiver(FORWARDED)
-    progress_log.log.disabled = True  # these commands print their own progress messages
+    progress_log.log.disabled = loss_log.log.disabled = True  # these commands print their own messages
     try:
         return _acquire_and_run(options, signals, callback, for_children=for_children)
     except Refused as error:
@@ -111,7 +111,7 @@ def acquire_and_run(options: argparse.Namespace, callback: LeaseCallback, *, for
         print_error(get_command_name(options), explain_error(error) + suggest_path(error, options))
         return exit_codes.USAGE
     finally:
-        progress_log.log.disabled = False
+        progress_log.log.disabled = loss_log.log.disabled = False
         signals.restore()
 
 

@@ -45,9 +45,11 @@ other than a run of the same job is reported even with -q.
 Multiple NAMEs are acquired atomically, which prevents deadlocks. Nested `lessor lock` commands can deadlock.
 
 Signals: SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGALRM, SIGUSR1 and SIGUSR2 are forwarded to the command, and the lease is
-held until the command exits. If it dies of a signal, or exits after one of the first five, its descendants receive
-SIGTERM, and the lease is held until they exit too. After Ctrl-C, they first get --grace to exit by themselves. A
-command that exits without a signal may leave a daemon behind.
+held until the command exits. If it dies of a signal, or exits after one of the first five, the lease is held until its
+descendants have exited too. They may be cleaning up already, so they get --grace to exit by themselves, and then get
+SIGTERM. Those that have received a SIGTERM together with the whole process group, as from `timeout` or `systemctl
+stop`, get 90 seconds more; an idle `cat` process beside the command detects that. A command that exits without a signal
+may leave a daemon behind.
 
 Killing `lessor lock` with SIGKILL also kills the command, unless it has switched to another user, but not the command's
 descendants. If only `lessor lock` is suspended (SIGSTOP), the command keeps running even after the lease expires.
@@ -116,7 +118,8 @@ def register(commands: "Commands[Parser]") -> None:
         metavar="TIME",
         parse=duration,
         default_text="a sixth of the TTL, at most 5s",
-        help="how long the command gets to shut down before a lease that cannot be renewed expires",
+        help="how long the command gets to shut down before a lease that cannot be renewed expires, and how long the "
+        "descendants of a signalled command get to exit by themselves",
     )
     parser.shorten_help(SHORT_SUMMARY, COMMON_OPTIONS, SHORT_EXAMPLES)
     parser.set_defaults(run=run, parser=parser)

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ....transport.prctl import adopt_orphans, set_parent_death_signal
+from .witness import Witness
 
 KILL_ROUNDS_MAX: Final = 20
 """How many times to rescan for processes that were forked while the others were being killed."""
@@ -52,20 +53,30 @@ class ProcessTree:
             if os.getppid() != parent_pid:  # the parent died before the death signal was set
                 os._exit(1)
 
-        # Pass on inherited file descriptors, such as those from a shell's `<(...)` or from `make -j`. The ones that
-        # this process opened are close-on-exec.
-        self._process = subprocess.Popen(  # noqa: S603
-            list(command),
-            env=dict(environment),
-            preexec_fn=prepare_child,  # noqa: PLW1509
-            close_fds=False,
-        )
+        self._witness = Witness()
+        try:
+            # Pass on inherited file descriptors, such as those from a shell's `<(...)` or from `make -j`. The ones that
+            # this process opened are close-on-exec.
+            self._process = subprocess.Popen(  # noqa: S603
+                list(command),
+                env=dict(environment),
+                preexec_fn=prepare_child,  # noqa: PLW1509
+                close_fds=False,
+            )
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        self._witness.close()
 
     def poll(self) -> int | None:
         """Reap exited children. Return the command's exit code as a shell would report it, or None if still running."""
         while _LINUX and (pid := _peek_exited_child()) is not None:
             if pid == self._process.pid:
                 self._process.poll()
+            elif pid == self._witness.pid:
+                self._witness.poll()
             else:
                 os.waitpid(pid, 0)
         code = self._process.poll()
@@ -80,16 +91,21 @@ class ProcessTree:
         """Return the PIDs of the descendants of the command, which has exited."""
         return self._find_descendants()
 
+    def list_terminated(self, pids: Sequence[int]) -> list[int]:
+        """Return those of the descendants that have received a SIGTERM which was sent to the whole process group."""
+        return [pid for pid in pids if _is_in_own_group(pid)] if self._witness.poll() else []
+
     def send(self, signum: int) -> bool:
         """Signal the command but not its descendants. Return False if permission was denied."""
         if not _LINUX and signum != signal.SIGSTOP:
             self._find_descendants()  # if the signal orphans them, they can no longer be found
         return self.poll() is not None or _send_signal(self._process.pid, signum)
 
-    def stop(self) -> bool:
-        """Send SIGTERM to the whole tree. Return False if permission was denied for any process."""
+    def stop(self, pids: Sequence[int] | None = None) -> bool:
+        """Send SIGTERM to these processes, or to the whole tree. Return False if permission was denied for any."""
+        pids = self._list_pids() if pids is None else pids
         # A suspended process does not handle SIGTERM until it gets SIGCONT.
-        permitted = [_send_signal(pid, signal.SIGTERM) & _send_signal(pid, signal.SIGCONT) for pid in self._list_pids()]
+        permitted = [_send_signal(pid, signal.SIGTERM) & _send_signal(pid, signal.SIGCONT) for pid in pids]
         return all(permitted)
 
     def kill(self) -> bool:
@@ -121,7 +137,8 @@ class ProcessTree:
             return []
         children: dict[int, list[ProcessId]] = {}
         for process, parent in parents.items():
-            children.setdefault(parent, []).append(process)
+            if process.pid != self._witness.pid:
+                children.setdefault(parent, []).append(process)
         descendants = [
             *[process for process in children.pop(os.getpid(), []) if process not in self._inherited],
             *[process for process in self._descendants if process in parents],
@@ -137,6 +154,12 @@ def diagnose_process_listing() -> str:
     if _scan_processes():
         return ""
     return "/proc does not list them" if _LINUX else f"{PS_COMMAND[0]} does not list them"
+
+
+def _is_in_own_group(pid: int) -> bool:
+    with suppress(OSError):
+        return os.getpgid(pid) == os.getpgrp()
+    return False
 
 
 def _is_local_node(pid: int) -> bool:

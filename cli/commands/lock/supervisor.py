@@ -19,6 +19,9 @@ from .signals import FORWARDED, TERMINATING, ReceivedSignal, SignalReceiver
 
 OTHER_USER_HINT: Final = "it runs as another user (use: sudo lessor lock NAME -- COMMAND)"
 
+CLEANUP_S: Final = 90.0
+"""How much longer a descendant that is known to have received SIGTERM may take. systemd waits this long by default."""
+
 
 def run_under_lease(lease: Lease, options: argparse.Namespace, signals: SignalReceiver) -> int:
     """Run the command under the lease. Return its exit code, or LEASE_LOST if it had to be stopped."""
@@ -43,6 +46,8 @@ def run_under_lease(lease: Lease, options: argparse.Namespace, signals: SignalRe
     except BaseException:
         command.kill()  # the command must be dead before the lease is released
         raise
+    finally:
+        command.close()
 
 
 def _supervise(command: ProcessTree, lease: Lease, options: argparse.Namespace, signals: SignalReceiver) -> int:
@@ -53,12 +58,13 @@ def _supervise(command: ProcessTree, lease: Lease, options: argparse.Namespace, 
     deadline = _now() + lease.remaining()
     stopping = killed = False
     survivors = _Survivors(command, options, signals)
-    while (code := command.poll()) is None or (not stopping and survivors.poll()):
+    while (code := command.poll()) is None or (survivors.may_finish(lease) if stopping else survivors.poll()):
         now, remaining = _now(), lease.remaining()
         if remaining > 0:
             deadline = now + remaining
         if not stopping and remaining <= grace:
             stopping = True
+            survivors.record_stop()
             # The service can report a loss long before the deadline. Even then, the command gets only the grace
             # period.
             deadline = min(deadline, now + grace)
@@ -90,31 +96,57 @@ class _Survivors:
 
     A command that exits after a terminating signal has been ended by it, whatever its exit code. One that exits by
     itself may leave a daemon behind.
+
+    The descendants may have received the signal too, from its sender or from the command, and a second one would cut
+    their cleanup short. So they first get time to exit by themselves.
     """
 
     def __init__(self, command: ProcessTree, options: argparse.Namespace, signals: SignalReceiver) -> None:
         self._command, self._options, self._signals = command, options, signals
         self._was_signalled = False
-        self._stop_at = -math.inf
+        self._is_first_stop = True
+        self._stop_at: float | None = None  # until the command has ended
+        self._kill_at = math.inf
 
     def record(self, received: ReceivedSignal | None) -> None:
         if received is not None and received.number in TERMINATING:
             self._was_signalled = True
-            # Ctrl-C has reached the descendants too, and a second signal would cut their cleanup short.
-            self._stop_at = _now() + (self._options.grace if received.reached_command else 0)
+            if self._stop_at is not None:
+                self._stop_at = min(self._stop_at, _now() + self._options.grace)
+
+    def record_stop(self) -> None:
+        """Record that the whole tree gets SIGTERM, because the lease is about to end."""
+        self._kill_at = _now() + self._options.grace
+
+    def may_finish(self, lease: Lease) -> bool:
+        """Return whether any are running that still have time to handle that SIGTERM. The command must have exited."""
+        return lease.remaining() > 0 and _now() < self._kill_at and bool(self._list_pids())
 
     def poll(self) -> bool:
         """Return whether any are running, and send them SIGTERM when it is due. The command must have exited."""
         self._record_pending()  # a signal to the whole process group may have ended the command first
-        if not (self._was_signalled or self._command.was_killed) or not (pids := self._command.list_survivors()):
+        if not (self._was_signalled or self._command.was_killed) or not (pids := self._list_pids()):
             return False
-        self._record_pending()  # or the SIGCHLD from `ps` would make the caller spin
+        if self._stop_at is None:
+            self._stop_at = _now() + self._options.grace
+            self._report("waiting for", pids)
         if _now() >= self._stop_at:
-            self._stop_at = math.inf
-            verb = "stopping" if self._command.stop() else "cannot stop"
-            action = f"{verb} its child processes ({', '.join(map(str, pids))})"
-            report("lock", f"{self._options.command_line[0]} has ended; {action}; holding the lease until they exit")
+            spared = self._command.list_terminated(pids) if self._is_first_stop else []
+            self._is_first_stop, self._stop_at = False, _now() + CLEANUP_S if spared else math.inf
+            if others := [pid for pid in pids if pid not in spared]:
+                self._report("stopping" if self._command.stop(others) else "cannot stop", others)
+            if spared:
+                self._report("still waiting for", spared, ", which have already received SIGTERM")
         return True
+
+    def _list_pids(self) -> list[int]:
+        pids = self._command.list_survivors()
+        self._record_pending()  # or the SIGCHLD from `ps` would make the caller spin
+        return pids
+
+    def _report(self, verb: str, pids: list[int], detail: str = "") -> None:
+        action = f"{verb} its child processes ({', '.join(map(str, pids))}){detail}"
+        report("lock", f"{self._options.command_line[0]} has ended; {action}; holding the lease until they exit")
 
     def _record_pending(self) -> None:
         while (received := self._signals.next(0)) is not None:
