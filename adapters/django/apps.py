@@ -78,7 +78,8 @@ def _check_servers(databases: Iterable[str] | None = None, **_: object) -> list[
 
 
 def _has_fence_table(alias: str) -> bool:
-    is_placeholder = connections.settings[alias]["ENGINE"] == "django.db.backends.dummy"
+    # Before 4.1, Django fills in a database's defaults only when it is first used.
+    is_placeholder = connections.settings[alias].get("ENGINE") in (None, "", "django.db.backends.dummy")
     return not is_placeholder and bool(router.allow_migrate(alias, LessorConfig.label))
 
 

@@ -1,10 +1,11 @@
 """The undocumented names of Django that the adapter needs. They are checked at first use."""
 
+import inspect
 from typing import Any, Final
 
 import django
 from django.core.exceptions import ImproperlyConfigured
-from django.db import transaction
+from django.db import connections, transaction
 
 # Django has no public hook that runs before a commit or after a rollback.
 WRAPPED_METHODS: Final = ("commit", "rollback", "close", "savepoint_commit", "savepoint_rollback")
@@ -22,10 +23,18 @@ _OTHER_NAMES: Final = (
 
 def check_internals(connection: Any) -> None:
     missing = [name for name in (*WRAPPED_METHODS, *_OTHER_NAMES) if not hasattr(connection, name)]
-    if not hasattr(transaction.atomic(), "_from_testcase"):
-        missing.append("Atomic._from_testcase")
+    missing += list_missing_features()
     if missing:
         raise incompatible(connection, f"it lacks {', '.join(missing)}")
+
+
+def list_missing_features() -> list[str]:
+    """Return what this Django lacks for finding the application's open blocks. Django 4.1 added all of it."""
+    features = {
+        "Atomic._from_testcase": hasattr(transaction.atomic(), "_from_testcase"),
+        "connections.all(initialized_only)": "initialized_only" in inspect.signature(connections.all).parameters,
+    }
+    return [name for name, exists in features.items() if not exists]
 
 
 def incompatible(connection: Any, reason: str) -> Exception:

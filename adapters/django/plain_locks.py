@@ -10,14 +10,15 @@ from django.db import connections
 from ...client.shared import holds
 from ...client.shared.lease import BaseLease
 from ...core.wire.resources import WRITE
-from .internals import list_atomic_blocks
+from .internals import list_atomic_blocks, list_missing_features
 
 log = logging.getLogger("lessor.adapters.django")
 
 
 def watch_plain_locks() -> None:
     """Watch until the first warning. It is logged, because `warnings` can be set to raise in a program that works."""
-    holds.on_grant = _on_grant
+    if not list_missing_features():  # plain locks must work with any Django, even if that means no warning
+        holds.on_grant = _on_grant
 
 
 def _on_grant(lease: BaseLease) -> Callable[[], None] | None:
