@@ -188,8 +188,10 @@ class LessorDriver(coordination.CoordinationDriverCachedRunWatchers):
         self._timeout = _parse_seconds(settings, "timeout", DEFAULT_TIMEOUT)
         self._member_name = _decode_name(member_id)
         with _translate_errors():
-            url = f"lessor://{parsed_url.netloc}{parsed_url.path}"
-            self._endpoints, path_namespace = split_url(url, warn_about_url, allow_typos=True)
+            # Only the options belong to tooz. The client must judge all the rest, including what follows a "#".
+            fragment = parsed_url.fragment and f"#{parsed_url.fragment}"
+            url = f"lessor://{parsed_url.netloc}{parsed_url.path}{fragment}"
+            self._endpoints, path_namespace = split_url(url, warn_about_url)
         self._namespace = _decode_name(settings.get("namespace", path_namespace or IMPLICIT_NAMESPACE))
         if path_namespace not in (None, self._namespace):
             raise tooz.ToozError(f"the URL specifies two namespaces: {path_namespace!r} and {self._namespace!r}")

@@ -30,7 +30,7 @@ DEFAULT_ENDPOINTS: Final = f"tcp://127.0.0.1:{DEFAULT_PORT}"
 URL_EXAMPLE: Final = "lessor://h1:7411,h2:7411,h3:7411/shop"
 
 _TYPO_IN_PATH: Final = re.compile(r"""[\s/\\,:;#$%&"'{}]""")
-"""A typo would silently select another namespace. The tooz driver does not decode a %, so it would disagree too."""
+"""A typo would silently select another namespace. A % is not decoded, so it counts as one."""
 
 _SECRET: Final = re.compile(r"(?<=://).*(?=@)|(?<=\?).+", re.DOTALL)
 
@@ -96,9 +96,7 @@ def is_valid(endpoint: str) -> bool:
     return True
 
 
-def split_url(
-    text: str, warn: Callable[[str], object] = lambda _: None, *, allow_typos: bool = False
-) -> tuple[str, str | None]:
+def split_url(text: str, warn: Callable[[str], object] = lambda _: None) -> tuple[str, str | None]:
     """Split a `lessor://` URL into its endpoints and its namespace, if any. Other text has no namespace.
 
     `warn` gets a message if the URL looks wrong, but released programs may depend on it.
@@ -115,13 +113,10 @@ def split_url(
             f"a URL must look like {URL_EXAMPLE}, with no password (see LESSOR_SECRET) or options, got {_quote(text)}"
         )
     if typo := _TYPO_IN_PATH.search(path.removesuffix("/")):
-        problem = (
+        raise BadRequest(
             f"a URL must look like {URL_EXAMPLE}, got {_quote(text)}; if the {typo[0]!r} is really part of the "
             "namespace, pass that separately"
         )
-        if not allow_typos:
-            raise BadRequest(problem)
-        warn(problem)
     namespace = path.strip("/") or None
     if namespace is None and rest.endswith((",", "/")):
         warn(

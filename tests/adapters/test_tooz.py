@@ -104,12 +104,33 @@ def test_the_documented_example_runs(node: Embedded, capsys: pytest.CaptureFixtu
         ("lessor://127.0.0.1:7411?timout=5", "unknown option timout; the options are timeout, membership_timeout"),
         ("lessor://127.0.0.1:7411?lock_timeout=0", "lock_timeout must be between"),
         ("lessor://127.0.0.1:7411?leader_timeout=x", "leader_timeout must be a number of seconds"),
+        ("lessor://127.0.0.1:7411/${NAMESPACE}?timeout=5", "a URL must look like"),
         ("lessor://127.0.0.1:7411/a?namespace=b", "the URL specifies two namespaces"),
     ],
 )
 def test_an_invalid_url_is_refused(url: str, text: str) -> None:
     with pytest.raises(ToozError, match=text):
         coordination.get_coordinator(url, b"one")
+
+
+@pytest.mark.parametrize(
+    "tail", ["/shop # production", "/shop#1", "#/shop", "/shop,127.0.0.2/shop", "/${NAME}", "/a%20b", "/a/b", '/shop"']
+)
+def test_a_url_that_the_client_refuses_is_refused_for_the_same_reason(tail: str) -> None:
+    with pytest.raises(lessor.BadRequest) as by_client:
+        lessor.connect(f"lessor://127.0.0.1{tail}")
+    with pytest.raises(ToozError) as by_driver:
+        coordination.get_coordinator(f"lessor://127.0.0.1{tail}", b"one")
+    assert str(by_driver.value) == str(by_client.value)
+
+
+@pytest.mark.parametrize(
+    ("tail", "namespace"),
+    [("", "default"), ("/shop ", "shop"), ("/shop/?timeout=5", "shop"), ("?namespace=team:a/b", "team:a/b")],
+)
+def test_a_url_selects_its_namespace(tail: str, namespace: str) -> None:
+    coordinator: Any = coordination.get_coordinator(f"lessor://127.0.0.1{tail}", b"one")
+    assert coordinator._client.namespace == namespace
 
 
 def test_names_must_be_text(start: Start) -> None:
