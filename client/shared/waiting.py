@@ -1,6 +1,7 @@
 """A pending acquire that other threads or tasks can cancel."""
 
 from collections.abc import Callable
+from functools import partial
 
 from ...core.wire.commands import Claim
 from ...core.wire.inspection import ListBlockers
@@ -27,6 +28,7 @@ class Wait:
         "deadline_ms",
         "done",
         "enclosing",
+        "on_queued",
         "run_soon",
     )
 
@@ -39,6 +41,7 @@ class Wait:
         self._on_done: AcquireCallback | None = None
         self.cancelled = False
         self.done = False
+        self.on_queued: Callable[[], object] | None = None  # called if the service makes the claim wait
         self.run_soon: Callable[[Callable[[], object]], None] | None = None  # runs a step where the protocol runs
 
     def begin(
@@ -48,8 +51,8 @@ class Wait:
         self._acquire = protocol.acquire(claim, terms, on_done=self._complete, deadline_ms=deadline_ms)
         if self.cancelled:
             self._withdraw()
-        elif self.enclosing is not None:
-            self._check_once_queued(protocol, self._acquire, self.enclosing)
+        elif self.enclosing is not None or self.on_queued is not None:
+            self._acquire.on_queued = partial(self._handle_queued, protocol, self._acquire)
 
     def cancel(self) -> None:
         """Fail the wait with AcquireCancelled as soon as it is certain that nothing will be granted."""
@@ -63,8 +66,14 @@ class Wait:
         if self._protocol is not None and self._acquire is not None:
             self._protocol.abandon(self._acquire)
 
-    def _check_once_queued(self, protocol: Protocol, acquire: Acquire, enclosing: EnclosingLeases) -> None:
-        """If the claim has to wait, ask what for, and withdraw it if that is its own caller."""
+    def _handle_queued(self, protocol: Protocol, acquire: Acquire) -> None:
+        if self.on_queued is not None:
+            self.on_queued()
+        if self.enclosing is not None:
+            self._check_blockers(protocol, acquire, self.enclosing)
+
+    def _check_blockers(self, protocol: Protocol, acquire: Acquire, enclosing: EnclosingLeases) -> None:
+        """Ask what the claim is waiting for, and withdraw it if that is its own caller."""
 
         def on_blockers(result: ResultOrError) -> None:
             if isinstance(result, Blockers) and not self.done and not self.cancelled:
@@ -72,7 +81,7 @@ class Wait:
                 if self._deadlock is not None:
                     self.cancel()
 
-        acquire.on_queued = lambda: protocol.call(ListBlockers(acquire.claim), on_done=on_blockers)
+        protocol.call(ListBlockers(acquire.claim), on_done=on_blockers)
 
     def _withdraw(self) -> None:
         protocol, acquire = self._protocol, self._acquire

@@ -14,12 +14,14 @@ from ..errors import ClientClosed, LessorError, Unavailable
 from ..runtime import green
 from ..runtime.process import check_fork, finalize, retain_for_parent
 from ..runtime.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer
+from ..runtime.task_ids import running_loop_id
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms
 from ..shared.callbacks import Callbacks, run_callbacks
 from ..shared.connection import CLOSE_TIMEOUT_MS, BaseConnection, Starter
 from ..shared.waiting import Wait
 from .engine import Engine
+from .task_id import warn_about_event_loop
 from .wake_chain import Waiter
 
 R = TypeVar("R")
@@ -140,6 +142,8 @@ class BlockingConnection(BaseConnection):
             raise
 
     def _acquire_job(self, claim: Claim, terms: LeaseTerms, wait: Wait) -> RequestJob[AcquireResult, Wait]:
+        if running_loop_id() is not None:
+            wait.on_queued = warn_about_event_loop
         return RequestJob(self, partial(self._start_acquire, claim, terms, wait), on_abandon=Wait.abandon)
 
     def _result_or_error(self, pending: PendingResult[R]) -> R | LessorError:

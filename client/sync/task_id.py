@@ -2,9 +2,9 @@
 
 import functools
 import logging
-import sys
 import threading
 
+from ..runtime.engine_log import log_from_engine
 from ..runtime.green import spawned_greenlet
 from ..runtime.task_ids import current_thread_id
 from ..shared.client_ref import EventLoop
@@ -19,16 +19,20 @@ def current_task() -> object:
 
 def client_scope() -> EventLoop | None:
     """Return what the threads that can share a client have in common: nothing, since any of them can."""
-    asyncio = sys.modules.get("asyncio")
-    if asyncio is not None and asyncio._get_running_loop() is not None:  # noqa: SLF001 - exported despite the underscore
-        _warn_about_event_loop()
     return None
 
 
 @functools.cache
-def _warn_about_event_loop() -> None:
-    """Warn once instead of raising, because notebooks run all their code inside an event loop."""
-    logging.getLogger("lessor.client.lock").warning(
-        "lessor's blocking client blocks the event loop while it waits, and fails if the holder is a task of the same "
-        "loop; in a coroutine, use `lessor.aio`, as in `async with lessor.aio.lock(...)`"
+def warn_about_event_loop() -> None:
+    """Warn once that a queued caller is blocking its event loop. This runs in the engine thread.
+
+    Notebooks run all their code inside an event loop, so this must not raise, and its advice must be safe there too.
+    """
+    log_from_engine(
+        logging.getLogger("lessor.client.lock"),
+        logging.WARNING,
+        "waiting for a lock blocks the event loop of this thread, and never ends if the holder needs that loop. In a "
+        "notebook's cell, no change is needed. In a coroutine, move the whole locked block into a function, and call "
+        "it with `await asyncio.to_thread(function)`; `lessor.aio.lock` suits only code that never blocks the loop, "
+        "since the loop renews its lease",
     )

@@ -111,14 +111,24 @@ def test_a_conflicting_lock_inside_the_block_is_refused_instead_of_waiting_forev
         pass
 
 
-def test_the_blocking_lock_warns_inside_an_event_loop(caplog):
-    async def endpoint():
-        with lessor.lock("x"):
+def test_the_blocking_lock_warns_inside_an_event_loop_only_if_it_has_to_wait(client, caplog):
+    def wait_for_the_holder():
+        with pytest.raises(lessor.AcquireTimeout), lessor.lock("held", timeout=0.05):
             pass
+        return "blocks the event loop" in caplog.text
 
-    task_id._warn_about_event_loop.cache_clear()
-    asyncio.run(endpoint())
-    assert "lessor.aio.lock" in caplog.text
+    async def cell():
+        with lessor.lock("free"), lessor.try_lock("held") as lease:
+            assert lease is None
+        assert not task_id.warn_about_event_loop.cache_info().currsize
+        until(wait_for_the_holder, "the warning")
+
+    task_id.warn_about_event_loop.cache_clear()
+    with client.lock("held"):
+        assert not wait_for_the_holder(), "no loop is running"
+        asyncio.run(cell())
+    assert "notebook" in caplog.text
+    assert "asyncio.to_thread" in caplog.text
 
 
 @pytest.mark.parametrize("function", [lessor.lock, lessor.try_lock, lessor.aio.lock, lessor.aio.try_lock])
