@@ -30,3 +30,8 @@ class Loss(enum.Enum):
     MAX_HOLD = "max hold"
     NO_PROGRESS = "no progress"
     FAILED = "client failed"
+
+
+def format_loss(loss: Loss | None, reason: str) -> str:
+    """Phrase the reason for a loss for use in a sentence. An operator's own words are marked as such."""
+    return f"an operator broke it: {reason}" if loss is Loss.BROKEN else reason

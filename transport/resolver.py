@@ -181,8 +181,8 @@ class AddressSelector:
         self.endpoint = endpoint
         self.all_tried = False  # whether every address has been tried at least once
         name, self._port = _split_endpoint(endpoint)
-        self._host = get_host(name)
-        self._ips = self._host.first_addresses()
+        self.host = get_host(name)
+        self._ips = self.host.first_addresses()
         self._untried = self._candidates()
         self._unreachable_since: float | None = None
         self._timeout_s = TIMEOUT_S
@@ -208,13 +208,13 @@ class AddressSelector:
         if now < self._revalidate_at:
             return None
         if self._revalidate_after_lookup is None:
-            self._revalidate_after_lookup = self._host.lookups_started
-        if self._host.cached_sequence <= self._revalidate_after_lookup:
-            self._host.refresh()  # no fresh result yet: the lookup is in flight, or the name does not resolve
+            self._revalidate_after_lookup = self.host.lookups_started
+        if self.host.cached_sequence <= self._revalidate_after_lookup:
+            self.host.refresh()  # no fresh result yet: the lookup is in flight, or the name does not resolve
             return None
         self._revalidate_after_lookup = None
         self._revalidate_at = now + REVALIDATE_S
-        self._ips = self._host.cached_addresses
+        self._ips = self.host.cached_addresses
         if self.address in self._candidates():
             return None
         self._is_switching = True
@@ -226,7 +226,7 @@ class AddressSelector:
         now = monotonic()
         if self._unreachable_since is None:
             self._unreachable_since = now
-        ips = self._host.addresses()
+        ips = self.host.addresses()
         if set(ips) != set(self._ips):
             self._ips = ips
             self._untried = self._alternatives()
@@ -239,6 +239,10 @@ class AddressSelector:
             self._timeout_s = min(2 * self._timeout_s, TIMEOUT_S_MAX)
             self._untried = [*self._alternatives(), self.address]
         return self._advance(now)
+
+    def list_addresses(self) -> list[str]:
+        """Return an endpoint for each address in the latest lookup."""
+        return [f"tcp://{ip}:{self._port}" for ip in self.host.cached_addresses]
 
     def _candidates(self) -> list[str]:
         return [f"tcp://{ip}:{self._port}" for ip in self._ips]

@@ -181,6 +181,7 @@ class LoopEngine:
             unavailable.__cause__ = error
             self.stop()
             self.protocol.fail_all(unavailable)
+            self._pump.losses.flush()
         except MemoryError:
             self.loop.call_later(FAILURE_RETRY_S, self._fail, error)
 

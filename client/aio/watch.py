@@ -12,7 +12,8 @@ from ..clock import now_ms
 from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed, ServiceBusy, Unavailable
 from ..runtime.process import register_fork_hook
-from ..sansio.calls import ResultCallback
+from ..sansio.calls import ResultCallback, ResultOrError
+from ..sansio.cluster import NO_HISTORY
 from ..sansio.watch import MIN_REQUEST_TIMEOUT_S, RETRY_S, WatchEvent
 from ..shared.progress_log import WatchLog
 from .watch_io import Closed, WatchIO
@@ -136,22 +137,32 @@ class Watch(WatchIO):
     async def _poll(self, deadline: float | None = None) -> None:
         request = self._state.next_request()
         check_operation(request.operation)
+        history = NO_HISTORY
 
         def start(*, on_done: ResultCallback, deadline_ms: int) -> None:
             if deadline is not None:
                 remaining_s = max(MIN_REQUEST_TIMEOUT_S, deadline - self._now())
                 deadline_ms = min(deadline_ms, now_ms() + int(1000 * remaining_s))
+            protocol = self._connection.protocol
+
+            def done(result: ResultOrError) -> None:
+                nonlocal history
+                history = protocol.history  # read it now, since it may change again before the reader wakes up
+                on_done(result)
+
             if self._set_interrupt(on_done):
-                self._connection.protocol.call(request.operation, on_done=on_done, deadline_ms=deadline_ms)
+                self._state.begin_request(protocol.history)
+                protocol.call(request.operation, on_done=done, deadline_ms=deadline_ms)
             else:
                 on_done(Closed())
 
         try:
-            self._state.handle_page(request.parse(await self._connection.request(start)))
+            page = request.parse(await self._connection.request(start))
         except Closed:
             raise (self._close_error or Closed()) from None
         finally:
             self._interrupt = None
+        self._state.handle_page(page, history)
         self._log.record_success()
         self._next_poll_at = self._now() + self._state.next_poll_interval()
 

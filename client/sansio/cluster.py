@@ -14,6 +14,7 @@ import enum
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from ...core.value import value
 from ...core.wire import versions
 from ...core.wire.requests import Announce
 
@@ -39,6 +40,35 @@ class ResponseOrigin(enum.Enum):
 
 
 OURS: Final = ResponseOrigin.OURS
+
+
+def explain_replacement(origin: ResponseOrigin, endpoint: str, *, is_local: bool) -> str:
+    """Return a warning for a client that has met a different cluster, or an earlier state of its own."""
+    if is_local:
+        cause = "the directory was deleted or replaced"
+    elif origin is ResponseOrigin.RESTORED:
+        cause = "the servers' disks were restored from a snapshot, or a second server runs on a copy of them"
+    else:
+        cause = "a server has lost its volume, or a second server is running at the same address"
+    return (
+        f"{origin.value} at {endpoint}, so it may grant locks that are still held. "
+        f"Unless that was planned, the likely cause is that {cause}"
+    )
+
+
+@value
+class History:
+    """Identifies a sequence of revisions. A cluster that is rolled back keeps its identity, but repeats revisions."""
+
+    cluster: int = 0  # 0 if unknown
+    replacements: int = 0  # how many the client has seen, including rollbacks; a forked child starts again at 0
+
+    def continues(self, earlier: "History") -> bool:
+        """Return whether the revisions of an earlier response mean the same in this history."""
+        return self.replacements <= earlier.replacements and earlier.cluster in (0, self.cluster)
+
+
+NO_HISTORY: Final = History()
 
 
 class ClusterTracker:

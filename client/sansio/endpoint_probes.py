@@ -4,10 +4,12 @@ A probe is a status request; its response carries the identity of the node's clu
 endpoint. The client's first request starts a round, as does any endpoint that later reports an unexpected identity. In
 addition, each new connection is probed once.
 
+A host name may lead to several servers, so a round also probes each address of a name that has more than one.
+
 An identity is valid only while its connection lasts, so a cluster that was replaced or restored causes no conflict.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
@@ -33,6 +35,9 @@ RETRY_MS: Final = 20
 REPEAT_MS: Final = 1_000
 """The interval at which unanswered probes are resent, and at which conflicting endpoints are probed."""
 
+ADDRESSES_MAX: Final = 16
+"""How many addresses of one name are probed. Each takes four file descriptors, and a cluster has far fewer nodes."""
+
 
 @dataclass(slots=True)
 class _Probe:
@@ -46,11 +51,13 @@ class _Probe:
 
 
 class EndpointProbes:
-    """Compares the cluster identities that a client's endpoints report. Inactive with a single endpoint."""
+    """Compares the cluster identities that a client's endpoints report. Inactive with a single address."""
 
     def __init__(self, configured: Sequence[str]) -> None:
         self._configured = tuple(dict.fromkeys(configured))
+        self._names: dict[str, str] = {}  # for each probed address, the configured endpoint that resolves to it
         self._enabled = len(self._configured) > 1
+        self.on_conflict: Callable[[str], None] = lambda _: None  # called with the message when a conflict begins
         self._identities: dict[str, int] = {}  # never 0: an old or uninitialized node cannot cause a conflict
         self._probes: dict[str, _Probe] = {}
         self._connected: set[str] = set()
@@ -66,6 +73,15 @@ class EndpointProbes:
         """Return the error message if two endpoints belong to different clusters, otherwise ""."""
         if len(self._identities) < 2 or len(set(self._identities.values())) < 2:
             return ""
+        addresses = {address: identity for address, identity in self._identities.items() if address in self._names}
+        for first, identity in sorted(addresses.items()):
+            name = self._names[first]
+            for second in sorted(addresses):
+                if self._names[second] == name and addresses[second] != identity:
+                    return (
+                        f"{name} leads to {first} and {second}, which belong to different clusters and could both "
+                        "grant the same lock; a single server must have exactly one replica, so stop the newer one"
+                    )
         (first, identity), *others = sorted(self._identities.items())
         second = next(endpoint for endpoint, other in others if other != identity)
         return (
@@ -82,6 +98,10 @@ class EndpointProbes:
         """Whether there is nothing to probe or compare, which is the usual case."""
         return self._round_start_ms is None and not self._probes and len(self._identities) < 2
 
+    def is_address(self, endpoint: str) -> bool:
+        """Return whether an endpoint is probed because a configured name resolves to it."""
+        return endpoint in self._names
+
     def is_foreign(self, endpoint: str, cluster: int, now_ms: int) -> bool:
         """Return whether an endpoint belongs to a different cluster while `cluster` may still be running."""
         if not cluster or self._identities.get(endpoint, cluster) == cluster:
@@ -92,14 +112,27 @@ class EndpointProbes:
         if self._round_start_ms is None:
             return 0
         deadlines = [0]
-        for probe in self._probes.values():
+        for endpoint, probe in self._probes.items():
             if probe.connected_at_ms is not None:
                 deadlines.append(probe.connected_at_ms + RESPONSE_WAIT_MS)
-            elif not probe.refused and self._responded_at_ms is None:
+            elif probe.refused or not self._may_connect(endpoint):
+                continue
+            elif self._responded_at_ms is None:
                 deadlines.append(self._round_start_ms + RESPONSE_WAIT_MS)
-            elif not probe.refused and self._responded_at_ms is not None:
+            else:
                 deadlines.append(self._responded_at_ms + CONNECT_WAIT_MS)
         return max(deadlines)
+
+    def _may_connect(self, endpoint: str) -> bool:
+        """Return False for an address of a family that has not worked for its name. That is common, as with IPv6."""
+        if (name := self._names.get(endpoint)) is None:
+            return True
+        family = [
+            other
+            for other, its_name in self._names.items()
+            if its_name == name and _is_ipv6(other) == _is_ipv6(endpoint)
+        ]
+        return any(other in self._connected for other in family)
 
     # --- events ------------------------------------------------------------------------------------------------------
 
@@ -108,11 +141,30 @@ class EndpointProbes:
         if self._enabled and not self._last_number:
             self._begin_round(now_ms)
 
+    def set_addresses(self, name: str, addresses: Sequence[str], now_ms: int) -> None:
+        """Compare the addresses that a configured endpoint now resolves to, if it has several and any is new."""
+        if name not in self._configured:
+            return
+        current = sorted(addresses)[:ADDRESSES_MAX] if len(addresses) > 1 else []
+        for former in [address for address, its_name in self._names.items() if its_name == name]:
+            if former not in current:
+                del self._names[former]
+                self._identities.pop(former, None)
+                self._probes.pop(former, None)
+        new = [address for address in current if address not in self._names and address not in self._configured]
+        self._names |= dict.fromkeys(new, name)
+        self._enabled |= bool(new)
+        if new and self._round_start_ms is None:
+            self._begin_round(now_ms)
+        else:
+            for address in new:
+                self._probe(address, now_ms)
+
     def handle_connect(self, endpoint: str, now_ms: int) -> None:
         """Probe a new connection."""
         self._identities.pop(endpoint, None)
-        if self._enabled and endpoint in self._configured:
-            self._connected.add(endpoint)
+        self._connected.add(endpoint)
+        if self._enabled and (endpoint in self._configured or endpoint in self._names):
             self._probe(endpoint, now_ms)
 
     def handle_disconnect(self, endpoint: str) -> None:
@@ -151,9 +203,12 @@ class EndpointProbes:
             return
         if identity and identity != self._identities.get(endpoint):
             unexpected = {cluster, *self._identities.values()} - {0, identity}
-            if unexpected and self._round_start_ms is None and not self.find_conflict():
+            had_conflict = bool(unexpected and self.find_conflict())
+            if unexpected and self._round_start_ms is None and not had_conflict:
                 self._begin_round(now_ms)
             self._identities[endpoint] = identity
+            if unexpected and not had_conflict and (conflict := self.find_conflict()):
+                self.on_conflict(conflict)
         if self._round_start_ms is not None and self._responded_at_ms is None:
             self._responded_at_ms = now_ms
 
@@ -161,7 +216,7 @@ class EndpointProbes:
         self._round_start_ms, self._responded_at_ms = now_ms, None
         self._identities.clear()  # a connection may have died without the client noticing yet
         self._probes.clear()
-        for endpoint in self._configured:
+        for endpoint in (*self._configured, *self._names):
             self._probe(endpoint, now_ms)
 
     def _probe(self, endpoint: str, at_ms: int) -> None:
@@ -209,3 +264,7 @@ class EndpointProbes:
         if self._responded_at_ms is not None:
             due.append(self._responded_at_ms + ROUND_MS)
         return min([at_ms for at_ms in due if at_ms > now_ms], default=None)
+
+
+def _is_ipv6(endpoint: str) -> bool:
+    return "[" in endpoint

@@ -91,6 +91,7 @@ class HeldLeases:
 
     def __init__(self, requests: RequestTable, session: SessionManager, *, random: Callable[[], float]) -> None:
         self.held: dict[int, LeaseRecord] = {}
+        self.on_lost: Callable[[LeaseRecord], None] = lambda _: None  # unless the holder expected the loss
         self._requests = requests
         self._timers = requests.timers
         self._session = session
@@ -273,6 +274,8 @@ class HeldLeases:
             if table.get(lease.token) is lease:
                 del table[lease.token]
         _set_state(lease, state)
+        if state is LeaseState.LOST and not lease.is_loss_expected:
+            self.on_lost(lease)
 
     def mark_released(self, lease: LeaseRecord, reason: str) -> None:
         """Mark a lease as released, or as lost if its deadline has already passed."""

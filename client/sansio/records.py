@@ -98,6 +98,18 @@ class LeaseRecord:
         """Whether the lease is renewed in the background, at its holder's request or because it is pinned."""
         return self.auto_renew or self.pinned
 
+    @property
+    def is_left_to_expire(self) -> bool:
+        """Whether the holder means the lease to outlive its work, as a cool-down or for someone else to finish."""
+        return self.detached and not self.auto_renew
+
+    @property
+    def is_loss_expected(self) -> bool:
+        """Whether a lost lease has ended as its holder intended. In a forked child, the parent still holds it."""
+        if self.is_left_to_expire:
+            return self.loss not in (Loss.BROKEN, Loss.REPLACED)
+        return self.loss is Loss.FORK
+
 
 AcquireResult: TypeAlias = LeaseRecord | Result
 """The lease if it was granted, otherwise the service's response, such as `Denied`."""

@@ -16,6 +16,7 @@ from .. import operations
 from ..normalization import normalize
 from ..operations import Events, PreparedRequest
 from ..resources import Name, to_path
+from .cluster import NO_HISTORY, History
 
 
 @value
@@ -72,6 +73,7 @@ class WatchState:
         self.below = below or name is None
         self._name = name
         self._cursor = since  # the last revision read; None until the current one is known
+        self._history: History | None = None  # the one that the cursor belongs to; None until it is known
         self._pending: deque[WatchEvent] = deque()
         self.is_wanted: Callable[[Event], bool] = lambda _: True  # whether an event on the feed is worth a poll
         self.has_feed = True  # whether a feed was connected when it was last read
@@ -104,14 +106,21 @@ class WatchState:
     def _request_since(self, revision: int) -> PreparedRequest[Events]:
         return operations.events_since(self.namespace, self._name, revision, below=self.below)
 
-    def handle_page(self, page: Events) -> None:
-        """Handle the response to `next_request`."""
+    def begin_request(self, history: History) -> None:
+        """Take the starting revision to belong to the history that the client knows at the first request."""
+        self._history = self._history or history
+
+    def handle_page(self, page: Events, history: History = NO_HISTORY) -> None:
+        """Handle the response to `next_request`. Without `history`, a new cluster's revisions could pass as ours."""
+        is_replaced = self._history is not None and not history.continues(self._history)
+        self._history = history
         if self._cursor is None:
             self._cursor = self.revision = page.revision
             self._catching_up = self._hinted_revision > page.revision
             return
-        if not page.start <= self._cursor <= page.revision:
-            # The cursor is another cluster's. Revisions jump ahead after a restore, and go back on an empty disk.
+        if not self._cursor and page.missed > page.start:
+            self._cursor = page.start  # the reader wants all events, and the gap says that it cannot have them
+        if is_replaced or not page.start <= self._cursor <= page.revision:  # the cursor is another cluster's
             self._cursor, self._hinted_revision, self._catching_up = page.start, 0, True
             self._unwanted_revision = 0
             # Not a new type, because existing readers take anything but a `Missed` for an event.

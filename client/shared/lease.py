@@ -18,7 +18,7 @@ from ..runtime.process import check_fork
 from ..runtime.stopping import SIGNALS
 from ..sansio.calls import ResultCallback, ignore_result
 from ..sansio.records import LeaseRecord
-from ..states import LeaseState, Loss
+from ..states import LeaseState, Loss, format_loss
 from ..ticket import Ticket
 from . import telemetry
 from .connection import BaseConnection, SettableEvent
@@ -31,10 +31,6 @@ if TYPE_CHECKING:
 _LOST_RELEASE_TIMEOUT_MS = 1_000
 
 _OWNERSHIP_LOSSES: Final = (Loss.FORK, Loss.TAKEN_OVER, Loss.STOLEN, Loss.REPLACED)
-
-
-def _format_loss(loss: Loss | None, reason: str) -> str:
-    return f"an operator broke it: {reason}" if loss is Loss.BROKEN else reason
 
 
 class BaseLease:
@@ -136,7 +132,7 @@ class BaseLease:
     @property
     def why_lost(self) -> str:
         """Like `lost_reason`, but phrased for use in a sentence: a reason given by an operator is marked as such."""
-        return _format_loss(*self._get_loss())
+        return format_loss(*self._get_loss())
 
     @property
     def loss(self) -> Loss | None:
@@ -319,8 +315,7 @@ class BaseLease:
     def _traced(self) -> Self:
         """Start measuring a lease that this client has just obtained, if telemetry is on."""
         tools, record = telemetry.instruments, self._raw_record
-        # A detached lease that is not renewed is meant to be handed over or to expire, which is no loss.
-        if tools is not None and (record.auto_renew or not record.detached):
+        if tools is not None and not record.is_left_to_expire:
             self._span = telemetry.HoldSpan(tools, self._connection, record)
             self._add_hook(self._span.handle_change)
         return self
@@ -360,12 +355,12 @@ class BaseLease:
         if self.held:
             return None, None
         loss, reason = self._get_loss()
-        lost = LeaseLost(f"{self.name!r} was lost before {action}: {_format_loss(loss, reason)}", loss)
+        lost = LeaseLost(f"{self.name!r} was lost before {action}: {format_loss(loss, reason)}", loss)
         return lost if reason else None, min(_LOST_RELEASE_TIMEOUT_MS, self._connection.request_timeout_ms) / 1000
 
     def _make_lost_error(self) -> LeaseLost:
         loss, reason = self._get_loss()
-        return LeaseLost(f"{self.name!r} is no longer held: {_format_loss(loss, reason) or 'it was released'}", loss)
+        return LeaseLost(f"{self.name!r} is no longer held: {format_loss(loss, reason) or 'it was released'}", loss)
 
     def expire_time_unsafe(self) -> int:
         """Return the deadline in milliseconds since the epoch on *this machine's wall clock*.

@@ -157,11 +157,14 @@ def _is_derived(credentials: Credentials) -> bool:
 
 
 def _describe_rejection(endpoint: str, credentials: Credentials) -> str:
-    cause = "the key is unknown or has been removed"
+    cause = (
+        "the key is unknown or has been removed. If it used to work and nobody has removed it, the likely cause is "
+        "that a server has lost its volume, or a second server is running at the same address"
+    )
     if _is_derived(credentials):  # the node does have one of its values
         cause = "this is not the node's port for clients, or the node lacks the first of two secrets"
     elif not isinstance(credentials.source, Path):
-        cause += "; get a new one with `lessor keys issue`"
+        cause += ". Otherwise, get a new one with `lessor keys issue`"
     return f"{endpoint} rejected the key of {credentials.name!r} in {credentials.source}: {cause}"
 
 

@@ -13,6 +13,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 from lessor.client.operations import Events
+from lessor.client.sansio.cluster import History
 from lessor.client.sansio.watch import POLL_INTERVAL_MAX_S, POLL_INTERVAL_NO_FEED_S, Missed, WatchState
 from lessor.core import limits
 from lessor.core.limits import EVENT_PAGE_MAX, LIST_SEARCH_MAX
@@ -113,6 +114,33 @@ def test_a_new_cluster_is_read_from_its_start() -> None:
     state.handle_page(Events((), 2, 0))
     state.handle_page(Events((event(2),), 2, 0))
     assert drained(state) == [Missed(1, 0, reset=True), event(2)]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "is_reset"),
+    [
+        (History(7, 0), History(8, 1), True),
+        (History(7, 0), History(7, 1), True),  # rolled back
+        (History(7, 1), History(8, 0), True),  # forked, and then replaced
+        (History(7, 1), History(7, 0), False),  # forked
+        (History(0, 0), History(7, 0), False),  # the first response
+    ],
+)
+def test_a_new_cluster_that_has_passed_the_cursor_is_a_reset(
+    before: History, after: History, *, is_reset: bool
+) -> None:
+    state = WatchState("n", "x", 5, below=False)
+    state.begin_request(before)
+    state.handle_page(Events((event(9),), 9, 0), after)
+    assert drained(state) == [Missed(1, 0, reset=True) if is_reset else event(9)]
+    state.handle_page(Events((event(10),), 10, 0), after)
+    assert drained(state) == [event(10)]
+
+
+def test_a_watch_from_the_beginning_counts_lost_events_from_the_start_of_a_single_server() -> None:
+    state = WatchState("n", "x", 0, below=False)
+    state.handle_page(Events((event(1030),), 1030, 1020, start=1000))
+    assert drained(state) == [Missed(1001, 1020), event(1030)]
 
 
 def test_events_that_a_restored_cluster_has_lost_are_counted_from_its_start() -> None:

@@ -1,6 +1,7 @@
 """A client whose endpoints span two clusters starts nothing new, keeps its leases and recovers unaided."""
 
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -251,3 +252,59 @@ def test_a_single_endpoint_is_not_probed() -> None:
     probes.start(0)
     probes.handle_connect(A, 0)
     assert (probes.take_output(0), probes.can_send(0)) == ([], True)
+
+
+NAME, IPV6 = "tcp://locks.test:7411", "tcp://[fd00::1]:7411"
+
+
+class Named:
+    """The probes of a client that has one host name, whose addresses are all it is told about."""
+
+    def __init__(self, *addresses: str) -> None:
+        self.probes, self.conflicts = EndpointProbes([NAME]), list[str]()
+        self.probes.on_conflict = self.conflicts.append
+        self.probes.start(0)
+        self.probes.mark_used(NAME)
+        self.probes.set_addresses(NAME, addresses, 0)
+
+    def respond(self, identities: dict[str, int], now_ms: int = 1) -> None:
+        for endpoint in identities:
+            self.probes.handle_connect(endpoint, now_ms)
+        for endpoint, frame in self.probes.take_output(now_ms):
+            if endpoint in identities:
+                status = SimpleNamespace(number=decode_packet(frame)[-1].number, identity=identities[endpoint])
+                self.probes.handle_status(endpoint, status, 0, now_ms)
+
+
+def test_a_name_with_one_address_is_not_probed() -> None:
+    named = Named(A)
+    named.probes.handle_connect(NAME, 1)
+    assert (named.probes.take_output(1), named.probes.is_idle) == ([], True)
+
+
+@pytest.mark.parametrize(("silent", "waits"), [(IPV6, False), (B, True)], ids=["other family", "same family"])
+def test_a_silent_address_delays_requests_only_if_its_family_works(silent: str, *, waits: bool) -> None:
+    named = Named(A, silent)
+    named.respond({NAME: 7, A: 7})
+    assert [named.probes.can_send(at_ms) for at_ms in (1, 1 + CONNECT_WAIT_MS)] == [not waits, True]
+
+
+@pytest.mark.parametrize("second", [B, IPV6])
+def test_the_addresses_of_a_name_are_compared(second: str) -> None:  # P3
+    named = Named(A, second)
+    named.respond({NAME: 7, A: 7, second: 8})
+    assert not named.probes.can_send(10**6)
+    assert [text.partition(", which")[0] for text in named.conflicts] == [f"{NAME} leads to {A} and {second}"]
+
+
+def test_a_rolling_deploy_is_a_conflict_until_the_old_address_has_left_the_name() -> None:  # P3
+    named = Named(A)
+    named.probes.handle_connect(NAME, 1)
+    named.probes.set_addresses(NAME, [B, A], 10_000)
+    named.respond({NAME: 7, A: 7, B: 8}, 10_001)
+    assert len(named.conflicts) == 1
+    assert not named.probes.can_send(20_000)
+    named.probes.set_addresses(NAME, [B], 20_000)
+    named.probes.take_output(20_000)
+    assert named.probes.can_send(20_000)
+    assert sorted(named.probes.pop_idle_endpoints(NAME)) == [A, B]

@@ -1,0 +1,64 @@
+"""Logs the leases that a client loses. A holder that never checks its lease would otherwise overlap in silence."""
+
+import logging
+from dataclasses import dataclass, field
+from typing import Final
+
+from ..runtime.engine_log import log_from_engine
+from ..sansio.protocol import Protocol
+from ..sansio.records import LeaseRecord
+from ..states import Loss, format_loss
+
+INTERVAL_MS: Final = 1_000
+"""The minimum interval between two reports. The losses in between share a line, so that they cannot flood a log."""
+
+NAMES_MAX: Final = 10
+"""How many leases a line names. It counts the others."""
+
+log = logging.getLogger(__name__)
+
+
+@dataclass(slots=True)
+class _Losses:
+    """The unreported losses of one kind."""
+
+    count: int = 0
+    first: list[LeaseRecord] = field(default_factory=list)
+
+
+class LossLog:
+    """Reports a loss at the end of the engine's turn, after the holder has been told, and summarizes a mass loss."""
+
+    def __init__(self, protocol: Protocol) -> None:
+        self._protocol = protocol
+        self._unreported: dict[Loss | None, _Losses] = {}
+        self._next_report_ms = 0
+        protocol.report_losses(self._add)
+
+    def _add(self, lease: LeaseRecord) -> None:
+        losses = self._unreported.setdefault(lease.loss, _Losses())
+        losses.count += 1
+        if len(losses.first) < NAMES_MAX:
+            losses.first.append(lease)
+        self._protocol.call_at(self.flush, self._next_report_ms)
+
+    def flush(self) -> None:
+        """Log the unreported losses now."""
+        unreported, self._unreported = self._unreported, {}
+        for losses in unreported.values():
+            self._next_report_ms = self._protocol.now_ms + INTERVAL_MS
+            log_from_engine(log, logging.WARNING, "%s", _describe(losses))
+
+
+def _describe(losses: _Losses) -> str:
+    lease = losses.first[0]
+    cause = format_loss(lease.loss, lease.reason)
+    if losses.count == 1:
+        return f"the lease on {_format_name(lease)} was lost: {cause}"
+    names = ", ".join([_format_name(each) for each in losses.first])
+    others = f" and {losses.count - NAMES_MAX} more" if losses.count > NAMES_MAX else ""
+    return f"{losses.count} leases were lost, on {names}{others}. For the first, {cause}"
+
+
+def _format_name(lease: LeaseRecord) -> str:
+    return f"{'/'.join(lease.path)!r} (token {lease.token})"
