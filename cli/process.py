@@ -5,7 +5,9 @@ import io
 import os
 import signal
 import sys
-from typing import Final
+from typing import Final, NoReturn
+
+from .exit_codes import SIGNALLED
 
 STDIN, STDOUT, STDERR = range(3)
 
@@ -54,7 +56,16 @@ def _reset_signals() -> None:
         return
     if signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN:
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    # A container's first process receives only signals that it handles or blocks. The image starts it with SIGTERM
+    # blocked, so one that was sent while Python started is delivered by the last line.
+    if os.getpid() == 1 and signal.getsignal(signal.SIGTERM) is signal.SIG_DFL:
+        signal.signal(signal.SIGTERM, exit_as_by_default)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
+
+
+def exit_as_by_default(signum: int, _frame: object) -> NoReturn:
+    """Stand in for a signal's default action, which the kernel does not apply to PID 1."""
+    os._exit(SIGNALLED + signum)
 
 
 def is_broken_pipe(error: OSError) -> bool:

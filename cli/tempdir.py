@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from ..platforms.posix import TERMINATION_SIGNALS
+from .process import exit_as_by_default
 
 
 @dataclass(slots=True)
@@ -28,9 +29,8 @@ def temporary_directory(prefix: str, parent: Path | None = None) -> Iterator[Tem
     Signals that are ignored or already have a handler are left alone.
     """
     previous = {signum: signal.getsignal(signum) for signum in TERMINATION_SIGNALS}
-    signals = [
-        signum for signum, handler in previous.items() if handler in (signal.SIG_DFL, signal.default_int_handler)
-    ]
+    defaults = (signal.SIG_DFL, signal.default_int_handler, exit_as_by_default)
+    signals = [signum for signum, handler in previous.items() if handler in defaults]
     pending: list[int] = []
 
     def defer(signum: int, _frame: Any) -> None:
