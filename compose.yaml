@@ -25,7 +25,6 @@ x-environment: &environment
   LESSOR_JOIN: "yes" # on an empty volume, wait for `init` or `member replace`
   LESSOR_CLUSTER: 1=tcp://node1:7411,2=tcp://node2:7411,3=tcp://node3:7411${LESSOR_MORE_MEMBERS:-}
   LESSOR_DATA: /data
-  LESSOR_BIND: 0.0.0.0
 
 services:
   node1:
@@ -78,8 +77,6 @@ services:
       node2: {condition: service_started}
       node3: {condition: service_started}
     environment: *endpoints
-    healthcheck:
-      disable: true
     command: ["init", "--request-timeout", "2m"]
 
   client:
@@ -87,8 +84,6 @@ services:
     profiles: [client] # started by `run`, not by `up`
     restart: "no"
     environment: *endpoints
-    healthcheck:
-      disable: true
     command: ["status"]
 
 # `down --volumes` deletes the cluster. The next `up` creates a new one, whose fencing tokens start over.

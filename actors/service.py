@@ -77,7 +77,6 @@ def _open_node(config: NodeConfig, on_fatal: Callable[[str, BaseException], None
     try:
         return Node(config, on_fatal)
     except AddressInUse:  # ZeroMQ reports an unknown host name like any other failure to bind
-        endpoint = f"tcp://{config.bind}:1" if config.bind else config.endpoints[config.node]
-        if reason := describe_unresolved_hosts([endpoint]):
+        if reason := describe_unresolved_hosts([config.listen_endpoint]):
             raise AddressInUse(f"{reason}; set --bind to the address to listen on") from None
         raise

@@ -5,8 +5,15 @@ once, so it follows a change of address by exiting and being restarted.
 """
 
 from collections.abc import Iterable, Sequence
+from typing import Final
 
 from .value import value
+
+ALL_INTERFACES: Final = "*"
+"""The host that stands for every address of the machine, in each address family that the machine has.
+
+`0.0.0.0` does not include IPv6, because a firewall that was written for it may not cover IPv6.
+"""
 
 
 @value
@@ -34,7 +41,7 @@ def describe_loopback(host: str, listening: Sequence[str], remote_peer: int) -> 
     """Explain why a node that listens only on loopback addresses cannot work with a peer on another machine."""
     return (
         f"{host} resolves to {', '.join(listening)} on this machine, a loopback address that node {remote_peer} cannot "
-        "reach; set --bind to this machine's address, or to 0.0.0.0 for all interfaces, or correct /etc/hosts"
+        "reach; set --bind to this machine's address, or to '*' for all interfaces, or correct /etc/hosts"
     )
 
 

@@ -13,6 +13,7 @@ from typing import Final
 from ..core import limits
 from ..core.endpoints import parse
 from ..core.errors import BadRequest, LessorError
+from ..core.listening import ALL_INTERFACES
 
 LOWEST_PORT: Final = 10_000
 PORT_MAX: Final = 65_535
@@ -82,13 +83,26 @@ def reserve_base_port(host: str = "127.0.0.1") -> Iterator[int]:
 
 
 def parse_host(text: str) -> str:
-    """Validate a host name or an IP address to listen on. An empty string means no host."""
+    """Validate a host name, an IP address or `ALL_INTERFACES` to listen on. An empty string means no host."""
+    if text == ALL_INTERFACES:
+        return text
     try:
         if ":" in text:  # either an IPv6 address or a stray port number
             ipaddress.IPv6Address(text.removeprefix("[").removesuffix("]"))
         return parse(f"tcp://{text}:1")[0] if text else ""
     except ValueError:  # includes BadRequest
         raise BadRequest(f"must be a host name or an IP address, got {text!r}") from None
+
+
+def expand_wildcard(host: str) -> str:
+    """Return the address that stands for `ALL_INTERFACES` on this machine, or any other host unchanged.
+
+    An IPv6 socket also accepts IPv4 connections, even if no interface has an IPv6 address. Only a system that has no
+    such sockets, such as Linux with `ipv6.disable=1`, needs an IPv4 socket.
+    """
+    if host != ALL_INTERFACES:
+        return host
+    return "[::]" if socket.has_dualstack_ipv6() else "0.0.0.0"  # noqa: S104 - the operator asked for it
 
 
 def listen(host: str, port: int, hint: str, backlog: int = 100) -> socket.socket:
@@ -99,9 +113,10 @@ def listen(host: str, port: int, hint: str, backlog: int = 100) -> socket.socket
     """
     try:
         family, _, _, _, address = socket.getaddrinfo(
-            host or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+            expand_wildcard(host).strip("[]") or None, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )[0]
-        return socket.create_server(address[:2], family=family, backlog=backlog)
+        is_dual_stack = host == ALL_INTERFACES and family == socket.AF_INET6
+        return socket.create_server(address[:2], family=family, backlog=backlog, dualstack_ipv6=is_dual_stack)
     except OSError as error:
         reason = str(error.strerror).partition(" (")[0]
         raise AddressInUse(f"cannot listen on {host} port {port}: {reason}; {hint}") from None

@@ -25,9 +25,8 @@ class AddressWatch:
     def __init__(self, config: NodeConfig, listening: Sequence[str], *, is_supervised: bool) -> None:
         """`listening` holds the IP addresses that the node has bound. `is_supervised` means that it gets restarted."""
         self._is_supervised = is_supervised
-        endpoint = f"tcp://{config.bind}:1" if config.bind else config.endpoints[config.node]
-        self._host = parse_host(endpoint)
-        self._is_literal = is_ip_literal(endpoint)
+        self._host = parse_host(config.listen_endpoint)
+        self._is_literal = is_ip_literal(config.listen_endpoint)
         self._listening = listening
         # An operator who asks for a loopback address, for example because of a tunnel, gets one.
         is_accidental = is_loopback(listening) and not config.bind and not self._is_literal

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
+from ...core.diagnostics.health import LIVENESS_TIMEOUT_S
 from ...core.endpoints import LOOPBACK, parse_cluster
 from ...core.errors import BadRequest, LessorError
 from ...platforms.posix import HANGUP
@@ -22,6 +23,7 @@ from ...transport.security.secret import find_node_keys
 from .. import exit_codes
 from ..allocator import HeapTrimmer, use_single_arena
 from ..errors import MissingExtra, guard_server_import
+from ..health_file import HealthFile
 from ..log import CommandLog, add_log_format
 from ..options import Choice, host, port, positive_int
 from ..parser import Commands, Parser
@@ -62,7 +64,7 @@ file, because other users can read the command line.
 Logging: the node logs to stderr, one line per event. It is ready for clients once it logs which node is the leader.
 
 Supervision: the node exits with code 70 if a component, such as its disk or database, hangs for two minutes. It
-notifies systemd if NOTIFY_SOCKET is set.
+notifies systemd if NOTIFY_SOCKET is set. Until it hangs, it touches the file LESSOR_HEALTH_FILE every second, if set.
 
 Shutdown: SIGTERM, Ctrl-C or SIGHUP stops the node gracefully, with exit code 0. A second signal stops it immediately.
 """
@@ -71,7 +73,7 @@ lessor serve --dev                                                              
 lessor serve --data /var/lib/lessor                                                one server
 lessor serve --data /var/lib/lessor --join                                         the same, but wait for `lessor init`
 lessor serve --node-id 2 --cluster 1=tcp://h1:7411,2=tcp://h2:7411,3=tcp://h3:7411 --data /var/lib/lessor
-LESSOR_NODE_ID=3 LESSOR_CLUSTER=... LESSOR_DATA=/data lessor serve --bind 0.0.0.0  in a container
+LESSOR_NODE_ID=3 LESSOR_CLUSTER=... LESSOR_DATA=/data lessor serve --bind '*'      in a container
 """
 
 CODES: Final = "0 1 2 70 78"
@@ -85,6 +87,9 @@ SWITCH_INTERVAL_S: Final = 0.001
 in the event loop can be delayed by this much. Python's default of 5 ms would dominate request latency."""
 
 SIGNAL_POLL_S: Final = 0.5
+
+START_GRACE_S: Final = 2.0
+"""How long a signal waits for a starting node, which may need minutes to check its data or to reach its database."""
 
 FLUSH_TIMEOUT_S: Final = 0.2
 """How long to wait for pending log output to drain after a second signal."""
@@ -135,7 +140,7 @@ def register(commands: "Commands[Parser]") -> None:
         parse=host,
         default="",
         default_text=f"the host in --cluster, or {LOOPBACK}",
-        help="the address to listen on; 0.0.0.0 for all IPv4 interfaces",
+        help="the address to listen on; '*' for all interfaces, or 0.0.0.0 for IPv4 alone",
     )
     parser.option(
         "--cluster-name",
@@ -174,7 +179,7 @@ def register(commands: "Commands[Parser]") -> None:
         parse=host,
         default="",
         default_text=LOOPBACK,
-        help="the address to serve HTTP on; 0.0.0.0 for all interfaces",
+        help="the address to serve HTTP on; '*' for all interfaces",
     )
     parser.option("--parent", metavar="PID", parse=positive_int, help="exit when this parent process exits (for tests)")
     parser.set_defaults(run=run, parser=parser)
@@ -217,6 +222,7 @@ def run(options: argparse.Namespace, local: "LocalHost | None" = None) -> int:
 def _run_node(options: argparse.Namespace, command_log: CommandLog, local: "LocalHost | None") -> int:
     keys = options.keys if local else find_node_keys(options.keys)  # a local directory has its own
     serve_single.reject_exposure(options, is_authenticated=keys is not None)
+    health = None if local else HealthFile()  # a local node only helps the program that started it
     if options.parent:
         exit_with_parent(options.parent)
     if not __debug__:
@@ -240,7 +246,7 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog, local: "Loca
     sys.setswitchinterval(SWITCH_INTERVAL_S)
     command_log.start(options.log_level)
     log.debug("the file descriptor limit is %d", raise_fd_limit())
-    stop_signal = StopSignal()
+    stop_signal = StopSignal(may_abandon_start=not (local or options.is_temporary))  # those have files to remove
     config = NodeConfig(
         options.node_id,
         options.cluster,
@@ -265,6 +271,7 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog, local: "Loca
 
     try:
         with run_service(config, on_fatal, http_address=http_address, notify_socket=notify_socket) as service:
+            stop_signal.note_started()
             if options.dev:
                 serve_single.print_instructions(options, is_authenticated=keys is not None)
             if local:
@@ -275,6 +282,8 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog, local: "Loca
 
             def poll() -> str:
                 trimmer.poll()
+                if health and not service.monitor.hung_roles(LIVENESS_TIMEOUT_S):
+                    health.report_alive()
                 return local.poll(service.node) if local else ""
 
             reason = stop_signal.wait(on_poll=poll, interval_s=local.poll_interval_s if local else SIGNAL_POLL_S)
@@ -290,13 +299,18 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog, local: "Loca
 class StopSignal:
     """Turns SIGTERM, SIGINT and SIGHUP into a graceful shutdown request that does not interrupt running code."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, may_abandon_start: bool = False) -> None:
+        """With `may_abandon_start`, a signal ends the process unless `note_started` is called in `START_GRACE_S`."""
+        self._waits_for_node = not may_abandon_start
         self._received = threading.Event()
         self._name = ""
         signal.signal(signal.SIGTERM, self._handle)
         signal.signal(signal.SIGINT, self._handle)
         if signal.getsignal(HANGUP) is not signal.SIG_IGN:  # respect nohup
             signal.signal(HANGUP, self._handle)
+
+    def note_started(self) -> None:
+        self._waits_for_node = True
 
     def wait(self, *, on_poll: Callable[[], str], interval_s: float = SIGNAL_POLL_S) -> str:
         """Return the name of the first signal, or the first reason to stop that a periodic `on_poll` returns."""
@@ -313,6 +327,16 @@ class StopSignal:
             os._exit(exit_codes.SIGNALLED + signum)
         self._name = signal.Signals(signum).name
         self._received.set()
+        if not self._waits_for_node:
+            timer = threading.Timer(START_GRACE_S, self._abandon_start)
+            timer.daemon = True
+            timer.start()
+
+    def _abandon_start(self) -> None:
+        if not self._waits_for_node:  # as safe as a crash, and the node has acknowledged nothing yet
+            log.info("the node stopped on %s while it was starting", self._name)
+            drain_output(FLUSH_TIMEOUT_S)
+            os._exit(exit_codes.OK)
 
 
 def _abort(_role: str, error: BaseException) -> NoReturn:

@@ -14,7 +14,7 @@ from ...core import endpoints
 from ...core.endpoints import LOOPBACK
 from ...core.errors import BadRequest, ForeignDatabase, LessorError
 from ...core.listening import check_exposure
-from ...transport.ports import AddressInUse
+from ...transport.ports import AddressInUse, expand_wildcard
 from ...transport.resolver import resolve_host
 from ...transport.security.secret import GENERATE_COMMAND
 from ..options import port
@@ -94,7 +94,7 @@ def _reject_conflicts(options: argparse.Namespace) -> None:
 def reject_exposure(options: argparse.Namespace, *, is_authenticated: bool) -> None:
     """Exit with a usage error if a node in the short form would accept anyone from another machine."""
     if options.is_short_form:
-        addresses = [address.strip("[]") for address in resolve_host(options.bind.strip("[]"))]
+        addresses = [address.strip("[]") for address in resolve_host(expand_wildcard(options.bind).strip("[]"))]
         if problem := check_exposure(options.bind, addresses, is_authenticated=is_authenticated):
             options.parser.error(
                 f"LESSOR_SECRET is not set. {problem}; run `{GENERATE_COMMAND}`, and give that secret to this node and "

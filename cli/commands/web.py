@@ -5,14 +5,15 @@ import ipaddress
 import logging
 import signal
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from ...core import limits
 from ...transport.fd_limits import raise_fd_limit
-from ...transport.ports import format_listener_url, listen
+from ...transport.ports import format_listener_url, listen, normalize_address
 from .. import exit_codes
 from ..errors import guard_import
+from ..health_file import HealthFile
 from ..log import CommandLog, add_log_format
 from ..options import EndpointList, add_endpoints, bounded_int, host, non_empty_str, non_negative_int, port
 from ..parser import Commands, Parser, env_var_for
@@ -36,7 +37,7 @@ code as the reason. A rejected handshake has that code in the header Lessor-Erro
 """
 EXAMPLES = """
 lessor web                                                   at http://127.0.0.1:9009
-lessor web --host 0.0.0.0 --origin https://locks.example.com --access-token-file web.token
+lessor web --host '*' --origin https://locks.example.com --access-token-file web.token
 LOCKTOPUS_PORT=9010 lessor web --log-locks yes               with Locktopus settings
 """
 
@@ -102,6 +103,7 @@ def register(commands: "Commands[Parser]") -> None:
 
 
 def run(options: argparse.Namespace) -> int:
+    health = HealthFile()
     with guard_import("web", "starlette", "uvicorn", "websockets"):
         import uvicorn
         import websockets  # noqa: F401 - uvicorn would run without WebSocket support
@@ -132,9 +134,15 @@ def run(options: argparse.Namespace) -> int:
         timeout_keep_alive=KEEPALIVE_TIMEOUT_S,
         timeout_graceful_shutdown=SHUTDOWN_TIMEOUT_S,
     )
+    config.load()
+    config.loaded_app = _unmap_clients(config.loaded_app)  # before uvicorn compares them with FORWARDED_ALLOW_IPS
     listener = listen(options.host, options.port, "choose another --port or --host", backlog=2_048)
 
     class Server(uvicorn.Server):
+        async def on_tick(self, counter: int) -> bool:
+            health.report_alive()  # from the event loop, so that the reports stop if it hangs
+            return await super().on_tick(counter)
+
         async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
             await app.state.stop()
             await super().shutdown(sockets)
@@ -164,6 +172,17 @@ def check_exposure(address: str, token: str | None) -> str:
     )
 
 
+def _unmap_clients(app: Callable[..., Awaitable[None]]) -> Callable[..., Awaitable[None]]:
+    """Give IPv4 clients their usual addresses. A socket for both address families reports them as ::ffff:10.0.0.1."""
+
+    async def call(scope: dict[str, Any], receive: object, send: object) -> None:
+        if (client := scope.get("client")) and client[0].startswith("::ffff:"):
+            scope["client"] = (normalize_address(client[0]), client[1])
+        await app(scope, receive, send)
+
+    return call
+
+
 def _parse_origins(text: str) -> list[str]:
     return [part.strip() for part in text.split(",") if part.strip()]
 
@@ -177,7 +196,7 @@ def _parse_yes_no(text: str) -> bool:
 
 
 LOCKTOPUS_OPTIONS: Final[tuple[tuple[tuple[str, ...], str, Callable[[str], Any], str, str], ...]] = (
-    (("-H", "--host"), "HOST", host, "127.0.0.1", "the address to listen on; 0.0.0.0 for all interfaces"),
+    (("-H", "--host"), "HOST", host, "127.0.0.1", "the address to listen on; '*' for all interfaces"),
     (("-p", "--port"), "PORT", port, "9009", "the port to listen on; 0 picks a free port"),
     (("--log-clients",), "YES|NO", _parse_yes_no, "no", "log each connection"),
     (("--log-locks",), "YES|NO", _parse_yes_no, "no", "log each lock"),

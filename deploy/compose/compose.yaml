@@ -14,7 +14,7 @@ services:
       LESSOR_JOIN: "yes" # on an empty volume, wait for `lessor init` or `lessor member replace`
       LESSOR_ENDPOINTS: tcp://${HOST_1:?}:7411,tcp://${HOST_2:?}:7411,tcp://${HOST_3:?}:7411 # for commands in the container
       LESSOR_HTTP_PORT: 7416
-      LESSOR_HTTP_HOST: 0.0.0.0 # lets Prometheus scrape the node
+      LESSOR_HTTP_HOST: "*" # lets Prometheus scrape the node
     ulimits:
       nofile: ${OPEN_FILES:-65536} # one for each client; the engine may allow fewer
     volumes: ["data:/data"]

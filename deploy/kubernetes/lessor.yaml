@@ -71,9 +71,9 @@ spec:
                 secretKeyRef: {name: lessor-secret, key: secret, optional: true}
             - {name: LESSOR_JOIN, value: "yes"} # on an empty volume, wait for `lessor init` or `lessor member replace`
             - {name: LESSOR_DATA, value: /data}
-            - {name: LESSOR_BIND, value: 0.0.0.0}
+            - {name: LESSOR_BIND, value: "*"}
             - {name: LESSOR_HTTP_PORT, value: "7416"}
-            - {name: LESSOR_HTTP_HOST, value: 0.0.0.0}
+            - {name: LESSOR_HTTP_HOST, value: "*"}
           startupProbe: # a node verifies all its data at startup, which can take minutes on a slow disk
             httpGet: {path: /livez, port: 7416}
             periodSeconds: 2

@@ -10,4 +10,5 @@ RUN pip install '/build[server]' 'fastapi>=0.130,<1' 'uvicorn>=0.50,<1' && rm -r
 RUN useradd --system --uid 10001 --no-create-home app && install -d -o app -g app /data
 USER app
 WORKDIR /app
-CMD ["uvicorn", "app:app", "--host", "0.0.0.0", "--port", "8000"]
+# With an empty host, uvicorn listens on all interfaces, in each address family that the machine has.
+CMD ["uvicorn", "app:app", "--host", "", "--port", "8000"]

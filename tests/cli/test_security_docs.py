@@ -37,9 +37,7 @@ def steps(*snippets: str) -> list[str]:
 def setup_steps() -> tuple[str, str, str]:
     """Return the commands that make the keys, start a node, and use the cluster."""
     make = example("lessor keys new service node-1 node-2 node-3 alice")
-    serve = example("lessor serve --node-id 1", "--bind 0.0.0.0").text.replace(
-        "--bind 0.0.0.0", "--keys /etc/lessor/keys"
-    )
+    serve = example("lessor serve --node-id 1", "--bind '*'").text.replace("--bind '*'", "--keys /etc/lessor/keys")
     return make.text, serve, example("keys/alice.key", "lessor init").text
 
 

@@ -36,11 +36,11 @@ def connect(endpoint: str) -> lessor.Client:
 @pytest.fixture
 def _never_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     """If a refusal is missing, fail before the node listens."""
-    monkeypatch.setattr("lessor.cli.commands.serve.StopSignal", lambda: pytest.fail("the node is starting"))
+    monkeypatch.setattr("lessor.cli.commands.serve.StopSignal", lambda **_: pytest.fail("the node is starting"))
 
 
 @pytest.mark.usefixtures("_never_starts")
-@pytest.mark.parametrize("host", ["0.0.0.0", "::", "[::]", "0", "192.0.2.1", UNKNOWN_HOST])
+@pytest.mark.parametrize("host", ["*", "0.0.0.0", "::", "[::]", "0", "192.0.2.1", UNKNOWN_HOST])
 def test_without_a_secret_it_refuses_to_listen_beyond_loopback(host: str, run: Run, tmp_path: Path) -> None:
     result = run("serve", "--data", str(tmp_path / "data"), "--bind", host)
     assert result.code == exit_codes.USAGE

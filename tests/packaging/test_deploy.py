@@ -24,7 +24,7 @@ from ..support.sockets import free_port
 
 DEPLOY = ROOT / "deploy"
 COMPOSE = DEPLOY / "compose/compose.yaml"
-IMAGE = {"LESSOR_DATA": "/data", "LESSOR_BIND": "0.0.0.0"}
+IMAGE = {"LESSOR_DATA": "/data", "LESSOR_BIND": "*"}
 """What the Dockerfile sets."""
 
 
@@ -53,7 +53,7 @@ def test_the_systemd_unit_starts_a_node(monkeypatch: pytest.MonkeyPatch) -> None
     assert options.node_id in options.cluster
     assert str(options.data) == f"/var/lib/{settings['StateDirectory']}"
     assert options.join
-    assert (options.http_host, options.http_port) == ("0.0.0.0", 7416), "docs/monitoring.md scrapes this port"
+    assert (options.http_host, options.http_port) == ("*", 7416), "docs/monitoring.md scrapes this port"
     assert tomllib.loads(Path(config).read_text())["endpoints"] == list(options.cluster.values())
 
 

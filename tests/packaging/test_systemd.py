@@ -114,7 +114,7 @@ class Host:
         self.data = root / "var/lib" / UNIT["StateDirectory"]
         text = self._local((FILES / "lessor.toml").read_text()).replace("node-id = 1", f"node-id = {node}")
         text = re.sub(r"tcp://h(\d):7411", lambda found: endpoints[int(found[1])], text)
-        text = text.replace("0.0.0.0", "127.0.0.1")
+        text = text.replace('"*"', '"127.0.0.1"')
         self.config.parent.mkdir(parents=True)
         self.config.write_text(text.replace("http-port = 7416", f"http-port = {http_port}"))
         self._process: subprocess.Popen[bytes] | None = None

@@ -5,6 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from lessor.transport.ports import expand_wildcard
+
 from ..docs.manual import example
 from ..support.hosts import SystemdHosts, missing_for_systemd
 from ..support.waiting import until
@@ -63,7 +65,7 @@ def test_install_bootstrap_reboot_replace_upgrade_and_restore(hosts: SystemdHost
     hosts.power_off("h1")
     lock()
     hosts.boot("h1")
-    assert "(bound to 0.0.0.0:7411)" in until(
+    assert f"(bound to {expand_wildcard('*')}:7411)" in until(
         lambda: "following" in (log := hosts.ssh("h1", "journalctl --unit lessor --boot")) and log, "node 1 is back"
     )
 

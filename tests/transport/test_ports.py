@@ -190,3 +190,23 @@ def test_a_descriptor_shortage_is_reported_as_such_and_leaves_nothing_reserved(
         with pytest.raises(OSError, match="Too many open files"):
             ReservedPorts(1)
     assert free_base_port() == base
+
+
+def accepts(listener: socket.socket, address: str) -> bool:
+    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET) as client:
+        return client.connect_ex((address, listener.getsockname()[1])) == 0
+
+
+@pytest.mark.skipif(not ports.is_local_address("::1", default=False), reason="this machine has no IPv6")
+@pytest.mark.parametrize(
+    ("host", "reached"), [("*", [HOST, "::1"]), ("0.0.0.0", [HOST]), ("::", ["::1"]), ("[::]", ["::1"])]
+)
+def test_only_the_asterisk_listens_in_both_address_families(host: str, reached: list[str]) -> None:
+    with ports.listen(ports.parse_host(host), 0, "") as listener:
+        assert [address for address in (HOST, "::1") if accepts(listener, address)] == reached
+
+
+def test_the_asterisk_means_ipv4_on_a_system_without_ipv6(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(socket, "has_ipv6", False)
+    with ports.listen("*", 0, "") as listener:
+        assert (listener.family, accepts(listener, HOST)) == (socket.AF_INET, True)

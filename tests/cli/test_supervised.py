@@ -1,0 +1,110 @@
+"""What `lessor serve` and `lessor web` do for the container that runs them. tests/packaging/ runs the real image."""
+
+import json
+import os
+import subprocess
+import sys
+from contextlib import closing
+from http.client import HTTPConnection
+from pathlib import Path
+
+import pytest
+
+import lessor
+from lessor.cli import exit_codes, health_file
+from lessor.cli.health_file import HealthFile
+
+from ..support.sockets import HOST, free_port
+from ..support.waiting import until
+from ..web.helpers import run_web_process
+from .commands import finish, lessor_process, read_until
+
+pytestmark = pytest.mark.system
+
+STORE_THAT_NEVER_OPENS = """
+import sys, threading
+
+def open_store(*_, **__):
+    print("opening", file=sys.stderr)
+    threading.Event().wait()
+"""
+
+NODE_WITH_A_HUNG_ROLE = """
+import sys
+from lessor.actors.monitoring.monitor import Monitor
+from lessor.cli.main import main
+
+def hung_roles(_, seconds):
+    print("checked", seconds, file=sys.stderr)
+    return ["a role"] if seconds == 30 else []
+
+Monitor.hung_roles = hung_roles
+main()
+"""
+
+
+@pytest.fixture
+def health(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    monkeypatch.setenv(health_file.VARIABLE, str(tmp_path / "health"))
+    return tmp_path / "health"
+
+
+def test_a_file_that_an_earlier_server_left_does_not_vouch_for_a_starting_one(health: Path) -> None:
+    HealthFile().report_alive()
+    assert health.stat().st_mtime > 0
+    HealthFile()
+    assert health.stat().st_mtime == 0
+
+
+def test_an_unwritable_file_is_reported_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setenv(health_file.VARIABLE, str(tmp_path / "missing/health"))
+    monkeypatch.setattr(health_file, "INTERVAL_S", 0)
+    file = HealthFile()
+    file.report_alive()
+    file.report_alive()
+    (message,) = caplog.messages
+    assert health_file.VARIABLE in message
+
+
+@pytest.mark.deep
+def test_a_node_with_a_hung_role_does_not_report(health: Path, tmp_path: Path) -> None:
+    command = [sys.executable, "-c", NODE_WITH_A_HUNG_ROLE, "serve", "--data", tmp_path / "data"]
+    node = subprocess.Popen([*command, "--port", str(free_port())], stderr=subprocess.PIPE, text=True)
+    try:
+        read_until(node, " leads ")
+        for _ in range(6):  # the watchdog makes one of these checks a second, and the main thread two
+            read_until(node, "checked 30")
+        assert health.stat().st_mtime == 0
+    finally:
+        node.kill()
+        finish(node)
+
+
+@pytest.mark.deep
+def test_a_signal_ends_a_node_whose_start_takes_long(health: Path, tmp_path: Path) -> None:
+    (tmp_path / "slow.py").write_text(STORE_THAT_NEVER_OPENS)
+    options = ("--data", str(tmp_path / "data"), "--port", str(free_port()), "--store", "slow:open_store")
+    node = lessor_process("serve", *options, env=os.environ | {"PYTHONPATH": str(tmp_path)})
+    read_until(node, "opening")
+    node.terminate()
+    result = finish(node, timeout=60)
+    assert (result.code, "stopped on SIGTERM while it was starting" in result.err) == (exit_codes.OK, True)
+    assert health.stat().st_mtime == 0
+
+
+@pytest.mark.deep
+def test_a_web_server_on_all_interfaces_knows_its_ipv4_clients(
+    health: Path, service: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A local proxy is trusted by its IPv4 address, which a dual-stack socket reports in another form."""
+    monkeypatch.setenv("LESSOR_ACCESS_TOKEN", token := os.urandom(32).hex())
+    with run_web_process(service, "--host", "*", "--port", "0") as (_, address), lessor.connect(service) as client:
+        for name, headers, caller in (("direct", {}, HOST), ("proxied", {"X-Forwarded-For": "192.0.2.7"}, "192.0.2.7")):
+            with closing(HTTPConnection(HOST, int(address.rpartition(":")[2]), timeout=60)) as web:
+                body = json.dumps({"name": name, "ttl": 120})
+                web.request("POST", "/api/leases", body, headers | {"Authorization": f"Bearer {token}"})
+                assert web.getresponse().status == 201
+            assert client.describe(name)[0].holder == f"HTTP client {caller}"
+        until(lambda: health.stat().st_mtime > 0, "the server reports")
