@@ -192,9 +192,9 @@ class Events:
         revision: the revision that this page reaches. Pass it as `since` to get the next page.
         missed: 0 if no events were lost. The nodes retain only recent events, so if `since` is too old, this is the
             last revision that they have discarded, and any events up to it are missing from the page.
-        start: the revision that the cluster began with, which is 0 unless it was restored from a backup. A lower
-            `since` belongs to an earlier cluster, so read the state again. `missed` is then at least `start`, although
-            only the revisions above `start` ever had events.
+        start: the revision that the cluster began with, which is 0 unless it was restored from a backup or began as a
+            single server. A lower `since` belongs to an earlier cluster, so read the state again. `missed` is then at
+            least `start`, although only the revisions above `start` ever had events.
     """
 
     events: tuple[Event, ...]

@@ -198,7 +198,7 @@ def _check_configuration(status: StatusResponse, observations: Observations) -> 
         remedy = "two clusters use its address: stop the nodes of the obsolete one, or correct their --cluster"
         if not status.leader:  # a replaced node is ignored by all its peers
             remedy = f"if node {node} was replaced, stop it; otherwise {remedy}"
-        if not status.leader and status.revision >= limits.RESTORE_COUNTER_GAP:
+        if not status.leader and _may_be_restored(status):
             remedy = f"check that all directories come from the same run of `lessor restore`; {remedy}"
         cause = f"node {observations.mismatch_reported_by} has a different data directory on record for node {node}"
         yield ConditionKind.INCARNATION_MISMATCH.create(node, cause, remedy)
@@ -263,7 +263,7 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
 def find_restore_advice(statuses: Sequence[StatusResponse]) -> str:
     """Return a remedy if nodes of different clusters look as if each had been restored by itself, or else ""."""
     layouts = {(status.cluster, *[member.endpoint for member in status.members]) for status in statuses}
-    if len(layouts) > 1 or any(status.revision < limits.RESTORE_COUNTER_GAP for status in statuses):
+    if len(layouts) > 1 or not all(map(_may_be_restored, statuses)):
         return ""
     return (
         "their directories come from separate runs of `lessor restore`, each of which creates a new cluster; give all "
@@ -334,6 +334,11 @@ def _check_leader_agreement(members: Sequence[StatusResponse]) -> Iterator[Condi
 
 def _is_empty(status: StatusResponse) -> bool:
     return bool(status.joined_as) and not status.applied_upto
+
+
+def _may_be_restored(status: StatusResponse) -> bool:
+    """A single server's revisions are as high, but it has no endpoint until its members change."""
+    return status.revision >= limits.RESTORE_COUNTER_GAP and status.epoch <= 1 and not _is_single_server(status)
 
 
 def _is_single_server(status: StatusResponse) -> bool:

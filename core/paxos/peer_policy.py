@@ -122,9 +122,10 @@ class PeerPolicy:
         self.change_members(Membership(0, tuple(sorted(settings.endpoints)), is_voter=not settings.joined))
 
     def update_cluster(self, header: StateHeader) -> None:
+        if not self.cluster:  # a restored state has its identity from the start, and this runs for every entry
+            self._inherited |= header.is_restored
         self.cluster, self.clock_ms = header.cluster, header.clock_ms
-        restored = header.last_session >= limits.RESTORE_COUNTER_GAP
-        self._inherited |= restored or versions.FIRST < header.version < versions.INCARNATIONS
+        self._inherited |= versions.FIRST < header.version < versions.INCARNATIONS
 
     def change_members(self, new: Membership) -> None:
         """Adopt the membership in the saved lease state."""

@@ -17,6 +17,7 @@ from .. import limits
 from ..wire.commands import ReadEvents
 from ..wire.events import Event, EventOrRun, RenewalRun, count_events, decode_events
 from ..wire.results import EventPage
+from .records import StateHeader
 from .size import FRAME_BYTES
 from .work import DECODING_COST, EXPANSION_COST, PATH_COST, ROW_COST, Meter, Sliced
 
@@ -47,12 +48,14 @@ class PageBuilder:
     """Collects the events that match a query and are visible to the reader. `cursor` is the last revision examined."""
 
     def __init__(
-        self, query: ReadEvents, can_see: Callable[[str, tuple[str, ...]], bool], meter: Meter, start: int
+        self, query: ReadEvents, can_see: Callable[[str, tuple[str, ...]], bool], meter: Meter, header: StateHeader
     ) -> None:
         self.meter = meter
-        self.cursor = query.after
+        self._start = header.start_revision
+        # Revision 0 stands for the beginning, whatever its number. Only a restored cluster had a history before that.
+        self._is_from_beginning = not query.after and not header.is_restored
+        self.cursor = self._after = self._start if self._is_from_beginning else query.after
         self._query = query
-        self._start = start
         self._can_see = can_see
         self._names = [name.encode() for name in (query.namespace, *query.path)] if query.namespace else []
         self._events: list[Event] = []
@@ -66,7 +69,7 @@ class PageBuilder:
     @property
     def revisions_left(self) -> int:
         """How far the page must still reach. Clients take an empty page that covers less as the end of the history."""
-        return max(self._query.after, self._missed_upto) + limits.LIST_SEARCH_MAX - self.cursor
+        return max(self._after, self._missed_upto) + limits.LIST_SEARCH_MAX - self.cursor
 
     def may_match(self, encoded: bytes) -> bool:
         """Return False if these encoded events lack one of the query's names, so that they need not be decoded."""
@@ -103,7 +106,8 @@ class PageBuilder:
             self.cursor = max(self.cursor, last)
 
     def build(self, latest: int) -> EventPage:
-        return EventPage(tuple(self._events), min(self.cursor, latest), self._missed_upto, self._start)
+        start = 0 if self._is_from_beginning and not self._missed_upto else self._start  # or readers would see a reset
+        return EventPage(tuple(self._events), min(self.cursor, latest), self._missed_upto, start)
 
 
 class History:

@@ -153,7 +153,7 @@ class Queries:
             case ReadRegisters():
                 return self._read_registers(query)
             case ReadEvents():
-                page = PageBuilder(query, can_see, self._meter, self._context.header.start_revision)
+                page = PageBuilder(query, can_see, self._meter, self._context.header)
                 yield from self.history.read_archive(page)
                 in_batch = sum(map(count_events, self._context.outcome.emitted))
                 return self.history.page(page, self._context.header.revision, in_batch)

@@ -69,7 +69,8 @@ class StateHeader:
     `sweeps` and `grant_from` are unfinished work (see `backlog`). Unless `grant_from` is 0, claims from that number on
     may be waiting although nothing blocks them.
 
-    `start_revision` is the revision that a restore began with, or 0. Lower revisions belong to earlier clusters.
+    `start_revision` is the revision that a restore or a single server began with, or 0. Lower revisions belong to
+    earlier clusters.
     """
 
     applied_upto: int = 0
@@ -87,6 +88,11 @@ class StateHeader:
     sweeps: Annotated[tuple[Sweep, ...], MaxItems(limits.SWEEPS_MAX)] = ()
     grant_from: int = 0
     start_revision: int = 0
+
+    @property
+    def is_restored(self) -> bool:
+        """Whether the cluster was restored from a backup. Nothing else makes session numbers jump."""
+        return self.last_session >= limits.RESTORE_COUNTER_GAP
 
 
 @wire(121)

@@ -59,6 +59,7 @@ NODE_CASES = [
         "has received 25% (1.0 of 4.0 MB) of a snapshot",
     ),
     (EMPTY, "waiting_for_init", "`lessor init`"),
+    (EMPTY | {"members": (MemberStatus(1, "", True, (), 0, 0),)}, "waiting_for_init", "locks may still be held"),
     (EMPTY | {"contacted": True}, "waiting_for_admission", "`lessor member replace 1`"),
     (EMPTY | {"contacted": True}, "waiting_for_admission", "`lessor member add 1 ENDPOINT`"),
     ({"node": 4}, "removed", "`lessor member add 4 ENDPOINT`"),
@@ -261,3 +262,9 @@ def test_every_condition_is_documented_with_its_level_and_readiness() -> None:
     rows = re.findall(r"^\| `(\w+)` \| (fault|warning) \| (\w*) ?\|", text, re.MULTILINE)
     documented = {name: (level, ready == "no") for name, level, ready in rows}
     assert documented == {kind: (kind.level, prevents_readiness(kind.create(1, "", ""))) for kind in ConditionKind}
+
+
+def test_two_single_servers_are_not_taken_for_restored_nodes() -> None:
+    alone = {"members": (MemberStatus(1, "", True, (), 0, 11),), "revision": 18 * 10**14, "epoch": 0}
+    (condition,) = diagnose_cluster({f"tcp://h{n}:1": status(identity=n, **alone) for n in (1, 2)})
+    assert (condition.name, "restore" in condition.remedy) == ("two_clusters", False)

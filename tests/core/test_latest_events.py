@@ -7,6 +7,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.latest_events import LatestEvents, find_latest_events
 from lessor.core.state.history import History, PageBuilder
+from lessor.core.state.records import StateHeader
 from lessor.core.state.work import Meter
 from lessor.core.wire.codec import INT_MAX
 from lessor.core.wire.commands import ReadEvents
@@ -23,7 +24,7 @@ def make_event(revision: int, name: str, kind: str = "granted") -> Event:
 def make_reader(events: list[Event]) -> Read:
     history = History()
     history.add(events)
-    return lambda query: history.page(PageBuilder(query, lambda *_: True, Meter(), 0), events[-1].revision)
+    return lambda query: history.page(PageBuilder(query, lambda *_: True, Meter(), StateHeader()), events[-1].revision)
 
 
 def search(read: Read, name: str, upto: int = INT_MAX) -> tuple[LatestEvents, list[EventPage]]:

@@ -1,4 +1,4 @@
-"""Every way to read events tells a restore, which starts a new history, from a gap in the same history."""
+"""Every way to read events tells a new history, as after a restore or a lost disk, from a gap in the same one."""
 
 import json
 import os
@@ -13,9 +13,11 @@ from typing import NamedTuple
 import pytest
 
 import lessor
+from lessor.actors.node import Node, NodeConfig
 from lessor.cli.commands.top.poller import ClusterPoller
 
-from ..cli.commands import finish, lessor_process
+from ..cli.commands import finish, lessor_process, serving
+from ..support.sockets import free_endpoints, free_port
 from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from ..transport.test_feed_docs import COMPLETE, Service
@@ -121,3 +123,40 @@ def test_the_documented_subscriber_reports_a_reset(restored: Restored, since: in
     ):
         until(lambda: "released x" in output.read_text(), "it has caught up")
     assert [line for line in output.read_text().splitlines() if not line[0].isdigit()] == ["reset"]
+
+
+def grant(endpoint: str, count: int) -> int:
+    """Grant and release "x" this often, and return the latest revision."""
+    with lessor.connect(endpoint, request_timeout=60) as client:
+        for _ in range(count):
+            client.acquire("x").release()
+        return client.revision()
+
+
+def test_a_watch_reports_a_new_cluster_whose_revisions_have_passed_its_own(tmp_path: Path) -> None:
+    endpoints = free_endpoints(1)
+    with lessor.connect(endpoints[1], request_timeout=60) as client:
+        watch = client.watch("x", since=0)
+        with Node(NodeConfig(1, endpoints, tmp_path / "old")).start():
+            wait_for_upgrade([endpoints[1]])
+            grant(endpoints[1], 1)
+            assert [watch.next(timeout=60).kind for _ in range(2)] == ["granted", "released"]
+        with Node(NodeConfig(1, endpoints, tmp_path / "new")).start():
+            assert grant(endpoints[1], 20) > watch.revision + 20
+            assert watch.next(timeout=60) == lessor.Missed(1, 0, reset=True)
+            assert [watch.next(timeout=60).kind for _ in range(40)] == ["granted", "released"] * 20
+
+
+@pytest.mark.parametrize("options", [(), pytest.param(("--join",), marks=pytest.mark.deep)])
+def test_a_revision_of_a_server_that_has_lost_its_disk_resumes_with_a_reset(options: tuple, tmp_path: Path) -> None:
+    port = free_port()
+    endpoint, seen = f"tcp://127.0.0.1:{port}", 0
+    for data, count in (("old", 1), ("new", 5)):
+        with serving("serve", "--data", str(tmp_path / data), "--port", str(port), *options):
+            if options:
+                run_lessor("init", "--endpoints", endpoint)
+            latest = grant(endpoint, count)
+            assert read_stream(endpoint, 0) == [], "the beginning is no other cluster's revision"
+            if seen:
+                assert [message.split("\n")[0] for message in read_stream(endpoint, seen)] == ["event: reset"]
+            seen = latest

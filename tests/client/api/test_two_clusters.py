@@ -13,7 +13,8 @@ from lessor.cli import exit_codes
 from lessor.client.ops.status import query_status
 
 from ...cli.commands import run_main
-from ...support.sockets import free_endpoints
+from ...support.platforms import require_linux
+from ...support.sockets import free_endpoints, free_port
 from ...support.waiting import until
 
 pytestmark = pytest.mark.system
@@ -78,3 +79,28 @@ def test_the_asyncio_client_closes_the_connections_of_its_probes(tmp_path: Path)
         for node in endpoints:
             stack.enter_context(Node(NodeConfig(node, endpoints, tmp_path / str(node)))).start()
         asyncio.run(use(endpoints[until(lambda: query_status(list(endpoints.values())).leader, "a node leads")]))
+
+
+@pytest.mark.parametrize("api", ["blocking", "asyncio"])
+def test_two_servers_behind_one_name_grant_nothing(api: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    require_linux("several loopback addresses")
+    port, hosts = free_port(), ["127.0.0.2", "127.0.0.3"]
+    monkeypatch.setattr("lessor.transport.resolver.resolve_host", lambda _: hosts)
+    monkeypatch.setattr("lessor.transport.resolver._hosts", {})
+    name, addresses = f"tcp://locks.test:{port}", [f"tcp://{host}:{port}" for host in hosts]
+
+    async def acquire_with_asyncio() -> None:
+        async with lessor.aio.connect(name, request_timeout=60) as client:
+            await client.acquire("x")
+
+    def acquire() -> None:
+        with lessor.connect(name, request_timeout=60) as client:
+            client.acquire("x")
+
+    with ExitStack() as stack:
+        for host in hosts:
+            config = NodeConfig(1, {1: ""}, tmp_path / host, bind=host, bind_port=port, counters_above=10**15)
+            stack.enter_context(Node(config)).start()
+        with pytest.raises(lessor.Unavailable, match=f"{name} leads to {' and '.join(addresses)}, which {CONFLICT}"):
+            acquire() if api == "blocking" else asyncio.run(acquire_with_asyncio())
+        assert [status.last_token for status in query_status(addresses, 60).responses] == [10**15] * 2

@@ -578,10 +578,11 @@ class ShellWorld(World):
         return False
 
     def open_directory(
-        self, path: Path, identity: Identity, *, joins: bool = False, store: None = None, tokens_above: int = 0
+        self, path: Path, identity: Identity, *, joins: bool = False, store: None = None, **counters: int
     ) -> DataDirectory:
         """Open the data directory of a node. These nodes have no other store, and their tokens start at 1."""
-        assert (store, tokens_above) == (None, 0)
+        assert store is None
+        assert not any(counters.values())
         return WatchedDirectory(path, identity, self.running, joins=joins)
 
     def violation_error(self, guarantee: str, detail: str) -> Violation:
