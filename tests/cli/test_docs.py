@@ -34,8 +34,7 @@ def help_examples() -> Iterator[tuple[str, str]]:
         yield from ((name, line.strip()) for line in examples.splitlines() if line.startswith("  lessor "))
 
 
-@pytest.mark.parametrize(("source", "line"), [*documented_commands(), *help_examples()])
-def test_every_documented_command_line_is_valid(source: str, line: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def parse_command_line(line: str, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("NODE_ID", "CLUSTER", "DATA"):
         monkeypatch.setenv(f"LESSOR_{name}", {"NODE_ID": "1", "CLUSTER": CLUSTER, "DATA": "x"}[name])
     arguments, rest = split_command(split_arguments(line))
@@ -43,6 +42,11 @@ def test_every_documented_command_line_is_valid(source: str, line: str, monkeypa
     options.parser.assign_extra_args(options, unknown)
     options.parser.assign_trailing_args(options, rest)
     options.parser.resolve_options(options)
+
+
+@pytest.mark.parametrize(("source", "line"), [*documented_commands(), *help_examples()])
+def test_every_documented_command_line_is_valid(source: str, line: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    parse_command_line(line, monkeypatch)
 
 
 def test_the_documented_namespace_and_semaphore_commands_work(service: str, run: Run) -> None:

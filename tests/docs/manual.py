@@ -55,7 +55,7 @@ class Page:
         return _BLOCK_OR_HEADING.sub(lambda match: match[0] if match[3] else "", self.text)
 
 
-def _read_page(name: str) -> Page:
+def read_page(name: str) -> Page:
     text = (ROOT / name).read_text(encoding="utf-8")
     headings: list[str] = []
     examples: list[Example] = []
@@ -69,7 +69,7 @@ def _read_page(name: str) -> Page:
 
 
 PAGES = {
-    name: _read_page(name) for name in map(name_of, [*sorted(ROOT.glob("*.md")), *sorted(ROOT.glob("docs/**/*.md"))])
+    name: read_page(name) for name in map(name_of, [*sorted(ROOT.glob("*.md")), *sorted(ROOT.glob("docs/**/*.md"))])
 }
 """Every page, by its path in the repository."""
 

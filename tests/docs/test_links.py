@@ -46,7 +46,7 @@ def test_pages_and_headings_cited_in_the_sources_exist() -> None:
     citations = [
         (name_of(path), *citation)
         for path in project_files()
-        if path.suffix not in {".md", ".png", ".bin"}
+        if path.suffix not in {".md", ".png", ".bin"} and not path.is_relative_to(ROOT / "tests/released/examples")
         for citation in CITATION.findall(path.read_text(encoding="utf-8", errors="replace"))
     ]
     assert citations

@@ -1,0 +1,38 @@
+"""Records the examples of a release's manual, so that they can be run later without the Git history.
+
+A record is written in Markdown. Each page is a heading, followed by its Python examples. A `text` block holds a part of
+what the example before it prints, and the `sh` block at the end holds the command lines of all pages.
+"""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from ..cli.test_docs import documented_commands
+from ..docs import manual
+from ..docs.running import OUTPUTS, runnable
+from ..support.project import name_of
+
+FOLDER = Path(__file__).with_name("examples")
+
+
+def read_records() -> dict[str, manual.Page]:
+    """Return the record of each release, by its version."""
+    return {path.stem: manual.read_page(name_of(path)) for path in sorted(FOLDER.glob("*.txt"))}
+
+
+def write_record(version: str) -> None:
+    """Record today's manual."""
+    (FOLDER / f"{version}.txt").write_text("\n".join(_list_parts()), encoding="utf-8")
+
+
+def _list_parts() -> Iterator[str]:
+    outputs = {manual.example(snippet, language="python"): output for snippet, output in OUTPUTS}
+    for page in manual.MANUAL:
+        if blocks := runnable(page.name):
+            yield f"# {page.name}\n"
+        for block in blocks:
+            yield f"```python\n{block.text}```\n"
+            if block in outputs:
+                yield f"```text\n{outputs[block]}```\n"
+    lines = dict.fromkeys(f"{line}\n" for _, line in documented_commands())
+    yield f"# Command lines\n\n```sh\n{''.join(lines)}```\n"
