@@ -12,7 +12,8 @@ from typing import Final
 
 from ..descriptors import BorrowedSocket, list_open_fds
 
-WILDCARDS: Final = frozenset({"0.0.0.0", "::"})  # noqa: S104 - only compared
+WILDCARDS: Final = frozenset({"0.0.0.0", "::", "::ffff:0.0.0.0"})  # noqa: S104 - only compared
+"""The last one is how ZeroMQ binds 0.0.0.0 on a machine that has IPv6."""
 
 Addresses = Collection[tuple[str, int]]
 """The IP addresses and ports that a node listens on. The same port at another address may be someone else's."""
