@@ -50,6 +50,8 @@ class Lookup:
 
         self.is_abandoned = False
         """Whether the last lookup showed that the node will not come back."""
+        self.has_failed = False
+        """Whether the last lookup could neither find nor start the node."""
         self.is_pending = False
         self.began_ms = 0
         self._directory = directory
@@ -69,7 +71,7 @@ class Lookup:
         """Return the node's location, or the reason for a failure, once for each lookup."""
         if not self.is_pending or self._result is None:
             return None
-        self.is_pending = False
+        self.is_pending, self.has_failed = False, isinstance(self._result, str)
         return self._result
 
     def _run(self, known: Location | None) -> None:
