@@ -1,11 +1,12 @@
 """State version compatibility: an old log replays to the same result, and new rules wait for all nodes."""
 
-import hashlib
+import runpy
 import zlib
-from pathlib import Path
+from typing import Any
 
 import pytest
 
+from lessor.core import limits, replicated_limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Role
 from lessor.core.errors import ForeignDatabase
@@ -14,7 +15,7 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import StateHeader
 from lessor.core.wire import versions
 from lessor.core.wire.codec import decode, encode, loads
-from lessor.core.wire.commands import Command, CreateNamespace, NamespaceConfig, Upgrade
+from lessor.core.wire.commands import Command, CreateNamespace, NamespaceConfig, ReportHost, Upgrade
 from lessor.core.wire.entries import Batch, Entry, Lead, Members, Voter
 from lessor.core.wire.messages import (
     Accept,
@@ -29,29 +30,56 @@ from lessor.core.wire.messages import (
     VersionQuery,
     VersionReport,
 )
+from lessor.core.wire.traits import QUERIES, TRAITS
 
 from ..support.leases import StateDriver
+from ..support.project import ROOT
 
-RECORDED = Path(__file__).parent / "data"
-"""Random histories recorded by earlier releases: the entries, a digest of all outputs, and the snapshot."""
+RECORDER = runpy.run_path(str(ROOT / "tools" / "record_log.py"))
+
+RECORDED_VERSIONS = (1, 4, *range(5, versions.LATEST + 1))
+"""The release that introduced each has recorded logs: the entries, a digest of all outputs, and the snapshot."""
 
 TERM = Ballot(1, 1)
 
 
-@pytest.mark.parametrize(("version", "count"), [(1, 60), (4, 40)])
-def test_a_log_of_an_earlier_release_still_gives_the_same_state_and_responses(version: int, count: int) -> None:  # P1
-    histories = loads(zlib.decompress((RECORDED / f"log-version-{version}.bin").read_bytes()))
-    assert len(histories) == count
-    for number, (entries, sent, snapshot) in enumerate(histories):
+def read_logs(version: int) -> list[list[Any]]:
+    path = RECORDER["FOLDER"] / f"log-version-{version}.bin"
+    assert path.exists(), f"record the logs of state version {version} with tools/record_log.py"
+    return loads(zlib.decompress(path.read_bytes()))
+
+
+@pytest.mark.parametrize("version", RECORDED_VERSIONS)
+def test_a_log_of_an_earlier_release_still_gives_the_same_state_and_responses(version: int) -> None:  # P1
+    logs = read_logs(version)
+    assert len(logs) >= {1: 60, 4: 40}.get(version, 17)
+    for number, (entries, digest, snapshot) in enumerate(logs):
+        why = f"log {number} has another result now, so replicas would diverge; a new rule needs a new state version"
+        assert RECORDER["replay"](entries) == (digest, snapshot), why
+
+
+@pytest.mark.parametrize("version", range(versions.BOUNDED_WORK, versions.LATEST + 1))
+def test_the_recorded_logs_reach_the_budget_of_an_entry(version: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "ENTRY_WORK_MAX", 240)
+    entries, _, snapshot = read_logs(version)[0]
+    assert RECORDER["replay"](entries)[1] != snapshot
+
+
+def test_a_follower_applies_the_recorded_logs_without_any_tunable_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    """This also covers calls into the modules that `tests/lint/replicated.py` exempts."""
+    for name in [name for name in vars(limits) if name.isupper() and not hasattr(replicated_limits, name)]:
+        monkeypatch.delattr(limits, name)
+    for entries, _, snapshot in read_logs(versions.LATEST):
         state = StateMachine()
-        reported = hashlib.sha256()
         for slot, entry in enumerate(entries, 1):
-            outcome = state.apply(slot, decode(entry))
-            reported.update(repr([(tag, encode(response)) for tag, response in outcome.responses]).encode())
-            reported.update(repr([encode(notice) for notice in outcome.notices]).encode())
-            reported.update(repr([encode(event) for event in outcome.events]).encode())
-        assert state.snapshot() == snapshot, f"history {number}"
-        assert reported.digest() == sent, f"history {number}"
+            state.apply(slot, decode(entry), responding=False)
+        assert StateMachine.restore(state.snapshot()).snapshot() == snapshot
+
+
+def test_the_recorder_logs_every_command_that_changes_the_state() -> None:
+    entries = [decode(entry) for log, _, _ in RECORDER["record"]() for entry in log]
+    logged = {type(decode(command).operation) for entry in entries for command in getattr(entry, "commands", ())}
+    assert logged == {*TRAITS, Upgrade, ReportHost} - {*QUERIES}
 
 
 # --- raising the version ---------------------------------------------------------------------------------------------

@@ -78,7 +78,7 @@ def test_the_base_install_needs_no_server_dependencies() -> None:
 
 
 def is_text(path: Path) -> bool:
-    return b"\0" not in path.read_bytes()[:1024]
+    return path.suffix != ".bin" and b"\0" not in path.read_bytes()[:1024]  # compressed data may start without a NUL
 
 
 # The rules, tested with snippets.
