@@ -73,17 +73,13 @@ class EndpointProbes:
         """Return the error message if two endpoints belong to different clusters, otherwise ""."""
         if len(self._identities) < 2 or len(set(self._identities.values())) < 2:
             return ""
-        addresses = {address: identity for address, identity in self._identities.items() if address in self._names}
-        for first, identity in sorted(addresses.items()):
-            name = self._names[first]
-            for second in sorted(addresses):
-                if self._names[second] == name and addresses[second] != identity:
-                    return (
-                        f"{name} leads to {first} and {second}, which belong to different clusters and could both "
-                        "grant the same lock; a single server must have exactly one replica, so stop the newer one"
-                    )
         (first, identity), *others = sorted(self._identities.items())
         second = next(endpoint for endpoint, other in others if other != identity)
+        if (name := self._names.get(first, first)) == self._names.get(second, second):
+            return (
+                f"{name} leads to {' and '.join(self._list_addresses(name))}, which belong to different clusters and "
+                "could grant the same lock; a single server must have only one replica, so stop the newer one"
+            )
         return (
             f"{first} and {second} belong to different clusters, which could both grant the same lock; configure "
             "only the endpoints of one cluster, or stop the other cluster's nodes (`lessor doctor` lists them)"
@@ -97,6 +93,9 @@ class EndpointProbes:
     def is_idle(self) -> bool:
         """Whether there is nothing to probe or compare, which is the usual case."""
         return self._round_start_ms is None and not self._probes and len(self._identities) < 2
+
+    def _list_addresses(self, name: str) -> list[str]:
+        return sorted([address for address, its_name in self._names.items() if its_name == name])
 
     def is_address(self, endpoint: str) -> bool:
         """Return whether an endpoint is probed because a configured name resolves to it."""
@@ -127,12 +126,7 @@ class EndpointProbes:
         """Return False for an address of a family that has not worked for its name. That is common, as with IPv6."""
         if (name := self._names.get(endpoint)) is None:
             return True
-        family = [
-            other
-            for other, its_name in self._names.items()
-            if its_name == name and _is_ipv6(other) == _is_ipv6(endpoint)
-        ]
-        return any(other in self._connected for other in family)
+        return any(_is_ipv6(other) == _is_ipv6(endpoint) for other in self._connected & {*self._list_addresses(name)})
 
     # --- events ------------------------------------------------------------------------------------------------------
 
@@ -146,7 +140,7 @@ class EndpointProbes:
         if name not in self._configured:
             return
         current = sorted(addresses)[:ADDRESSES_MAX] if len(addresses) > 1 else []
-        for former in [address for address, its_name in self._names.items() if its_name == name]:
+        for former in self._list_addresses(name):
             if former not in current:
                 del self._names[former]
                 self._identities.pop(former, None)

@@ -122,7 +122,7 @@ class PeerPolicy:
         self.change_members(Membership(0, tuple(sorted(settings.endpoints)), is_voter=not settings.joined))
 
     def update_cluster(self, header: StateHeader) -> None:
-        if not self.cluster:  # a restored state has its identity from the start, and this runs for every entry
+        if not 0 < self.cluster == header.cluster:  # this runs for every entry, and the answer is fixed per cluster
             self._inherited |= header.is_restored
         self.cluster, self.clock_ms = header.cluster, header.clock_ms
         self._inherited |= versions.FIRST < header.version < versions.INCARNATIONS
