@@ -1,55 +1,18 @@
 """Follows the production guide as typed with containers, on three hosts that each have a Docker engine."""
 
-import re
-import resource
-import shutil
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
 
 from ..docs.manual import example
-from ..support.hosts import TIMEOUT_S, DockerHosts, missing_for_docker
+from ..support.hosts import TIMEOUT_S, DockerHosts
+from ..support.one_server import typed
 from ..support.project import ROOT
 from ..support.waiting import until
+from .guide import SERVERS, SETTINGS, START, THREE_SERVERS, erase
 
 pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(900)]
-
-SERVERS = ("h1", "h2", "h3")
-THREE_SERVERS = example("COMPOSE_FILE=deploy/compose/node.yaml").text
-_, SETTINGS, START, _ = THREE_SERVERS.replace("\\\n", "").splitlines(keepends=True)
-
-
-@pytest.fixture(scope="module")
-def engines(tmp_path_factory: pytest.TempPathFactory) -> Iterator[DockerHosts]:
-    if reason := missing_for_docker():
-        pytest.skip(reason)
-    build = ["docker", "build", "--quiet", "--network=host", "--tag=lessor:guide", ROOT]
-    subprocess.run(build, check=True, timeout=400)
-    (pushed,) = re.findall(r"IMAGE=(\S+)", SETTINGS)
-    with DockerHosts(tmp_path_factory.mktemp("containers")) as hosts:
-        shutil.copytree(ROOT / "deploy", hosts.directory / "deploy")
-        hosts.start_engines(SERVERS, ["lessor:guide"])
-        for host in SERVERS:
-            hosts.run(host, f"docker tag lessor:guide lessor; docker tag lessor:guide {pushed}")
-        yield hosts
-
-
-@pytest.fixture
-def hosts(engines: DockerHosts) -> Iterator[DockerHosts]:
-    """Hosts without containers or volumes."""
-    open_files = min(65536, resource.getrlimit(resource.RLIMIT_NOFILE)[1])
-    engines.type("h4", f"export LESSOR_REQUEST_TIMEOUT=60 OPEN_FILES={open_files}")
-    yield engines
-    (engines.directory / "exports").unlink()
-    for host in SERVERS:
-        print(host, engines.run(host, "docker logs --tail 50 lessor || true"))  # pytest shows this if the test failed
-        erase(engines, host)
-
-
-def erase(hosts: DockerHosts, host: str) -> None:
-    hosts.run(host, "docker rm --force lessor; docker volume rm --force lessor")
 
 
 def token(hosts: DockerHosts, variables: str = "") -> int:
@@ -72,16 +35,6 @@ def under_load(hosts: DockerHosts, variables: str = "") -> Iterator[None]:
     print(hosts.log("h4"))
 
 
-def test_a_compose_application_reaches_its_server(hosts: DockerHosts) -> None:
-    (hosts.directory / "shop.yaml").write_text(example("LESSOR_ENDPOINTS=lessor://lessor/shop", language="yaml").text)
-    hosts.type("h1", "export LESSOR_SECRET=$(openssl rand -hex 32) COMPOSE_FILE=shop.yaml; docker tag lessor shop")
-    lock = "docker compose run --rm -T shop lock hello -- echo I hold the lock"
-    try:
-        assert "I hold the lock" in hosts.type("h1", f"docker compose up --detach lessor; {lock}")
-    finally:
-        hosts.type("h1", "docker compose down --volumes")
-
-
 def test_one_server_grows_to_three_and_rotates_its_secret_under_load(hosts: DockerHosts) -> None:
     restart = example("lessor member can-stop $n", "docker compose up").text
     issue = example("lessor keys issue shop", ">shop.key").text
@@ -92,7 +45,8 @@ def test_one_server_grows_to_three_and_rotates_its_secret_under_load(hosts: Dock
         for host in SERVERS:
             assert hosts.run(host, "docker exec lessor printenv LESSOR_SECRET") == f"{secret}\n", output
 
-    hosts.type("h1", example("docker run --detach --name lessor").text)
+    hosts.type("h1", "export LESSOR_SECRET=$(openssl rand -hex 32)")
+    hosts.type("h1", typed("docker run --detach --name lessor") + typed("docker exec lessor lessor init"))
     assert "I hold the lock" in hosts.type("h4", example("LESSOR_ENDPOINTS=lessor://h1/shop", "lessor lock hello").text)
     assert "I hold the lock" in hosts.type("h4", issue)
     assert "accepts only clients with a key" in hosts.type("h4", "LESSOR_SECRET= lessor ls || true")

@@ -194,7 +194,7 @@ class Hosts:
 
     def run(self, host: str, script: str) -> str:
         """Run shell commands in `directory`, with `lessor` available. Return their output, or fail on an error."""
-        return self._run(self._enter_host(host), script)
+        return self._run(self._enter_host(host), self._prepare(host) + script)
 
     def start(self, host: str, command: str) -> "subprocess.Popen[str]":
         """Start a command in the background, without privileges. It replaces the host's log."""
@@ -204,8 +204,18 @@ class Hosts:
         """Like `run`, but as in a terminal: exported variables stay set, and are saved in the file `exports`."""
         return self.run(host, f"[ ! -e exports ] || . ./exports\n{script}\n{SAVE_EXPORTS}")
 
+    def open(self, host: str, script: str) -> "subprocess.Popen[str]":
+        """Start shell commands with the variables of `type`, and with pipes for their input and output."""
+        command = [*self._enter_host(host), "sh", "-ec", f". ./exports\n{self._prepare(host)}{script}"]
+        pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        return subprocess.Popen(command, env=os.environ | _ENVIRONMENT, text=True, **pipes)
+
     def log(self, host: str) -> str:
         return (self.directory / f"{host}.log").read_text()
+
+    def _prepare(self, host: str) -> str:
+        """Return the commands that precede every script on a host."""
+        return ""
 
     def _enter_host(self, host: str) -> list[str]:
         prepare = 'cd "$0" && mount --bind "$1.hosts" /etc/hosts && shift && exec "$@"'
@@ -267,8 +277,8 @@ class SystemdHosts(Hosts):
         """Discard all changes to the files of a host that is powered off."""
         self._run(self._enter, f"umount --lazy /run/{host}/fs; mv /run/{host} /run/erased-{len(self._processes)}")
 
-    def run(self, host: str, script: str) -> str:
-        return super().run(host, SSH + script)
+    def _prepare(self, host: str) -> str:
+        return SSH
 
     def ssh(self, host: str, script: str) -> str:
         """Run shell commands as root in a booted host's clone of the repository."""
@@ -294,8 +304,8 @@ class DockerHosts(Hosts):
             self._run(self._enter, f"mkdir -p /run/{host}/docker; {copy}")
             self._start_engine(host)
 
-    def run(self, host: str, script: str) -> str:
-        return super().run(host, f"export PATH=$PWD/bin:$PATH DOCKER_HOST=unix:///run/{host}/docker.sock\n{script}")
+    def _prepare(self, host: str) -> str:
+        return f"export PATH=$PWD/bin:$PATH DOCKER_HOST=unix:///run/{host}/docker.sock\n"
 
     def _start_engine(self, host: str) -> None:
         script = ENGINE.format(home=f"/run/{host}", group=f"/lessor-hosts-{self._space.pid}/{host}")

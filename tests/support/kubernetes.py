@@ -138,11 +138,14 @@ class Kubernetes:
 
     def shell(self, script: str, folder: Path, *, check: bool = True) -> subprocess.CompletedProcess[str]:
         """Run shell commands in a directory with `kubectl` and `lessor` available, stopping at the first failure."""
-        prepare = f"export KUBECONFIG={self._home}/access PATH={shlex.quote(str(Path(sys.executable).parent))}:$PATH"
-        command = [*self._enter[:3], "--net", "sh", "-ec", f"{prepare}\n{script}"]
+        command = self._in_shell(script)
         result = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=3 * SOON_S, check=False)
         assert not check or result.returncode == 0, f"{script}\n{result.stdout}\n{result.stderr}"
         return result
+
+    def open(self, script: str) -> "subprocess.Popen[str]":
+        """Start shell commands, with pipes for their input and output."""
+        return subprocess.Popen(self._in_shell(script), stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
     def offer_disk(self, node: str) -> None:
         """Offer an empty disk of a node to the pods."""
@@ -199,6 +202,10 @@ class Kubernetes:
             print(self.kubectl("get", kind, "--output=wide", "--request-timeout=10s", check=False))
         for log in sorted(self._home.glob("*.log")):
             print(f"--- {log.name}", *log.read_text(errors="replace").splitlines()[-LAST_LINES:], sep="\n")
+
+    def _in_shell(self, script: str) -> list[str]:
+        prepare = f"export KUBECONFIG={self._home}/access PATH={shlex.quote(str(Path(sys.executable).parent))}:$PATH"
+        return [*self._enter[:3], "--net", "sh", "-ec", f"{prepare}\n{script}"]
 
     def _start_server(self) -> None:
         subprocess.run(["openssl", "genrsa", "-out", self._home / "key"], check=True, capture_output=True)
