@@ -319,8 +319,9 @@ class SessionManager:
 
     def resume_close(self) -> None:
         """Send a deferred close request if nothing is holding it back."""
-        if self._close_call is not None and not self._must_defer_close() and self.forget(self._close_call):
-            self._submit(self._close_call)
+        if (call := self._close_call) is not None and not self._must_defer_close() and self.forget(call):
+            self._close_call = None  # a second submission could make it end twice (P6)
+            self._submit(call)
 
     def _must_defer_close(self) -> bool:
         calls = (*self._requests.list_pending(), *self.withdrawals.list_calls())

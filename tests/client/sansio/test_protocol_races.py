@@ -2,7 +2,8 @@
 
 from lessor.client.errors import AcquireTimeout, ClientClosed, Unavailable
 from lessor.core import limits
-from lessor.core.wire.commands import Break, Describe, Release
+from lessor.core.wire import versions
+from lessor.core.wire.commands import Break, Claim, CloseSession, Describe, Release
 from lessor.core.wire.requests import Busy, Redirect
 from lessor.core.wire.results import ClaimPage, SessionClosed
 
@@ -84,6 +85,25 @@ def test_a_call_ends_once_if_closing_reveals_that_the_session_has_expired():  # 
     assert finished(world, client.close()).value == SessionClosed(0)
     assert isinstance(pending.value, Unavailable | ClientClosed)
     assert pending.value.indefinite
+
+
+def test_a_deferred_close_ends_once_if_another_claim_reveals_that_the_session_has_ended():  # P6
+    world = World(version=versions.WITHDRAWALS - 1)  # abandoned claims are resent until they get a response
+    client = world.client(session_timeout_ms=1_000, auto_ping=False)
+    finished(world, client.acquire("warm"))
+
+    def delay_close_and_plain_claim(_, request):
+        operation = request.operation
+        is_delayed = isinstance(operation, CloseSession) or (isinstance(operation, Claim) and not operation.detached)
+        return Busy(request.number) if is_delayed else None
+
+    world.service.reply = delay_close_and_plain_claim
+    client.acquire("detached", detached=True)
+    client.acquire("plain")
+    closing = client.close(within_ms=10_000)
+    world.run(2_000)
+    world.service.reply = lambda _, request: Busy(request.number) if request.operation == CloseSession() else None
+    assert finished(world, closing).value == SessionClosed(0)
 
 
 def test_a_session_that_expires_while_the_cluster_gets_its_identity_costs_no_lease():  # P9
