@@ -71,7 +71,7 @@ Shutdown: SIGTERM, Ctrl-C or SIGHUP stops the node gracefully, with exit code 0.
 EXAMPLES = """
 lessor serve --dev                                                                 for development
 lessor serve --data /var/lib/lessor                                                one server
-lessor serve --data /var/lib/lessor --join                                         the same, but wait for `lessor init`
+lessor serve --data /var/lib/lessor --join                                         one server that waits for init
 lessor serve --node-id 2 --cluster 1=tcp://h1:7411,2=tcp://h2:7411,3=tcp://h3:7411 --data /var/lib/lessor
 LESSOR_NODE_ID=3 LESSOR_CLUSTER=... LESSOR_DATA=/data lessor serve --bind '*'      in a container
 """
