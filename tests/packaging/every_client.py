@@ -10,7 +10,7 @@ import subprocess
 import sys
 import threading
 import time
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from http.client import HTTPConnection
 
 import lessor
@@ -87,13 +87,14 @@ class Watcher:
             return self._changed.wait_for(lambda: token in self._tokens or self.resets > resets, PATIENCE_S)
 
     def _run(self, watch):
-        for event in watch:
-            with self._changed:
-                if isinstance(event, lessor.Missed):
-                    self.resets += event.reset
-                else:
-                    self._tokens.add(event.token)
-                self._changed.notify_all()
+        with suppress(lessor.ClientClosed):
+            for event in watch:
+                with self._changed:
+                    if isinstance(event, lessor.Missed):
+                        self.resets += event.reset
+                    else:
+                        self._tokens.add(event.token)
+                    self._changed.notify_all()
 
 
 def main():

@@ -2,6 +2,7 @@
 
 import errno
 import json
+import re
 import secrets
 import subprocess
 from collections.abc import Iterator
@@ -19,13 +20,12 @@ JOIN = "LESSOR_JOIN=true"
 LOCK = ("lock", "payouts", "--endpoints", "lessor://locks/shop")
 
 HOLDER = """
-import logging, sys, lessor
+import logging, sys, threading, lessor
 logging.basicConfig(stream=sys.stdout, format="%(name)s %(levelname)s %(message)s")
 with lessor.connect("lessor://locks/shop", session_timeout=300, request_timeout=120) as client:
     lease = client.acquire("payouts", 300)
     print("holding")
-    for _ in client.watch("payouts"):  # keeps talking to the server
-        pass
+    threading.Event().wait()
 """
 
 FETCH = (
@@ -202,4 +202,4 @@ def test_after_the_two_command_start_the_holder_warns_of_a_new_server(network: N
     if not is_rolling:
         start_server(network)
     log = wait_for_log(holder, "replaced")
-    assert any(line.startswith("lessor WARNING") and "replaced" in line for line in log.splitlines()), log
+    assert any(re.match(r"lessor\S* WARNING .*replaced", line) for line in log.splitlines()), log

@@ -97,7 +97,8 @@ def follow_every_procedure(server: Deployment) -> None:
         server.restart()
 
     server.type(f"export LESSOR_SECRET={old}")
-    assert "cluster 'lessor' initialized" in server.install()
+    _, documented = example("$ docker exec lessor lessor init").text.split("\n", 1)
+    assert documented in server.install()
     with connect_clients(old) as check:
         server.upgrade()
         check()
