@@ -39,9 +39,9 @@ def find_latest_events(
 ) -> Generator[ReadEvents, EventPage, LatestEvents]:
     """Find up to `count` events of a path or, if it is empty, of a whole namespace. Renewals are left out."""
     query, listing = ReadEvents(namespace, path, not path, 0, limits.EVENT_PAGE_MAX), Listing(namespace, path)
-    revision = end = min(upto, (yield replace(query, after=INT_MAX, limit=1)).cursor)
-    oldest = yield replace(query, limit=1)
-    floor = oldest.missed_upto
+    latest = yield replace(query, after=INT_MAX, limit=1)
+    revision = end = min(upto, latest.cursor)
+    floor = max(latest.start, (yield replace(query, limit=1)).missed_upto)
     found: list[Event] = []
     size, windows, has_gaps = count, 0, False
     while end > floor and len(found) < count and windows < WINDOWS_MAX:
@@ -71,5 +71,5 @@ def find_latest_events(
         end = found[count - 1].revision - 1
     is_done = end <= floor
     return LatestEvents(
-        tuple(found[:count]), revision, 0 if is_done else end, has_gaps or (is_done and floor > oldest.start)
+        tuple(found[:count]), revision, 0 if is_done else end, has_gaps or (is_done and floor > latest.start)
     )

@@ -122,10 +122,8 @@ class PeerPolicy:
         self.change_members(Membership(0, tuple(sorted(settings.endpoints)), is_voter=not settings.joined))
 
     def update_cluster(self, header: StateHeader) -> None:
-        if not 0 < self.cluster == header.cluster:  # this runs for every entry, and the answer is fixed per cluster
-            self._inherited |= header.is_restored
         self.cluster, self.clock_ms = header.cluster, header.clock_ms
-        self._inherited |= versions.FIRST < header.version < versions.INCARNATIONS
+        self._inherited |= header.is_restored or versions.FIRST < header.version < versions.INCARNATIONS
 
     def change_members(self, new: Membership) -> None:
         """Adopt the membership in the saved lease state."""

@@ -21,10 +21,12 @@ def make_event(revision: int, name: str, kind: str = "granted") -> Event:
     return Event(revision, 1, 0, kind, "default", (name,), 1, 1, 1, "anna", 0)
 
 
-def make_reader(events: list[Event]) -> Read:
+def make_reader(events: list[Event], **header: int) -> Read:
     history = History()
     history.add(events)
-    return lambda query: history.page(PageBuilder(query, lambda *_: True, Meter(), StateHeader()), events[-1].revision)
+    return lambda query: history.page(
+        PageBuilder(query, lambda *_: True, Meter(), StateHeader(**header)), events[-1].revision
+    )
 
 
 def search(read: Read, name: str, upto: int = INT_MAX) -> tuple[LatestEvents, list[EventPage]]:
@@ -69,3 +71,11 @@ def test_a_gap_of_any_length_is_crossed() -> None:
     far = 10**15
     old, new = make_reader([make_event(1, "x")]), make_reader([make_event(far + 1, "x")])
     assert search_all(lambda query: (new if query.after else old)(query), "x") == ([far + 1, 1], True)
+
+
+@pytest.mark.parametrize("last_session", [1, 10**15], ids=["a single server", "restored"])
+def test_the_revisions_before_the_start_are_no_gap(last_session: int) -> None:
+    start = 10**15
+    read = make_reader([make_event(start + 1, "x")], start_revision=start, last_session=last_session)
+    latest, pages = search(read, "x")
+    assert (len(latest.events), latest.rest, latest.has_gaps, len(pages)) == (1, 0, False, 3)
