@@ -4,7 +4,7 @@ A probe is a status request; its response carries the identity of the node's clu
 endpoint. The client's first request starts a round, as does any endpoint that later reports an unexpected identity. In
 addition, each new connection is probed once.
 
-A host name may lead to several servers, so a round also probes each address of a name that has more than one.
+A host name may lead to several servers, so a round also probes the addresses that the name's own socket is not using.
 
 An identity is valid only while its connection lasts, so a cluster that was replaced or restored causes no conflict.
 """
@@ -47,7 +47,7 @@ class _Probe:
     send_at_ms: int
     connected_at_ms: int | None
     retry_ms: int = RETRY_MS
-    refused: bool = False
+    is_awaited: bool = True  # whether requests wait for it even while it has no connection
 
 
 class EndpointProbes:
@@ -55,7 +55,8 @@ class EndpointProbes:
 
     def __init__(self, configured: Sequence[str]) -> None:
         self._configured = tuple(dict.fromkeys(configured))
-        self._names: dict[str, str] = {}  # for each probed address, the configured endpoint that resolves to it
+        self._names: dict[str, str] = {}  # for each address of a name that has several, the configured endpoint
+        self._dialed: dict[str, str] = {}  # for each name, the address that its own socket is using
         self._enabled = len(self._configured) > 1
         self.on_conflict: Callable[[str], None] = lambda _: None  # called with the message when a conflict begins
         self._identities: dict[str, int] = {}  # never 0: an old or uninitialized node cannot cause a conflict
@@ -114,7 +115,7 @@ class EndpointProbes:
         for endpoint, probe in self._probes.items():
             if probe.connected_at_ms is not None:
                 deadlines.append(probe.connected_at_ms + RESPONSE_WAIT_MS)
-            elif probe.refused or not self._may_connect(endpoint):
+            elif not (probe.is_awaited and self._may_connect(endpoint)):
                 continue
             elif self._responded_at_ms is None:
                 deadlines.append(self._round_start_ms + RESPONSE_WAIT_MS)
@@ -126,7 +127,9 @@ class EndpointProbes:
         """Return False for an address of a family that has not worked for its name. That is common, as with IPv6."""
         if (name := self._names.get(endpoint)) is None:
             return True
-        return any(_is_ipv6(other) == _is_ipv6(endpoint) for other in self._connected & {*self._list_addresses(name)})
+        working = [*self._connected.intersection(self._list_addresses(name))]
+        working += [self._dialed[name]] if name in self._connected or name in self._identities else []
+        return _is_ipv6(endpoint) in map(_is_ipv6, working)
 
     # --- events ------------------------------------------------------------------------------------------------------
 
@@ -135,10 +138,11 @@ class EndpointProbes:
         if self._enabled and not self._last_number:
             self._begin_round(now_ms)
 
-    def set_addresses(self, name: str, addresses: Sequence[str], now_ms: int) -> None:
-        """Compare the addresses that a configured endpoint now resolves to, if it has several and any is new."""
-        if name not in self._configured:
+    def set_addresses(self, name: str, addresses: Sequence[str], dialed: str, now_ms: int) -> None:
+        """Note what a configured endpoint resolves to, and which address its socket is using. Probe any new ones."""
+        if name not in self._configured or not addresses:
             return
+        previous, self._dialed[name] = self._dialed.get(name), dialed
         current = sorted(addresses)[:ADDRESSES_MAX] if len(addresses) > 1 else []
         for former in self._list_addresses(name):
             if former not in current:
@@ -148,11 +152,14 @@ class EndpointProbes:
         new = [address for address in current if address not in self._names and address not in self._configured]
         self._names |= dict.fromkeys(new, name)
         self._enabled |= bool(new)
-        if new and self._round_start_ms is None:
+        if self._round_start_ms is not None:
+            for address in (*new, previous):  # the socket may have left an address only because it was slow
+                if address in self._names and address != dialed and address not in self._probes:
+                    self._probe(address, now_ms)
+        elif new:
             self._begin_round(now_ms)
-        else:
-            for address in new:
-                self._probe(address, now_ms)
+            for probe in self._probes.values():  # a name whose records keep changing must not keep stalling requests
+                probe.is_awaited = previous is None
 
     def handle_connect(self, endpoint: str, now_ms: int) -> None:
         """Probe a new connection."""
@@ -169,7 +176,7 @@ class EndpointProbes:
             self._probes.pop(endpoint, None)
         elif (probe := self._probes.get(endpoint)) is not None:
             probe.connected_at_ms = None
-            probe.refused = is_ip_literal(endpoint)  # a host name may have other addresses
+            probe.is_awaited = not is_ip_literal(endpoint)  # a host name may have other addresses
 
     def handle_send_failure(self, endpoint: str, now_ms: int) -> None:
         """Retry a probe that could not be sent, since a host's other addresses are tried only when the client sends."""
@@ -210,7 +217,8 @@ class EndpointProbes:
         self._round_start_ms, self._responded_at_ms = now_ms, None
         self._identities.clear()  # a connection may have died without the client noticing yet
         self._probes.clear()
-        for endpoint in (*self._configured, *self._names):
+        others = [address for address, name in self._names.items() if address != self._dialed[name]]
+        for endpoint in (*self._configured, *others):
             self._probe(endpoint, now_ms)
 
     def _probe(self, endpoint: str, at_ms: int) -> None:

@@ -258,14 +258,14 @@ NAME, IPV6 = "tcp://locks.test:7411", "tcp://[fd00::1]:7411"
 
 
 class Named:
-    """The probes of a client that has one host name, whose addresses are all it is told about."""
+    """The probes of a client that has one host name, whose own socket uses the first address."""
 
     def __init__(self, *addresses: str) -> None:
         self.probes, self.conflicts = EndpointProbes([NAME]), list[str]()
         self.probes.on_conflict = self.conflicts.append
         self.probes.start(0)
         self.probes.mark_used(NAME)
-        self.probes.set_addresses(NAME, addresses, 0)
+        self.probes.set_addresses(NAME, addresses, addresses[0], 0)
 
     def respond(self, identities: dict[str, int], now_ms: int = 1) -> None:
         for endpoint in identities:
@@ -285,14 +285,14 @@ def test_a_name_with_one_address_is_not_probed() -> None:
 @pytest.mark.parametrize(("silent", "waits"), [(IPV6, False), (B, True)], ids=["other family", "same family"])
 def test_a_silent_address_delays_requests_only_if_its_family_works(silent: str, *, waits: bool) -> None:
     named = Named(A, silent)
-    named.respond({NAME: 7, A: 7})
+    named.respond({NAME: 7})
     assert [named.probes.can_send(at_ms) for at_ms in (1, 1 + CONNECT_WAIT_MS)] == [not waits, True]
 
 
 @pytest.mark.parametrize("second", [B, IPV6])
 def test_the_addresses_of_a_name_are_compared(second: str) -> None:  # P3
     named = Named(A, second)
-    named.respond({NAME: 7, A: 7, second: 8})
+    named.respond({NAME: 7, second: 8})
     assert not named.probes.can_send(10**6)
     assert [text.partition(", which")[0] for text in named.conflicts] == [f"{NAME} leads to {A} and {second}"]
 
@@ -300,11 +300,20 @@ def test_the_addresses_of_a_name_are_compared(second: str) -> None:  # P3
 def test_a_rolling_deploy_is_a_conflict_until_the_old_address_has_left_the_name() -> None:  # P3
     named = Named(A)
     named.probes.handle_connect(NAME, 1)
-    named.probes.set_addresses(NAME, [B, A], 10_000)
-    named.respond({NAME: 7, A: 7, B: 8}, 10_001)
+    named.probes.set_addresses(NAME, [B, A], A, 10_000)
+    named.respond({NAME: 7}, 10_000)
+    assert named.probes.can_send(10_000), "a silent new address must not stall a running client"
+    named.respond({B: 8}, 10_001)
     assert len(named.conflicts) == 1
     assert not named.probes.can_send(20_000)
-    named.probes.set_addresses(NAME, [B], 20_000)
+    named.probes.set_addresses(NAME, [B], A, 20_000)
     named.probes.take_output(20_000)
     assert named.probes.can_send(20_000)
-    assert sorted(named.probes.pop_idle_endpoints(NAME)) == [A, B]
+    assert named.probes.pop_idle_endpoints(NAME) == [B]
+
+
+def test_the_address_that_a_name_is_using_gets_no_second_connection_until_it_moves_on() -> None:
+    named = Named(A, B)
+    assert [endpoint for endpoint, _ in named.probes.take_output(0)] == [NAME, B]
+    named.probes.set_addresses(NAME, [A, B], B, 200)
+    assert [endpoint for endpoint, _ in named.probes.take_output(200)] == [A]
