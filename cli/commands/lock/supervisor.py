@@ -136,7 +136,7 @@ class _Survivors:
             if others := [pid for pid in pids if pid not in spared]:
                 self._report("stopping" if self._command.stop(others) else "cannot stop", others)
             if spared:
-                self._report("still waiting for", spared, ", which have already received SIGTERM")
+                self._report("still waiting for", spared, ", whose process group has already received SIGTERM")
         return True
 
     def _list_pids(self) -> list[int]:
