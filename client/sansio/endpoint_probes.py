@@ -35,6 +35,10 @@ RETRY_MS: Final = 20
 REPEAT_MS: Final = 1_000
 """The interval at which unanswered probes are resent, and at which conflicting endpoints are probed."""
 
+OTHER_FAMILY_DELAY_MS: Final = 1_000
+"""How long after a name's connection its addresses of the other IP version are compared. They usually lead to the same
+servers or nowhere, as with `localhost`, so dialing them at once would slow every first lock for nothing."""
+
 ADDRESSES_MAX: Final = 16
 """How many addresses of one name are probed. Each takes four file descriptors, and a cluster has far fewer nodes."""
 
@@ -56,7 +60,9 @@ class EndpointProbes:
     def __init__(self, configured: Sequence[str]) -> None:
         self._configured = tuple(dict.fromkeys(configured))
         self._names: dict[str, str] = {}  # for each address of a name that has several, the configured endpoint
-        self._dialed: dict[str, str] = {}  # for each name, the address that its own socket is using
+        self._resolved: dict[str, tuple[Sequence[str], str]] = {}  # each name's addresses, and the one its socket uses
+        self._reached_names: set[str] = set()  # those that have had a connection
+        self._has_all_families = False
         self._enabled = len(self._configured) > 1
         self.on_conflict: Callable[[str], None] = lambda _: None  # called with the message when a conflict begins
         self._identities: dict[str, int] = {}  # never 0: an old or uninitialized node cannot cause a conflict
@@ -112,24 +118,16 @@ class EndpointProbes:
         if self._round_start_ms is None:
             return 0
         deadlines = [0]
-        for endpoint, probe in self._probes.items():
+        for probe in self._probes.values():
             if probe.connected_at_ms is not None:
                 deadlines.append(probe.connected_at_ms + RESPONSE_WAIT_MS)
-            elif not (probe.is_awaited and self._may_connect(endpoint)):
+            elif not probe.is_awaited:
                 continue
             elif self._responded_at_ms is None:
                 deadlines.append(self._round_start_ms + RESPONSE_WAIT_MS)
             else:
                 deadlines.append(self._responded_at_ms + CONNECT_WAIT_MS)
         return max(deadlines)
-
-    def _may_connect(self, endpoint: str) -> bool:
-        """Return False for an address of a family that has not worked for its name. That is common, as with IPv6."""
-        if (name := self._names.get(endpoint)) is None:
-            return True
-        working = [*self._connected.intersection(self._list_addresses(name))]
-        working += [self._dialed[name]] if name in self._connected or name in self._identities else []
-        return _is_ipv6(endpoint) in map(_is_ipv6, working)
 
     # --- events ------------------------------------------------------------------------------------------------------
 
@@ -142,8 +140,10 @@ class EndpointProbes:
         """Note what a configured endpoint resolves to, and which address its socket is using. Probe any new ones."""
         if name not in self._configured or not addresses:
             return
-        previous, self._dialed[name] = self._dialed.get(name), dialed
-        current = sorted(addresses)[:ADDRESSES_MAX] if len(addresses) > 1 else []
+        _, previous = self._resolved.get(name, ((), ""))
+        self._resolved[name] = addresses, dialed
+        current = [each for each in sorted(addresses) if self._has_all_families or _is_ipv6(each) == _is_ipv6(dialed)]
+        current = current[:ADDRESSES_MAX] if len(current) > 1 else []
         for former in self._list_addresses(name):
             if former not in current:
                 del self._names[former]
@@ -152,19 +152,31 @@ class EndpointProbes:
         new = [address for address in current if address not in self._names and address not in self._configured]
         self._names |= dict.fromkeys(new, name)
         self._enabled |= bool(new)
+        # Only the first use of a name waits. Records that keep changing must not keep stalling requests.
+        is_awaited = name not in self._reached_names
         if self._round_start_ms is not None:
             for address in (*new, previous):  # the socket may have left an address only because it was slow
                 if address in self._names and address != dialed and address not in self._probes:
-                    self._probe(address, now_ms)
+                    self._probe(address, now_ms, is_awaited=is_awaited)
         elif new:
-            self._begin_round(now_ms)
-            for probe in self._probes.values():  # a name whose records keep changing must not keep stalling requests
-                probe.is_awaited = previous is None
+            self._begin_round(now_ms, is_awaited=is_awaited)
+
+    def lacks_families(self, endpoint: str) -> bool:
+        """Return whether an endpoint is a name of which only one address family is compared so far."""
+        return endpoint in self._resolved and not self._has_all_families
+
+    def add_families(self, now_ms: int) -> None:
+        """Compare the addresses of every family from now on. See `OTHER_FAMILY_DELAY_MS`."""
+        self._has_all_families = True
+        for name, (addresses, dialed) in list(self._resolved.items()):
+            self.set_addresses(name, addresses, dialed, now_ms)
 
     def handle_connect(self, endpoint: str, now_ms: int) -> None:
         """Probe a new connection."""
         self._identities.pop(endpoint, None)
         self._connected.add(endpoint)
+        if endpoint in self._resolved:
+            self._reached_names.add(endpoint)
         if self._enabled and (endpoint in self._configured or endpoint in self._names):
             self._probe(endpoint, now_ms)
 
@@ -213,17 +225,18 @@ class EndpointProbes:
         if self._round_start_ms is not None and self._responded_at_ms is None:
             self._responded_at_ms = now_ms
 
-    def _begin_round(self, now_ms: int) -> None:
+    def _begin_round(self, now_ms: int, *, is_awaited: bool = True) -> None:
         self._round_start_ms, self._responded_at_ms = now_ms, None
         self._identities.clear()  # a connection may have died without the client noticing yet
         self._probes.clear()
-        others = [address for address, name in self._names.items() if address != self._dialed[name]]
+        others = [address for address, name in self._names.items() if address != self._resolved[name][1]]
         for endpoint in (*self._configured, *others):
-            self._probe(endpoint, now_ms)
+            self._probe(endpoint, now_ms, is_awaited=is_awaited)
 
-    def _probe(self, endpoint: str, at_ms: int) -> None:
+    def _probe(self, endpoint: str, at_ms: int, *, is_awaited: bool = True) -> None:
         self._last_number += 1
-        self._probes[endpoint] = _Probe(self._last_number, at_ms, at_ms if endpoint in self._connected else None)
+        connected_at_ms = at_ms if endpoint in self._connected else None
+        self._probes[endpoint] = _Probe(self._last_number, at_ms, connected_at_ms, is_awaited=is_awaited)
 
     # --- output ------------------------------------------------------------------------------------------------------
 

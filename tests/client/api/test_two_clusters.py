@@ -1,6 +1,8 @@
 """Real clients whose endpoints span two clusters, and the cost of that check with a single cluster."""
 
 import asyncio
+import logging
+import socket
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -104,3 +106,25 @@ def test_two_servers_behind_one_name_grant_nothing(api: str, tmp_path: Path, mon
         with pytest.raises(lessor.Unavailable, match=f"{name} leads to {' and '.join(addresses)}, which {CONFLICT}"):
             acquire() if api == "blocking" else asyncio.run(acquire_with_asyncio())
         assert [status.last_token for status in query_status(addresses, 60).responses] == [10**15] * 2
+
+
+def test_a_holder_hears_of_a_second_server_in_the_other_address_family(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    try:
+        socket.create_server(("::1", 0), family=socket.AF_INET6).close()
+    except OSError:
+        pytest.skip("this machine has no IPv6")
+    port, hosts = free_port(), ["127.0.0.1", "[::1]"]
+    monkeypatch.setattr("lessor.transport.resolver.resolve_host", lambda _: hosts)
+    monkeypatch.setattr("lessor.transport.resolver._hosts", {})
+    with ExitStack() as stack:
+        for index, host in enumerate(hosts):
+            config = NodeConfig(1, {1: ""}, tmp_path / str(index), bind=host, bind_port=port, counters_above=10**15)
+            stack.enter_context(Node(config)).start()
+        client = stack.enter_context(lessor.connect(f"tcp://locks.test:{port}", request_timeout=60))
+        try:
+            client.acquire("x", ttl=600)
+        except lessor.Unavailable as error:  # the machine has stalled until the comparison
+            logging.getLogger("lessor").warning("%s", error)
+        until(lambda: CONFLICT in caplog.text, "the conflict is reported")

@@ -276,8 +276,9 @@ class Named:
                 self.probes.handle_status(endpoint, status, 0, now_ms)
 
 
-def test_a_name_with_one_address_is_not_probed() -> None:
-    named = Named(A)
+@pytest.mark.parametrize("addresses", [[A], [A, IPV6], [IPV6, A]])
+def test_a_name_with_one_address_in_each_family_is_not_probed_at_first(addresses: list[str]) -> None:
+    named = Named(*addresses)
     named.probes.handle_connect(NAME, 1)
     assert (named.probes.take_output(1), named.probes.is_idle) == ([], True)
 
@@ -285,6 +286,8 @@ def test_a_name_with_one_address_is_not_probed() -> None:
 @pytest.mark.parametrize(("silent", "waits"), [(IPV6, False), (B, True)], ids=["other family", "same family"])
 def test_a_silent_address_delays_requests_only_if_its_family_works(silent: str, *, waits: bool) -> None:
     named = Named(A, silent)
+    named.probes.handle_connect(NAME, 1)
+    named.probes.add_families(1)
     named.respond({NAME: 7})
     assert [named.probes.can_send(at_ms) for at_ms in (1, 1 + CONNECT_WAIT_MS)] == [not waits, True]
 
@@ -292,6 +295,7 @@ def test_a_silent_address_delays_requests_only_if_its_family_works(silent: str, 
 @pytest.mark.parametrize("second", [B, IPV6])
 def test_the_addresses_of_a_name_are_compared(second: str) -> None:  # P3
     named = Named(A, second)
+    named.probes.add_families(0)
     named.respond({NAME: 7, second: 8})
     assert not named.probes.can_send(10**6)
     assert [text.partition(", which")[0] for text in named.conflicts] == [f"{NAME} leads to {A} and {second}"]
@@ -317,3 +321,10 @@ def test_the_address_that_a_name_is_using_gets_no_second_connection_until_it_mov
     assert [endpoint for endpoint, _ in named.probes.take_output(0)] == [NAME, B]
     named.probes.set_addresses(NAME, [A, B], B, 200)
     assert [endpoint for endpoint, _ in named.probes.take_output(200)] == [A]
+
+
+def test_the_first_request_waits_for_the_family_that_a_name_falls_back_on() -> None:  # P3
+    named = Named(IPV6, A, B)
+    named.probes.set_addresses(NAME, [IPV6, A, B], A, 200)
+    named.respond({NAME: 7}, 201)
+    assert not named.probes.can_send(201)
