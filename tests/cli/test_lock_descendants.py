@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -17,6 +18,7 @@ from lessor.cli.commands.lock import supervisor
 from lessor.cli.commands.lock.signals import ReceivedSignal
 
 from ..support.platforms import require_linux
+from ..support.waiting import until
 from .commands import finish, lessor_process, read_until
 
 # A step of a script. It prints its parent's PID and then the name of each signal, and exits when its input ends.
@@ -109,6 +111,29 @@ def test_a_descendant_that_the_groups_signal_has_missed_or_not_ended_is_stopped(
         assert finish(job.process).code == 3
 
 
+def is_pending(pid: int, number: int) -> bool:
+    mask = Path(f"/proc/{pid}/status").read_text().partition("ShdPnd:")[2].split()[0]
+    return bool(int(mask, 16) >> (number - 1) & 1)
+
+
+@pytest.mark.system
+def test_the_command_gets_the_groups_sigterm_once_and_later_ones_too(service: str) -> None:
+    require_linux("adopting orphans")
+    command = ("lock", "x", "--endpoints", service, "--ttl", "600", "--", sys.executable, "-c", STEP)
+    with lessor_process(*command, stdin=subprocess.PIPE, start_new_session=True) as process:
+        job = Job(process)
+        os.kill(process.pid, signal.SIGSTOP)  # so that a forwarded copy cannot merge with the first
+        os.killpg(process.pid, signal.SIGTERM)
+        assert job.read_signal() == "SIGTERM"
+        os.kill(process.pid, signal.SIGCONT)
+        until(lambda: not is_pending(process.pid, signal.SIGTERM), "lessor has taken the signal")
+        for later in (signal.SIGHUP, signal.SIGTERM):  # a forwarded copy would show up beside the first of them
+            os.kill(process.pid, later)
+            assert job.read_signal() == later.name
+            assert job.has_no_more_signals()
+        assert finish(process).code == 0
+
+
 class Scene:
     """A lease, signals and a command whose child process never exits by itself, in virtual time."""
 
@@ -145,6 +170,9 @@ class Scene:
 
     def list_terminated(self, pids: list[int]) -> list[int]:
         return pids if self.has_child_been_terminated else []
+
+    def has_received_sigterm(self) -> bool:
+        return False
 
     def send(self, number: int) -> bool:
         return True

@@ -95,6 +95,10 @@ class ProcessTree:
         """Return those of the descendants that have received a SIGTERM which was sent to the whole process group."""
         return [pid for pid in pids if _is_in_own_group(pid)] if self._witness.poll() else []
 
+    def has_received_sigterm(self) -> bool:
+        """Return whether the SIGTERM that this process has just received went to the command too, with its group."""
+        return self._witness.shares_sigterm() and _is_in_own_group(self._process.pid)
+
     def send(self, signum: int) -> bool:
         """Signal the command but not its descendants. Return False if permission was denied."""
         if not _LINUX and signum != signal.SIGSTOP:

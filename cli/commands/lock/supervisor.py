@@ -4,6 +4,7 @@ import argparse
 import errno
 import math
 import os
+import signal
 from typing import Final
 
 from ....client import clock
@@ -79,16 +80,24 @@ def _supervise(command: ProcessTree, lease: Lease, options: argparse.Namespace, 
         wait_until = deadline if stopping else deadline - grace
         received = signals.next(min(CHECK_INTERVAL_S, max(0.01, wait_until - now)))
         survivors.record(received)
-        if received is None or received.number not in FORWARDED or received.reached_command:
-            continue
-        if not command.send(received.number):
-            report("lock", f"cannot signal {name}: {OTHER_USER_HINT}; holding the lease until it exits")
+        for number in _select_forwarded(received, command, signals):
+            if not command.send(number):
+                report("lock", f"cannot signal {name}: {OTHER_USER_HINT}; holding the lease until it exits")
     if not stopping:
         return code
     permitted = command.kill()  # its descendants may still be running
     if not killed and (reason := diagnose_process_listing() if permitted else "they run as another user"):
         report("lock", f"{name} has exited; its child processes may still be running: {reason}")
     return exit_codes.LEASE_LOST
+
+
+def _select_forwarded(received: ReceivedSignal | None, command: ProcessTree, signals: SignalReceiver) -> list[int]:
+    """Return the signals to forward. One that the command has received too would interrupt its cleanup."""
+    pending = [] if received is None else [received]
+    if received is not None and received.number == signal.SIGTERM and command.has_received_sigterm():
+        # `timeout` signals this process and then its group, so a second copy may be waiting.
+        pending = [other for other in iter(lambda: signals.next(0), None) if other.number != signal.SIGTERM]
+    return [each.number for each in pending if each.number in FORWARDED and not each.reached_command]
 
 
 class _Survivors:

@@ -1,8 +1,16 @@
 """Finds out whether a SIGTERM went to the whole process group. The kernel does not tell the receiver of a signal."""
 
+import select
 import signal
 import subprocess
 from contextlib import suppress
+from typing import Final
+
+SPREAD_S: Final = 0.05
+"""How long a SIGTERM may take to reach the rest of the group. `timeout` and systemd signal this process first."""
+
+ECHO_TIMEOUT_S: Final = 0.5
+"""How long the witness gets to show that it is alive. It may be suspended, and the lease must still be watched."""
 
 
 class Witness:
@@ -13,12 +21,14 @@ class Witness:
 
     def __init__(self) -> None:
         self._process: subprocess.Popen[bytes] | None = None
+        self._has_testified = False
         blocked = signal.valid_signals() - {signal.SIGTERM}
         with suppress(OSError):
             self._process = subprocess.Popen(
                 ["/bin/cat"],
+                bufsize=0,
                 stdin=subprocess.PIPE,
-                stdout=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
                 stderr=subprocess.DEVNULL,
                 env={},
                 preexec_fn=lambda: signal.pthread_sigmask(signal.SIG_SETMASK, blocked),  # noqa: PLW1509 - takes no locks
@@ -32,6 +42,21 @@ class Witness:
     def poll(self) -> bool:
         """Return whether SIGTERM has ended the process."""
         return self._process is not None and self._process.poll() == -signal.SIGTERM
+
+    def shares_sigterm(self) -> bool:
+        """Return whether a SIGTERM that this process has just received has ended the witness too. True only once."""
+        process = self._process
+        if process is None or process.stdin is None or process.stdout is None or self._has_testified:
+            return False
+        with suppress(subprocess.TimeoutExpired):
+            process.wait(SPREAD_S)
+        with suppress(OSError, subprocess.TimeoutExpired):
+            # On a busy machine, it may not have run yet. With the signal pending, it dies before it can echo.
+            process.stdin.write(b".")
+            if select.select([process.stdout], [], [], ECHO_TIMEOUT_S)[0] and not process.stdout.read(1):
+                process.wait(ECHO_TIMEOUT_S)
+        self._has_testified = self.poll()
+        return self._has_testified
 
     def close(self) -> None:
         if self._process is not None:
