@@ -85,7 +85,7 @@ class EndpointProbes:
         if (name := self._names.get(first, first)) == self._names.get(second, second):
             return (
                 f"{name} leads to {' and '.join(self._list_addresses(name))}, which belong to different clusters and "
-                "could grant the same lock; a single server must have only one replica, so stop the newer one"
+                "could grant the same lock; run only one replica, and stop the one that was started last"
             )
         return (
             f"{first} and {second} belong to different clusters, which could both grant the same lock; configure "

@@ -22,6 +22,7 @@ log = logging.getLogger(__name__)
 class _Losses:
     """The unreported losses of one kind."""
 
+    cause: str  # that of the first
     count: int = 0
     first: list[LeaseRecord] = field(default_factory=list)
 
@@ -36,11 +37,18 @@ class LossLog:
         protocol.report_losses(self._add)
 
     def _add(self, lease: LeaseRecord) -> None:
-        losses = self._unreported.setdefault(lease.loss, _Losses())
+        if (losses := self._unreported.get(lease.loss)) is None:
+            losses = self._unreported[lease.loss] = _Losses(self._explain(lease))
         losses.count += 1
         if len(losses.first) < NAMES_MAX:
             losses.first.append(lease)
         self._protocol.call_at(self.flush, self._next_report_ms)
+
+    def _explain(self, lease: LeaseRecord) -> str:
+        """A holder has no pending call whose error or warning would say why its renewals have failed."""
+        cause = format_loss(lease.loss, lease.reason)
+        calls = self._protocol.list_calls() if lease.loss is Loss.UNREACHABLE else []
+        return f"{cause}: {self._protocol.explain_delay(calls[0])}" if calls else cause
 
     def flush(self) -> None:
         """Log the unreported losses now."""
@@ -51,13 +59,11 @@ class LossLog:
 
 
 def _describe(losses: _Losses) -> str:
-    lease = losses.first[0]
-    cause = format_loss(lease.loss, lease.reason)
     if losses.count == 1:
-        return f"the lease on {_format_name(lease)} was lost: {cause}"
+        return f"the lease on {_format_name(losses.first[0])} was lost: {losses.cause}"
     names = ", ".join([_format_name(each) for each in losses.first])
     others = f" and {losses.count - NAMES_MAX} more" if losses.count > NAMES_MAX else ""
-    return f"{losses.count} leases were lost, on {names}{others}. For the first, {cause}"
+    return f"{losses.count} leases were lost, on {names}{others}. For the first, {losses.cause}"
 
 
 def _format_name(lease: LeaseRecord) -> str:

@@ -82,7 +82,7 @@ def test_leases_that_end_as_intended_are_not_logged(node, losses):
 
 def test_a_mass_loss_is_summarized(losses):
     timers = []
-    protocol = SimpleNamespace(now_ms=5_000, call_at=lambda _, at_ms: timers.append(at_ms))
+    protocol = SimpleNamespace(now_ms=5_000, list_calls=list, call_at=lambda _, at_ms: timers.append(at_ms))
     protocol.report_losses = lambda on_lost: setattr(protocol, "lose", on_lost)
     log = loss_log.LossLog(protocol)
     protocol.lose(lost_record("first", Loss.UNREACHABLE))
@@ -113,3 +113,14 @@ def test_a_holder_that_meets_an_empty_server_names_the_likely_cause(tmp_path, ca
     (line,) = losses()
     assert all(part in line for part in ("'payouts'", "'done'", "replaced by another cluster"))
     assert "a server has lost its volume, or a second server is running" in caplog.text
+
+
+@pytest.mark.system
+def test_a_holder_whose_renewals_fail_says_why(tmp_path, losses):
+    endpoints = free_endpoints(1)
+    with lessor.connect(endpoints[1], request_timeout=60) as client:
+        with Node(NodeConfig(1, endpoints, tmp_path)).start():
+            lease = client.acquire("x", ttl=3)
+        (line,) = until(losses, "the loss is logged")
+    if lease.loss is Loss.UNREACHABLE:  # unless the machine has stalled
+        assert "before it could be renewed: " in line
