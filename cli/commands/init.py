@@ -4,9 +4,10 @@ import argparse
 import time
 from typing import Final
 
-from ...client.ops.status import ClusterStatus, init_cluster
+from ...client.ops.status import ClusterStatus, init_cluster, query_addresses
 from ...core import limits
 from ...core.diagnostics.conditions import ConditionKind
+from ...core.diagnostics.diagnosis import find_empty_replica
 from ...core.errors import LessorError
 from ...core.wire.requests import StatusResponse
 from .. import exit_codes
@@ -116,7 +117,10 @@ def _request_init(cluster: ClusterStatus, tokens_above: int) -> tuple[str, bool]
     """
     if not cluster.responses:
         advice = "start the nodes with `lessor serve --join`, and list their own addresses in --endpoints"
-        return f"no node is responding; {advice}", False
+        return f"no node is responding at {', '.join(node.endpoint for node in cluster.nodes)}; {advice}", False
+    addresses = query_addresses([node.endpoint for node in cluster.nodes if node.response], POLL_TIMEOUT_S)
+    if replica := find_empty_replica(addresses.by_endpoint):
+        raise _InitFailed(f"nothing was changed: {replica}")
     reference = cluster.responses[0]
     _validate_members(cluster, reference)
     coordinator = min(reference.members, key=lambda member: member.node)

@@ -11,6 +11,7 @@ import zmq
 from ...core.ballot import NO_BALLOT, Ballot, quorum
 from ...core.diagnostics.conditions import ConditionKind
 from ...core.diagnostics.diagnosis import diagnose_cluster, newest_status
+from ...core.endpoints import is_valid, parse
 from ...core.errors import Malformed
 from ...core.value import frozen
 from ...core.wire import versions
@@ -28,6 +29,7 @@ from ...transport import sockets
 from ...transport.clock import awake_ns
 from ...transport.local.endpoint import find_directory
 from ...transport.packets import decode_packet, encode_packet
+from ...transport.resolver import resolve_hosts
 from ..sansio.cluster import UNKNOWN_KIND
 from ..shared.credentials import KeyFile, load_credentials
 from ..shared.local import to_addresses
@@ -199,6 +201,14 @@ def query_endpoints(endpoints: Sequence[str], timeout: float, key: KeyFile = Non
     """Like `query_status`, but query only one node at each endpoint."""
     nodes = {node.endpoint: node for node in _query(list(dict.fromkeys(endpoints)), StatusRequest(1), timeout, key)}
     return ClusterStatus(tuple(nodes[endpoint] for endpoint in endpoints))
+
+
+def query_addresses(endpoints: Sequence[str], timeout: float, key: KeyFile = None) -> ClusterStatus:
+    """Query each address of a host name that has several. Replicas of one server share a name, but not their locks."""
+    targets = [parse(endpoint) for endpoint in endpoints if is_valid(endpoint)]
+    addresses = resolve_hosts(host for host, _ in targets)
+    aliases = [f"tcp://{it}:{port}" for host, port in targets if len(addresses[host]) > 1 for it in addresses[host]]
+    return query_endpoints(aliases, timeout, key) if aliases else ClusterStatus(())
 
 
 def change_member(leader: str, change: ChangeMember, timeout: float = 2.0, *, node: int = 0) -> NodeStatus:

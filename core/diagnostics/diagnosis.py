@@ -32,9 +32,9 @@ RECOVERY_HINT: Final = (
 
 EMPTY_SERVER: Final = ConditionKind.WAITING_FOR_INIT.create(
     0,
-    "the server is waiting for `lessor init`: it is new, or has lost its data, and then its locks may still be held",
-    "run that command once on a new server. Otherwise bring back its volume, restore a backup, or first wait until "
-    "the longest TTL has passed since the old server stopped",
+    "the server is waiting for `lessor init`; if it lost its data or is a second replica, its locks may still be held",
+    "run that command once on a new installation. Otherwise go back to the server or the volume that has the data. "
+    "If that is lost, check that the old server has stopped, and restore a backup, or wait for the longest TTL first",
 )
 """The condition of a single server that was started with `--join`. Clients print only the cause, so that warns too."""
 
@@ -258,6 +258,20 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
             conditions += [condition for condition in availability if condition.node not in waiting]
             conditions += _check_leader_agreement(members)
     return sort_by_severity(dict.fromkeys(conditions))
+
+
+def find_empty_replica(responses: Mapping[str, StatusResponse | None]) -> Condition | None:
+    """Given the status at each address of a name, return a condition if an empty server runs beside one with data."""
+    statuses = {address: status for address, status in responses.items() if status is not None}
+    empty = [address for address, status in statuses.items() if _is_empty(status) and _is_single_server(status)]
+    serving = [address for address, status in statuses.items() if status.applied_upto]
+    if not (empty and serving):
+        return None
+    return ConditionKind.TWO_CLUSTERS.create(
+        0,
+        f"one host name leads to {serving[0]}, which has the data, and to a second, empty server at {empty[0]}",
+        "stop the empty server, and do not run `lessor init`, after which both would grant the same locks",
+    )
 
 
 def find_restore_advice(statuses: Sequence[StatusResponse]) -> str:

@@ -13,7 +13,6 @@ import lessor
 from lessor.cli import exit_codes
 from lessor.cli.commands.status import explain_unhealthy
 from lessor.client.ops.doctor import consensus
-from lessor.client.ops.doctor import probe as doctor_probe
 from lessor.client.ops.doctor.findings import run_checks
 from lessor.client.ops.doctor.model import GOOD, Finding, ProbeResult
 from lessor.client.ops.status import CLOSED_ERROR, UNREACHABLE_ERROR, ClusterStatus, NodeStatus, query_status
@@ -462,7 +461,7 @@ def test_a_node_reports_whether_its_namespaces_are_strict(*, strict: bool) -> No
 def test_two_servers_behind_one_name_are_reported(doctor: Callable[..., CliResult], service: str, monkeypatch) -> None:
     require_linux("a second loopback address")
     port = service.rpartition(":")[2]
-    monkeypatch.setattr(doctor_probe, "resolve_hosts", lambda _: {"127.0.0.1": ["127.0.0.1", "127.0.0.2"]})
+    monkeypatch.setattr("lessor.client.ops.status.resolve_hosts", lambda _: {"127.0.0.1": ["127.0.0.1", "127.0.0.2"]})
     with lessor.embedded(node_id=1, cluster=f"1=127.0.0.2:{port}") as replica:
         until(lambda: any(it.identity for it in query_status([replica.endpoints]).responses), "it has an identity")
         result = doctor(service)

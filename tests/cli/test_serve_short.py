@@ -16,6 +16,7 @@ from lessor.core.endpoints import parse
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.testing.network import CLIENTS, Network
 
+from ..support.platforms import require_linux
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .commands import UNKNOWN_HOST, Run, finish, lessor_process, read_until, run_process, serving
@@ -112,6 +113,27 @@ def test_with_join_an_empty_server_grants_nothing_until_init(endpoint: str, run:
         assert before_init_us < token < 2**53
     with serving(*short_form(tmp_path, endpoint), "--join"), connect(endpoint) as client:
         assert client.validate(token)
+
+
+@pytest.mark.deep
+def test_an_empty_replica_behind_the_name_is_reported_and_not_initialized(
+    endpoint: str, run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:  # P3
+    require_linux("a second loopback address")
+    empty = endpoint.replace("127.0.0.1", "127.0.0.2")
+    hosts = ["127.0.0.1", "127.0.0.2"]
+    monkeypatch.setattr("lessor.client.ops.status.resolve_hosts", lambda _: dict.fromkeys(hosts, hosts))
+    monkeypatch.setattr("lessor.cli.commands.init.POLL_TIMEOUT_S", 60)
+    monkeypatch.setattr("lessor.client.ops.doctor.probe.ALIAS_TIMEOUT_S", 60)
+    with (
+        serving(*short_form(tmp_path / "old", endpoint)),
+        serving(*short_form(tmp_path / "new", endpoint), "--join", "--bind", "127.0.0.2"),
+    ):
+        for command, reached in (("init", empty), ("doctor", empty), ("doctor", endpoint)):
+            result = run(command, "--endpoints", reached, *PATIENT)
+            assert result.code == exit_codes.FAILED
+            assert f"a second, empty server at {empty}" in " ".join((result.out + result.err).split())
+        assert not query_status([empty], 60).responses[0].applied_upto
 
 
 @pytest.mark.deep

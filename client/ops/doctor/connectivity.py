@@ -114,6 +114,8 @@ def check_identity(cluster: ProbedCluster) -> list[Finding]:
     endpoints = ", ".join(node.endpoint for node in cluster.nodes)
     remedy = f"correct the endpoint: the others ({endpoints}) belong to {first.cluster!r}"
     findings = []
+    if replica := cluster.probe.empty_replica:
+        findings.append(Finding(FAULT, "identity", replica.cause, replica.remedy, condition=replica.name))
     for node in cluster.foreign_nodes:
         assert node.response is not None
         name = node.response.cluster

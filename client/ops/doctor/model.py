@@ -44,6 +44,8 @@ class ProbeResult:
     wall_ns: int = 0
     """The offset of the local wall clock from `awake_ns`."""
     names: BlockedNames = field(default_factory=BlockedNames)
+    empty_replica: Condition | None = None
+    """Set if a host name leads to an empty server as well as to one that has data."""
 
 
 @dataclass(frozen=True, slots=True)
