@@ -33,7 +33,7 @@ class WithoutDocker(OnHosts):
 
     def put_back(self, prepare: str) -> None:
         self._stop()
-        self.type(prepare + typed(self.restore, "$unpack").replace("/var/lib/lessor", "h1.data"))
+        self.type(prepare + typed(self.restore, "${unpack:?}").replace("/var/lib/lessor", "h1.data"))
         self._start()
 
     def grow(self) -> None:

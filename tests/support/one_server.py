@@ -68,7 +68,7 @@ class Deployment(ABC):
     def grow(self) -> None: ...
 
     def put_back(self, prepare: str) -> None:
-        self.type(prepare + typed(self.restore, "$unpack"))
+        self.type(prepare + typed(self.restore, "${unpack:?}"))
 
 
 def follow_every_procedure(server: Deployment) -> None:
