@@ -23,7 +23,7 @@ CPython:
 - Daemon threads still run during `atexit` handlers. Otherwise, leases would not be released at exit
   (`test_exit_handlers_can_still_use_the_client`).
 - `asyncio._get_running_loop` exists. Otherwise, `lessor.lock` would raise `AttributeError`
-  (`test_the_blocking_lock_warns_inside_an_event_loop`, in `tests/client/api/`).
+  (`test_the_blocking_lock_warns_inside_an_event_loop_only_if_it_has_to_wait`, in `tests/client/api/`).
 - On Windows, the main thread makes pending calls where it runs signal handlers, and `_PyOS_SigintEvent` wakes
   `time.sleep`. Otherwise, `on_lost="terminate"` would exit after a second, even if a handler could run or had started
   (`test_a_lost_holder_stops_whatever_its_main_thread_is_doing`, in `tests/windows/`).

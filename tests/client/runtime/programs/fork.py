@@ -1,10 +1,12 @@
 """Forks while holding leases, and checks the client in both processes."""
 
+import logging
 import os
 import sys
 
 import lessor
 
+logging.getLogger("lessor.client.shared.loss_log").disabled = True  # it loses leases on purpose
 client = lessor.connect(sys.argv[1], sys.argv[2])
 lease = client.acquire("x", ttl=60)
 seen = []

@@ -4,6 +4,7 @@ What is removed follows the notes on availability in Python's documentation. The
 """
 
 import asyncio
+import logging
 import os
 import select
 import signal
@@ -33,6 +34,7 @@ sys.platform = PLATFORM
 import lessor  # noqa: E402 - it must see the other platform
 from lessor.client import clock  # noqa: E402
 
+logging.getLogger("lessor.client.shared.loss_log").disabled = True  # it loses leases on purpose
 readings = set()
 while len(readings) < 200:
     readings.add(clock.now_ms())
