@@ -5,6 +5,7 @@ Monkey patching cannot be undone, so this needs a process of its own.
 
 import _thread
 import ctypes
+import logging
 import os
 import sys
 import time
@@ -33,6 +34,7 @@ else:
 
 import lessor  # noqa: E402 - the order is what the modes differ in
 
+logging.getLogger("lessor.client.shared.loss_log").disabled = True  # it loses leases on purpose
 client = lessor.connect(namespace=MODE, request_timeout=WAIT_S)
 
 
