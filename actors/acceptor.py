@@ -13,11 +13,11 @@ from ..core.histogram import LATENCY_BOUNDS_MS, Histogram
 from ..core.paxos.rollback import UNKNOWN_POSITION, RollbackCheckingAcceptor, load_peer_positions, next_boot_id
 from ..core.wire.codec import INT_MAX
 from ..core.wire.messages import JournalPosition, WriteVote
+from ..platforms.clock import awake_ns
 from ..platforms.files import measure_free_space
 from ..storage.directory import DataDirectory
 from ..storage.journal import Journal
 from ..storage.write_ahead_log import wal_path
-from ..transport.clock import awake_ns
 from ..transport.sockets import Socket
 from .base import SavedState, Shell, Supervisor
 from .inbox import Batch

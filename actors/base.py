@@ -30,7 +30,7 @@ import pykka
 from ..core.effects import Effects, Send
 from ..core.errors import InvariantBroken
 from ..core.wire.messages import Membership, Summary, Tick
-from ..transport.clock import now_ms
+from ..platforms.clock import now_ms
 from ..transport.ingress.guard import IngressGuard
 from ..transport.sockets import Socket
 from .inbox import Batch, Inbox, TurnEnded

@@ -11,7 +11,7 @@ from ..core.ballot import Ballot
 from ..core.effects import Address, Role, Send
 from ..core.paxos.proposer import Proposer
 from ..core.wire.messages import Alive, Leadership, LivenessCheck, PeerLost
-from ..transport.clock import now_ms
+from ..platforms.clock import now_ms
 from ..transport.sockets import HANDSHAKE_FAILURE_EVENTS, Socket, close_monitor, read_events
 from .base import SavedState, Shell, Supervisor
 from .inbox import Batch

@@ -2,7 +2,7 @@
 
 from threading import get_ident
 
-from ..transport import clock
+from ..platforms import clock
 
 
 class WorkClock:

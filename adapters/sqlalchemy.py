@@ -49,7 +49,7 @@ from ..fencing.driver_errors import translate_contention
 from ..fencing.gate import NAME_BYTES_MAX
 from ..fencing.paths import INDEX, PathGuard
 from ..fencing.sql import TABLE
-from ..transport.native import is_threading_patched
+from ..platforms.native import is_threading_patched
 from .fences import Fences, make_guard
 from .sqlalchemy_pooler import detect_pooler, reserve_server
 from .sqlalchemy_tables import declared_schemas, find_tables

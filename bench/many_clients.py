@@ -19,8 +19,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import lessor
+from lessor.platforms.fd_limits import raise_fd_limit
 from lessor.testing.local_cluster import LocalCluster
-from lessor.transport.fd_limits import raise_fd_limit
 
 from .processes import cpu_s, memory_bytes, open_files
 

@@ -10,7 +10,7 @@ from typing import Final
 from ..client.errors import AcquireTimeout, ServiceBusy, Unavailable
 from ..client.shared.settings import KEY_VARIABLE
 from ..core.errors import BadRequest, LessorError
-from ..transport.fd_limits import translate_exhaustion_error
+from ..platforms.fd_limits import translate_exhaustion_error
 from ..transport.local.endpoint import find_directory
 from . import exit_codes
 from .command_tree import build_command_tree

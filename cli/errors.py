@@ -18,7 +18,7 @@ from ..core.diagnostics.conditions import ConditionKind, find_outage
 from ..core.diagnostics.diagnosis import RECOVERY_HINT
 from ..core.endpoints import DEFAULT_ENDPOINTS
 from ..core.extras import explain_install, is_server_extra_missing
-from ..transport.fd_limits import NoDescriptors
+from ..platforms.fd_limits import NoDescriptors
 from ..transport.local.endpoint import find_directory
 from ..transport.resolver import describe_unresolved_hosts
 from .output import printable

@@ -6,7 +6,7 @@ import time
 from typing import Final
 
 from ..core import limits
-from ..transport.clock import awake_ns, continuous_ns
+from ..platforms.clock import awake_ns, continuous_ns
 
 DRIFT_MARGIN: Final = 2 * limits.CLOCK_RATE_DRIFT_PPM / 1_000_000
 """The maximum relative drift between two clocks, reached when both are off by the assumed bound in opposite

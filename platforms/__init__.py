@@ -1,1 +1,1 @@
-"""Files, users and processes, where Linux, macOS and Windows differ. Sockets and polling are in `transport/`."""
+"""Files, users, processes, threads and clocks, where platforms and runtimes differ. Sockets are in `transport/`."""

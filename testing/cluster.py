@@ -14,9 +14,9 @@ from ..client.sync.client import Client, connect
 from ..client.views import LeaseView
 from ..core import limits
 from ..core.errors import BadRequest
+from ..platforms.fd_limits import ensure_fd_limit, estimate_node_fds
 from ..platforms.posix import require_posix
 from ..storage.token_mark import TokenMark
-from ..transport.fd_limits import ensure_fd_limit, estimate_node_fds
 from ..transport.ports import AddressInUse, reserve_base_port
 from .admin import end_session
 from .launcher import HOST, STATUS_TIMEOUT_S, ClusterFailed, Launcher

@@ -9,7 +9,7 @@ from typing import Final
 
 from ..client.runtime.interpreter import build_command, build_environment
 from ..client.shared.settings import KEY_VARIABLE
-from ..transport.fd_limits import ensure_fd_limit, estimate_node_fds
+from ..platforms.fd_limits import ensure_fd_limit, estimate_node_fds
 from ..transport.ports import ReservedPorts
 from ..transport.security.keys import SECRET_FILE_VARIABLE, SECRET_VARIABLE
 from .launcher import HOST, ClusterFailed, Launcher, ProcessHandle, spawn

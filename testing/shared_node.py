@@ -11,7 +11,7 @@ import pytest
 
 from ..actors.embedded import Embedded
 from ..client.shared.settings import ENDPOINTS_VARIABLE, KEY_VARIABLE
-from ..transport.fd_limits import raise_fd_limit
+from ..platforms.fd_limits import raise_fd_limit
 from .continued import ContinuedNode
 
 

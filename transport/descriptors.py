@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Final
 
 from ..core import limits
-from .fd_limits import get_fd_limit
+from ..platforms.fd_limits import get_fd_limit
 
 NONBLOCKING: Final[int] = getattr(socket, "SOCK_NONBLOCK", 0)
 """Tells Python to leave a descriptor's mode alone. Only Linux has it."""

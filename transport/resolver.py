@@ -14,10 +14,10 @@ from time import monotonic
 from typing import Final
 
 from ..core.endpoints import LOOPBACK, UNIX_SCHEME, parse
+from ..platforms import native
+from ..platforms.native import getaddrinfo
 from ..platforms.posix import register_at_fork
-from . import native
 from .local.endpoint import find_directory
-from .native import getaddrinfo
 
 LOOKUP_INTERVAL_S: Final = 0.5
 """How often to resolve a name while its host is unreachable or unknown. A restarted container may get a new address."""

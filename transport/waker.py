@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol
 
-from . import native
+from ..platforms import native
 
 
 class Waker(Protocol):

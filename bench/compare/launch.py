@@ -3,7 +3,7 @@
 import os
 import sys
 
-from lessor.transport.prctl import set_parent_death_signal
+from lessor.platforms.prctl import set_parent_death_signal
 
 if __name__ == "__main__":
     set_parent_death_signal()

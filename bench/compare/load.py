@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterator
 from itertools import count, pairwise, repeat
 
-from lessor.transport.prctl import exit_with_parent
+from lessor.platforms.prctl import exit_with_parent
 
 from .lockers import SERVICES, Service
 

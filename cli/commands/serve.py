@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 from ...core.diagnostics.health import LIVENESS_TIMEOUT_S
 from ...core.endpoints import LOOPBACK, parse_cluster
 from ...core.errors import BadRequest, LessorError
+from ...platforms.fd_limits import raise_fd_limit
 from ...platforms.posix import HANGUP
-from ...transport.fd_limits import raise_fd_limit
-from ...transport.prctl import exit_with_parent
+from ...platforms.prctl import exit_with_parent
 from ...transport.security.keys import redact
 from ...transport.security.secret import find_node_keys
 from .. import exit_codes

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Final
 
 from ...core import limits
-from ...transport.fd_limits import raise_fd_limit
+from ...platforms.fd_limits import raise_fd_limit
 from ...transport.ports import format_listener_url, listen, normalize_address
 from .. import exit_codes
 from ..errors import guard_import

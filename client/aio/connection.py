@@ -11,7 +11,7 @@ from functools import partial
 from typing import Any, TypeVar
 
 from ...core.wire.commands import Cancel, Claim, Release
-from ...transport import native
+from ...platforms import native
 from ..clock import now_ms
 from ..errors import ClientClosed, LessorError
 from ..runtime.process import check_fork, finalize, retain_for_parent

@@ -12,7 +12,8 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
-from ...transport import native, sockets
+from ...platforms import native
+from ...transport import sockets
 from .. import clock
 from ..errors import Unavailable
 from ..runtime import green

@@ -10,7 +10,7 @@ from typing import Final
 
 import zmq
 
-from ...transport import native
+from ...platforms import native
 from ...transport.waker import make_waker
 
 LOOP_CHECK_INTERVAL_S: Final = 1.0

@@ -25,8 +25,8 @@ from ...core.wire.requests import (
     StatusResponse,
     TransferLeadership,
 )
+from ...platforms.clock import awake_ns
 from ...transport import sockets
-from ...transport.clock import awake_ns
 from ...transport.local.endpoint import find_directory
 from ...transport.packets import decode_packet, encode_packet
 from ...transport.resolver import resolve_hosts
@@ -64,7 +64,7 @@ CLOSED_REMEDY = "try the nodes' own addresses, check their logs, or correct --en
 class NodeStatus:
     """The response from one endpoint, or the reason there is none.
 
-    `sent_ns` and `received_ns` are local `transport.clock.awake_ns` timestamps, or 0 if there is no response.
+    `sent_ns` and `received_ns` are local `platforms.clock.awake_ns` timestamps, or 0 if there is no response.
     """
 
     endpoint: str

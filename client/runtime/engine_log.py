@@ -5,7 +5,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from ...transport import native
+from ...platforms import native
 from .process import register_fork_hook
 
 WAIT_S = 0.05

@@ -1,6 +1,6 @@
 """Waiting primitives that block only the calling greenlet under gevent or eventlet, and the calling thread otherwise.
 
-The client always runs on a native thread (see `transport/native.py`), and these primitives let that thread wake either
+The client always runs on a native thread (see `platforms/native.py`), and these primitives let that thread wake either
 kind of waiter. The kind of waiter is detected on every wait, because gunicorn monkey-patches after loading the
 application.
 """
@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import zmq
 
-from ...transport import native
+from ...platforms import native
 from ..errors import LessorError
 from .process import check_fork
 

@@ -20,7 +20,7 @@ import tempfile
 from contextlib import suppress
 from typing import IO, Final
 
-from ...transport import native
+from ...platforms import native
 from ..clock import now_ms
 from ..errors import Unavailable
 from ..sansio.protocol import Protocol

@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Final
 
 from ...core.extras import SERVER_PACKAGES, explain_install
+from ...platforms import native
 from ...platforms.file_locks import try_process_lock
 from ...platforms.files import O_NOFOLLOW
 from ...platforms.users import get_user, warn_unless_private
-from ...transport import native
 from ...transport.local import loopback, unix_sockets
 from ...transport.local.detach import spawn_detached
 from ...transport.local.directory import POLL_S, TIMEOUT_S, AbandonedDirectory, LocalDirectory, UnusableDirectory

@@ -13,8 +13,9 @@ import weakref
 from collections.abc import Callable
 from typing import Any, TypeVar
 
+from ...platforms import native
 from ...platforms.posix import register_at_fork
-from ...transport import native, resolver
+from ...transport import resolver
 
 W = TypeVar("W")
 

@@ -12,7 +12,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from ...transport import native
+from ...platforms import native
 
 if sys.platform == "win32":
     from .windows_signals import interrupt_or_exit

@@ -7,7 +7,7 @@ import signal
 from contextlib import suppress
 from typing import Final
 
-from ...transport import native
+from ...platforms import native
 
 HANDLER_TIMEOUT_S: Final = 1.0
 """A main thread that is running starts a handler within milliseconds. One that waits for a lock or socket cannot."""

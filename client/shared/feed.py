@@ -4,7 +4,8 @@ import weakref
 
 from ...core.effects import Role
 from ...core.endpoints import for_role
-from ...transport import native, sockets
+from ...platforms import native
+from ...transport import sockets
 from ...transport.local.endpoint import find_directory
 from ...transport.security.keys import Credentials
 from ..runtime.process import register_fork_hook

@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from ...core.errors import LessorError
-from ...transport import native
+from ...platforms import native
 from ...transport.local.endpoint import find_directory
 from ...transport.local.location import Location
 from ..clock import now_ms

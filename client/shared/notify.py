@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Generic, Literal, TypeAlias, TypeVar
 
-from ...transport import native
+from ...platforms import native
 from ..errors import BadRequest
 from ..normalization import normalize
 from ..runtime.engine_log import log_from_engine

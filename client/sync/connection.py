@@ -8,7 +8,7 @@ from functools import partial
 from typing import Generic, TypeVar
 
 from ...core.wire.commands import Claim
-from ...transport import native
+from ...platforms import native
 from ...transport.internal_threads import is_internal_thread
 from ..errors import ClientClosed, LessorError, Unavailable
 from ..runtime import green

@@ -7,7 +7,7 @@ from types import TracebackType
 from typing import Self
 
 from ...core.wire.validation import check_operation
-from ...transport import native
+from ...platforms import native
 from ..clock import now_ms
 from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed, ServiceBusy, Unavailable

@@ -5,7 +5,8 @@ import time
 import weakref
 from typing import Any
 
-from ...transport import native, sockets
+from ...platforms import native
+from ...transport import sockets
 from ...transport.waker import make_waker
 from ..errors import LessorError
 from ..runtime import green

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ...client.sync.client import connect
-from ...transport.prctl import exit_with_parent
+from ...platforms.prctl import exit_with_parent
 from .config import ProcessConfig
 from .history import ProcessExit, Recorder, now, run_main
 from .workload import TASKS, TIMEOUT_S, Worker

@@ -14,7 +14,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final, NoReturn, TypeVar
 
-from ...transport.clock import continuous_ns
+from ...platforms.clock import continuous_ns
 
 OK: Final = "ok"
 REFUSED: Final = "refused"

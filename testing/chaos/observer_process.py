@@ -7,7 +7,7 @@ from typing import Final
 
 from ...client.sansio.watch import Missed
 from ...client.sync.client import connect
-from ...transport.prctl import exit_with_parent
+from ...platforms.prctl import exit_with_parent
 from .config import ProcessConfig
 from .history import FeedEvent, FeedGap, ProcessExit, Recorder, now, run_main
 

@@ -12,7 +12,7 @@ from typing import Final
 
 from ...client.sync.client import Client, connect
 from ...core.errors import LessorError
-from ...transport.fd_limits import raise_fd_limit
+from ...platforms.fd_limits import raise_fd_limit
 from .checkers.suite import check_history
 from .checkers.verdict import Verdict
 from .clients import ClientProcesses

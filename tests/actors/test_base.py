@@ -14,7 +14,7 @@ from lessor.actors.base import Shell, Supervisor
 from lessor.actors.links import LocalRef
 from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.wire.messages import Tick
-from lessor.transport.clock import now_ms
+from lessor.platforms.clock import now_ms
 
 from ..support.shortages import Panic
 from ..support.waiting import until

@@ -13,7 +13,7 @@ from lessor.actors import inbox as inbox_module
 from lessor.actors import loop as loop_module
 from lessor.actors.inbox import Inbox, TurnEnded
 from lessor.actors.loop import Loop
-from lessor.transport.clock import now_ms
+from lessor.platforms.clock import now_ms
 from lessor.transport.sockets import bind_router, connect_dealer, receive, send
 
 from ..support.sockets import HOST, free_port, make_context

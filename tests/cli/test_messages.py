@@ -10,8 +10,8 @@ from lessor.cli import exit_codes
 from lessor.cli.app import READ_ONLY_COMMANDS
 from lessor.cli.errors import explain_error
 from lessor.core.endpoints import DEFAULT_ENDPOINTS
+from lessor.platforms.fd_limits import NoDescriptors
 from lessor.testing.local_cluster import LocalCluster
-from lessor.transport.fd_limits import NoDescriptors
 
 from ..support.parsers import COMMANDS
 from ..support.waiting import until

@@ -195,7 +195,7 @@ def test_every_test_module_can_be_imported(monkeypatch: pytest.MonkeyPatch) -> N
 def test_a_child_exits_with_its_parent() -> None:
     program = """
 import os, time
-from lessor.transport.prctl import exit_with_parent
+from lessor.platforms.prctl import exit_with_parent
 parent = os.getpid()
 if os.fork() == 0:
     exit_with_parent(parent)

@@ -7,8 +7,8 @@ import pytest
 from lessor.actors.errors import NodeHung
 from lessor.cli.commands.serve_exit import choose_exit_code
 from lessor.core.errors import BadRequest, Corrupt, ForeignDatabase, InvariantBroken
+from lessor.platforms.fd_limits import NoDescriptors
 from lessor.storage.failures import DirectoryInUse, StorageFailed, StorageForbidden
-from lessor.transport.fd_limits import NoDescriptors
 from lessor.transport.ports import AddressInUse
 
 

@@ -12,7 +12,7 @@ import pytest
 from lessor.client import clock
 from lessor.client.clock import DRIFT_MARGIN, Anchor
 from lessor.core import limits
-from lessor.transport.clock import select_clocks
+from lessor.platforms.clock import select_clocks
 
 from ..support.fake_service import Hop, World
 from ..support.machine import FakeClocks

@@ -3,7 +3,7 @@
 from itertools import islice
 
 from lessor.core import limits
-from lessor.core.fair_queue import FairQueue
+from lessor.core.gateway.fair_queue import FairQueue
 
 
 def test_a_short_backlog_is_read_within_two_turns_however_many_long_ones_there_are():

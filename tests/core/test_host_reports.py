@@ -10,9 +10,10 @@ from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, ClientConnection, Role, Send
 from lessor.core.errors import Malformed
 from lessor.core.expiry_timer import ExpiryTimer
-from lessor.core.gateway import ClientMessage, Gateway, NodeSettings
+from lessor.core.gateway import ClientMessage, Gateway
 from lessor.core.host_reports import DeadClient, HostReport
 from lessor.core.paxos.learner import Learner
+from lessor.core.paxos.peer_policy import NodeSettings
 from lessor.core.paxos.proposer import Proposer
 from lessor.core.wire import versions
 from lessor.core.wire.codec import INT_MAX, decode, encode

@@ -11,9 +11,9 @@ from typing import Any
 
 import pytest
 
-from lessor.core import gateway
+from lessor.core import limits
 from lessor.core.effects import ClientConnection
-from lessor.core.rate_limit import RateLimiter, can_overdraw
+from lessor.core.gateway.rate_limit import RateLimiter, can_overdraw
 from lessor.core.state import claims, sessions
 from lessor.core.state.context import Context, failed
 from lessor.core.state.machine import StateMachine
@@ -244,7 +244,7 @@ def test_a_bulk_renewal_counts_as_a_keepalive() -> None:
 
 
 def test_the_number_of_rate_buckets_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
-    monkeypatch.setattr(gateway.limits, "KEY_NAMES_MAX", 3)
+    monkeypatch.setattr(limits, "KEY_NAMES_MAX", 3)
     rates = RateLimiter()
     for number in range(10):
         assert rates.take(ClientConnection(b"1", f"c{number}", True, 5), claim("x"), 0)

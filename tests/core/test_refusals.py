@@ -6,8 +6,8 @@ import pytest
 
 from lessor.core.effects import ClientConnection
 from lessor.core.gateway import ClientMessage
+from lessor.core.gateway.refusals import Refusal, Refusals
 from lessor.core.limits import QUOTA_MEMORY_MS, QUOTAS_REPORTED_MAX
-from lessor.core.refusals import Refusal, Refusals
 from lessor.core.state.context import failed
 from lessor.core.wire import results, versions
 from lessor.core.wire.commands import Ping

@@ -7,7 +7,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.effects import ClientConnection
-from lessor.core.rate_limit import RateLimiter
+from lessor.core.gateway.rate_limit import RateLimiter
 from lessor.core.state import snapshots
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.snapshots import make_snapshot

@@ -10,8 +10,8 @@ from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import ClientConnection
 from lessor.core.gateway import ClientMessage
+from lessor.core.gateway.refused_claims import RefusedClaims
 from lessor.core.paxos.learner import Learner
-from lessor.core.refused_claims import RefusedClaims
 from lessor.core.wire import versions
 from lessor.core.wire.commands import CreateNamespace, Describe, NamespaceConfig, Ping, Withdraw
 from lessor.core.wire.messages import Leadership

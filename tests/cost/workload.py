@@ -67,7 +67,7 @@ def measure(directory: Path) -> Costs:
 
 def _start_node(number: int, directory: Path) -> Any:
     from lessor.actors.node import Node, NodeConfig
-    from lessor.transport.fd_limits import raise_fd_limit
+    from lessor.platforms.fd_limits import raise_fd_limit
 
     raise_fd_limit()  # as `lessor serve` does; here three nodes share the limit
     return Node(NodeConfig(number, ENDPOINTS, directory / str(number))).start()

@@ -15,8 +15,8 @@ from lessor.client.sansio.protocol import Protocol
 from lessor.client.sansio.requests import Packet
 from lessor.core.effects import Address, ClientConnection, Role, Send
 from lessor.core.expiry_timer import ExpiryTimer
-from lessor.core.gateway import ClientMessage, Gateway, NodeSettings
-from lessor.core.paxos.peer_policy import PeerPolicy, SenderKind
+from lessor.core.gateway import ClientMessage, Gateway
+from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy, SenderKind
 from lessor.core.paxos.proposer import Proposer, Stage
 from lessor.core.wire.codec import decode
 from lessor.core.wire.entries import Batch

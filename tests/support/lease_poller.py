@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import lessor
-from lessor.transport.clock import continuous_ns
+from lessor.platforms.clock import continuous_ns
 
 FORMAT: Final = struct.Struct("<qqqqb?")
 MIN_INTERVAL_NS: Final = 500_000

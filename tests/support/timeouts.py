@@ -10,7 +10,7 @@ from lessor import AcquireTimeout, Unavailable
 from lessor.client.aio import connection as aio_connection
 from lessor.client.runtime import process_exit
 from lessor.client.sync import connection
-from lessor.transport.clock import continuous_ns
+from lessor.platforms.clock import continuous_ns
 
 from .waiting import until
 

@@ -12,7 +12,7 @@ import pytest
 import zmq
 
 import lessor
-from lessor.transport.fd_limits import raise_fd_limit
+from lessor.platforms.fd_limits import raise_fd_limit
 from lessor.transport.sockets import Dealer, connect_dealer
 
 from ..cli.commands import CliResult, finish, read_until, run_process

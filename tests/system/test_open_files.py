@@ -10,7 +10,7 @@ import pytest
 
 import lessor
 from lessor.core import limits
-from lessor.transport.fd_limits import raise_fd_limit
+from lessor.platforms.fd_limits import raise_fd_limit
 
 TOO_LOW = 48
 CLUSTER = "import lessor\nwith lessor.testing.Cluster({}) as cluster: cluster.client().acquire('x', timeout=60)"

@@ -10,9 +10,8 @@ import pytest
 import lessor
 from lessor.actors.node import Node
 from lessor.cli.app import main
-from lessor.platforms import fsync
-from lessor.transport import prctl
-from lessor.transport.clock import select_clocks
+from lessor.platforms import fsync, prctl
+from lessor.platforms.clock import select_clocks
 
 from ..support.waiting import until
 

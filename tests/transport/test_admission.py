@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from lessor.transport.fd_limits import (
+from lessor.platforms.fd_limits import (
     NoDescriptors,
     get_fd_limit,
     get_lowest_free_fd,
@@ -157,7 +157,7 @@ def test_temporary_connections_are_closed_sooner_while_no_descriptor_is_free(
 def run_with_limits(lines: str, soft: int, hard: int) -> str:
     """Run Python code in a process with the given descriptor limits, and return its output."""
     prelude = f"import resource; resource.setrlimit(resource.RLIMIT_NOFILE, ({soft}, {hard}))\n"
-    prelude += "from lessor.transport.fd_limits import *\nfrom lessor.transport import sockets\n"
+    prelude += "from lessor.platforms.fd_limits import *\nfrom lessor.transport import sockets\n"
     return subprocess.check_output([sys.executable, "-c", prelude + lines], text=True, timeout=120).strip()
 
 

@@ -9,8 +9,8 @@ import pytest
 import zmq
 
 from lessor.core import limits
+from lessor.platforms.fd_limits import NoDescriptors
 from lessor.transport import sockets
-from lessor.transport.fd_limits import NoDescriptors
 from lessor.transport.sockets import (
     Context,
     Socket,

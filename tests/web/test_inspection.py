@@ -10,7 +10,8 @@ from urllib.parse import quote
 import pytest
 
 import lessor
-from lessor.core import gateway, limits
+from lessor.core import limits
+from lessor.core.gateway import gateway
 from lessor.core.wire import traits, versions
 from lessor.web.api import inspection
 

@@ -14,8 +14,9 @@ from websockets.exceptions import ConnectionClosed
 
 import lessor
 from lessor.client import clock
-from lessor.core import limits, rate_limit
+from lessor.core import limits
 from lessor.core.bookkeeping import WEB_NAMESPACE
+from lessor.core.gateway import rate_limit
 from lessor.transport.security.keys import make_key
 from lessor.web.api import idempotency, key_records, service, tokens
 from lessor.web.clients import ClientPool

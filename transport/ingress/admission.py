@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Final
 
 from ...core import limits
-from ..fd_limits import get_fd_limit, get_lowest_free_fd
+from ...platforms.fd_limits import get_fd_limit, get_lowest_free_fd
 from .packet_drop import drop_packets
 
 TEMPORARY_LIFETIME_S: Final = 0.5

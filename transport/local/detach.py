@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import Final
 
-from .. import native
+from ...platforms import native
 
 if sys.platform == "win32":
     import subprocess

@@ -13,12 +13,11 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ...core.errors import LessorError
-from ...platforms import acls
+from ...platforms import acls, native
 from ...platforms.file_locks import is_locked
 from ...platforms.files import O_NOFOLLOW, O_NONBLOCK, retry_while_open, wait_until_closed
 from ...platforms.fsync import sync_directory, sync_file
 from ...platforms.users import get_shared_mode, get_user
-from .. import native
 from . import session_files
 
 FORMAT: Final = "2\n"

@@ -11,8 +11,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from ...platforms.clock import continuous_ns
 from ...platforms.files import O_BINARY, O_NOFOLLOW
-from ..clock import continuous_ns
 
 _NOTE_BYTES: Final = 96
 

@@ -12,9 +12,9 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from ...platforms import native
 from ...platforms.file_locks import try_lock, unlock
 from ...platforms.files import O_BINARY, O_NOFOLLOW, O_NONBLOCK
-from .. import native
 
 FOLDER: Final = "node.sessions"
 

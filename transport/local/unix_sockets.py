@@ -12,7 +12,7 @@ from typing import Final
 
 from ...core.effects import Role
 from ...core.endpoints import UNIX_SCHEME
-from .. import native
+from ...platforms import native
 
 PATH_BYTES_MAX: Final = 103
 """The longest path of a socket that both Linux and macOS accept."""

@@ -22,7 +22,7 @@ from typing import Final
 import zmq
 
 from ...core import limits
-from .. import native
+from ...platforms import native
 from .keys import SECRET_FILE_VARIABLE, SECRET_VARIABLE, Credentials
 
 PROBE_TIMEOUT_S: Final = 2.0

@@ -15,9 +15,9 @@ from ....client.ops.status import query_status
 from ....client.runtime.interpreter import build_command, build_environment
 from ....core import limits
 from ....core.errors import LessorError
+from ....platforms.fd_limits import ensure_fd_limit
 from ....platforms.posix import require_posix
 from ....testing.local_cluster import LocalCluster
-from ....transport.fd_limits import ensure_fd_limit
 from ... import exit_codes
 from ...errors import require_server
 from ...options import add_json, endpoint_list, positive_duration, positive_int, positive_int_list

@@ -7,7 +7,7 @@ import time
 
 from ....client.sync.client import Client, connect
 from ....core.errors import LessorError
-from ....transport.prctl import exit_with_parent
+from ....platforms.prctl import exit_with_parent
 
 NAMESPACE = "bench"
 TTL_S = 30.0

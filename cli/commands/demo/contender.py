@@ -9,7 +9,7 @@ from typing import Final
 
 from ....client.sync.client import connect
 from ....core.errors import LessorError
-from ....transport.prctl import exit_with_parent
+from ....platforms.prctl import exit_with_parent
 from .ledger import FAILED, LOST, RELEASED, Ledger
 
 NAMESPACE: Final = "demo"

@@ -9,7 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from ....transport.prctl import adopt_orphans, set_parent_death_signal
+from ....platforms.prctl import adopt_orphans, set_parent_death_signal
 from .witness import Witness
 
 KILL_ROUNDS_MAX: Final = 20

@@ -3,7 +3,7 @@
 import threading
 from collections.abc import Callable
 
-from ....transport import native
+from ....platforms import native
 from ...runtime import green
 
 Event = threading.Event

@@ -38,7 +38,7 @@ gevent and eventlet:
   (`test_the_hub_is_detected`).
 - `gevent.monkey.get_original` returns native threads and locks, whenever the patching happens. Otherwise, a busy
   greenlet would stop renewals (`test_greenlets_share_a_client`).
-- The client's threads reach patched modules only through `transport/native.py`. Otherwise, a thread that is inside a
+- The client's threads reach patched modules only through `platforms/native.py`. Otherwise, a thread that is inside a
   hub at exit can crash the process (`test_native_threads_create_no_hub`).
 - gevent's `run_callback_threadsafe` wakes a hub from a native thread. Otherwise, waits would last until their timeout
   (`test_greenlets_share_a_client`).

@@ -17,8 +17,9 @@ import lessor.aio
 from lessor.actors.embedded import Embedded
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sync import connection
-from lessor.transport import native, sockets
-from lessor.transport.fd_limits import NoDescriptors
+from lessor.platforms import native
+from lessor.platforms.fd_limits import NoDescriptors
+from lessor.transport import sockets
 
 from ...support.shortages import Panic, refuse_thread
 

@@ -29,8 +29,8 @@ from lessor.actors.base import Shell
 from lessor.actors.inbox import Envelope, Inbox, Reader
 from lessor.core.effects import Role
 from lessor.core.endpoints import parse
+from lessor.platforms import clock as clock_module
 from lessor.storage import directory as directory_module
-from lessor.transport import clock as clock_module
 from lessor.transport import sockets as sockets_module
 
 if TYPE_CHECKING:

@@ -31,7 +31,7 @@ else:
     monkey.patch_all()
 
 import lessor  # noqa: E402 - the order is under test
-from lessor.transport import native  # noqa: E402 - see above
+from lessor.platforms import native  # noqa: E402 - see above
 from lessor.transport.security.handshakes import probe_mechanism  # noqa: E402 - see above
 
 

@@ -3,9 +3,9 @@
 import enum
 from typing import Final
 
-from . import limits
-from .wire import results
-from .wire.results import DeadlockDetected, Declined, Failed
+from .. import limits
+from ..wire import results
+from ..wire.results import DeadlockDetected, Declined, Failed
 
 
 class Refusal(enum.StrEnum):

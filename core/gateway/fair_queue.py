@@ -4,7 +4,7 @@ from collections import OrderedDict, deque
 from collections.abc import Iterator
 from typing import Final, Generic, TypeVar
 
-from . import limits
+from .. import limits
 
 T = TypeVar("T")
 

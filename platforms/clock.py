@@ -21,7 +21,7 @@ _RISK_WITHOUT: Final = {
     "CLOCK_BOOTTIME": "this machine is suspended",
 }
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("lessor.transport.clock")  # users configure their logging by this name
 
 
 def select_clocks(time_module: Any) -> tuple[Clock, Clock]:

@@ -5,11 +5,11 @@ from collections.abc import Mapping
 from itertools import islice
 from typing import Protocol
 
-from . import limits
-from .effects import ClientConnection
+from .. import limits
+from ..effects import ClientConnection
+from ..wire.commands import Operation
+from ..wire.traits import TRAITS
 from .rate_limit import can_overdraw
-from .wire.commands import Operation
-from .wire.traits import TRAITS
 
 
 class _Pending(Protocol):

@@ -10,7 +10,7 @@ import time
 from contextlib import suppress
 from typing import Final
 
-from ..platforms.posix import require_posix
+from .posix import require_posix
 
 PR_SET_PDEATHSIG: Final = 1
 PR_SET_CHILD_SUBREAPER: Final = 36

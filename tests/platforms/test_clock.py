@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from lessor.transport import clock
-from lessor.transport.clock import select_clocks
+from lessor.platforms import clock
+from lessor.platforms.clock import select_clocks
 
 from ..support.machine import FakeClocks
 

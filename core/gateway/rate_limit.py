@@ -3,10 +3,10 @@
 from collections import OrderedDict
 from typing import Final
 
-from . import limits
-from .effects import ClientConnection
-from .wire.commands import Operation, RenewMany, Transact
-from .wire.traits import TRAITS
+from .. import limits
+from ..effects import ClientConnection
+from ..wire.commands import Operation, RenewMany, Transact
+from ..wire.traits import TRAITS
 
 _REQUEST_COST: Final = 1_000
 """Scaled so that a quota of N requests per second refills N units per millisecond."""

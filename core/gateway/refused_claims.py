@@ -4,11 +4,11 @@ from bisect import bisect_left, insort
 from collections import OrderedDict
 from typing import Final, NamedTuple, TypeAlias
 
-from . import limits
-from .effects import ClientConnection
-from .wire.commands import Claim
-from .wire.requests import Request
-from .wire.resources import OBSERVE, READ
+from .. import limits
+from ..effects import ClientConnection
+from ..wire.commands import Claim
+from ..wire.requests import Request
+from ..wire.resources import OBSERVE, READ
 
 _Line: TypeAlias = tuple[str, tuple[str, ...], bool, bool] | str
 """A namespace, a path, whether the claims are for paths below that one, and whether they only read; or one of these:"""

@@ -15,25 +15,21 @@ from dataclasses import replace
 from operator import itemgetter
 from typing import Generic, TypeVar, assert_never
 
-from . import limits
-from .ballot import NO_BALLOT, Ballot
-from .diagnostics.diagnosis import Observations, diagnose_node
-from .effects import ClientConnection, Effects, Send
-from .errors import BadRequest
-from .host_reports import HostReport, HostReports
-from .paxos.bootstrap import Bootstrapper
-from .paxos.membership import resolve_voters
-from .paxos.peer_policy import NodeSettings, PeerPolicy
-from .paxos.reconfiguration import Coordinator, Participant
-from .rate_limit import RateLimiter
-from .refusals import Refusal, Refusals
-from .refused_claims import RefusedClaims
-from .shedding import ClaimPacer, LoadShedder
-from .state.query_scheduler import SHED
-from .value import value
-from .wire import versions
-from .wire.codec import INT_MAX, encode
-from .wire.commands import (
+from .. import limits
+from ..ballot import NO_BALLOT, Ballot
+from ..diagnostics.diagnosis import Observations, diagnose_node
+from ..effects import ClientConnection, Effects, Send
+from ..errors import BadRequest
+from ..host_reports import HostReport, HostReports
+from ..paxos.bootstrap import Bootstrapper
+from ..paxos.membership import resolve_voters
+from ..paxos.peer_policy import NodeSettings, PeerPolicy
+from ..paxos.reconfiguration import Coordinator, Participant
+from ..state.query_scheduler import SHED
+from ..value import value
+from ..wire import versions
+from ..wire.codec import INT_MAX, encode
+from ..wire.commands import (
     Claim,
     Command,
     KeepAlive,
@@ -42,9 +38,9 @@ from .wire.commands import (
     RenewMany,
     Withdraw,
 )
-from .wire.compat import downgrade_for_client
-from .wire.inspection import NOT_UPGRADED
-from .wire.messages import (
+from ..wire.compat import downgrade_for_client
+from ..wire.inspection import NOT_UPGRADED
+from ..wire.messages import (
     Applied,
     BackupRequest,
     BackupResponse,
@@ -59,8 +55,8 @@ from .wire.messages import (
     Summary,
     Tick,
 )
-from .wire.names import NAME_NEEDS_UPGRADE
-from .wire.requests import (
+from ..wire.names import NAME_NEEDS_UPGRADE
+from ..wire.requests import (
     Announce,
     Busy,
     ChangeMember,
@@ -78,7 +74,7 @@ from .wire.requests import (
     StatusResponse,
     TransferLeadership,
 )
-from .wire.results import (
+from ..wire.results import (
     FAILURE_MESSAGES,
     SESSION_EXPIRED,
     SESSION_STOLEN,
@@ -91,9 +87,13 @@ from .wire.results import (
     SessionOpened,
     truncate_detail,
 )
-from .wire.routing import ToGateway, to_learner, to_proposer
-from .wire.traits import AUDITED_OPERATIONS, INSPECTIONS, SCANS, SESSIONLESS, has_unicode_name, required_version
-from .wire.validation import check_operation
+from ..wire.routing import ToGateway, to_learner, to_proposer
+from ..wire.traits import AUDITED_OPERATIONS, INSPECTIONS, SCANS, SESSIONLESS, has_unicode_name, required_version
+from ..wire.validation import check_operation
+from .rate_limit import RateLimiter
+from .refusals import Refusal, Refusals
+from .refused_claims import RefusedClaims
+from .shedding import ClaimPacer, LoadShedder
 
 
 @value
