@@ -1,0 +1,20 @@
+"""Splits the cases of a test between `make test` and `make slow`."""
+
+import pytest
+
+ParameterSet = type(pytest.param())
+
+
+def mostly_slow(cases, keep=1):
+    """Return the cases for `parametrize`, marked as slow except for the first `keep`, or for those listed in `keep`."""
+    cases = list(cases)
+    kept = cases[:keep] if isinstance(keep, int) else list(keep)
+    assert all(case in cases for case in kept), "a case to keep does not exist"
+    return [case if case in kept else _mark_slow(case) for case in cases]
+
+
+def _mark_slow(case):
+    """A tuple holds several arguments. To pass a tuple as the only argument, wrap it in `pytest.param`."""
+    if isinstance(case, ParameterSet):
+        return pytest.param(*case.values, marks=[*case.marks, pytest.mark.slow], id=case.id)
+    return pytest.param(*(case if type(case) is tuple else [case]), marks=pytest.mark.slow)
