@@ -264,7 +264,7 @@ def simulated(world: "ShellWorld") -> Iterator[None]:
             stack.enter_context(mock.patch.object(owner, name, value))
 
         for name, module in list(sys.modules.items()):
-            if name.startswith(("lessor.actors.", "lessor.transport.")):
+            if name.startswith(("lessor.actors.", "lessor.transport.", "lessor.platforms.clock")):
                 for attribute, (real, simulation) in replaced.items():
                     if getattr(module, attribute, None) is real:
                         patch(module, attribute, simulation)
