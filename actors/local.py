@@ -14,7 +14,7 @@ import zmq
 
 from ..core.effects import Role
 from ..core.endpoints import LOOPBACK, for_role
-from ..core.host_reports import DeadClient, HostReport
+from ..core.gateway.host_reports import DeadClient, HostReport
 from ..core.state.restore import max_lease_lifetime_ms
 from ..platforms.file_locks import lock, try_lock
 from ..platforms.files import O_NOFOLLOW, retry_while_open

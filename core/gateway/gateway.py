@@ -1,30 +1,19 @@
-"""The client gateway: admits requests, submits them to the proposer, and returns the responses.
+"""Carries requests: admits them, submits them to the proposer, and returns the responses.
 
-Guarantees:
-- Unless this node fails, every request gets exactly one response: its result, Redirect, Busy or Rejected. A retry
-  of a request that is still pending on the same connection shares that response, so retries cannot pile up (P12).
-  Retries of merged pings, and of claims that a backlog holds back, are answered separately.
-- A submitted request is reported as failed only if it certainly had no effect (P9).
-- A claim is not submitted before an earlier, conflicting claim that was refused on the same connection (P7).
-- With `awaits_host`, no request is submitted until the first `HostReport` has been applied (P3, P4).
-- Requests in flight never exceed the limits (P10), and leave room for renewals and pings, which overtake them.
+The package's docstring lists the checks on a request in order, and the guarantees that they keep.
 """
 
-from collections import OrderedDict, defaultdict
+from collections import defaultdict
 from dataclasses import replace
 from operator import itemgetter
-from typing import Generic, TypeVar, assert_never
+from typing import assert_never
 
 from .. import limits
 from ..ballot import NO_BALLOT, Ballot
-from ..diagnostics.diagnosis import Observations, diagnose_node
-from ..effects import ClientConnection, Effects, Send
+from ..effects import ClientConnection, Effects
 from ..errors import BadRequest
-from ..host_reports import HostReport, HostReports
 from ..paxos.bootstrap import Bootstrapper
-from ..paxos.membership import resolve_voters
 from ..paxos.peer_policy import NodeSettings, PeerPolicy
-from ..paxos.reconfiguration import Coordinator, Participant
 from ..state.query_scheduler import SHED
 from ..value import value
 from ..wire import versions
@@ -32,22 +21,17 @@ from ..wire.codec import INT_MAX, encode
 from ..wire.commands import (
     Claim,
     Command,
-    KeepAlive,
     Ping,
     Renew,
     RenewMany,
     Withdraw,
 )
-from ..wire.compat import downgrade_for_client
 from ..wire.inspection import NOT_UPGRADED
 from ..wire.messages import (
     Applied,
-    BackupRequest,
     BackupResponse,
-    BootstrapCluster,
     ChangeCheck,
     ChangeReport,
-    HandOver,
     Leadership,
     Membership,
     Probe,
@@ -59,41 +43,39 @@ from ..wire.names import NAME_NEEDS_UPGRADE
 from ..wire.requests import (
     Announce,
     Busy,
-    ChangeMember,
-    Counter,
-    FetchBackup,
-    InitCluster,
-    MemberStatus,
     Notice,
-    Redirect,
     Rejected,
     Request,
     Response,
     SessionStolen,
-    StatusRequest,
     StatusResponse,
-    TransferLeadership,
 )
 from ..wire.results import (
-    FAILURE_MESSAGES,
     SESSION_EXPIRED,
     SESSION_STOLEN,
     DeadlockDetected,
     Declined,
     Failed,
     KeepAliveResult,
-    Pong,
     Result,
     SessionOpened,
     truncate_detail,
 )
-from ..wire.routing import ToGateway, to_learner, to_proposer
+from ..wire.routing import ToGateway, to_proposer
 from ..wire.traits import AUDITED_OPERATIONS, INSPECTIONS, SCANS, SESSIONLESS, has_unicode_name, required_version
 from ..wire.validation import check_operation
+from .clients import ClientTable, ClientVersions
+from .deferred import DeferredRequests
+from .host_reports import HostReport, HostReports
+from .members import MemberDirectory
+from .operators import OperatorRequest, OperatorService
+from .pings import PingMerger
 from .rate_limit import RateLimiter
 from .refusals import Refusal, Refusals
 from .refused_claims import RefusedClaims
+from .scans import ScansInFlight
 from .shedding import ClaimPacer, LoadShedder
+from .status import StatusReporter, StatusUpdate
 
 
 @value
@@ -101,21 +83,7 @@ class ClientMessage:
     """A client's message and the connection that it arrived on."""
 
     connection: ClientConnection
-    message: ChangeMember | InitCluster | Request | StatusRequest | TransferLeadership | FetchBackup | Announce
-
-
-@value
-class StatusUpdate:
-    """From the actor: the node's latest counters and its view of the other members, for `lessor status`."""
-
-    counters: tuple[Counter, ...]
-    recent_peers: tuple[int, ...] = ()
-    """The peers that this node has recently heard from."""
-    unreachable_roles: tuple[tuple[int, tuple[int, ...]], ...] = ()
-    """For each peer, the roles that this node has no connection to."""
-    keyless_nodes: tuple[int, ...] = ()
-    """The node named in the next `ChangeMember`, if keys are in use and this node has no key for it."""
-    observations: Observations = Observations()
+    message: Request | Announce | OperatorRequest
 
 
 @value
@@ -130,19 +98,6 @@ class _PendingRequest:
     is_expedited: bool
 
 
-@value
-class _QueuedPing:
-    """A ping that is briefly delayed so that it can be merged with others into one command."""
-
-    connection: ClientConnection
-    session: int
-    number: int
-    acked_below: int
-    proof: int
-
-
-_PING_FAILURES = {0: SESSION_EXPIRED, 1: SESSION_STOLEN}
-"""The failure code for each sentinel value in `KeepAliveResult`."""
 _NOT_ATTACHED = (SESSION_EXPIRED, SESSION_STOLEN)
 """Failure codes indicating that the sender is not the client attached to the session."""
 
@@ -156,23 +111,20 @@ _SPECIAL_RESULTS = dict.fromkeys((SessionOpened, Failed, Declined, DeadlockDetec
 class GatewayTerm:
     """The state that a gateway discards when the leader changes."""
 
-    def __init__(self, policy: PeerPolicy) -> None:
-        self.coordinator = Coordinator(policy)
+    def __init__(self) -> None:
         self.pending: dict[int, _PendingRequest] = {}  # by command tag
         self.pending_by_number: dict[tuple[bytes, int], _PendingRequest] = {}  # by connection identity and number
-        self.queued_pings: list[_QueuedPing] = []
-        self.merged_pings: dict[int, list[_QueuedPing]] = {}  # by command tag
-        self.merge_at_ms: int | None = None
         self.pending_bytes = 0
+        self.pings = PingMerger()
         self.pacer = ClaimPacer()
         self.shedder = LoadShedder(self.pending)
         self.refused = RefusedClaims()
-        self.scans = _ScansInFlight()
+        self.scans = ScansInFlight()
         self.commands: list[bytes] = []
         self.expedited: list[int] = []  # indexes into `commands`
         self.expedited_counts: defaultdict[bytes, int] = defaultdict(int)  # of pending requests, by connection identity
         # Notifications for a session go to the connection that carried its last valid request.
-        self.connections: _ClientTable[int, ClientConnection] = _ClientTable()
+        self.connections: ClientTable[int, ClientConnection] = ClientTable()
 
 
 class Gateway:
@@ -190,26 +142,22 @@ class Gateway:
     ) -> None:
         self.settings = settings
         self.policy = policy or PeerPolicy(settings)
-        self.bootstrapper = bootstrapper or Bootstrapper(self.policy)
-        self._term = GatewayTerm(self.policy)
-        self._participant = Participant(self.policy)
-        self._bootstrapped = False  # this node bootstrapped the cluster, even if the learner has yet to report it
-        self._init_requests: list[tuple[ClientConnection, InitCluster]] = []
+        self._term = GatewayTerm()
         self._proposer = to_proposer(settings.node)
         self._started_ms: int | None = None
         self.leadership = Leadership("follower", NO_BALLOT, 0)
         self.summary = Summary(0, 0, 0, 0, 0, 0, 0)
-        self._status_update = StatusUpdate(())
         self._last_tag = 0
-        self._deferred = _DeferredRequests()  # until there is a leader
-        self._reordered = _DeferredRequests()  # until their clients have retried earlier claims
+        self._deferred = DeferredRequests()  # until there is a leader
+        self._reordered = DeferredRequests()  # until their clients have retried earlier claims
         self._reports = HostReports(awaits_host=awaits_host)
-        self._before_report = _DeferredRequests()  # until the first host report has been applied
+        self._before_report = DeferredRequests()  # until the first host report has been applied
         self._rate_limiter = RateLimiter()
         self._now_ms = self._term_began_ms = 0
-        self._members: tuple[int, tuple[str, ...]] = (0, ())  # the epoch and its candidate endpoints
-        self._membership = Membership(0, tuple(settings.endpoints), is_voter=True)
-        self._announced: _ClientTable[bytes, int] = _ClientTable()  # connection identity -> announced state version
+        self._announced = ClientVersions()
+        self._members = MemberDirectory(settings, self._announced)
+        self._status = StatusReporter(self.policy, self._members, self._announced)
+        self._operators = OperatorService(self.policy, bootstrapper or Bootstrapper(self.policy), self._status)
         self._sweep_at_ms = 0
         self.response_count = 0
         self.busy_count = 0
@@ -255,35 +203,20 @@ class Gateway:
                 self._tick(message, effects)
             case Summary():
                 self._handle_summary(message)
-            case ClientMessage(connection, StatusRequest(number)):
-                self._send_status(connection, number, effects)
-            case ClientMessage(connection, TransferLeadership(number, successor)):
-                self._send_status(connection, number, effects)
-                effects.send(self._proposer, HandOver(successor))
-            case ClientMessage(connection, ChangeMember() as change):
-                self._handle_change_member(connection, change, effects)
-            case ClientMessage(connection, InitCluster() as init):
-                self._init_requests.append((connection, init))  # needs the current time, so wait for a tick
-            case ChangeCheck():
-                self._participant.check(message, self.summary.applied_upto, effects)
-            case Probe():
-                self._participant.receive_probe(message)
-            case ChangeReport():
-                self._term.coordinator.receive(message)
-            case ClientMessage(connection, FetchBackup() as fetch):
-                effects.send(to_learner(self.settings.node), BackupRequest(connection, fetch))
-            case BackupResponse(connection, chunk):
-                effects.send(connection, chunk)
             case ClientMessage(connection, Announce(version)):
                 self._announced.put(connection.identity, version)
+            case ClientMessage(connection, request) if isinstance(request, OperatorRequest):
+                self._operators.handle_request(connection, request, self.leadership, self.summary, effects)
+            case ChangeCheck() | Probe() | ChangeReport() | BackupResponse():
+                self._operators.receive(message, self.summary, effects)
             case Leadership():
                 self._handle_leadership(message, effects)
             case Membership():
-                self._handle_membership(message)
+                self._members.update(message)
             case HostReport():
                 self._reports.add(message)
             case StatusUpdate():
-                self._status_update = message
+                self._status.update = message
             case ClientMessage():
                 raise AssertionError(f"the actor admits no such request: {message}")
             case _:
@@ -305,10 +238,8 @@ class Gateway:
             self._sweep_at_ms = now_ms + limits.CONNECTION_SWEEP_MS
             self._term.connections.sweep()
             self._announced.sweep()
-        self._term.coordinator.tick(now_ms, tick.random, self.summary, effects)
-        self._participant.tick(now_ms)
-        while self._init_requests:
-            self._handle_init_cluster(*self._init_requests.pop(0), tick.wall_ms, effects)
+        if self._operators.is_active:
+            self._operators.tick(tick, now_ms - self._started_ms, self.leadership, self.summary, effects)
         if self._deferred.is_open:
             for connection, request in self._deferred.tick(now_ms):
                 self._handle_request(connection, request, effects)
@@ -323,8 +254,8 @@ class Gateway:
             self._term.refused.expire(now_ms)
         if self._term.pacer.is_active:
             self._term.pacer.tick(now_ms)
-        if self._term.queued_pings:
-            self._merge_pings()
+        if self._term.pings.merge_at_ms is not None:
+            self._submit_pings()
         self._term.shedder.tick(now_ms, tick.busy_ms, self._last_tag if self._term.commands else 0)
         if (term := self._term).commands:
             effects.send(self._proposer, Submit(self.leadership.ballot, tuple(term.commands), tuple(term.expedited)))
@@ -339,7 +270,7 @@ class Gateway:
             return
         if self.leadership.leader != self.settings.node:
             if self.leadership.leader or not self._deferred.add(connection, request):
-                effects.send(connection, self._redirect(connection, number, indefinite=False))
+                self._redirect(connection, number, effects, indefinite=False)
             return
         earlier = term.pending_by_number.get((connection.identity, number))
         if earlier is not None and self._is_retry(connection, request, earlier):
@@ -384,7 +315,7 @@ class Gateway:
         if self.is_leader:
             self._refuse(connection, request, Refusal.STARTING, effects, slow_down=False)
         else:
-            effects.send(connection, self._redirect(connection, request.number, indefinite=False))
+            self._redirect(connection, request.number, effects, indefinite=False)
 
     def _on_report_applied(self, effects: Effects) -> None:
         self._reports.on_applied()
@@ -454,7 +385,8 @@ class Gateway:
                 self._refuse(connection, request, Refusal.UPGRADE_PENDING, effects, slow_down=False)
             return
         if type(operation) is Ping and not operation.claims and request.session:
-            self._queue_ping(connection, request, effects)
+            if not term.pings.add(connection, request, self._now_ms):
+                self._send_busy(connection, number, Refusal.OVERLOADED, effects)
             return
         kind, tag = type(operation), self._last_tag + 1
         command = self._encode_command(connection, request, tag, request.acked_below)
@@ -528,103 +460,30 @@ class Gateway:
         self.refusals.add(reason, connection.key_name, self._now_ms)
         effects.send(connection, Rejected(number, text))
 
-    def _handle_change_member(self, connection: ClientConnection, request: ChangeMember, effects: Effects) -> None:
-        refusal = progress = ""
-        try:
-            if not self.is_leader:
-                raise BadRequest(f"node {self.settings.node} is not the leader")  # noqa: TRY301 - handled like the rest
-            progress = self._term.coordinator.request(
-                request, connection, key_missing=request.node in self._status_update.keyless_nodes
-            )
-        except BadRequest as error:
-            refusal = str(error)
-        self._send_status(connection, request.number, effects, refusal, progress)
-
-    def _handle_init_cluster(
-        self, connection: ClientConnection, request: InitCluster, wall_ms: int, effects: Effects
-    ) -> None:
-        refusal = progress = ""
-        if not self._bootstrapped and not self.summary.applied_upto:
-            assert self._started_ms is not None
-            try:
-                outcome = self.bootstrapper.bootstrap(
-                    request.tokens_above, self._now_ms, self._now_ms - self._started_ms, wall_ms
-                )
-            except BadRequest as error:
-                refusal = str(error)
-            else:
-                if isinstance(outcome, BootstrapCluster):
-                    self._bootstrapped = True
-                    effects.send(to_learner(self.settings.node), outcome)
-                else:
-                    progress = outcome
-        self._send_status(connection, request.number, effects, refusal, progress)
-
-    def _send_status(
-        self, connection: ClientConnection, number: int, effects: Effects, refusal: str = "", progress: str = ""
-    ) -> None:
-        status = replace(self.status(number), refusal=truncate_detail(refusal), progress=truncate_detail(progress))
-        observations = self._status_update.observations
-        conditions = diagnose_node(status, observations)
-        status = replace(status, conditions=conditions, listening=truncate_detail(observations.listening))
-        self._send(connection, status.for_version(self._announced.get(connection.identity) or 0), effects)
-
-    def _queue_ping(self, connection: ClientConnection, request: Request, effects: Effects) -> None:
-        """Queue a ping, even a retry: that costs little, and keeps its session alive while responses are late."""
-        merged_count = sum(map(len, self._term.merged_pings.values()))
-        if len(self._term.queued_pings) + merged_count >= limits.GATEWAY_IN_FLIGHT_MAX:
-            self._send_busy(connection, request.number, Refusal.OVERLOADED, effects)
-            return
-        self._term.queued_pings.append(
-            _QueuedPing(connection, request.session, request.number, request.acked_below, request.proof)
-        )
-        if self._term.merge_at_ms is None:
-            self._term.merge_at_ms = self._now_ms + limits.PING_MERGE_MS
-
-    def _merge_pings(self) -> None:
-        """Merge the queued pings into `KeepAlive` commands once their delay has elapsed or they fill a command."""
-        limit = limits.PINGS_MERGED_MAX
-        while len(self._term.queued_pings) >= limit or (
-            self._term.queued_pings and self._now_ms >= (self._term.merge_at_ms or 0)
-        ):
-            pings, self._term.queued_pings = self._term.queued_pings[:limit], self._term.queued_pings[limit:]
+    def _submit_pings(self) -> None:
+        term = self._term
+        while (keep_alive := term.pings.take(self._now_ms, self._last_tag + 1)) is not None:
             self._last_tag += 1
-            self._term.merged_pings[self._last_tag] = pings
-            rows = ((ping.session, ping.number, ping.acked_below, ping.proof) for ping in pings)
-            numbers = tuple([number for row in rows for number in row])
-            self._term.expedited.append(len(self._term.commands))
-            self._term.commands.append(
-                encode(Command(self._last_tag, 0, 0, 0, KeepAlive(numbers), self.settings.strict))
-            )
-        if not self._term.queued_pings:
-            self._term.merge_at_ms = None
+            term.expedited.append(len(term.commands))
+            term.commands.append(encode(Command(self._last_tag, 0, 0, 0, keep_alive, self.settings.strict)))
 
     @property
     def wake_at_ms(self) -> int | None:
         """When the next tick is due on the node's monotonic clock, unless a message arrives first."""
         times = (
-            self._term.merge_at_ms,
+            self._term.pings.merge_at_ms,
             self._deferred.deadline_ms,
             self._before_report.deadline_ms,
             self._reordered.deadline_ms,
-            self._term.coordinator.wake_at_ms,
-            self._participant.until_ms,
+            self._operators.wake_at_ms if self._operators.is_active else None,
         )
-        return None if times == (None,) * 6 else min([at_ms for at_ms in times if at_ms is not None])
-
-    def _send(
-        self, connection: ClientConnection, message: Response | Notice | StatusResponse, effects: Effects
-    ) -> None:
-        """Send a message in a format that the client can decode."""
-        version = self._announced.get(connection.identity)
-        compatible = message if version == versions.LATEST else downgrade_for_client(message, version)
-        effects.sends.append(Send(connection, compatible))
+        return None if times == (None,) * 5 else min([at_ms for at_ms in times if at_ms is not None])
 
     def _respond(
         self, connection: ClientConnection, number: int, result: Result, applied: Applied, effects: Effects
     ) -> None:
         response = Response(number, applied.clock_ms, result, applied.cluster, self.summary.version)
-        self._send(connection, response, effects)
+        self._announced.send(connection, response, effects)
 
     def _handle_applied(self, applied: Applied, effects: Effects) -> None:
         if applied.ballot != self.leadership.ballot:
@@ -640,7 +499,7 @@ class Gateway:
             pending = self._term.pending.pop(tag, None)
             if pending is None:
                 if isinstance(result, KeepAliveResult):
-                    self._respond_to_pings(self._term.merged_pings.pop(tag, []), result, applied, effects)
+                    self._respond_to_pings(tag, result, applied, effects)
                 elif tag and tag == self._reports.tag:  # an `Upgrade` has tag 0
                     self._on_report_applied(effects)
                 continue
@@ -662,7 +521,9 @@ class Gateway:
                 self._term.connections.put(pending.session, connection)
         for notice in applied.notices:
             if (recipient := self._term.connections.get(notice.session)) is not None:
-                self._send(recipient, Notice(notice.session, notice.clock_ms, notice.status, applied.cluster), effects)
+                self._announced.send(
+                    recipient, Notice(notice.session, notice.clock_ms, notice.status, applied.cluster), effects
+                )
 
     def _handle_special_result(self, pending: _PendingRequest, result: Result, effects: Effects) -> None:
         connection, connections = pending.connection, self._term.connections
@@ -679,48 +540,32 @@ class Gateway:
         if pending.session or is_attached:  # a client probes for the leader with a ping that has no session
             self.refusals.add_result(result, connection.key_name, self._now_ms)
 
-    def _respond_to_pings(
-        self, pings: list[_QueuedPing], merged: KeepAliveResult, applied: Applied, effects: Effects
-    ) -> None:
-        for ping, expires_at_ms in zip(pings, merged.expires_at_ms, strict=True):
+    def _respond_to_pings(self, tag: int, merged: KeepAliveResult, applied: Applied, effects: Effects) -> None:
+        for ping, result in self._term.pings.split_result(tag, merged):
             self.response_count += 1
-            result: Result = Pong(expires_at_ms, ())
-            if expires_at_ms in _PING_FAILURES:
-                code = _PING_FAILURES[expires_at_ms]
-                result = Failed(code, FAILURE_MESSAGES[code])
+            if isinstance(result, Failed):
                 self.refusals.add_result(result, ping.connection.key_name, self._now_ms)
             else:
                 self._term.connections.put(ping.session, ping.connection)
             self._respond(ping.connection, ping.number, result, applied, effects)
 
-    def _handle_membership(self, membership: Membership) -> None:
-        self._membership = membership
-        if membership.epoch:
-            configured = self.policy.settings.endpoints
-            endpoints = {voter.node: voter.endpoint for voter in resolve_voters(membership, configured)}
-            self.settings = replace(self.settings, endpoints=endpoints)
-            hints = (endpoint for node, endpoint in configured.items() if endpoint and node in endpoints)
-            self._members = membership.epoch, (*dict.fromkeys((*endpoints.values(), *hints)),)[: limits.NODES_MAX]
-
     def _handle_leadership(self, leadership: Leadership, effects: Effects) -> None:
         if leadership.ballot != self.leadership.ballot or leadership.leader != self.leadership.leader:
             self.leadership = leadership
             for pending in self._term.pending.values():
-                effects.send(pending.connection, self._redirect(pending.connection, pending.number, indefinite=True))
-            for ping in (
-                *(ping for pings in self._term.merged_pings.values() for ping in pings),
-                *self._term.queued_pings,
-            ):
-                effects.send(ping.connection, self._redirect(ping.connection, ping.number, indefinite=True))
+                self._redirect(pending.connection, pending.number, effects, indefinite=True)
+            for ping in self._term.pings.list_unanswered():
+                self._redirect(ping.connection, ping.number, effects, indefinite=True)
             for connection, request in self._reordered.drain():  # the next term does not know what they waited for
-                effects.send(connection, self._redirect(connection, request.number, indefinite=False))
+                self._redirect(connection, request.number, effects, indefinite=False)
             # This node will send no more notifications. Redirect the clients that may be waiting for one, so that the
             # next leader learns their connections.
             redirected = {send.to: None for send in effects.sends}
             for connection in dict.fromkeys(self._term.connections.values()):
                 if connection not in redirected:
-                    effects.send(connection, self._redirect(connection, 0, indefinite=False))
-            self._term, self._term_began_ms = GatewayTerm(self.policy), self._now_ms
+                    self._redirect(connection, 0, effects, indefinite=False)
+            self._term, self._term_began_ms = GatewayTerm(), self._now_ms
+            self._operators.on_term_ended()
             self._reports.on_term_ended()
             self._reports.observe(self.summary, self._leading)
             if not leadership.leader:
@@ -730,163 +575,10 @@ class Gateway:
             for connection, request in self._deferred.drain():
                 self._handle_request(connection, request, effects)
 
-    def _redirect(self, connection: ClientConnection, number: int, *, indefinite: bool) -> Redirect:
-        if self._membership.nodes == (self.settings.node,):
-            # The client has already found the only node. Its own address, often 127.0.0.1, may be another cluster's
-            # from where the client is.
-            return Redirect(number, self.leadership.leader, "", indefinite)
-        version = self._announced.get(connection.identity) or 0
-        members = self._members if version >= versions.MEMBERSHIP_CHANGES else (0, ())
-        return Redirect(number, self.leadership.leader, self._leader_endpoint(), indefinite, *members)
-
-    def _leader_endpoint(self) -> str:
-        """Return the leader's stored endpoint.
-
-        If this node has since moved to that endpoint, use the leader's configured one to avoid a redirect loop.
-        """
-        leader, configured = self.leadership.leader, self.policy.settings.endpoints
-        stored = self.settings.endpoints.get(leader, "")
-        return configured.get(leader, "") if stored == configured.get(self.settings.node) else stored
+    def _redirect(self, connection: ClientConnection, number: int, effects: Effects, *, indefinite: bool) -> None:
+        redirect = self._members.redirect(connection, number, self.leadership.leader, indefinite=indefinite)
+        effects.send(connection, redirect)
 
     def status(self, number: int) -> StatusResponse:
         """Return the node's status without its conditions. Safe to call from any thread."""
-        summary, leadership, update = self.summary, self.leadership, self._status_update
-        joined = {voter.node: voter.incarnation for voter in self._membership.voters if voter.since}
-        recorded = {voter.node: voter.incarnation for voter in self._membership.voters}
-        return StatusResponse(
-            number=number,
-            node=self.settings.node,
-            cluster=self.settings.cluster,
-            version=self.settings.version,
-            role=leadership.role,
-            ballot=leadership.ballot,
-            leader=leadership.leader,
-            leader_endpoint=self._leader_endpoint(),
-            chosen_upto=summary.chosen_upto,
-            applied_upto=summary.applied_upto,
-            clock_ms=summary.clock_ms,
-            sessions=summary.sessions,
-            held=summary.held,
-            waiting=summary.waiting,
-            revision=summary.revision,
-            counters=update.counters,
-            namespaces=summary.namespaces,
-            semaphores=summary.semaphores,
-            pins=summary.pins,
-            registers=summary.registers,
-            lapsed=summary.tombstones,
-            state_version=summary.version,
-            identity=summary.cluster,
-            members=tuple(
-                MemberStatus(
-                    node,
-                    endpoint,
-                    node == self.settings.node or node in update.recent_peers,
-                    dict(update.unreachable_roles).get(node, ()),
-                    joined.get(node, 0),
-                    recorded.get(node) or self.policy.incarnation_of(node),
-                )
-                for node, endpoint in self.settings.endpoints.items()
-            ),
-            joined_as=self.settings.incarnation if self.settings.joined else 0,
-            epoch=self._membership.epoch,
-            incarnation=self.settings.incarnation,
-            last_token=summary.last_token,
-        )
-
-
-K = TypeVar("K")
-V = TypeVar("V")
-
-
-class _ClientTable(Generic[K, V]):
-    """Remembers a value per client, until the entry has long been unused or is the least recently used in a full table.
-
-    Age is counted in sweeps, so a pause of the node does not make its clients look idle.
-    """
-
-    def __init__(self) -> None:
-        self._entries: OrderedDict[K, tuple[V, int]] = OrderedDict()  # key -> (value, sweep count at its last use)
-        self._sweep_count = 0
-
-    def __len__(self) -> int:
-        return len(self._entries)
-
-    def values(self) -> list[V]:
-        return [item for item, _ in self._entries.values()]
-
-    def get(self, key: K) -> V | None:
-        if (entry := self._entries.get(key)) is None:
-            return None
-        if entry[1] != self._sweep_count:
-            self.put(key, entry[0])
-        return entry[0]
-
-    def put(self, key: K, item: V) -> None:
-        self._entries[key] = item, self._sweep_count
-        self._entries.move_to_end(key)
-        if len(self._entries) > limits.CONNECTIONS_TRACKED_MAX:
-            self._entries.popitem(last=False)
-
-    def sweep(self) -> None:
-        self._sweep_count += 1
-        expired = self._sweep_count - limits.CONNECTION_IDLE_SWEEPS
-        while self._entries and next(iter(self._entries.values()))[1] <= expired:
-            self._entries.popitem(last=False)
-
-
-class _ScansInFlight:
-    """Counts the pending `SCANS`, which may wait in the learner and must not crowd out other requests meanwhile."""
-
-    def __init__(self) -> None:
-        self._by_client: dict[str | bytes, int] = {}
-        self._total = 0
-
-    def has_room(self, connection: ClientConnection) -> bool:
-        count = self._by_client.get(self._client(connection), 0)
-        return count < limits.SCANS_PER_CLIENT_MAX and self._total < limits.SCANS_IN_FLIGHT_MAX
-
-    def add(self, connection: ClientConnection, delta: int) -> None:
-        self._total += delta
-        if count := self._by_client.pop(self._client(connection), 0) + delta:
-            self._by_client[self._client(connection)] = count
-
-    @staticmethod
-    def _client(connection: ClientConnection) -> str | bytes:
-        return connection.key_name if connection.restricted else connection.identity
-
-
-class _DeferredRequests:
-    """Buffers requests that can probably be served in a moment, which spares their clients a backoff.
-
-    For example, an election takes a few dozen milliseconds, during which a redirected client would try other nodes.
-    Requests are deferred only briefly, because a client must treat an unanswered request as indefinite.
-    """
-
-    def __init__(self) -> None:
-        self._requests: list[tuple[ClientConnection, Request]] = []
-        self.is_open = False
-        self.deadline_ms: int | None = None  # set by the first tick after `start`
-
-    def start(self) -> None:
-        self.is_open, self.deadline_ms = True, None
-
-    def add(self, connection: ClientConnection, request: Request) -> bool:
-        """Defer a request. Return False if it needs an immediate response."""
-        is_small = len(getattr(request.operation, "data", b"")) <= limits.DEFERRED_DATA_BYTES_MAX
-        accepted = self.is_open and is_small and len(self._requests) < limits.DEFERRED_REQUESTS_MAX
-        if accepted:
-            self._requests.append((connection, request))
-        return accepted
-
-    def tick(self, now_ms: int) -> list[tuple[ClientConnection, Request]]:
-        """Drain the buffer if the deadline has passed. Call this only while it is open."""
-        if self.deadline_ms is None:
-            self.deadline_ms = now_ms + limits.REQUEST_DEFERRAL_MS
-        return self.drain() if now_ms >= self.deadline_ms else []
-
-    def drain(self) -> list[tuple[ClientConnection, Request]]:
-        """Stop deferring, and return the buffered requests in arrival order."""
-        requests, self._requests = self._requests, []
-        self.is_open, self.deadline_ms = False, None
-        return requests
+        return self._status.build(number, self.leadership, self.summary)

@@ -11,7 +11,7 @@ from lessor.core.effects import Address, ClientConnection, Role, Send
 from lessor.core.errors import Malformed
 from lessor.core.expiry_timer import ExpiryTimer
 from lessor.core.gateway import ClientMessage, Gateway
-from lessor.core.host_reports import DeadClient, HostReport
+from lessor.core.gateway.host_reports import DeadClient, HostReport
 from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.peer_policy import NodeSettings
 from lessor.core.paxos.proposer import Proposer

@@ -12,7 +12,7 @@ from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import ClientConnection, Role
 from lessor.core.gateway import Gateway
-from lessor.core.host_reports import HostReport
+from lessor.core.gateway.host_reports import HostReport
 from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.peer_policy import NodeSettings
 from lessor.core.state.machine import StateMachine

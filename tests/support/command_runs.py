@@ -14,7 +14,7 @@ from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.effects import ClientConnection
 from lessor.core.gateway import ClientMessage
-from lessor.core.host_reports import DeadClient, HostReport
+from lessor.core.gateway.host_reports import DeadClient, HostReport
 from lessor.core.state.restore import build_initial_state
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Revoke, Right

@@ -7,13 +7,13 @@ The gateway therefore holds all requests back until the first report has been ap
 
 from collections import deque
 
-from . import limits
-from .ballot import NO_BALLOT, Ballot
-from .value import value
-from .wire import versions
-from .wire.codec import INT_MAX
-from .wire.commands import ReportHost
-from .wire.messages import Summary
+from .. import limits
+from ..ballot import NO_BALLOT, Ballot
+from ..value import value
+from ..wire import versions
+from ..wire.codec import INT_MAX
+from ..wire.commands import ReportHost
+from ..wire.messages import Summary
 
 
 @value

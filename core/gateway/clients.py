@@ -1,0 +1,59 @@
+"""Bounded tables of what the gateway remembers about its clients, which can disappear without notice (P10)."""
+
+from collections import OrderedDict
+from typing import Generic, TypeVar
+
+from .. import limits
+from ..effects import ClientConnection, Effects, Send
+from ..wire import versions
+from ..wire.compat import downgrade_for_client
+from ..wire.requests import Notice, Response, StatusResponse
+
+K = TypeVar("K")
+V = TypeVar("V")
+
+
+class ClientTable(Generic[K, V]):
+    """Remembers a value per client, until the entry has long been unused or is the least recently used in a full table.
+
+    Age is counted in sweeps, so a pause of the node does not make its clients look idle.
+    """
+
+    def __init__(self) -> None:
+        self._entries: OrderedDict[K, tuple[V, int]] = OrderedDict()  # key -> (value, sweep count at its last use)
+        self._sweep_count = 0
+
+    def __len__(self) -> int:
+        return len(self._entries)
+
+    def values(self) -> list[V]:
+        return [item for item, _ in self._entries.values()]
+
+    def get(self, key: K) -> V | None:
+        if (entry := self._entries.get(key)) is None:
+            return None
+        if entry[1] != self._sweep_count:
+            self.put(key, entry[0])
+        return entry[0]
+
+    def put(self, key: K, item: V) -> None:
+        self._entries[key] = item, self._sweep_count
+        self._entries.move_to_end(key)
+        if len(self._entries) > limits.CONNECTIONS_TRACKED_MAX:
+            self._entries.popitem(last=False)
+
+    def sweep(self) -> None:
+        self._sweep_count += 1
+        expired = self._sweep_count - limits.CONNECTION_IDLE_SWEEPS
+        while self._entries and next(iter(self._entries.values()))[1] <= expired:
+            self._entries.popitem(last=False)
+
+
+class ClientVersions(ClientTable[bytes, int]):
+    """The state version that each client has announced, by connection identity."""
+
+    def send(self, connection: ClientConnection, message: Response | Notice | StatusResponse, effects: Effects) -> None:
+        """Send a message in a format that the client can decode."""
+        version = self.get(connection.identity)
+        compatible = message if version == versions.LATEST else downgrade_for_client(message, version)
+        effects.sends.append(Send(connection, compatible))

@@ -1,0 +1,47 @@
+"""Tracks the members' endpoints, and tells clients where to find the leader."""
+
+from .. import limits
+from ..effects import ClientConnection
+from ..paxos.membership import resolve_voters
+from ..paxos.peer_policy import NodeSettings
+from ..wire import versions
+from ..wire.messages import Membership
+from ..wire.requests import Redirect
+from .clients import ClientVersions
+
+
+class MemberDirectory:
+    """The endpoints that clients are given: the configured ones, until the log has stored a membership."""
+
+    def __init__(self, settings: NodeSettings, announced: ClientVersions) -> None:
+        self.membership = Membership(0, tuple(settings.endpoints), is_voter=True)
+        self.endpoints = self._configured = settings.endpoints
+        self._node = settings.node
+        self._announced = announced
+        self._candidates: tuple[int, tuple[str, ...]] = (0, ())  # the epoch and its candidate endpoints
+
+    def update(self, membership: Membership) -> None:
+        self.membership = membership
+        if membership.epoch:
+            endpoints = {voter.node: voter.endpoint for voter in resolve_voters(membership, self._configured)}
+            self.endpoints = endpoints
+            hints = (endpoint for node, endpoint in self._configured.items() if endpoint and node in endpoints)
+            self._candidates = membership.epoch, (*dict.fromkeys((*endpoints.values(), *hints)),)[: limits.NODES_MAX]
+
+    def redirect(self, connection: ClientConnection, number: int, leader: int, *, indefinite: bool) -> Redirect:
+        """Return the response that sends a client to `leader`, which is 0 if no leader is known."""
+        if self.membership.nodes == (self._node,):
+            # The client has already found the only node. Its own address, often 127.0.0.1, may be another cluster's
+            # from where the client is.
+            return Redirect(number, leader, "", indefinite)
+        version = self._announced.get(connection.identity) or 0
+        candidates = self._candidates if version >= versions.MEMBERSHIP_CHANGES else (0, ())
+        return Redirect(number, leader, self.get_leader_endpoint(leader), indefinite, *candidates)
+
+    def get_leader_endpoint(self, leader: int) -> str:
+        """Return the leader's stored endpoint.
+
+        If this node has since moved to that endpoint, use the leader's configured one to avoid a redirect loop.
+        """
+        stored = self.endpoints.get(leader, "")
+        return self._configured.get(leader, "") if stored == self._configured.get(self._node) else stored
