@@ -45,10 +45,13 @@ other than a run of the same job is reported even with -q.
 Multiple NAMEs are acquired atomically, which prevents deadlocks. Nested `lessor lock` commands can deadlock.
 
 Signals: SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGALRM, SIGUSR1 and SIGUSR2 are forwarded to the command, and the lease is
-held until the command exits. If it dies of a signal, or exits after one of the first five, the lease is held until its
-descendants have exited too. They may be cleaning up already, so they get --grace to exit by themselves, and then get
-SIGTERM. Those that have received a SIGTERM together with the whole process group, as from `timeout` or `systemctl
-stop`, get 90 seconds more; an idle `cat` process beside the command detects that. A command that exits without a signal
+held until the command exits. A Ctrl-C or a SIGTERM that went to the whole process group, as from `timeout` or
+`systemctl stop`, is not forwarded, because the command has received it already. An idle `cat` process beside the
+command detects such a SIGTERM.
+
+If the command dies of a signal, or exits after one of the first five, the lease is held until its descendants have
+exited too. They may be cleaning up already, so they get --grace to exit by themselves, and then get SIGTERM. Those that
+have received a SIGTERM together with the whole process group get 90 seconds more. A command that exits without a signal
 may leave a daemon behind.
 
 Killing `lessor lock` with SIGKILL also kills the command, unless it has switched to another user, but not the command's
