@@ -1,5 +1,7 @@
 """Locks that last as long as a SQLAlchemy transaction. Requires SQLAlchemy 2."""
 
+from __future__ import annotations
+
 import re
 import warnings
 import weakref
@@ -107,7 +109,7 @@ def _complete_table(table: Table, connection: Connection, **_: object) -> None:
 
 @overload
 def lock_transaction(
-    session: "Session | scoped_session[Any] | Connection",
+    session: Session | scoped_session[Any] | Connection,
     name: ResourceSpec,
     *,
     ttl: Duration | None = ...,
@@ -118,12 +120,12 @@ def lock_transaction(
 
 @overload
 def lock_transaction(
-    session: "AsyncSession | async_scoped_session[Any] | AsyncConnection",
+    session: AsyncSession | async_scoped_session[Any] | AsyncConnection,
     name: ResourceSpec,
     *,
     ttl: Duration | None = ...,
     timeout: Duration | None = ...,
-    bind: "AsyncEngine | None" = ...,
+    bind: AsyncEngine | None = ...,
 ) -> Coroutine[Any, Any, AsyncLease]: ...
 
 
@@ -500,7 +502,7 @@ class _DbApiConnection:
     def rowcount(self) -> int:
         return int(self._result.rowcount)
 
-    def cursor(self) -> "_DbApiConnection":
+    def cursor(self) -> _DbApiConnection:
         return self
 
     def execute(self, statement: str, parameters: Any = None) -> None:

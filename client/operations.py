@@ -3,6 +3,8 @@
 This module does no I/O, so the blocking and asyncio clients share it.
 """
 
+from __future__ import annotations
+
 from collections.abc import Callable, Generator
 from typing import Final, Generic, TypeAlias, TypeVar, cast
 
@@ -427,47 +429,47 @@ class Transaction:
         self._checks: list[Check] = []
         self._steps: list[Step] = []
 
-    def if_held(self, token: int) -> "Transaction":
+    def if_held(self, token: int) -> Transaction:
         """Require that the lease with this token is held."""
         return self._add_check(TokenHeld(token))
 
-    def if_holder(self, name: Name, holder: str) -> "Transaction":
+    def if_holder(self, name: Name, holder: str) -> Transaction:
         """Require that `holder` holds the name. Unlike `if_held`, this does not need the lease's token."""
         return self._add_check(HeldBy(self._namespace, to_path(name), holder))
 
-    def if_free(self, name: Name) -> "Transaction":
+    def if_free(self, name: Name) -> Transaction:
         """Require that nobody holds the name, or any path above or below it."""
         return self._add_check(PathIsFree(self._namespace, to_path(name)))
 
-    def if_version(self, name: Name, version: int) -> "Transaction":
+    def if_version(self, name: Name, version: int) -> Transaction:
         """Require that the register is at this version. Pass 0 to require that it does not exist."""
         return self._add_check(RegisterHasVersion(self._namespace, to_path(name), version))
 
-    def write(self, name: Name, data: bytes, token: int, version: int | None = None) -> "Transaction":
+    def write(self, name: Name, data: bytes, token: int, version: int | None = None) -> Transaction:
         """Write a register, using the token of a lease that covers it."""
         return self._add_step(write_register(self._namespace, name, token, data, version).operation)
 
-    def erase(self, name: Name, token: int, version: int | None = None) -> "Transaction":
+    def erase(self, name: Name, token: int, version: int | None = None) -> Transaction:
         """Erase a register, using the token of a lease that covers it."""
         return self._add_step(erase_register(self._namespace, name, token, version).operation)
 
-    def release(self, token: int) -> "Transaction":
+    def release(self, token: int) -> Transaction:
         """Release the lease with this token, after all other steps."""
         return self._add_step(Release(token))
 
-    def renew(self, token: int, ttl: Duration | None = None) -> "Transaction":
+    def renew(self, token: int, ttl: Duration | None = None) -> Transaction:
         """Renew the lease with this token, but not beyond its `max_hold`."""
         return self._add_step(Renew(token, 0 if ttl is None else ttl_to_milliseconds(ttl)))
 
-    def pin(self, name: Name, entity: str) -> "Transaction":
+    def pin(self, name: Name, entity: str) -> Transaction:
         """Pin a name on behalf of an entity."""
         return self._add_step(pin(self._namespace, name, entity).operation)
 
-    def unpin(self, name: Name, entity: str) -> "Transaction":
+    def unpin(self, name: Name, entity: str) -> Transaction:
         """Remove an entity's pin."""
         return self._add_step(unpin(self._namespace, name, entity).operation)
 
-    def update_semaphore(self, name: Name, data: bytes) -> "Transaction":
+    def update_semaphore(self, name: Name, data: bytes) -> Transaction:
         """Replace a semaphore's data."""
         return self._add_step(update_semaphore(self._namespace, name, data).operation)
 
@@ -475,13 +477,13 @@ class Transaction:
         """Build the request for this transaction."""
         return PreparedRequest(Transact(tuple(self._checks), tuple(self._steps)), parse=check_result)
 
-    def _add_check(self, check: Check) -> "Transaction":
+    def _add_check(self, check: Check) -> Transaction:
         check = normalize(check)
         check_transaction_part(check, Check)
         self._checks.append(check)
         return self
 
-    def _add_step(self, step: Operation) -> "Transaction":
+    def _add_step(self, step: Operation) -> Transaction:
         step = normalize(step)
         check_transaction_part(step, Step)
         self._steps.append(cast(Step, step))

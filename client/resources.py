@@ -1,8 +1,10 @@
 """Resource specifications: read locks, write locks and semaphore units, each identified by a name or path."""
 
+from __future__ import annotations
+
 from collections.abc import Iterable, Sequence
 from datetime import date
-from typing import Any, TypeGuard, TypeVar
+from typing import Any, Final, TypeGuard, TypeVar
 
 from ..core.errors import BadRequest
 from ..core.wire.resources import WRITE, Mode, Resource
@@ -16,6 +18,9 @@ Name = str | Sequence[str] | tuple[Any, ...]
 
 ResourceSpec = Name | Resource | Iterable[Resource]
 """A name or path to lock exclusively, or one or more resources from `read`, `write` and `units`."""
+
+_EXAMPLE_NAMES_MAX: Final = 4
+"""An error repeats a list of up to this many names in its advice."""
 
 
 def write(*path: Any) -> Resource:
@@ -102,9 +107,16 @@ def to_resources(spec: object) -> tuple[Resource, ...]:
             raise BadRequest("cannot mix bare names with read(), write() or units(); wrap each name in one of them")
         path = to_path(tuple(items) if isinstance(spec, tuple) else items)
         if not isinstance(spec, tuple):  # ambiguous: either a path or several names
-            raise BadRequest("a path must be a tuple of strings; use `lock_all` to lock multiple names")
+            raise BadRequest(_explain_list(path))
         return (Resource(path, Mode.WRITE),)
     return (Resource(to_path(spec), Mode.WRITE),)
+
+
+def _explain_list(names: tuple[str, ...]) -> str:
+    """Spell out both meanings of a list of strings, in forms that every call accepts."""
+    shown = names if len(names) <= _EXAMPLE_NAMES_MAX else ("a", "b")
+    several = ", ".join([f"lessor.write({name!r})" for name in shown])
+    return f"a path must be a tuple of strings, as in {shown!r}; to lock multiple names, pass [{several}]"
 
 
 def flatten_resources(specs: Iterable[ResourceSpec]) -> list[Resource]:

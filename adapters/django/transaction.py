@@ -1,5 +1,7 @@
 """An atomic block that holds a lock until the outermost transaction ends."""
 
+from __future__ import annotations
+
 import functools
 import inspect
 import sys
@@ -43,7 +45,7 @@ def locked_transaction(
     timeout: Duration | None = None,
     savepoint: bool = True,
     durable: bool = False,
-) -> "LockedTransaction":
+) -> LockedTransaction:
     """Like `django.db.transaction.atomic`, but also hold a lock until the outermost transaction has ended.
 
     Use it in a `with` statement, which returns the lease, or as a decorator. Read the data that the lock protects
@@ -203,7 +205,7 @@ def _block(resources: tuple[Resource, ...], options: _Options) -> Iterator[Lease
             lease.check()
 
 
-def _find_hooks(connection: Any) -> "_ConnectionHooks | None":
+def _find_hooks(connection: Any) -> _ConnectionHooks | None:
     return cast("_ConnectionHooks | None", vars(connection).get("_lessor_hooks"))
 
 

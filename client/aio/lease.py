@@ -1,5 +1,7 @@
 """A lease held by the asyncio client."""
 
+from __future__ import annotations
+
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
@@ -65,7 +67,7 @@ class Lease(BaseLease):
         """
         return cast(asyncio.Event, self._get_contended_event())
 
-    def on_contended(self, callback: Callable[["Lease"], object]) -> None:
+    def on_contended(self, callback: Callable[[Lease], object]) -> None:
         """Register `callback(lease)` to be called once, when `contended` is set or if it already is.
 
         The callback runs in the event loop, like those of `on_change`.
@@ -79,7 +81,7 @@ class Lease(BaseLease):
         """
         self._on_contended(callback)
 
-    def on_change(self, callback: Callable[["Lease", LeaseState], object]) -> None:
+    def on_change(self, callback: Callable[[Lease, LeaseState], object]) -> None:
         """Register `callback(lease, state)` to be called on every subsequent change of `state`.
 
         Callbacks run in the event loop, one at a time and in order. Exceptions that they raise are logged. If the

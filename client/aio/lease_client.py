@@ -1,6 +1,9 @@
 """Client calls for leases, queries, watches and the session. `client.py` adds the recipes, which build on these."""
 
+from __future__ import annotations
+
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 from os import PathLike
 from types import TracebackType
@@ -21,7 +24,7 @@ from ..sansio.records import AcquireResult, LeaseRecord, LeaseTerms, Waiting
 from ..sansio.resume import LeaseResumer
 from ..sansio.watch import WatchState
 from ..shared import task_leases, telemetry
-from ..shared.acquire_options import AcquireOptions, parse_acquire_options, parse_lease_terms
+from ..shared.acquire_options import AcquireOptions, check_keeper, parse_acquire_options, parse_lease_terms
 from ..shared.client import IMPLICIT_NAMESPACE, ClientConfig, SessionOptions
 from ..shared.client_ref import ClientRef, EventLoop
 from ..shared.connection import to_deadline, with_deadline
@@ -38,6 +41,7 @@ from .lease import Lease, OnLost
 from .lock import Lock
 from .loop import running_loop  # asyncio only
 from .task_id import client_scope, current_task_id
+from .try_lock import TryLock, reject_name_function
 from .watch import Watch, WatchSet
 
 
@@ -163,6 +167,60 @@ class LeaseClient(AdminClient):
             cancel_on_loss=cancel_on_loss,  # asyncio only
         )
 
+    def try_lock(
+        self,
+        name: ResourceSpec,
+        ttl: Duration | None = 30.0,
+        *,
+        timeout: Duration = 0,
+        data: bytes = b"",
+        holder: str | None = None,
+        detached: bool = False,
+        auto_renew: bool = True,
+        max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
+        on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
+        wait_for_release: bool = True,
+        cancel_on_loss: bool = False,  # asyncio only
+    ) -> AbstractAsyncContextManager[Lease | None, None]:
+        """Try to take a lock for one `async with` block, which gets the lease, or None if the lock is taken.
+
+        Prefer `lessor.aio.try_lock`, which needs no client, unless you use several namespaces or the extra arguments.
+
+        The block runs either way, so it must test the lease. The arguments are those of `Client.lock`, except that it
+        does not wait by default. Unlike in `try_acquire`, a `timeout` is how long to wait for the holder.
+
+        Raises:
+            Unavailable, AcquireTimeout: on entry, if the service did not respond. An outage never yields None.
+            LeaseLost: on exit, if the lock was lost during the block.
+            BadRequest: an argument is invalid.
+
+        >>> async def example(client):
+        ...     async with client.try_lock("import") as first, client.try_lock("import") as second:
+        ...         print(first.held, second)
+        >>> run(example)
+        True None
+        """
+        reject_name_function(name)
+        return TryLock(
+            self.lock(
+                name,
+                ttl,
+                timeout=timeout,
+                data=data,
+                holder=holder,
+                detached=detached,
+                auto_renew=auto_renew,
+                max_hold=max_hold,
+                progress_timeout=progress_timeout,
+                on_lost=on_lost,
+                keeper=keeper,
+                wait_for_release=wait_for_release,
+                cancel_on_loss=cancel_on_loss,  # asyncio only
+            )
+        )
+
     def read_lock(
         self,
         *path: str,
@@ -170,7 +228,9 @@ class LeaseClient(AdminClient):
         timeout: Duration | None = None,
         data: bytes = b"",
         max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
         cancel_on_loss: bool = False,  # asyncio only
     ) -> Lock:
         """Return a shared lock on a name or path and everything below it.
@@ -189,7 +249,9 @@ class LeaseClient(AdminClient):
             timeout=timeout,
             data=data,
             max_hold=max_hold,
+            progress_timeout=progress_timeout,
             on_lost=on_lost,
+            keeper=keeper,
             cancel_on_loss=cancel_on_loss,  # asyncio only
         )
 
@@ -200,7 +262,9 @@ class LeaseClient(AdminClient):
         timeout: Duration | None = None,
         data: bytes = b"",
         max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
         cancel_on_loss: bool = False,  # asyncio only
     ) -> Lock:
         """Return an exclusive lock on a name or path and everything below it.
@@ -221,7 +285,9 @@ class LeaseClient(AdminClient):
             timeout=timeout,
             data=data,
             max_hold=max_hold,
+            progress_timeout=progress_timeout,
             on_lost=on_lost,
+            keeper=keeper,
             cancel_on_loss=cancel_on_loss,  # asyncio only
         )
 
@@ -233,7 +299,9 @@ class LeaseClient(AdminClient):
         timeout: Duration | None = None,
         data: bytes = b"",
         max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
         cancel_on_loss: bool = False,  # asyncio only
     ) -> Lock:
         """Return a lock that atomically acquires several names, paths, `read(...)`, `write(...)` or `units(...)`.
@@ -253,7 +321,9 @@ class LeaseClient(AdminClient):
             timeout=timeout,
             data=data,
             max_hold=max_hold,
+            progress_timeout=progress_timeout,
             on_lost=on_lost,
+            keeper=keeper,
             cancel_on_loss=cancel_on_loss,  # asyncio only
         )
 
@@ -278,7 +348,7 @@ class LeaseClient(AdminClient):
 
         Args:
             name: what to acquire: a name, a path, or the result of `lessor.read`, `write` or `units`. A list of such
-                results is acquired atomically. For a list of plain names, use `lock_all`.
+                results is acquired atomically. For a list of plain names, wrap each in `lessor.write`.
             ttl: how long the lease lasts without renewal. If None, it lasts as long as this client's session.
             timeout: how long to wait. None waits forever, and 0 does not wait.
             data: stored with the lease and visible to other clients.
@@ -364,7 +434,7 @@ class LeaseClient(AdminClient):
         """Acquire a lease if it is available immediately. Otherwise acquire nothing and return None.
 
         It never waits for a holder. `timeout` limits only the wait for the service to respond. To guard a block,
-        prefer `lessor.aio.lock(name, timeout=0)`.
+        prefer `lessor.aio.try_lock`, whose `timeout` does wait for a holder.
 
         Raises:
             Unavailable, ServiceBusy, BadRequest: see `acquire`.
@@ -399,6 +469,7 @@ class LeaseClient(AdminClient):
         max_hold: Duration | None = None,
         progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
         timeout: Duration | None = None,
     ) -> Lease:
         """Take over a lease, given its ticket. From then on, this client renews and releases it.
@@ -429,7 +500,11 @@ class LeaseClient(AdminClient):
         terms = parse_lease_terms(
             parsed.ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout
         )
-        return await self._resume(parsed, terms, on_lost=on_lost, adopt=True, deadline_ms=to_deadline(timeout))
+        if keeper is not None:
+            check_keeper(keeper, renews=bool(parsed.ttl_ms and auto_renew))
+        return await self._resume(
+            parsed, terms, on_lost=on_lost, adopt=True, keeper=keeper is not None, deadline_ms=to_deadline(timeout)
+        )
 
     async def release(self, token: int | Lease, *, timeout: Duration | None = None) -> bool:
         """Release the lease with this token, regardless of its holder. Return whether it was still held.
@@ -742,7 +817,7 @@ class LeaseClient(AdminClient):
     def _pool_scope() -> EventLoop | None:
         return client_scope()
 
-    def _ref(self) -> "ClientRef[LeaseClient]":
+    def _ref(self) -> ClientRef[LeaseClient]:
         return ClientRef(LeaseClient, self)
 
     async def _acquire(
@@ -794,7 +869,7 @@ class LeaseClient(AdminClient):
         claim, tools = self._make_claim(options), telemetry.instruments
         span = None if tools is None else telemetry.WaitSpan(tools, self.namespace, options.resources)
 
-        def to_lease(result: AcquireResult) -> "Lease | None":
+        def to_lease(result: AcquireResult) -> Lease | None:
             if isinstance(result, LeaseRecord):
                 lease = Lease(self._connection, result, on_lost=options.on_lost, keeper=options.keeper)
                 if span is not None:
@@ -830,13 +905,27 @@ class LeaseClient(AdminClient):
         return options.to_claim(self.namespace, self._config.holder, current_task_id() if is_tracked else 0)
 
     async def _resume(
-        self, ticket: Ticket, terms: LeaseTerms, *, on_lost: OnLost | None, adopt: bool, deadline_ms: int | None = None
+        self,
+        ticket: Ticket,
+        terms: LeaseTerms,
+        *,
+        on_lost: OnLost | None,
+        adopt: bool,
+        keeper: bool = False,
+        deadline_ms: int | None = None,
     ) -> Lease:
         def to_lease(record: LeaseRecord) -> Lease:
-            return Lease(self._connection, record, on_lost=on_lost)._traced()  # noqa: SLF001 - package-private
+            return Lease(self._connection, record, on_lost=on_lost, keeper=keeper)._traced()  # noqa: SLF001 - package-private
 
         start = with_deadline(partial(LeaseResumer, self._connection.protocol, ticket, terms, adopt=adopt), deadline_ms)
-        return await self._connection.request_leases(start, convert=to_lease, on_abandon=LeaseResumer.abandon)
+        lease = await self._connection.request_leases(start, convert=to_lease, on_abandon=LeaseResumer.abandon)
+        if keeper:
+            try:
+                await lease._wait_for_keeper()  # noqa: SLF001 - package-private
+            except BaseException:
+                lease._release_in_background()  # noqa: SLF001 - package-private
+                raise
+        return lease
 
     async def _is_held(self, resources: Sequence[Resource], deadline_ms: int | None) -> bool:
         """Return whether anyone holds one of these resources, or a path above or below it."""

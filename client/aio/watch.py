@@ -1,5 +1,7 @@
 """Watches: ordered streams of events."""
 
+from __future__ import annotations
+
 import weakref
 from contextlib import suppress  # asyncio only
 from functools import cached_property

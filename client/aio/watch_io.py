@@ -1,5 +1,7 @@
 """How an asyncio watch waits and is closed. Every wait is safe to cancel."""
 
+from __future__ import annotations
+
 import asyncio
 import functools
 import weakref

@@ -89,7 +89,7 @@ def parse_acquire_options(
     if on_lost is not None:
         check_on_lost(on_lost, allow_async=allow_async)
     if keeper is not None:
-        _check_keeper(normalize(keeper), renews=bool(ttl_ms and auto_renew))
+        check_keeper(keeper, renews=bool(ttl_ms and auto_renew))
     terms = DEFAULT_TERMS
     if auto_renew is not True or max_hold is not None or progress_timeout is not None:
         terms = parse_lease_terms(ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout)
@@ -127,8 +127,9 @@ def _wait_ms(timeout: Duration | None) -> int:
     return FOREVER if timeout is None else to_milliseconds(timeout, "timeout", 0, limits.WAIT_MS_MAX)
 
 
-def _check_keeper(keeper: str, *, renews: bool) -> None:
-    if keeper != "process":
+def check_keeper(keeper: str, *, renews: bool) -> None:
+    """Raise BadRequest unless a keeper process can serve the lease."""
+    if (keeper := normalize(keeper)) != "process":
         raise BadRequest(f"keeper must be 'process' or None, got {keeper!r}")
     require_posix('keeper="process"', "choose a longer ttl")
     if not renews:

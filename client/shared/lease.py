@@ -1,5 +1,7 @@
 """The holder's side of a lease: its deadline, its state, and notifications when the state changes."""
 
+from __future__ import annotations
+
 import datetime as dt
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -324,7 +326,7 @@ class BaseLease:
         if self._record.state is LeaseState.LOST:
             event.set()
 
-    def _subscribe(self, *, register: "Callable[[LeaseNotifier[Self]], None]", if_ended: Callable[[], None]) -> None:
+    def _subscribe(self, *, register: Callable[[LeaseNotifier[Self]], None], if_ended: Callable[[], None]) -> None:
         def subscribe() -> None:
             if self._record.has_ended:
                 if_ended()

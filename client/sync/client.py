@@ -1,6 +1,8 @@
 # Generated from client/aio/client.py by tools/make_blocking.py: edit that file, then run `make format`.
 """The blocking client: the lease API, plus a factory method for each recipe."""
 
+from __future__ import annotations
+
 from collections.abc import Callable, Iterable, Sequence
 from typing import Literal, ParamSpec, TypeVar, Unpack
 
@@ -40,13 +42,32 @@ class Client(LeaseClient):
         return Semaphore(self, name, limit, ttl=ttl)
 
     def reentrant_lock(
-        self, name: Name, *, ttl: Duration | None = 30.0, timeout: Duration | None = None
+        self,
+        name: Name,
+        *,
+        ttl: Duration | None = 30.0,
+        timeout: Duration | None = None,
+        data: bytes = b"",
+        max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
+        on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
     ) -> ReentrantLock:
         """Return a lock that its holder can acquire repeatedly. See `lessor.recipes.ReentrantLock`.
 
         Prefer `lessor.lock` unless the blocks are nested.
         """
-        return ReentrantLock(self, name, ttl=ttl, timeout=timeout)
+        return ReentrantLock(
+            self,
+            name,
+            ttl=ttl,
+            timeout=timeout,
+            data=data,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
+        )
 
     def cached_lock(
         self,
@@ -108,6 +129,8 @@ class Client(LeaseClient):
         on_lost: OnLost | None = None,
         max_hold: Duration | None = None,
         keeper: Literal["process"] | None = None,
+        progress_timeout: Duration | None = None,
+        data: bytes = b"",
     ) -> Callable[[Callable[P, R]], Callable[P, R | Skipped]]:
         """Decorate a function so that it runs on only one host at a time.
 
@@ -122,6 +145,8 @@ class Client(LeaseClient):
             on_lost=on_lost,
             max_hold=max_hold,
             keeper=keeper,
+            progress_timeout=progress_timeout,
+            data=data,
         )
 
 

@@ -1,6 +1,8 @@
 # Generated from client/aio/default_client.py by tools/make_blocking.py: edit that file, then run `make format`.
 """The default client, which is created on first use."""
 
+from __future__ import annotations
+
 import functools
 import inspect
 from collections.abc import Callable
@@ -19,7 +21,7 @@ from .default_lock import lock, try_lock  # noqa: F401 - for pickles
 from .lease import Lease
 from .lease_client import LeaseClient
 
-_INHERITED: Final = ("lock", "read_lock", "write_lock", "lock_all")
+_INHERITED: Final = ("lock", "try_lock", "read_lock", "write_lock", "lock_all")
 """Like the recipes, these must run on the default client, so that what they create follows later settings."""
 
 

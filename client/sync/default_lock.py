@@ -4,6 +4,8 @@
 This module does not import `Client`, so that a program that only takes a lock does not load the recipes.
 """
 
+from __future__ import annotations
+
 import functools
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -15,11 +17,10 @@ from ..resources import ResourceSpec
 from ..shared.acquire_options import parse_acquire_options
 from ..shared.client_ref import ClientRef
 from ..shared.functions import check_decorated, ensure_finished
-from ..shared.notify import LossAction
-from .lease import Lease
+from .lease import Lease, OnLost
 from .lease_client import LeaseClient
 from .lock import Lock
-from .try_lock import TryLock
+from .try_lock import TryLock, reject_name_function
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -63,7 +64,8 @@ def lock(
     timeout: Duration | None = ...,
     data: bytes = ...,
     max_hold: Duration | None = ...,
-    on_lost: LossAction[Lease] | None = ...,
+    progress_timeout: Duration | None = ...,
+    on_lost: OnLost | None = ...,
     keeper: Literal["process"] | None = ...,
 ) -> Lock: ...
 
@@ -76,7 +78,7 @@ def lock(
     timeout: Duration | None = ...,
     data: bytes = ...,
     max_hold: Duration | None = ...,
-    on_lost: LossAction[Lease] | None = ...,
+    on_lost: OnLost | None = ...,
     keeper: Literal["process"] | None = ...,
 ) -> Callable[[F], F]: ...
 
@@ -88,7 +90,8 @@ def lock(
     timeout: Duration | None = None,
     data: bytes = b"",
     max_hold: Duration | None = None,
-    on_lost: LossAction[Lease] | None = None,
+    progress_timeout: Duration | None = None,
+    on_lost: OnLost | None = None,
     keeper: Literal["process"] | None = None,
 ) -> Lock | Callable[[F], F]:
     """Return a lock for use in `with` or as a decorator. It connects when it is first acquired.
@@ -105,6 +108,8 @@ def lock(
         timeout: how long to wait for the lock. None waits forever, and 0 does not wait.
         data: stored with the lease and visible to other clients.
         max_hold: the maximum total time to hold the lock.
+        progress_timeout: renew the lock only as long as `lease.progress()` is called at least this often. It cannot be
+            used if the name is a function, because the decorated function then has no access to its lease.
         on_lost: a function to call with the lease if it is lost, or "terminate" or "kill" to signal this process.
         keeper: see `Client.acquire`.
 
@@ -126,12 +131,25 @@ def lock(
 
     def make_lock(spec: ResourceSpec) -> Lock:
         options = parse_acquire_options(
-            spec, ttl, timeout, data=data, max_hold=max_hold, on_lost=on_lost, keeper=keeper, allow_async=False
+            spec,
+            ttl,
+            timeout,
+            data=data,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
+            allow_async=False,
         )
         return Lock(client, options)
 
     if not callable(name):
         return make_lock(name)
+    if progress_timeout is not None:
+        raise BadRequest(
+            "progress_timeout cannot be used if the name is a function, because nothing could call lease.progress(); "
+            "use max_hold, or take the lock inside the function"
+        )
     make_lock("x")  # so that invalid arguments fail here, not on the first call
     return _NamedByArguments(name, make_lock)
 
@@ -143,7 +161,8 @@ def try_lock(
     timeout: Duration = 0,
     data: bytes = b"",
     max_hold: Duration | None = None,
-    on_lost: LossAction[Lease] | None = None,
+    progress_timeout: Duration | None = None,
+    on_lost: OnLost | None = None,
     keeper: Literal["process"] | None = None,
 ) -> AbstractContextManager[Lease | None, None]:
     """Try to take a lock for one `with` block, which gets the lease, or None if the lock is taken.
@@ -160,9 +179,19 @@ def try_lock(
     ...     print("importing" if lease else "someone else is importing")
     importing
     """
-    if callable(cast("object", name)):
-        raise BadRequest("try_lock is not a decorator; pass the name itself, or use lessor.recipes.singleton")
-    return TryLock(lock(name, ttl, timeout=timeout, data=data, max_hold=max_hold, on_lost=on_lost, keeper=keeper))
+    reject_name_function(name)
+    return TryLock(
+        lock(
+            name,
+            ttl,
+            timeout=timeout,
+            data=data,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
+        )
+    )
 
 
 # Pickles name a function by its module, and release 0.5.0 has these in `default_client`.

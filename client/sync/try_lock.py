@@ -11,6 +11,12 @@ from .lease import Lease
 from .lock import Lock
 
 
+def reject_name_function(name: object) -> None:
+    """Raise BadRequest for `@try_lock` and for a name that is a function, which only a decorator could call."""
+    if callable(name):
+        raise BadRequest("try_lock is not a decorator; pass the name itself, or use lessor.recipes.singleton")
+
+
 class TryLock(BlockingOnly):
     """One attempt to take a lock. It cannot be reused, so a skipped block can never release another block's lease."""
 

@@ -1,6 +1,8 @@
 # Generated from client/aio/watch.py by tools/make_blocking.py: edit that file, then run `make format`.
 """Watches: ordered streams of events."""
 
+from __future__ import annotations
+
 import weakref
 from functools import cached_property
 from types import TracebackType

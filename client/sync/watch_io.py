@@ -1,5 +1,7 @@
 """How a blocking watch waits, and how another thread closes it."""
 
+from __future__ import annotations
+
 import _thread
 import time
 import weakref
@@ -46,7 +48,7 @@ class WatchIO:
         green.yield_while(self._read_lock.locked)
         return self._read_lock
 
-    def _open(self) -> "_WakeableFeed":
+    def _open(self) -> _WakeableFeed:
         with self._lock:
             if self._closed:
                 raise self._close_error or Closed
@@ -62,14 +64,14 @@ class WatchIO:
             self._interrupt = interrupt
             return not self._closed
 
-    def _read_feed(self, source: "_WakeableFeed", deadline: float) -> None:
+    def _read_feed(self, source: _WakeableFeed, deadline: float) -> None:
         """Wait for the feed until the deadline, and pass on its events."""
         remaining = deadline - self._now()
         if remaining > 0 and not source.feed.readable:
             green.wait_readable([source.feed.fileno(), source.waker.fileno()], remaining)
         source.feed.read(self._state)
 
-    def _sleep(self, source: "_WakeableFeed", deadline: float) -> None:
+    def _sleep(self, source: _WakeableFeed, deadline: float) -> None:
         """Wait until the deadline passes or the reader is woken."""
         green.wait_readable([source.waker.fileno()], max(0.0, deadline - self._now()))
 

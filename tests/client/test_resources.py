@@ -1,5 +1,6 @@
 """How callers specify resources, and which specifications are rejected before anything is sent."""
 
+import re
 from typing import Any
 
 import pytest
@@ -46,7 +47,9 @@ def test_an_invalid_resource_is_refused(want: Any) -> None:  # P11
 @pytest.mark.parametrize("want", [["a", "b"], (name for name in ("a", "b"))])
 def test_a_list_of_names_is_refused_outside_lock_all(want: Any) -> None:
     """`lock_all` takes such a list as two names, so no other call may read it as the path a/b."""
-    with pytest.raises(BadRequest, match="lock_all"):
+    with pytest.raises(
+        BadRequest, match=re.escape("as in ('a', 'b'); to lock multiple names, pass [lessor.write('a'), ")
+    ):
         to_resources(want)
 
 

@@ -1,5 +1,7 @@
 """A lock that keeps one lease across many blocks."""
 
+from __future__ import annotations
+
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace

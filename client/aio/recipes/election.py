@@ -1,8 +1,10 @@
 """Leader election."""
 
+from __future__ import annotations
+
 import asyncio
 from types import TracebackType
-from typing import Self
+from typing import Literal, Self
 
 from ...durations import Duration
 from ...resources import Name
@@ -95,11 +97,23 @@ class Election:
         timeout: Duration | None = None,
         holder: str | None = None,
         auto_renew: bool = True,
+        max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
     ) -> Leadership:
-        """Wait to become the leader, and publish `value`. See `Client.acquire` for the exceptions."""
+        """Wait to become the leader, and publish `value`. See `Client.acquire` for the arguments and exceptions."""
         lease = await self._client.acquire(
-            self._name, self._ttl, timeout=timeout, data=value, holder=holder, auto_renew=auto_renew, on_lost=on_lost
+            self._name,
+            self._ttl,
+            timeout=timeout,
+            data=value,
+            holder=holder,
+            auto_renew=auto_renew,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
         )
         return Leadership(lease)
 
@@ -109,7 +123,10 @@ class Election:
         *,
         holder: str | None = None,
         auto_renew: bool = True,
+        max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
         timeout: Duration | None = None,
     ) -> Leadership | None:
         """Become the leader if there are no other candidates. Otherwise return None immediately.
@@ -122,7 +139,16 @@ class Election:
         None
         """
         lease = await self._client.try_acquire(
-            self._name, self._ttl, data=value, holder=holder, auto_renew=auto_renew, on_lost=on_lost, timeout=timeout
+            self._name,
+            self._ttl,
+            data=value,
+            holder=holder,
+            auto_renew=auto_renew,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
+            timeout=timeout,
         )
         return None if lease is None else Leadership(lease)
 

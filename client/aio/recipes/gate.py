@@ -1,5 +1,7 @@
 """A gate: a barrier that is shut and opened explicitly."""
 
+from __future__ import annotations
+
 import time
 
 from ...durations import Duration

@@ -1,5 +1,7 @@
 """Group membership with unique member names."""
 
+from __future__ import annotations
+
 from ...durations import Duration
 from ...errors import AcquireTimeout, NoSuchSemaphore, SemaphoreExists, SemaphoreInUse
 from ...normalization import normalize

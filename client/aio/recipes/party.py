@@ -1,5 +1,7 @@
 """A party: an ad hoc set of live members, such as the servers that are up."""
 
+from __future__ import annotations
+
 from ...durations import Duration
 from ...resources import Name, read
 from ...shared.recipes import Member, check_name_and_ttl, list_members, subpath

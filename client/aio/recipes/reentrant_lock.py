@@ -1,7 +1,9 @@
 """A reentrant lock."""
 
-from collections.abc import Awaitable, Callable
-from types import TracebackType
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping
+from types import MappingProxyType, TracebackType
 from typing import Any, Literal, TypeVar, overload
 
 from ...durations import Duration
@@ -15,7 +17,7 @@ from ...shared.functions import warn_about_placeholders
 from ...shared.holds import Hold
 from ...shared.recipes import check_name_and_ttl
 from ..base_lock import BaseLock
-from ..lease import Lease
+from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
 from ..lock import decorate
 from ..task_id import current_task_id
@@ -31,7 +33,8 @@ class ReentrantLock(BaseLock):
     LockMisused.
 
     `timeout` limits the wait of an `async with` statement or a decorated call, which then raises AcquireTimeout. It is
-    also the default for `acquire`.
+    also the default for `acquire`. See `Client.acquire` for the other arguments. They apply to the one lease that all
+    levels share, so `max_hold` counts from the outermost acquisition, and `on_lost` runs once.
 
     >>> async def example(client):
     ...     lock = client.reentrant_lock("ledger")
@@ -43,13 +46,32 @@ class ReentrantLock(BaseLock):
     False
     """
 
-    _timeout: Duration | None = None  # for locks that an older release pickled
+    # The defaults are for locks that an older release pickled.
+    _timeout: Duration | None = None
+    _extras: Mapping[str, Any] = MappingProxyType({})
 
     def __init__(
-        self, client: LeaseClient, name: Name, *, ttl: Duration | None = 30.0, timeout: Duration | None = None
+        self,
+        client: LeaseClient,
+        name: Name,
+        *,
+        ttl: Duration | None = 30.0,
+        timeout: Duration | None = None,
+        data: bytes = b"",
+        max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
+        on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
     ) -> None:
         check_name_and_ttl(name, ttl)
-        parse_acquire_options(name, ttl, timeout, allow_async=True)  # so that an invalid timeout fails here
+        self._extras = {
+            "data": data,
+            "max_hold": max_hold,
+            "progress_timeout": progress_timeout,
+            "on_lost": on_lost,
+            "keeper": keeper,
+        }
+        parse_acquire_options(name, ttl, timeout, allow_async=True, **self._extras)  # invalid arguments fail here
         super().__init__()
         self._client = client._ref()  # noqa: SLF001 - package-private
         self._name, self._ttl, self._timeout = name, ttl, timeout
@@ -165,7 +187,9 @@ class ReentrantLock(BaseLock):
                 lease.check()
                 push(lease)
             else:
-                options: AcquireOptions[Lease] = parse_acquire_options(self._name, self._ttl, timeout, allow_async=True)
+                options: AcquireOptions[Lease] = parse_acquire_options(
+                    self._name, self._ttl, timeout, allow_async=True, **self._extras
+                )
                 lease = await self._client.get()._acquire(options, on_acquired=push)  # noqa: SLF001 - package-private
         except BaseException:
             hold.exited = True

@@ -1,5 +1,7 @@
 """A counting semaphore."""
 
+from __future__ import annotations
+
 from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import Any, Literal, TypeVar, overload
@@ -69,7 +71,9 @@ class Semaphore(BaseLock):
         *,
         data: bytes = ...,
         max_hold: Duration | None = ...,
+        progress_timeout: Duration | None = ...,
         on_lost: OnLost | None = ...,
+        keeper: Literal["process"] | None = ...,
     ) -> Lease | Literal[False]: ...
 
     @overload
@@ -81,7 +85,9 @@ class Semaphore(BaseLock):
         blocking: Literal[True] = ...,
         data: bytes = ...,
         max_hold: Duration | None = ...,
+        progress_timeout: Duration | None = ...,
         on_lost: OnLost | None = ...,
+        keeper: Literal["process"] | None = ...,
     ) -> Lease: ...
 
     @overload
@@ -93,7 +99,9 @@ class Semaphore(BaseLock):
         blocking: bool,
         data: bytes = ...,
         max_hold: Duration | None = ...,
+        progress_timeout: Duration | None = ...,
         on_lost: OnLost | None = ...,
+        keeper: Literal["process"] | None = ...,
     ) -> Lease | Literal[False]: ...
 
     async def acquire(
@@ -104,7 +112,9 @@ class Semaphore(BaseLock):
         blocking: bool = True,
         data: bytes = b"",
         max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
     ) -> Lease | Literal[False]:
         """Acquire `count` units, waiting in the queue if necessary. See `Client.acquire` for the exceptions.
 
@@ -115,10 +125,28 @@ class Semaphore(BaseLock):
             count, blocking = 1, blocking if count else False
         timeout = parse_blocking(blocking=blocking, timeout=timeout)
         if not blocking:
-            return await self.try_acquire(count, data=data, max_hold=max_hold, on_lost=on_lost) or False
+            return (
+                await self.try_acquire(
+                    count,
+                    data=data,
+                    max_hold=max_hold,
+                    progress_timeout=progress_timeout,
+                    on_lost=on_lost,
+                    keeper=keeper,
+                )
+                or False
+            )
         resource = units(self._name, count, self._limit)
         options = parse_acquire_options(
-            resource, self._ttl, timeout, data=data, max_hold=max_hold, on_lost=on_lost, allow_async=True
+            resource,
+            self._ttl,
+            timeout,
+            data=data,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
+            allow_async=True,
         )
         return await self._client._acquire(options, on_acquired=self._track_lease)  # noqa: SLF001 - package-private
 
@@ -128,13 +156,23 @@ class Semaphore(BaseLock):
         *,
         data: bytes = b"",
         max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
         timeout: Duration | None = None,
     ) -> Lease | None:
         """Acquire `count` units if they are available immediately. Otherwise return None."""
         resource = units(self._name, count, self._limit)
         options = parse_acquire_options(
-            resource, self._ttl, 0, data=data, max_hold=max_hold, on_lost=on_lost, allow_async=True
+            resource,
+            self._ttl,
+            0,
+            data=data,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
+            allow_async=True,
         )
         return await self._client._try_acquire(options, on_acquired=self._track_lease, deadline_ms=to_deadline(timeout))  # noqa: SLF001 - package-private
 
@@ -143,7 +181,9 @@ class Semaphore(BaseLock):
         *,
         data: bytes = b"",
         max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
         timeout: Duration | None = None,
     ) -> Lease | None:
         """Atomically acquire all free units. Return None if there are none, or if others are waiting for them.
@@ -155,7 +195,15 @@ class Semaphore(BaseLock):
         >>> run(example)
         4 None
         """
-        return await self.try_acquire(ALL_FREE, data=data, max_hold=max_hold, on_lost=on_lost, timeout=timeout)
+        return await self.try_acquire(
+            ALL_FREE,
+            data=data,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
+            timeout=timeout,
+        )
 
     def _track_lease(self, lease: Lease) -> None:
         hold: Hold[Lease] = Hold(current_task_id())

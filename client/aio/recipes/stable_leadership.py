@@ -1,5 +1,7 @@
 """A context manager that detects leader changes."""
 
+from __future__ import annotations
+
 from functools import partial
 from types import TracebackType
 from typing import Protocol, Self

@@ -1,5 +1,7 @@
 """Distributes named tasks among workers, so that each is held by one worker at a time."""
 
+from __future__ import annotations
+
 import time
 from collections.abc import Iterable
 from types import TracebackType

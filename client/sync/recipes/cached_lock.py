@@ -1,6 +1,8 @@
 # Generated from client/aio/recipes/cached_lock.py by tools/make_blocking.py: edit that file, then run `make format`.
 """A lock that keeps one lease across many blocks."""
 
+from __future__ import annotations
+
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace

@@ -1,9 +1,11 @@
 # Generated from client/aio/recipes/election.py by tools/make_blocking.py: edit that file, then run `make format`.
 """Leader election."""
 
+from __future__ import annotations
+
 import threading
 from types import TracebackType
-from typing import Self
+from typing import Literal, Self
 
 from ...durations import Duration
 from ...resources import Name
@@ -94,11 +96,23 @@ class Election:
         timeout: Duration | None = None,
         holder: str | None = None,
         auto_renew: bool = True,
+        max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
     ) -> Leadership:
-        """Wait to become the leader, and publish `value`. See `Client.acquire` for the exceptions."""
+        """Wait to become the leader, and publish `value`. See `Client.acquire` for the arguments and exceptions."""
         lease = self._client.acquire(
-            self._name, self._ttl, timeout=timeout, data=value, holder=holder, auto_renew=auto_renew, on_lost=on_lost
+            self._name,
+            self._ttl,
+            timeout=timeout,
+            data=value,
+            holder=holder,
+            auto_renew=auto_renew,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
         )
         return Leadership(lease)
 
@@ -108,7 +122,10 @@ class Election:
         *,
         holder: str | None = None,
         auto_renew: bool = True,
+        max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
         on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
         timeout: Duration | None = None,
     ) -> Leadership | None:
         """Become the leader if there are no other candidates. Otherwise return None immediately.
@@ -119,7 +136,16 @@ class Election:
         None
         """
         lease = self._client.try_acquire(
-            self._name, self._ttl, data=value, holder=holder, auto_renew=auto_renew, on_lost=on_lost, timeout=timeout
+            self._name,
+            self._ttl,
+            data=value,
+            holder=holder,
+            auto_renew=auto_renew,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
+            timeout=timeout,
         )
         return None if lease is None else Leadership(lease)
 

@@ -1,6 +1,8 @@
 # Generated from client/aio/recipes/gate.py by tools/make_blocking.py: edit that file, then run `make format`.
 """A gate: a barrier that is shut and opened explicitly."""
 
+from __future__ import annotations
+
 import time
 
 from ...durations import Duration

@@ -1,6 +1,8 @@
 # Generated from client/aio/recipes/group.py by tools/make_blocking.py: edit that file, then run `make format`.
 """Group membership with unique member names."""
 
+from __future__ import annotations
+
 from ...durations import Duration
 from ...errors import AcquireTimeout, NoSuchSemaphore, SemaphoreExists, SemaphoreInUse
 from ...normalization import normalize

@@ -1,6 +1,8 @@
 # Generated from client/aio/recipes/singleton.py by tools/make_blocking.py: edit that file, then run `make format`.
 """Singleton jobs: functions that are started on many hosts but run on only one at a time."""
 
+from __future__ import annotations
+
 import datetime as dt
 import functools
 import logging
@@ -66,6 +68,8 @@ def singleton(
     on_lost: OnLost | None = None,
     max_hold: Duration | None = None,
     keeper: Literal["process"] | None = None,
+    progress_timeout: Duration | None = None,
+    data: bytes = b"",
 ) -> Callable[[Callable[P, R]], Callable[P, R | Skipped]]:
     """Decorate a function so that it runs on only one host at a time, such as a cron job installed on many hosts.
 
@@ -86,6 +90,8 @@ def singleton(
         on_lost: see `Client.acquire`. If the lease is lost, the call also raises LeaseLost when it ends.
         max_hold: the maximum total time to hold the lease, so that a run that hangs does not block all later ones.
         keeper: see `Client.acquire`.
+        progress_timeout: renew the lease only as long as `job_lease().progress()` is called at least this often.
+        data: stored with the lease and visible to other clients.
 
     >>> @client.singleton("nightly-report", min_hold=60)
     ... def report():
@@ -94,8 +100,20 @@ def singleton(
     done SKIPPED
     """
     check_job("job" if callable(name) else name, min_hold)  # fail when the job is defined, not when it first runs
-    parse_acquire_options("job", ttl, timeout, max_hold=max_hold, on_lost=on_lost, keeper=keeper, allow_async=False)
-    job = _Job(ClientRef(LeaseClient, client), timeout, min_hold, ttl, on_lost, max_hold, keeper)
+    parse_acquire_options(
+        "job",
+        ttl,
+        timeout,
+        data=data,
+        max_hold=max_hold,
+        progress_timeout=progress_timeout,
+        on_lost=on_lost,
+        keeper=keeper,
+        allow_async=False,
+    )
+    job = _Job(
+        ClientRef(LeaseClient, client), timeout, min_hold, ttl, on_lost, max_hold, keeper, progress_timeout, data
+    )
 
     def decorate(
         function: Callable[P, R] | None = None, *arguments: object, **keywords: object
@@ -127,6 +145,8 @@ class _Job:
     on_lost: OnLost | None
     max_hold: Duration | None = None
     keeper: Literal["process"] | None = None
+    progress_timeout: Duration | None = None
+    data: bytes = b""
 
     def run(self, name: Name, function: Callable[[], R]) -> R | Skipped:
         if self.client.client is not None:
@@ -144,7 +164,9 @@ class _Job:
                 self.ttl,
                 timeout=deadline.remaining(),
                 on_lost=self.on_lost,
+                data=self.data,
                 max_hold=self.max_hold,
+                progress_timeout=self.progress_timeout,
                 keeper=self.keeper,
             )
             try:

@@ -1,6 +1,8 @@
 # Generated from client/aio/recipes/workers.py by tools/make_blocking.py: edit that file, then run `make format`.
 """Distributes named tasks among workers, so that each is held by one worker at a time."""
 
+from __future__ import annotations
+
 import time
 from collections.abc import Iterable
 from types import TracebackType

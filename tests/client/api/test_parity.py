@@ -42,7 +42,8 @@ def test_leases_and_watches_expose_only_their_documented_members(api: Any) -> No
 def test_connect_takes_the_same_options_as_client(api: Any) -> None:
     """The options are repeated in `Options` for type checkers."""
     given = inspect.signature(api.Client).parameters.values()
-    assert Options.__annotations__ == {each.name: each.annotation for each in given if each.kind is each.KEYWORD_ONLY}
+    hints = typing.get_type_hints(api.Client.__init__)
+    assert Options.__annotations__ == {each.name: hints[each.name] for each in given if each.kind is each.KEYWORD_ONLY}
 
 
 def test_every_type_that_a_public_call_returns_is_exported() -> None:

@@ -1,0 +1,514 @@
+"""One table of the calls that take a lock against their options, so that similar calls cannot drift apart.
+
+Each test checks one option through all calls at once, each on its own name and thread. The waits for leases to expire
+therefore overlap.
+"""
+
+import asyncio
+import inspect
+import pkgutil
+import re
+import threading
+import typing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from functools import partial
+from unittest.mock import Mock
+
+import pytest
+
+import lessor
+from lessor import AcquireTimeout, BadRequest, LeaseLost, LockMisused, Loss, Unavailable
+from lessor.client.shared import client_ref, settings
+from lessor.transport.ports import ReservedPorts
+
+from ...support import databases
+from ...support.waiting import until
+
+OPTIONS = (
+    "ttl timeout data max_hold progress_timeout on_lost keeper holder detached auto_renew wait_for_release "
+    "cancel_on_loss"
+).split()
+
+TABLE = """
+                                   ttl time data max prog lost keep hold det  auto wait cancel
+lock                                +   +    +    +   +    +    +    A    A    A    A    +
+@lock                               +   +    +    +   +    +    +    A    A    A    A    +
+@lock(function)                     +   +    +    +   F    +    +    A    A    A    A    +
+try_lock                            +   +    +    +   +    +    +    A    A    A    A    +
+Client.lock                         +   +    +    +   +    +    +    +    +    +    +    +
+@Client.lock                        +   +    +    +   +    +    +    +    +    +    +    +
+Client.try_lock                     +   +    +    +   +    +    +    +    +    +    +    +
+Client.read_lock                    +   +    +    +   +    +    +    A    A    A    A    +
+Client.write_lock                   +   +    +    +   +    +    +    A    A    A    A    +
+Client.lock_all                     +   +    +    +   +    +    +    A    A    A    A    +
+Client.acquire                      +   +    +    +   +    +    +    +    +    +    B    B
+Client.try_acquire                  +   ~    +    +   +    +    +    +    +    +    B    B
+Client.resume                       G   ~    G    +   +    +    +    G    G    +    B    B
+Client.reentrant_lock               +   +    +    +   +    +    +    A    A    A    A    R
+@Client.reentrant_lock              +   +    +    +   +    +    +    A    A    A    A    R
+Client.cached_lock                  +   +    C    C   C    C    C    C    C    C    C    C
+Client.semaphore                    +   U    U    U   U    U    U    U    U    U    U    U
+recipes.Semaphore.acquire           +   +    +    +   +    +    +    A    A    A    B    B
+recipes.Semaphore.try_acquire       +   ~    +    +   +    +    +    A    A    A    B    B
+recipes.Semaphore.try_acquire_free  +   ~    +    +   +    +    +    A    A    A    B    B
+recipes.Election.campaign           +   +    V    +   +    +    +    +    E    +    B    B
+recipes.Election.try_campaign       +   ~    V    +   +    +    +    +    E    +    B    B
+@recipes.singleton                  +   +    +    +   +    +    +    A    A    A    A    J
+@Client.singleton                   +   +    +    +   +    +    +    A    A    A    A    J
+locked_transaction                  +   +    T    T   T    T    T    T    T    T    T    T
+lock_transaction                    +   +    T    T   T    T    T    T    T    T    T    T
+"""
+"""A plus sign means that the call has the option. A tilde marks a `timeout` that limits only the wait for a response.
+A letter is a deliberate gap. `cancel_on_loss` exists only in asyncio, because a thread cannot be cancelled."""
+
+GAPS = {
+    "A": "It is for leases that are managed by hand. The short forms leave that to `Client.lock` and `acquire`.",
+    "B": "The call returns a lease and has no block. `Lease.release` takes `wait`.",
+    "C": "The lease outlives each block and is shared between lock objects, so no caller's option could apply to it.",
+    "E": "A leader that outlived its client would keep the standbys waiting.",
+    "F": "The decorated function has no access to its lease, so it could never report progress.",
+    "G": "It was fixed by the grant.",
+    "J": "A job is always cancelled.",
+    "R": "Blocks and `acquire` calls share the lease and can end in any order, so there is no one block to cancel.",
+    "T": "A transaction reuses the leases that it already has, so a later call's option could not apply. Its fence "
+    "row, not its lease, keeps others out until it ends.",
+    "U": "`with semaphore:` is short for `lock(units(...))`, which has the option.",
+    "V": "It is called `value`.",
+}
+
+ROWS = {name: dict(zip(OPTIONS, cells, strict=True)) for name, *cells in map(str.split, TABLE.splitlines()[2:])}
+
+TRANSACTIONS = {
+    "locked_transaction": ("django", "django"),
+    "lock_transaction": ("sqlalchemy", "session+pysqlite"),
+}
+"""The adapter of each call, and its stack in the adapters' tests."""
+
+OTHER_ARGUMENTS = (
+    "self name path wants ticket client limit count blocking value idle tenure min_hold "
+    "session bind using savepoint durable"
+).split()
+"""The arguments that say what to lock, or that make sense for only one kind of call."""
+
+CONSTRUCTORS = {
+    "recipes.ReentrantLock": "Client.reentrant_lock",
+    "recipes.CachedLock": "Client.cached_lock",
+    "recipes.Semaphore": "Client.semaphore",
+    "recipes.Election": "Client.election",
+}
+
+NOT_IN_THE_TABLE = {
+    "They use the options of their lock object": "recipes.ReentrantLock.acquire",
+    "Its `ttl` is in the rows of the campaigns": "Client.election",
+    "They work on leases that exist": "Lease Lease.renew Client.renew_all Client.recover recipes.job_lease",
+    "Their leases stand for presence or tasks, and guard no block": "Client.barrier Client.double_barrier "
+    "Client.party Client.group Client.workers recipes.Barrier recipes.DoubleBarrier recipes.Party recipes.Party.join "
+    "recipes.Group recipes.Group.join recipes.Workers recipes.Workers.take",
+}
+
+TAKEN = object()
+"""The outcome of a call that did not get the lock."""
+
+
+# --- making each call ------------------------------------------------------------------------------------------------
+
+
+def resolve(module, name):
+    """Return the function or class that a row names."""
+    name = name.removeprefix("@").removesuffix("(function)")
+    if name in TRANSACTIONS:
+        pytest.importorskip(adapter := TRANSACTIONS[name][0])
+        return pkgutil.resolve_name(f"lessor.adapters.{adapter}:{name}")
+    recipes = "lessor.recipes.aio" if module is lessor.aio else "lessor.recipes"
+    return pkgutil.resolve_name(
+        name.replace("recipes.", f"{recipes}:") if "recipes." in name else f"{module.__name__}:{name}"
+    )
+
+
+class Api:
+    """Makes the call of a row. `hold` runs a plain function under the lock, and returns its result or TAKEN."""
+
+    def __init__(self, observer, client):
+        self.observer, self.client = observer, client
+
+    def call(self, row, name, options):
+        function = resolve(self.module, row)
+        if row == "@lock(function)":
+            return function(lambda: name, **options)
+        if row == "@recipes.singleton":
+            return function(name, client=self.client, **options)
+        if row == "Client.resume":
+            original = self.observer.acquire(name, options.pop("ttl"), detached=True)
+            return function(self.client, original.ticket(), **options)
+        if row == "Client.semaphore":
+            return function(self.client, name, 1, **options)
+        if row.startswith("recipes.Semaphore"):
+            return function(self.client.semaphore(name, 1, ttl=options.pop("ttl")), **options)
+        if row.startswith("recipes.Election"):
+            return function(self.client.election(name, ttl=options.pop("ttl")), **options)
+        if "Client." in row:
+            return function(self.client, [name] if row == "Client.lock_all" else name, **options)
+        return function(name, **options)
+
+    def hold(self, row, body, ttl=600, **options):
+        try:
+            result = self.run(row, partial(self.call, row, row, options | {"ttl": ttl}), body)
+        except AcquireTimeout as error:
+            if error.indefinite:
+                raise
+            return TAKEN
+        return TAKEN if result is lessor.recipes.SKIPPED else result
+
+
+class Blocking(Api):
+    module = lessor
+
+    def run(self, row, call, body):
+        if row.startswith("@"):
+            return call()(lambda: body())()  # noqa: PLW0108 - a name function needs a plain signature
+        if (manager := call()) is None:
+            return TAKEN
+        with manager as held:
+            return TAKEN if held is None else body()
+
+
+class Asyncio(Api):
+    module = lessor.aio
+
+    def __init__(self, observer, client, loop):
+        super().__init__(observer, client)
+        self.loop = loop
+
+    def run(self, row, call, body):
+        async def run_body():
+            return await asyncio.to_thread(body)
+
+        async def main():
+            if row.startswith("@"):
+                return await call()(run_body)()
+            manager = await result if inspect.isawaitable(result := call()) else result
+            if manager is None:
+                return TAKEN
+            async with manager as held:
+                return TAKEN if held is None else await run_body()
+
+        return asyncio.run_coroutine_threadsafe(main(), self.loop).result(120)
+
+
+class Transactions(Api):
+    def __init__(self, observer, open_stack):
+        super().__init__(observer, None)
+        self.open_stack = open_stack
+
+    def call(self, row, name, options):
+        return name, options
+
+    def run(self, row, call, body):
+        name, options = call()
+        with closing(self.open_stack()) as transaction:
+            transaction.lock(name, **options)
+            return body()
+
+
+@pytest.fixture
+def observer(node, client, monkeypatch):
+    """Point the default client at the test's namespace, and return another client of it."""
+    monkeypatch.setattr(settings, "_configured", None)
+    lessor.configure(node.endpoints, client.namespace, request_timeout=60)
+    yield client
+    client_ref._pool.clear()
+
+
+@pytest.fixture
+def loop():
+    """An event loop that runs in another thread."""
+    started = []
+
+    async def main():
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(len(ROWS)))
+        started.extend([asyncio.get_running_loop(), stop := asyncio.Event()])
+        await stop.wait()
+
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(asyncio.run, main())
+        running, stop = until(lambda: started, "the loop to start", interval=0.001)
+        yield running
+        running.call_soon_threadsafe(stop.set)
+
+
+@pytest.fixture
+def connect(request, node, observer, loop):
+    """Return a function that opens the API whose module it is given."""
+
+    def connect(module, endpoints=node.endpoints):
+        client = module.connect(endpoints, observer.namespace, request_timeout=600)
+        if module is lessor:
+            request.addfinalizer(client.close)
+            return Blocking(observer, client)
+        request.addfinalizer(lambda: asyncio.run_coroutine_threadsafe(client.close(), loop).result(60))
+        return Asyncio(observer, client, loop)
+
+    return connect
+
+
+each_api = pytest.mark.parametrize("module", [lessor, lessor.aio], ids=["blocking", "asyncio"])
+
+
+# --- what each option does -------------------------------------------------------------------------------------------
+
+
+def view(api, row, **options):
+    """Return what another client sees while the call holds its lock."""
+    return api.hold(row, lambda: api.observer.describe(row)[0], **options)
+
+
+def loss(api, row, **options):
+    """Stay in the block until the service has ended the lease, and return the kind of loss that the call reports."""
+    with pytest.raises(LeaseLost) as raised:
+        api.hold(row, lambda: api.observer.wait_free(row, timeout=60), **options)
+    return raised.value.loss
+
+
+def break_and_wait(api, row, event):
+    api.observer.break_lease(api.observer.describe(row)[0].token, "the test")
+    assert event.wait(60)
+
+
+def check_ttl(api, row):
+    assert view(api, row, ttl=777).ttl == 777
+
+
+def check_timeout(api, row):
+    holder = api.observer.acquire(row, 600)
+    assert api.hold(row, lambda: "ran", timeout=0.05) is TAKEN
+    with ThreadPoolExecutor(1) as pool:
+        waiter = pool.submit(api.hold, row, lambda: "ran", timeout=60)
+        until(lambda: waiter.done() or len(api.observer.describe(row)) > 1, "the call to join the queue")
+        holder.release()
+        assert waiter.result() == "ran"
+
+
+def check_data(api, row):
+    assert view(api, row, data=b"mine").data == b"mine"
+
+
+def check_max_hold(api, row):
+    assert loss(api, row, max_hold=0.5) is Loss.MAX_HOLD
+
+
+def check_progress_timeout(api, row):
+    assert loss(api, row, ttl=1, progress_timeout=0.001) is Loss.NO_PROGRESS
+
+
+def check_on_lost(api, row):
+    called, lost = threading.Event(), []
+    with pytest.raises(LeaseLost):
+        api.hold(
+            row, lambda: break_and_wait(api, row, called), on_lost=lambda lease: (lost.append(lease.name), called.set())
+        )
+    assert called.wait(60)
+    assert lost == [row]
+
+
+def check_keeper(api, row):
+    token = view(api, row, keeper="process").token
+    assert token in [call.args[2].token for call in list(lessor.client.runtime.keeper.Keeper.call_args_list)]
+
+
+def check_holder(api, row):
+    assert view(api, row, holder="someone").holder == "someone"
+
+
+def check_detached(api, row):
+    assert view(api, row, detached=True).detached
+
+
+def check_auto_renew(api, row):
+    assert loss(api, row, ttl=0.5, auto_renew=False) is Loss.EXPIRED
+
+
+def check_wait_for_release(api, row):
+    api.hold(row, lambda: None, wait_for_release=False)
+    assert (row, False) in api.releases
+
+
+def check_cancel_on_loss(api, row):
+    finish = threading.Event()  # it is set only after the call has returned
+    try:
+        with pytest.raises(LeaseLost):
+            api.hold(row, lambda: break_and_wait(api, row, finish), cancel_on_loss=True)
+    finally:
+        finish.set()
+
+
+def check_all(check, api, rows):
+    with ThreadPoolExecutor(len(rows)) as pool:
+        futures = {row: pool.submit(check, api, row) for row in rows}
+    assert {row: future.exception() for row, future in futures.items() if future.exception()} == {}
+
+
+def list_rows(option, cell):
+    return [row for row, cells in ROWS.items() if cells[option] == cell and row not in TRANSACTIONS]
+
+
+@pytest.mark.parametrize(
+    ("module", "option"),
+    [
+        pytest.param(module, option, id=f"{module.__name__}-{option}")
+        for module in (lessor, lessor.aio)
+        for option in OPTIONS
+        if module is lessor.aio or option != "cancel_on_loss"
+    ],
+)
+def test_the_option_works_through_every_call_that_has_it(connect, monkeypatch, module, option):
+    # A real keeper is an interpreter for each call. test_keeper.py shows what it does.
+    monkeypatch.setattr("lessor.client.runtime.keeper.Keeper", Mock(return_value=Mock(merge_deadline=int)))
+    api, release = connect(module), module.Lease.release
+    api.releases = []
+
+    def record_release(lease, *, wait=True, timeout=None):
+        api.releases.append((lease.name, wait))
+        return release(lease, wait=wait, timeout=timeout)
+
+    monkeypatch.setattr(module.Lease, "release", record_release)
+    check_all(globals()[f"check_{option}"], api, list_rows(option, "+"))
+
+
+@each_api
+def test_the_other_timeouts_limit_the_wait_for_a_response(connect, module):
+    def check(api, row):
+        with pytest.raises(Unavailable):
+            api.hold(row, lambda: None, timeout=0.05)
+
+    with closing(ReservedPorts(1)) as ports:
+        check_all(check, connect(module, f"tcp://127.0.0.1:{ports.bases[0]}"), list_rows("timeout", "~"))
+
+
+@each_api
+def test_the_other_timeouts_do_not_wait_for_a_holder(connect, module):
+    def check(api, row):
+        with api.observer.lock(lessor.units(row, 1, 1)):
+            assert api.hold(row, lambda: None, timeout=600) is TAKEN
+
+    check_all(check, connect(module), [row for row in list_rows("timeout", "~") if row != "Client.resume"])
+
+
+@pytest.mark.parametrize("row", TRANSACTIONS)
+def test_the_options_of_transactions_work(request, observer, row):
+    for package in ("sqlalchemy", "django", "pymysql"):
+        pytest.importorskip(package)
+    from ...adapters.stacks import open_stack, remove_django_databases
+
+    request.addfinalizer(remove_django_databases)
+    api = Transactions(observer, partial(open_stack, TRANSACTIONS[row][1], databases.create("sqlite", request)))
+    with closing(api.open_stack()) as transaction:
+        transaction.migrate()
+    for option in [option for option, cell in ROWS[row].items() if cell == "+"]:
+        globals()[f"check_{option}"](api, row)
+
+
+def test_a_real_keeper_serves_a_resumed_lease(client):
+    with client.resume(client.acquire("x", detached=True).ticket(), keeper="process") as lease:
+        assert lease._keeper.ready
+    with pytest.raises(BadRequest, match="keeper requires a ttl"):
+        client.resume(client.acquire("y", None).ticket(), keeper="process")
+
+
+@each_api
+def test_a_name_function_rejects_progress_timeout(module):
+    with pytest.raises(BadRequest, match="progress_timeout"):
+        module.lock(lambda: "x", progress_timeout=60)
+
+
+@each_api
+@pytest.mark.parametrize("owner", ["module", "client", "default client"])
+def test_every_try_lock_rejects_the_same_mistakes(module, owner):
+    client = module.connect("tcp://127.0.0.1:7411")  # it never connects
+    try_lock = {"module": module, "client": client, "default client": module.default_client()}[owner].try_lock
+    with pytest.raises(LockMisused):
+        bool(try_lock("x"))
+    for decorator in (try_lock, try_lock("x")):
+        with pytest.raises(BadRequest, match="not a decorator"):
+            decorator(lambda: None)
+
+
+@each_api
+def test_the_advice_for_a_list_of_names_works(connect, module):
+    with pytest.raises(BadRequest) as raised:
+        module.lock(["a", "b"])
+    api = connect(module)
+    advice = re.search(r"as in (\(.*\));.* (\[.*\])", str(raised.value)).groups()
+    held = [
+        api.run("lock", partial(module.lock, eval(name)), lambda: api.observer.leases()[0].resources) for name in advice
+    ]
+    assert [[resource.path for resource in resources] for resources in held] == [[("a", "b")], [("a",), ("b",)]]
+
+
+# --- the table is complete -------------------------------------------------------------------------------------------
+
+
+def list_public_calls(module):
+    """Return the public functions, constructors and methods of an API, by the names that the table uses."""
+    recipes, calls = lessor.recipes.aio if module is lessor.aio else lessor.recipes, {}
+    for prefix, home in (("", module), ("recipes.", recipes)):
+        for name in home.__all__:
+            if inspect.isfunction(value := getattr(home, name)):
+                calls[prefix + name] = value
+            elif inspect.isclass(value) and re.match(r"lessor\.client\.(sync|aio)\.", value.__module__):
+                methods = inspect.getmembers(value, inspect.isfunction)
+                calls |= {f"{prefix}{name}.{method}": function for method, function in methods if method[0] != "_"}
+                if inspect.isfunction(value.__init__):
+                    calls[prefix + name] = value.__init__
+    return calls
+
+
+def takes_a_lock(function):
+    signature = inspect.signature(function)
+    returns_one = re.search(r"\b(Lease|\w*Lock|Leadership)\b", str(signature.return_annotation))
+    return returns_one or {"ttl", "max_hold", "on_lost"} & set(signature.parameters)
+
+
+def list_options(function):
+    return set(inspect.signature(function).parameters).difference(OTHER_ARGUMENTS)
+
+
+@each_api
+def test_every_call_that_takes_a_lock_has_a_row(module):
+    found = {name for name, function in list_public_calls(module).items() if takes_a_lock(function)}
+    listed = {row.removeprefix("@").removesuffix("(function)") for row in ROWS if row not in TRANSACTIONS}
+    assert found == {*listed, *CONSTRUCTORS, *" ".join(NOT_IN_THE_TABLE.values()).split()}
+
+
+@pytest.mark.parametrize("row", TRANSACTIONS)
+def test_an_adapter_has_no_other_call_that_takes_a_lock(row):
+    resolve(lessor, row)
+    functions = inspect.getmembers(getattr(lessor.adapters, TRANSACTIONS[row][0]), inspect.isfunction)
+    assert [name for name, function in functions if name[0] != "_" and takes_a_lock(function)] == [row]
+
+
+@each_api
+@pytest.mark.parametrize("rows", [[row for row in ROWS if row not in TRANSACTIONS], TRANSACTIONS], ids=["client", "db"])
+def test_every_argument_has_a_column_and_every_gap_a_reason(module, rows):
+    for row in rows:
+        cells = ROWS[row]
+        assert set(cells.values()) <= {"+", "~", *GAPS}, row
+        expected = {option for option, cell in cells.items() if cell in "+~F"}  # F is rejected when it is used
+        actual = list_options(resolve(module, row))
+        if (recipe := row.rpartition(".")[0]) in CONSTRUCTORS:
+            actual |= list_options(resolve(module, recipe))
+        assert actual == expected - ({"cancel_on_loss"} if module is lessor else set()), row
+
+
+@each_api
+def test_a_recipe_has_the_options_of_the_method_that_creates_it(module):
+    for recipe, method in CONSTRUCTORS.items():
+        assert list_options(resolve(module, recipe)) == list_options(resolve(module, method))
+
+
+@each_api
+def test_help_shows_type_aliases_unexpanded_and_tools_can_resolve_them(module):
+    for name, function in list_public_calls(module).items():
+        assert not re.search(r"lessor\.|datetime\.timedelta|collections\.", str(inspect.signature(function))), name
+        if name != "embedded":  # `import lessor` does not load the types that it names
+            typing.get_type_hints(function)
