@@ -122,5 +122,7 @@ def test_a_holder_whose_renewals_fail_says_why(tmp_path, losses):
         with Node(NodeConfig(1, endpoints, tmp_path)).start():
             lease = client.acquire("x", ttl=3)
         (line,) = until(losses, "the loss is logged")
+        with Node(NodeConfig(1, endpoints, tmp_path)).start():  # without a node, closing would wait for a minute
+            client.close()
     if lease.loss is Loss.UNREACHABLE:  # unless the machine has stalled
         assert "before it could be renewed: " in line

@@ -60,17 +60,17 @@ def test_every_recipe_has_an_example() -> None:
     assert {found.__name__ for found in recipes} - set(documented) == made_by_others
 
 
-async def scenario(endpoints: str, example: Callable[[Any], Any]) -> None:
-    async with lessor.aio.connect(endpoints) as client:
+async def scenario(endpoints: str, namespace: str, example: Callable[[Any], Any]) -> None:
+    async with lessor.aio.connect(endpoints, namespace) as client:
         await example(client)
 
 
 @pytest.mark.parametrize("module", EXAMPLES)
-def test_the_docstring_examples_run(module: str) -> None:
-    with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
+def test_the_docstring_examples_run(module: str, node) -> None:
+    with lessor.connect(node.endpoints, module) as client:
 
         def run(example: Callable[[Any], Any]) -> None:
-            asyncio.run(scenario(node.endpoints, example))
+            asyncio.run(scenario(node.endpoints, module, example))
 
         found = {"client": client, "run": run, "threading": threading, "asyncio": asyncio}
         result = doctest.testmod(importlib.import_module(module), extraglobs=found)
