@@ -6,7 +6,7 @@ import sqlite3
 import tempfile
 from contextlib import suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final, Self
 
 from ..core.errors import Corrupt, ForeignDatabase, LessorError
 from ..platforms.files import measure_free_space
@@ -32,6 +32,35 @@ class StorageForbidden(StorageFailed):
 
 class DirectoryInUse(ForeignDatabase):
     """Another process has the data directory open, possibly a previous run of this node that is still exiting."""
+
+
+class AdvisedMessage(str):
+    """An error's message whose last sentences advise the operator of a node, and would mislead anyone else.
+
+    The message has the field, rather than the error, because errors of several classes carry such advice, and a failed
+    database repeats its error from the arguments alone.
+    """
+
+    __slots__ = ("problem",)
+    problem: str
+
+    def __new__(cls, problem: str, advice: str) -> Self:
+        message = super().__new__(cls, f"{problem}. {advice}")
+        message.problem = problem
+        return message
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        """Pickle as plain text, which every release can load."""
+        return str, (str(self),)
+
+
+def describe_problem(error: LessorError) -> str:
+    """Return an error's message, without the advice if it is an `AdvisedMessage`."""
+    match error.args:
+        case (AdvisedMessage(problem=problem),):
+            return problem
+        case _:
+            return str(error)
 
 
 _DISK_FULL: Final = "the disk is full; free up space and restart the node"
@@ -74,18 +103,14 @@ def replacement_advice(node: int) -> str:
 
 def corruption_error(name: Path | str, node: int, detail: str) -> Corrupt:
     """Build the error for a file or database whose contents are invalid."""
-    return Corrupt(
-        f"{name} is corrupt: {detail}. Do not restore it from a copy, which would lack the node's later promises; "
-        + replacement_advice(node)
-    )
+    advice = f"Do not restore it from a copy, which would lack the node's later promises; {replacement_advice(node)}"
+    return Corrupt(AdvisedMessage(f"{name} is corrupt: {detail}", advice))
 
 
 def data_loss_error(name: Path | str, node: int, problem: str) -> ForeignDatabase:
     """Build the error for a file or database that is missing or does not match the rest of the node's data."""
-    return ForeignDatabase(
-        f"{name} {problem}: it was lost or replaced with a copy. Node {node} has lost its promises, so it must "
-        f"not rejoin as node {node}; {replacement_advice(node)}"
-    )
+    advice = f"Node {node} has lost its promises, so it must not rejoin as node {node}; {replacement_advice(node)}"
+    return ForeignDatabase(AdvisedMessage(f"{name} {problem}: it was lost or replaced with a copy", advice))
 
 
 def translate_sqlite_error(error: BaseException, path: Path, node: int, action: str, *, reading: bool) -> LessorError:

@@ -21,7 +21,7 @@ from ..core.wire.codec import INT_MAX, dumps, loads
 from ..platforms.fsync import sync_directory, sync_file
 from .commit_marks import CommitMarks
 from .database import DISPLAY_NAMES, Database, Owner, Row, Schema, Table, append_checksum, checksum
-from .failures import StorageFailed, corruption_error, replacement_advice, translate_os_error
+from .failures import AdvisedMessage, StorageFailed, corruption_error, replacement_advice, translate_os_error
 from .migrations import expected_layout, is_upgraded
 from .store_connection import CONTRACT_HINT, StoreConnection
 from .store_files import MARKS_FILE, NAME_FILE, STORE_DIRECTORY, read_store_name
@@ -100,9 +100,11 @@ class KeyValueBackend:
         self._check_format(control)
         if database.head_key not in control:
             raise ForeignDatabase(
-                f"{database.name} is missing: either the store was emptied, or it is not the one that the data "
-                f"directory was created with ({read_store_name(self._directory)}). Correct --store and its options; if "
-                f"the data is gone, {replacement_advice(owner.node)}"
+                AdvisedMessage(
+                    f"{database.name} is missing: either the store was emptied, or it is not the one that the data "
+                    f"directory was created with ({read_store_name(self._directory)})",
+                    f"Correct --store and its options; if the data is gone, {replacement_advice(owner.node)}",
+                )
             )
         self.commits[database.schema.kind] = commit_number = database.load_head(control[database.head_key])
         database.verify_owner(owner)
@@ -168,13 +170,12 @@ class KeyValueBackend:
         """Raise `ForeignDatabase` unless the control keys are as this process left them."""
         with self.connection.lock:
             if self._read_control() != self._control:
-                raise self.connection.fail(
-                    ForeignDatabase(
-                        f"{self.connection.name} changed while node {self._node} was using it: another process took it "
-                        "over, or it was emptied or rolled back. Make sure that only this node uses it, then restart "
-                        "the node"
-                    )
+                message = AdvisedMessage(
+                    f"{self.connection.name} changed while node {self._node} was using it: another process took it "
+                    "over, or it was emptied or rolled back",
+                    "Make sure that only this node uses it, then restart the node",
                 )
+                raise self.connection.fail(ForeignDatabase(message))
 
     def _read_control(self) -> dict[bytes, bytes]:
         return self.connection.read(_CONTROL_PREFIX, _CONTROL_PREFIX + _AFTER_ALL)

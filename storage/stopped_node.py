@@ -25,6 +25,7 @@ from .commit_marks import CommitMarks
 from .database import DISPLAY_NAMES, Owner, Store
 from .directory import CLUSTER, check_for_stale_logs, read_lock_holder
 from .directory import SCHEMA as NODE_SCHEMA
+from .failures import describe_problem
 from .key_value import KeyValueBackend
 from .postgresql_url import PostgresqlUrl
 from .sqlite import SqliteDatabase, SqliteStore
@@ -72,8 +73,8 @@ def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None)
     url = spec if isinstance(spec, PostgresqlUrl) else None
 
     def describe(error: LessorError) -> str:
-        """Reword an error to name the original, not the copy. Drop the remedy, which is meant for a starting node."""
-        text = str(error).partition(". ")[0]
+        """Reword an error to name the original, not the copy. Drop the advice, which is meant for a starting node."""
+        text = describe_problem(error)
         for schema in SCHEMAS if url else ():
             text = text.replace(str(scratch / f"{schema.kind}.db"), f"the schema lessor_{schema.kind} in {url}")
         return text.replace(str(scratch), str(path))
@@ -82,7 +83,7 @@ def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None)
         check_for_stale_logs(path)
         commits = _copy_databases(path, scratch, spec)
     warnings = []
-    if (path / "refused").exists():
+    if (path / "refused").exists():  # every release stores only a message there, whose first sentence is the cause
         reason = (path / "refused").read_text(encoding="utf-8", errors="replace").partition(". ")[0]
         warnings.append(f"this node refuses to start, and its state may be stale: {reason}")
     with ExitStack() as stack:
