@@ -41,10 +41,13 @@ E = TypeVar("E", bound=BaseException)
 
 
 def reword(error: E) -> E:
-    """Replace the flags of `lessor serve` in an error's message with the corresponding arguments. Return the error."""
+    """Replace the flags of `lessor serve` in an error's message with the corresponding arguments. Return the error.
+
+    Call this only once for an error, because it may append a hint.
+    """
     if isinstance(error, LessorError) and len(error.args) == 1:
         message = _FLAG.sub(lambda match: _ARGUMENT_OF_FLAG.get(match[0], match[0]), str(error))
-        if isinstance(error, DirectoryInUse) and not message.endswith(_PRE_FORK_HINT):
+        if isinstance(error, DirectoryInUse):
             message += f". {_PRE_FORK_HINT}"
         error.args = (message,)
     return error
