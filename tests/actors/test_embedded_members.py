@@ -171,6 +171,7 @@ def test_options_reach_the_node(members: Members) -> None:
     assert is_free(int(node.http_url.rpartition(":")[2]))
 
 
+@pytest.mark.slow
 def test_members_with_keys_accept_only_known_clients(members: Members, tmp_path: Path) -> None:
     key = make_keys(tmp_path / "keys", members.cluster)
     endpoints = members.start_all(keys=tmp_path / "keys")[1].endpoints
@@ -333,6 +334,7 @@ def test_no_thread_or_port_outlives_a_failure_even_if_the_callback_raises(
     wait_ports_released(members.cluster[1])
 
 
+@pytest.mark.slow
 def test_a_member_that_lost_its_directory_fails_while_the_others_carry_on(members: Members) -> None:  # P1
     nodes = members.start_all()
     token = lock_once(members.endpoints)
@@ -361,6 +363,7 @@ def try_start(members: Members) -> lessor.Embedded | None:
     return None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("role", [Role.ACCEPTOR, Role.LEARNER], ids=lambda role: role.name)
 def test_a_hung_node_is_cut_off_and_keeps_its_directory_until_the_role_returns(
     members: Members, unblock: threading.Event, monkeypatch: pytest.MonkeyPatch, role: Role

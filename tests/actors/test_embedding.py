@@ -21,6 +21,7 @@ from ..support.children import ALLOW_FORK, read_program
 from ..support.platforms import needs_linux
 from ..support.project import ROOT
 from ..support.sockets import HOST, free_port
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
 
@@ -36,6 +37,7 @@ def run(program: str, *arguments: str) -> str:
     return result.stdout.strip()
 
 
+@pytest.mark.slow
 def test_a_forked_child_keeps_neither_the_ports_nor_the_directory_of_its_parents_node(tmp_path: Path) -> None:
     program = read_program(__file__, "fork_frees_ports.py")
     assert run(program, str(tmp_path)) == "True"
@@ -107,6 +109,7 @@ def test_a_module_may_name_its_own_store_while_it_is_being_imported(tmp_path: Pa
     assert run(program, str(tmp_path), str(ROOT)) == "True"
 
 
+@pytest.mark.slow
 def test_a_with_block_that_ends_during_interpreter_shutdown_does_not_delay_the_exit(tmp_path: Path) -> None:
     program = """
         import sys, tempfile, lessor
@@ -151,7 +154,9 @@ def test_stopping_from_one_of_the_nodes_own_threads_does_not_deadlock(
     assert node.failure is None
 
 
-@pytest.mark.parametrize(("module", "is_extra"), [("pykka", True), ("sqlite_utils", True), ("sqlite3", False)])
+@pytest.mark.parametrize(
+    ("module", "is_extra"), mostly_slow([("pykka", True), ("sqlite_utils", True), ("sqlite3", False)])
+)
 def test_only_a_missing_server_package_is_reported_as_a_missing_extra(module: str, *, is_extra: bool) -> None:
     program = """
         import sys, lessor

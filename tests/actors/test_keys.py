@@ -95,6 +95,7 @@ def test_a_reader_of_the_feed_needs_a_key(single: Keyed) -> None:
         alice.close()
 
 
+@pytest.mark.slow
 def test_known_node_cannot_impersonate_another(tmp_path: Path) -> None:
     with keyed(tmp_path, 3) as cluster, context_with(cluster.key("node-2")) as context:
         cluster.take()
@@ -316,6 +317,7 @@ def test_a_missing_key_is_reported_without_waiting_for_the_timeout(single: Keyed
         client.leases()
 
 
+@pytest.mark.slow
 def test_only_a_new_node_needs_the_key_of_every_member_to_start(tmp_path: Path) -> None:
     with keyed(tmp_path, 2) as cluster:
         cluster.take()

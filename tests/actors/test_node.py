@@ -31,6 +31,7 @@ from lessor.transport.ports import AddressInUse
 from ..support.nodes import break_commits, lock_once, node_ports, wait_ports_released
 from ..support.shortages import refuse_thread
 from ..support.sockets import HOST, RawClient, fetch_status, free_endpoints, free_port, is_free, make_context
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .conftest import Nodes
 
@@ -95,6 +96,7 @@ def test_a_node_may_be_stopped_repeatedly_and_by_several_threads(nodes: ClusterF
     assert node.failure is None
 
 
+@pytest.mark.slow
 def test_a_lease_survives_a_restart_of_the_only_node(nodes: ClusterFactory) -> None:
     cluster = nodes(1)
     node = cluster.start()
@@ -141,7 +143,7 @@ def test_a_second_node_on_the_same_directory_is_refused_and_the_first_continues(
     lock_once(node.endpoints)
 
 
-@pytest.mark.parametrize("role", list(Role)[: limits.PORTS_PER_NODE])
+@pytest.mark.parametrize("role", mostly_slow(list(Role)[: limits.PORTS_PER_NODE]))
 def test_a_port_in_use_is_reported_and_nothing_stays_open(nodes: ClusterFactory, role: Role) -> None:
     cluster = nodes(1)
     port = node_ports(cluster.endpoints[1])[role]
@@ -203,6 +205,7 @@ def test_a_damaged_database_is_reported_and_nothing_stays_running(nodes: Cluster
     until(lambda: threading.active_count() <= threads, "the threads to end")
 
 
+@pytest.mark.slow
 def test_node_refuses_to_run_with_assertions_disabled(tmp_path: Path) -> None:
     program = (
         "import sys; from pathlib import Path; from lessor.actors.node import Node, NodeConfig\n"
@@ -258,6 +261,7 @@ def test_failing_node_retries_until_its_shutdown_thread_starts(
     assert len(refused) == 2
 
 
+@pytest.mark.slow
 def test_an_error_while_other_roles_start_is_the_one_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def broken(*_: Any) -> None:
         raise RuntimeError("out of time")
@@ -319,6 +323,7 @@ def test_a_leader_that_is_stopped_hands_over_first(nodes: ClusterFactory) -> Non
     assert proposer.core.stage is Stage.FOLLOWER
 
 
+@pytest.mark.slow
 def test_tokens_keep_increasing_after_a_full_cluster_restart(nodes: ClusterFactory) -> None:  # P5
     cluster = nodes(3)
     cluster.start()
@@ -328,6 +333,7 @@ def test_tokens_keep_increasing_after_a_full_cluster_restart(nodes: ClusterFacto
     assert lock_once(cluster.connect_to) > before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("victim", ["a follower", "the leader"])
 def test_a_node_that_lost_its_journal_cannot_vote_and_stops_with_the_reason(
     nodes: ClusterFactory, victim: str, caplog: pytest.LogCaptureFixture
@@ -426,6 +432,7 @@ def test_two_embedded_services_can_run_at_the_same_time(tmp_path: Path) -> None:
         assert lock_once(first.endpoints) == lock_once(second.endpoints) == 1
 
 
+@pytest.mark.slow
 def test_large_lease_list_is_returned_in_full(nodes: ClusterFactory) -> None:  # P10: in pages that fit into a packet
     node = nodes(1).start()
     with lessor.connect(node.endpoints, request_timeout=60) as client:

@@ -22,6 +22,7 @@ def is_initialized(cluster: Nodes) -> Callable[[], bool]:
     )
 
 
+@pytest.mark.slow
 def test_a_node_whose_directory_was_restored_from_an_older_copy_stops_with_the_reason(
     nodes: ClusterFactory,
 ) -> None:  # P1

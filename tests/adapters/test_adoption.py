@@ -60,6 +60,7 @@ def site(request, observer):
         yield Site(database, stack, observer.namespace)
 
 
+@pytest.mark.slow
 def test_an_adopted_database_accepts_new_holders_but_not_former_ones(site, observer, monkeypatch):
     monkeypatch.setattr(limits, "FENCE_PRUNE_BATCH", 1)
     site.write("pruned", FOREIGN)

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("framework", ["django", "sqlalchemy"])
 def test_a_greenlet_cannot_join_the_transaction_of_another(default_node, framework):  # P3
     pytest.importorskip("gevent")
@@ -20,6 +21,7 @@ def test_a_greenlet_cannot_join_the_transaction_of_another(default_node, framewo
     assert done.stdout.split() == ["refused"] * 3 + ["entered"] * 3, done.stderr
 
 
+@pytest.mark.slow
 def test_patched_threads_can_hand_a_session_over(default_node):
     pytest.importorskip("gevent")
     program = f"""

@@ -14,6 +14,7 @@ import lessor
 from lessor.adapters.sqlalchemy import fence_table, lock_transaction
 from lessor.client.shared import task_leases
 
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
 KINDS = ("lock", "read", "units", "singleton", "transaction", "cached", "reentrant")
@@ -98,8 +99,8 @@ def queue(pool, observer, resource):
     return waiter
 
 
-@pytest.mark.parametrize("with_writer", [False, True])
-@pytest.mark.parametrize("outer", KINDS)
+@pytest.mark.parametrize("with_writer", mostly_slow([False, True]))
+@pytest.mark.parametrize("outer", mostly_slow(KINDS))
 def test_every_pair(api, observer, pool, outer, with_writer):
     call, finish = api
 

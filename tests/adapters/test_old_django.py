@@ -13,6 +13,7 @@ import lessor
 pytestmark = pytest.mark.system
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.version_info >= (3, 12), reason="these versions of Django need modules that Python has removed")
 @pytest.mark.parametrize("version", ["3.2", "4.0"])
 def test_plain_locks_work_and_locked_transactions_say_why_they_do_not(version: str) -> None:

@@ -40,6 +40,7 @@ from ..support import backlogs
 from ..support.backlogs import BUDGET, BURSTS, COUNT, drain, has_backlog, hold_many
 from ..support.history_checks import run_with_restored_nodes
 from ..support.leases import NAMESPACE, StateDriver, check_consistent
+from ..support.tiers import mostly_slow
 
 
 @pytest.fixture
@@ -48,7 +49,7 @@ def leases(monkeypatch):
     return StateDriver(version=versions.LATEST)
 
 
-@pytest.mark.parametrize("burst", BURSTS)
+@pytest.mark.parametrize("burst", mostly_slow(BURSTS))
 def test_a_burst_is_spread_over_entries_with_the_same_result(leases, burst):
     older = StateDriver(version=versions.BOUNDED_WORK - 1)
     burst(older)
@@ -96,16 +97,18 @@ def test_nothing_is_promised_about_a_session_that_has_ended(leases):  # P3, P4
     assert isinstance(leases.claim(other, f"n{COUNT}"), Denied)
 
 
-@pytest.mark.parametrize("burst", [backlogs.session_expiry, backlogs.detachment, backlogs.session_break])
+@pytest.mark.parametrize("burst", mostly_slow([backlogs.session_expiry, backlogs.detachment, backlogs.session_break]))
 @pytest.mark.parametrize(
     "operation",
-    [
-        Adopt(COUNT),
-        Amend(COUNT, to_read=True),
-        Pin(NAMESPACE, (f"n{COUNT}",), "e"),
-        Release(COUNT),
-        Renew(COUNT, 0),
-    ],
+    mostly_slow(
+        [
+            Adopt(COUNT),
+            Amend(COUNT, to_read=True),
+            Pin(NAMESPACE, (f"n{COUNT}",), "e"),
+            Release(COUNT),
+            Renew(COUNT, 0),
+        ]
+    ),
     ids=lambda operation: type(operation).__name__,
 )
 def test_a_command_has_the_same_effect_before_and_after_a_sweep_reaches_its_lease(leases, burst, operation):  # P9
@@ -134,6 +137,7 @@ def test_postponed_observers_do_not_miss_the_moment_when_their_path_was_free(lea
     run_with_restored_nodes(leases.log, postpones=True)
 
 
+@pytest.mark.slow
 def test_a_postponed_grant_does_not_hide_a_free_moment(leases):
     session = leases.session()
     tokens = [backlogs.ask(leases, session, Resource(path)).token for path in (("y", "a"), ("x",))]

@@ -34,6 +34,7 @@ from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Cancelled, ClaimPhase, ClaimStatus
 
 from ..support.shortages import Panic
+from ..support.tiers import mostly_slow
 from ..support.wire_values import (
     CLASSES,
     FALSE,
@@ -284,6 +285,7 @@ def test_a_message_round_trips_and_always_has_the_same_bytes(cls: type, seeds: r
         assert to_list(value) == loads(data), f"seed {seed}"
 
 
+@pytest.mark.slow
 @EACH
 def test_trusted_values_are_decoded_like_checked_ones(cls: type) -> None:  # P1
     encoded = [encode(random_instance(Random(seed), cls)) for seed in range(30)]
@@ -371,6 +373,7 @@ def test_a_field_of_the_wrong_type_sign_or_size_is_refused(cls: type) -> None:
                 pytest.fail(f"{name} holds {from_list([*good[:position], value, *good[position + 1 :]])}")
 
 
+@pytest.mark.slow
 @EACH
 def test_a_field_may_reach_its_limit_but_not_exceed_it(cls: type) -> None:
     good = list_with_every_field(cls)
@@ -658,7 +661,7 @@ COSTLY = {
 }
 
 
-@pytest.mark.parametrize("make", COSTLY.values(), ids=COSTLY.keys())
+@pytest.mark.parametrize("make", mostly_slow(COSTLY.values()), ids=COSTLY.keys())
 def test_a_small_packet_cannot_cause_much_work(make: Callable[[], bytes]) -> None:  # P11: 2 MB of it would take minutes
     assert seconds_for(make()) < 0.5
 

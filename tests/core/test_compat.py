@@ -24,10 +24,11 @@ from lessor.core.wire.results import (
 )
 
 from ..support.first_release import check_first_release_fields
+from ..support.tiers import mostly_slow
 from ..support.wire_values import random_instance
 
 
-@pytest.mark.parametrize("kind", [Response, Notice, EventPage, Event])
+@pytest.mark.parametrize("kind", mostly_slow([Response, Notice, EventPage, Event]))
 def test_no_message_has_a_field_that_the_first_release_does_not_know(kind: type) -> None:
     rng = Random(1)
     for _ in range(3_000):

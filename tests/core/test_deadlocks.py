@@ -191,6 +191,7 @@ class CountingDict(dict[int, Any]):
         return super().get(number, default)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("waiting", ["in the flow that is in the way", "in the flow that asks"])
 def test_a_task_with_many_claims_is_searched_once_within_the_limit(
     waiting: str, monkeypatch: pytest.MonkeyPatch

@@ -248,6 +248,7 @@ def test_the_node_can_restart_with_its_newest_disk(cluster: Cluster) -> None:
     assert cluster.is_serving()
 
 
+@pytest.mark.slow
 def test_without_the_comparison_two_values_are_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
     """Demonstrate the failure that the tests above guard against."""
     monkeypatch.setattr(RollbackCheckingAcceptor, "_on_position_report", lambda *_: None)
@@ -304,6 +305,7 @@ def test_a_node_does_not_wait_forever_for_a_peer_that_hangs(cluster: Cluster) ->
     assert any(number != leader for number in cluster.leaders())
 
 
+@pytest.mark.slow
 def test_a_copy_from_before_the_upgrade_is_also_detected() -> None:
     cluster = Cluster()
     cluster.run(200)
@@ -333,6 +335,7 @@ def test_a_cluster_can_restart_from_simultaneous_copies_of_all_disks(cluster: Cl
     assert all(node.up for node in cluster.nodes.values())
 
 
+@pytest.mark.slow
 def test_a_peer_that_responds_late_still_stops_the_node(cluster: Cluster) -> None:
     leader, other, _ = restore_older_copy(cluster)
     cluster.kill(leader)

@@ -16,6 +16,7 @@ from ..support.wire_values import shapes
 EXTRA_RUNS_MAX = 40
 
 
+@pytest.mark.slow
 def test_every_command_succeeds_and_none_raises() -> None:
     missing = {*shapes(Command)["operation"].kind, *product([Transact], get_args(Check | Step)), *get_args(Result)}
     seed = derive_seed("every command")

@@ -14,6 +14,8 @@ from lessor.core.wire.commands import ReadEvents
 from lessor.core.wire.events import Event
 from lessor.core.wire.results import EventPage
 
+from ..support.tiers import mostly_slow
+
 Read = Callable[[ReadEvents], EventPage]
 
 
@@ -54,7 +56,7 @@ def test_a_busy_name_costs_no_more_than_the_events_that_are_shown() -> None:
     assert sum(len(page.events) for page in pages) == 201
 
 
-@pytest.mark.parametrize("every", [1, 7, 997, 99_999])
+@pytest.mark.parametrize("every", mostly_slow([1, 7, 997, 99_999]))
 def test_the_pages_hold_each_retained_event_once_and_no_renewals(every: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "EVENTS_RETAINED", 3_000 if every < 10 else 100_000)
     events = [

@@ -249,6 +249,7 @@ def test_a_snapshot_that_no_peer_fetches_is_dropped(size: int, monkeypatch: pyte
     assert learner.core.wake_at_ms is None
 
 
+@pytest.mark.slow
 def test_the_journal_retains_the_slots_that_a_peer_needs_after_a_snapshot(monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise the peer would need another snapshot for the slots it missed meanwhile. P10: retention is bounded."""
     for maximum, held in ((10**9, True), (100, False)):
@@ -410,6 +411,7 @@ def test_a_snapshot_transfer_survives_the_loss_or_duplication_of_any_one_message
         assert learner.core.state.snapshot() == snapshot_after(learner.applied_upto)
 
 
+@pytest.mark.slow
 def test_a_wrong_chunk_is_ignored_or_ends_the_transfer_and_the_next_transfer_succeeds() -> None:
     """P11: from another node, of an old slot, out of order, empty, or too large; none of these is installed."""
     good, total, maximum = snapshot_after(4), len(snapshot_after(4)), limits.SNAPSHOT_BYTES_MAX

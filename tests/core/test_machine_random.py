@@ -96,6 +96,7 @@ def test_random_histories_match_the_model(run: Run, version: int) -> None:  # P1
         check_coverage(counts, version)
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(900)  # minutes of work on a busy machine
 @pytest.mark.parametrize("histories", [3, pytest.param(HISTORIES // 5, marks=pytest.mark.deep)])
 def test_restored_nodes_agree_on_postponed_work(monkeypatch: pytest.MonkeyPatch, histories: int) -> None:  # P1, P3
@@ -145,6 +146,7 @@ def check_coverage(counts: Counter[str], version: int) -> None:
     assert not rare, f"too rare: {rare}"
 
 
+@pytest.mark.slow
 def test_after_everything_is_released_the_state_is_as_small_as_before() -> None:  # P10
     empty = len(StateMachine().snapshot())
     for seed in range(100):

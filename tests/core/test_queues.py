@@ -44,6 +44,7 @@ def test_any_three_claims_are_granted_correctly_in_any_order_of_their_ends() -> 
     assert cases > 3000
 
 
+@pytest.mark.slow
 def test_claims_on_any_two_resources_are_granted_correctly_among_others() -> None:
     rng = Random(0)
     for pair in SETS:

@@ -13,6 +13,8 @@ from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import CatchUpFrom, Leadership, Probe, RaiseVersion, Summary, Tick
 from lessor.core.wire.requests import Announce, ChangeKind, ChangeMember
 
+from ..support.tiers import mostly_slow
+
 OPERATOR = ClientConnection(b"1", "ann", address="192.0.2.7")
 ADD = ChangeMember(1, ChangeKind.ADD, 4, "tcp://h4:1", 77, 0)
 
@@ -100,8 +102,8 @@ def test_a_new_node_is_proposed_once_and_only_after_it_has_caught_up():
     assert network.to_proposer == [proposed]
 
 
-@pytest.mark.parametrize("role", [Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER])
-@pytest.mark.parametrize(("sender", "receiver"), [(2, 4), (4, 2), (3, 4), (4, 3)])
+@pytest.mark.parametrize("role", mostly_slow([Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER]))
+@pytest.mark.parametrize(("sender", "receiver"), mostly_slow([(2, 4), (4, 2), (3, 4), (4, 3)]))
 def test_a_new_node_is_refused_if_one_port_is_closed_in_one_direction(sender, receiver, role):
     network = Network()
     network.start(4, 4)

@@ -15,6 +15,7 @@ from lessor.core.wire.results import ClaimStatus
 from ..support.access import KEY, OTHER_KEY, Service, claim, is_refused
 from ..support.backlogs import BUDGET, COUNT, drain, has_backlog, set_budget
 from ..support.leases import replay_log
+from ..support.tiers import mostly_slow
 
 HOLD = Grant(Right.HOLD, "n", ("a", "b"))
 REVOKE_HOLD = Revoke("ann", b"", (HOLD,))
@@ -95,7 +96,7 @@ def test_many_waiters_end_over_several_entries(monkeypatch: pytest.MonkeyPatch, 
     assert (service.state.held, service.state.waiting) == (survivors, 0)
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", mostly_slow(range(20)))
 def test_no_claim_is_granted_without_its_right(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:  # P1
     """Rights come and go in the middle of sweeps, and a node that restarts before each entry must agree."""
     rng, service = Random(seed), Service()

@@ -30,6 +30,7 @@ from lessor.core.wire.traits import required_version
 
 from ..support.access import is_refused
 from ..support.history_generator import HistoryGenerator
+from ..support.tiers import mostly_slow
 from ..support.timelines import Service
 
 
@@ -59,8 +60,8 @@ def test_the_queries_stay_out_of_a_log_that_older_nodes_read() -> None:
 # --- searches --------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("descending", [False, True])
-@pytest.mark.parametrize("kind", SORT_ORDERS)
+@pytest.mark.parametrize("descending", mostly_slow([False, True]))
+@pytest.mark.parametrize("kind", mostly_slow(SORT_ORDERS))
 def test_small_slices_and_pages_add_up_to_the_full_listing(
     kind: str, monkeypatch: pytest.MonkeyPatch, *, descending: bool
 ) -> None:

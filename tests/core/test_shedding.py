@@ -150,6 +150,7 @@ def test_a_client_whose_claim_waits_for_a_backlog_keeps_its_session():
     assert client.holds(waiting.lease)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lock_delay_ms", [0, 100])
 def test_p13_short_leases_are_not_granted_faster_than_they_can_end(monkeypatch, lock_delay_ms):
     monkeypatch.setattr(limits, "ENTRY_WORK_MAX", 8)

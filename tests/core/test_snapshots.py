@@ -20,6 +20,7 @@ from ..support.history_generator import HistoryGenerator
 from ..support.leases import StateDriver
 from ..support.seeds import quick_and_deep_seeds
 from ..support.snapshots import build_snapshot, to_bytes
+from ..support.tiers import mostly_slow
 
 ME = 1
 
@@ -36,7 +37,7 @@ def small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
 # --- building a snapshot ---------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("seed", quick_and_deep_seeds(15, 60))
+@pytest.mark.parametrize("seed", mostly_slow(quick_and_deep_seeds(15, 60)))
 @pytest.mark.usefixtures("small_slices")
 def test_a_snapshot_is_the_state_at_one_slot_whatever_is_applied_between_its_slices(seed: int) -> None:
     """P1, for random histories with every kind of record, and with occasional saves of the lease tables."""

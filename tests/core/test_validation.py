@@ -127,6 +127,7 @@ def test_only_checks_and_steps_can_be_in_a_transaction(part: Any) -> None:
             check_transaction_part(part, kinds)
 
 
+@pytest.mark.slow
 def test_the_rule_for_printable_text_does_not_depend_on_the_python_version() -> None:
     """Every accepted character is printable in this Python, and every refused one is not.
 
@@ -141,6 +142,7 @@ def test_the_rule_for_printable_text_does_not_depend_on_the_python_version() -> 
             assert category == "Cn" or (category == "Cf" and unicodedata.unidata_version > "14.0.0"), hex(code)
 
 
+@pytest.mark.slow
 def test_names_exclude_exactly_the_control_characters() -> None:
     letters = list(map(chr, range(sys.maxunicode + 1)))
     controls = {letter for letter in letters if unicodedata.category(letter) == "Cc"}

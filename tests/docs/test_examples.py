@@ -43,6 +43,7 @@ def test_example_prints_the_documented_output(snippet: str, expected: str, names
     assert expected in run_page_of(block, names)[block]
 
 
+@pytest.mark.slow
 def test_outage_examples_fail_skip_and_carry_on(names: dict[str, Any]) -> None:
     fail, skip, carry_on = example("skipping the cleanup").siblings()
     with lessor.embedded() as stopped:

@@ -3,6 +3,8 @@
 import ast
 import re
 
+import pytest
+
 import lessor
 import lessor.fencing
 from lessor.core.limits import EVENTS_RETAINED
@@ -68,6 +70,7 @@ def source_strings() -> str:
     return "\n".join(node.value for node in nodes if isinstance(node, ast.Constant) and isinstance(node.value, str))
 
 
+@pytest.mark.slow
 def test_messages_quoted_in_troubleshooting_exist_in_the_sources() -> None:
     first_cells = re.findall(r"^\| (.*?) \|", sections("Client errors", "Node errors"), re.MULTILINE)
     messages = [message for cell in first_cells for message in re.findall(r"`([^`]+)`", cell)]

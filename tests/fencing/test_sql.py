@@ -284,6 +284,7 @@ def test_many_threads_end_with_the_highest_token(path: Path, rng: random.Random)
     assert (read_log(path)[-1], read_newest(path)) == (max(tokens), max(tokens))
 
 
+@pytest.mark.slow
 def test_many_processes_end_with_the_highest_token(path: Path, rng: random.Random) -> None:
     tokens = [rng.randint(1, 9_999) for _ in range(120)]
     children = [

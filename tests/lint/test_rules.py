@@ -225,6 +225,7 @@ def test_wrong_files_and_links_in_the_import_folder_are_reported(tmp_path: Path)
     assert "py.typed" not in problems
 
 
+@pytest.mark.slow
 def test_a_deep_test_runs_if_it_is_named() -> None:
     name = "tests/system/test_crashes.py::test_two_of_three_nodes_are_enough"
     command = [sys.executable, "-m", "pytest", "--collect-only", "-q", name]

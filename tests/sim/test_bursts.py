@@ -117,6 +117,7 @@ def package(request, tmp_path_factory):
     return "lessor" if request.param == "current" else import_release(request.param, tmp_path_factory.mktemp("release"))
 
 
+@pytest.mark.slow
 def test_a_burst_of_claims_on_a_slow_processor_delays_a_renewal_by_a_few_turns(package):
     def scenario(world):
         phase, jobs = HealthyPhase(world), [JobClient(world, package) for _ in range(CLIENTS)]
@@ -129,6 +130,7 @@ def test_a_burst_of_claims_on_a_slow_processor_delays_a_renewal_by_a_few_turns(p
     BurstWorld(scenario).run()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", ["release", pytest.param("renew", marks=pytest.mark.deep)])
 def test_a_burst_that_is_never_shed_delays_a_renewal_on_slow_disks_by_a_few_commits(action):
     def scenario(world):

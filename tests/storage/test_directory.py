@@ -28,6 +28,7 @@ from lessor.storage.lease_tables import SCHEMA as LEASES
 from lessor.storage.migrations import expected_layout
 from lessor.storage.new_cluster import create_directories
 
+from ..support.tiers import mostly_slow
 from .histories import ALICE, LeaseHistory, vote
 from .processes import DIE_DURING_INIT, HOLD, finish, run
 from .stores import MemoryStore, postgres_url
@@ -301,8 +302,8 @@ def test_a_file_of_a_newer_version_is_refused_and_stays_unchanged(tmp_path: Path
     create_directory(path)
 
 
-@pytest.mark.parametrize("schema", SCHEMAS.values(), ids=SCHEMAS)
-@pytest.mark.parametrize("name", ["'m000_mett'", "'m900_meta'", "'m00:_meta'", "'z'", "x'6d'", "7"])
+@pytest.mark.parametrize("schema", mostly_slow(SCHEMAS.values()), ids=SCHEMAS)
+@pytest.mark.parametrize("name", mostly_slow(["'m000_mett'", "'m900_meta'", "'m00:_meta'", "'z'", "x'6d'", "7"]))
 def test_a_damaged_migration_name_is_not_mistaken_for_a_newer_version(
     tmp_path: Path, schema: Schema, name: str
 ) -> None:

@@ -17,6 +17,7 @@ from lessor.storage.lease_tables import LeaseTables
 
 from ..support.history_generator import HistoryGenerator
 from ..support.lease_tables import replay
+from ..support.tiers import mostly_slow
 from .stores import on_each_store
 
 RETAINED = 20
@@ -121,6 +122,7 @@ def node(directory, rng):
     node.tables.close()
 
 
+@pytest.mark.slow
 @on_each_store
 def test_a_reader_misses_only_renewals_across_saves_and_crashes(node, rng):
     for _ in range(40):
@@ -218,14 +220,16 @@ def test_the_oldest_events_are_deleted_and_reported_as_missed(node, monkeypatch)
     assert node.follow(0) == set(range(1, rows[0][1] + 1)) != set()
 
 
-@pytest.mark.parametrize("index", [0, 3, -1])
+@pytest.mark.parametrize("index", mostly_slow([0, 3, -1]))
 @pytest.mark.parametrize(
     "damage",
-    [
-        "UPDATE archive SET after = after - 1 WHERE last = {}",
-        "UPDATE archive SET events = x'8180' WHERE last = {}",
-        "DELETE FROM archive WHERE last = {}",
-    ],
+    mostly_slow(
+        [
+            "UPDATE archive SET after = after - 1 WHERE last = {}",
+            "UPDATE archive SET events = x'8180' WHERE last = {}",
+            "DELETE FROM archive WHERE last = {}",
+        ]
+    ),
 )
 def test_a_damaged_row_is_reported_as_missed(node, damage, index):
     node.emit(50)
@@ -259,7 +263,7 @@ def test_a_damaged_head_restarts_the_archive(node, is_stale):
 
 
 @on_each_store
-@pytest.mark.parametrize("absent", [0, 1, RETAINED])
+@pytest.mark.parametrize("absent", mostly_slow([0, 1, RETAINED]))
 def test_a_snapshot_whose_events_connect_loses_nothing(node, absent):
     node.emit(50)
     node.save()
@@ -282,7 +286,7 @@ def test_a_snapshot_with_few_events_leaves_the_recent_renewals_in_memory(node):
 
 
 @on_each_store
-@pytest.mark.parametrize("sent", [0, 1, RETAINED])
+@pytest.mark.parametrize("sent", mostly_slow([0, 1, RETAINED]))
 def test_only_the_events_between_the_archive_and_a_snapshot_are_missed(node, sent):
     gaps = set()
     for _ in range(2):

@@ -9,6 +9,7 @@ import pytest
 from ..support.children import ALLOW_FORK, read_program
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("method", ["execute", "run"])
 def test_a_fork_waits_for_a_running_call_and_then_both_processes_use_sqlite(method: str) -> None:
     program = read_program(__file__, "fork_during_call.py")

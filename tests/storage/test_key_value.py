@@ -32,6 +32,7 @@ from lessor.store import VALUE_BYTES_MAX
 
 from ..support.history_generator import HistoryGenerator
 from ..support.lease_tables import replay
+from ..support.tiers import mostly_slow
 from .histories import ALICE, vote
 from .stores import MemoryStore
 
@@ -142,7 +143,7 @@ def test_a_newer_schema_is_refused(path: Path, store: MemoryStore) -> None:
 # --- damage ----------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("damage", ["flip", "truncate", "delete", "misplace"])
+@pytest.mark.parametrize("damage", mostly_slow(["flip", "truncate", "delete", "misplace"]))
 def test_damage_to_any_value_is_detected(path: Path, store: MemoryStore, damage: str, rng: random.Random) -> None:
     intact, marks = dict(store.data), (path / "commits").read_bytes()
     keys = [key for key in intact if key != WRITER and not key.startswith(HISTORY)]

@@ -140,6 +140,7 @@ def test_a_loaded_state_behaves_like_the_saved_one(directory: DataDirectory, rng
         assert replay(restarted, later) == history.state.snapshot()
 
 
+@pytest.mark.slow
 @on_each_store
 def test_every_kind_of_record_is_saved_and_loaded_byte_for_byte(directory: DataDirectory) -> None:
     """P1: with random histories that contain every kind of command, saved from time to time."""
@@ -160,6 +161,7 @@ def test_every_kind_of_record_is_saved_and_loaded_byte_for_byte(directory: DataD
     assert set(kinds) == set(RECORD_KINDS), "every record type was covered"
 
 
+@pytest.mark.slow
 def test_a_state_saved_in_slices_is_consistent(directory: DataDirectory, rng: random.Random, tmp_path: Path) -> None:
     """P1: rows of an early slice can change before the commit, and a crash can leave slices behind."""
     changed_again, history = 0, LeaseHistory(rng)
@@ -244,6 +246,7 @@ def test_a_restart_replays_the_entries_after_the_last_save(directory: DataDirect
     assert replay(state, unsaved) == history.state.snapshot()
 
 
+@pytest.mark.slow
 @on_each_store
 def test_a_replaced_state_is_loaded_byte_for_byte_and_can_be_saved_again(
     directory: DataDirectory, rng: random.Random

@@ -25,6 +25,7 @@ from lessor.storage.journal import Journal, JournalContents, JournalWrite
 from lessor.storage.lease_tables import LeaseTables
 from lessor.storage.sqlite import SqliteStore
 
+from ..support.tiers import mostly_slow
 from .histories import ALICE, LeaseHistory, vote
 
 FIRST, NEXT = Ballot(1, 1), Ballot(2, 3)
@@ -104,7 +105,7 @@ def test_p2_a_lost_block_write_in_a_nearly_empty_journal_stops_the_node(tmp_path
         assert sum(isinstance(result, Corrupt) for result in results) >= 2
 
 
-@pytest.mark.parametrize("writes", LAST_COMMITS.values(), ids=LAST_COMMITS.keys())
+@pytest.mark.parametrize("writes", mostly_slow(LAST_COMMITS.values()), ids=LAST_COMMITS.keys())
 def test_p2_a_lost_page_write_in_the_journal_stops_the_node(tmp_path: Path, writes: list[JournalWrite]) -> None:
     path = tmp_path / "data"
     file = path / "journal.db"

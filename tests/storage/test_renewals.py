@@ -2,6 +2,8 @@
 
 import random
 
+import pytest
+
 from lessor.core import limits
 from lessor.core.wire import versions
 from lessor.core.wire.commands import Pin, RenewMany, Unpin
@@ -26,6 +28,7 @@ def test_renewal_of_the_same_leases_changes_one_row() -> None:
         assert len(leases.state.claims.renewals) == len(regrouped)
 
 
+@pytest.mark.slow
 @on_each_store
 def test_saved_deadlines_and_events_survive_any_regrouping(directory: DataDirectory, monkeypatch) -> None:
     monkeypatch.setattr(limits, "EVENTS_RETAINED", 25)

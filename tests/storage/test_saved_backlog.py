@@ -7,12 +7,14 @@ from lessor.core.wire import versions
 from ..support import backlogs
 from ..support.lease_tables import load, replay
 from ..support.leases import StateDriver
+from ..support.tiers import mostly_slow
 from .stores import on_each_store
 
 
 @on_each_store
 @pytest.mark.parametrize(
-    "burst", [backlogs.lease_expiry, backlogs.session_expiry, backlogs.semaphore_deletion, backlogs.run_of_grants]
+    "burst",
+    mostly_slow([backlogs.lease_expiry, backlogs.session_expiry, backlogs.semaphore_deletion, backlogs.run_of_grants]),
 )
 def test_a_restarted_node_resumes_the_backlog(directory, monkeypatch, burst):
     backlogs.set_budget(monkeypatch, backlogs.BUDGET)

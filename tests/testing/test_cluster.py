@@ -211,6 +211,7 @@ def test_partitions_from_peers_and_clients_add_up() -> None:
         assert cut() == from_peer | from_clients
 
 
+@pytest.mark.slow
 def test_a_majority_that_is_cut_off_together_elects_a_leader(three: Cluster) -> None:
     three.partition(1, 2)
     assert three.wait_for_leader() in {1, 2}
@@ -274,6 +275,7 @@ def test_a_paused_node_writes_nothing(alone: Cluster, monkeypatch: pytest.Monkey
 # --- expire ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_expiring_a_session_passes_its_leases_on(three: Cluster) -> None:
     client, next_one = three.client(), three.client()
     leases = [client.acquire("job", ttl=None), client.acquire("other", ttl=30), client.acquire("third", ttl=30)]
@@ -359,6 +361,7 @@ def test_a_node_that_ends_by_itself_is_reported(monkeypatch: pytest.MonkeyPatch)
         body()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("nothing_left")
 @pytest.mark.parametrize("processes", [False, pytest.param(True, marks=pytest.mark.deep)])
 def test_a_secure_cluster_accepts_only_its_key_and_has_the_same_faults(*, processes: bool) -> None:
@@ -438,6 +441,7 @@ def nothing_left(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[No
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("nothing_left")
 def test_a_failing_test_leaves_no_thread_file_or_directory() -> None:
     def body() -> None:

@@ -83,6 +83,7 @@ def check_live(service: Service, output: Path, *command: str) -> None:
     assert [int(line.split()[0]) for line in lines] == list(range(last - len(lines) + 1, last + 1))
 
 
+@pytest.mark.slow
 def test_the_consumer_resumes_from_its_saved_revision(service: Service, tmp_path: Path) -> None:
     output, saved, client = tmp_path / "output", tmp_path / "revision", service.client
     command = (sys.executable, "-c", RESUMING, service.endpoint.replace("tcp", "lessor") + "/shop", str(saved))
@@ -103,6 +104,7 @@ def test_the_minimal_subscriber_prints_events(service: Service, tmp_path: Path) 
     check_live(service, tmp_path / "output", sys.executable, "-c", LIVE, for_role(service.endpoint, Role.FEED), "shop")
 
 
+@pytest.mark.slow
 def test_the_subscriber_for_node_js_prints_events(service: Service, tmp_path: Path) -> None:
     node_js = shutil.which("node")
     if node_js is None:
@@ -115,6 +117,7 @@ def test_the_subscriber_for_node_js_prints_events(service: Service, tmp_path: Pa
     check_live(service, tmp_path / "output", node_js, str(program), for_role(service.endpoint, Role.FEED), "shop")
 
 
+@pytest.mark.slow
 def test_the_complete_subscriber_prints_events(service: Service, tmp_path: Path) -> None:
     service.client.ping()
     since = str(service.client.revision())
@@ -145,6 +148,7 @@ def test_the_complete_subscriber_prints_the_events_that_it_missed(
 # --- tables ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_tables_contain_every_field_kind_and_cause() -> None:
     page = page_with("## Kinds").text
     rows = re.findall(r"^\| (\d+) \| `(\w+)` \|", page, re.MULTILINE)

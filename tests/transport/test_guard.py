@@ -22,6 +22,7 @@ from lessor.transport.sockets import Context, bind_router, send
 from ..support.guards import PART, FakeCounters, GuardedPort
 from ..support.platforms import needs_linux
 from ..support.sockets import RawPeer, free_port, zmtp_frame
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
 pytestmark = needs_linux("socket introspection")
@@ -49,7 +50,7 @@ def send_in_background(peer: RawPeer, *messages: bytes) -> threading.Thread:
 # --- connections that are closed -------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("size", [0, 1, 300, 100_000])
+@pytest.mark.parametrize("size", mostly_slow([0, 1, 300, 100_000]))
 def test_the_connection_of_an_endless_message_is_closed(port: GuardedPort, size: int) -> None:  # P10, P11
     part = zmtp_frame(bytes(size), more=True)
     with port.peer() as peer, port.peer() as other:
@@ -185,7 +186,7 @@ def test_the_largest_message_is_accepted_even_if_it_arrives_slowly(port: Guarded
         assert port.counts.texts == []
 
 
-@pytest.mark.parametrize("size", [100, 100_000, 2_000_000])
+@pytest.mark.parametrize("size", mostly_slow([100, 100_000, 2_000_000]))
 def test_a_connection_with_many_whole_messages_is_not_closed(port: GuardedPort, size: int) -> None:
     """The guard runs after every message, so any bad timing would be hit."""
     messages = [zmtp_frame(struct.pack(">I", number) + bytes(size)) for number in range(50_000_000 // (size + 4_900))]
@@ -205,6 +206,7 @@ def test_a_connection_with_many_whole_messages_is_not_closed(port: GuardedPort, 
         assert port.counts.texts == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1_000, 1_000_000])
 def test_a_connection_that_sends_while_the_reader_is_paused_is_not_closed(port: GuardedPort, size: int) -> None:
     """After a pause the guard checks before it reads, and must not count buffered data against the sender."""
@@ -256,6 +258,7 @@ def test_data_that_zeromq_has_not_read_does_not_make_a_connection_suspect(
 # --- bookkeeping -----------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_short_lived_connections_leak_nothing_in_the_guard(port: GuardedPort) -> None:  # P10
     descriptors = len(list(Path("/proc/self/fd").iterdir()))
     for index in range(1_000):

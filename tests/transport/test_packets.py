@@ -145,6 +145,7 @@ def test_truncated_packet_is_malformed(decode: Callable[[bytes], Any]) -> None:
             decode(packet[:size])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("decode", [decode_packet, decode_peer_packet])
 def test_random_and_damaged_bytes_raise_nothing_but_malformed(
     rng: random.Random, decode: Callable[[bytes], Any]

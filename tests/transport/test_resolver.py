@@ -189,6 +189,7 @@ def publish_until_received(reader: FeedSubscriber, publisher: FeedPublisher, rev
     until(is_received, f"event {revision}", interval=0.01)
 
 
+@pytest.mark.slow
 @needs_linux("loopback addresses other than 127.0.0.1")
 def test_a_feed_is_found_at_any_address_of_its_name_and_after_it_moves(context: Context, hosts: Hosts) -> None:
     port_number = free_port()

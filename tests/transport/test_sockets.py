@@ -226,6 +226,7 @@ def test_a_monitor_reports_no_failure_for_good_connections(context: Context, end
     assert wait_for(monitor, zmq.EVENT_DISCONNECTED) == [zmq.EVENT_ACCEPTED, zmq.EVENT_DISCONNECTED]
 
 
+@pytest.mark.slow
 def test_an_unread_monitor_does_not_block_connections(context: Context, endpoint: str) -> None:  # P11
     monitor_port(bind_router(context, endpoint))
     for _ in range(1_500):

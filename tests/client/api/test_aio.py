@@ -178,6 +178,7 @@ def test_a_release_by_token_reaches_the_holder_at_once(node: Embedded, run: Call
 # --- many tasks ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_many_tasks_are_served_in_fifo_order(run: Callable[[Body], None]) -> None:  # P3, P5, P7
     async def body(client: Client) -> None:
         served: list[tuple[int, int]] = []
@@ -223,6 +224,7 @@ def test_concurrent_requests_travel_in_one_packet(
     run(body)
 
 
+@pytest.mark.slow
 def test_the_engine_reads_all_responses_when_zmq_signals_only_once(
     node: Embedded, run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:

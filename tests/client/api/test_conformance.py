@@ -22,6 +22,7 @@ from lessor import AcquireTimeout, BadRequest, LeaseLost, LockMisused
 from lessor.client.shared import client_ref, settings
 from lessor.client.shared.task_leases import EnclosingLeases
 
+from ...support.tiers import mostly_slow
 from ...support.waiting import until
 
 
@@ -181,7 +182,7 @@ async def test_a_block_reports_that_its_lease_was_lost(api, kind):
         await api.inside(api.module.try_lock("x") if kind == "try_lock" else KINDS[kind](api), lose)
 
 
-@each([*KINDS, "try_lock"])
+@each(mostly_slow([*KINDS, "try_lock"]))
 @scenario
 async def test_every_wait_for_an_enclosing_block_raises(api, kind):
     async def body(lease):
@@ -192,7 +193,7 @@ async def test_every_wait_for_an_enclosing_block_raises(api, kind):
     await api.inside(api.module.try_lock("x") if kind == "try_lock" else KINDS[kind](api), body)
 
 
-@each([*KINDS, "try_lock"])
+@each(mostly_slow([*KINDS, "try_lock"]))
 @scenario
 async def test_every_blocking_wait_for_a_task_of_the_same_loop_raises(api, kind):
     waiter = Blocking(api.observer)
@@ -287,7 +288,7 @@ async def test_an_attempt_that_does_not_block_accepts_a_timeout_of_none(api, kin
     await call(lock.release)
 
 
-@each(KINDS)
+@each(mostly_slow(KINDS))
 @scenario
 async def test_every_attempt_that_does_not_wait_fails_inside_a_block(api, kind):
     async def body(_):
@@ -301,7 +302,7 @@ async def test_every_attempt_that_does_not_wait_fails_inside_a_block(api, kind):
     await api.inside(KINDS[kind](api), body)
 
 
-@each(KINDS)
+@each(mostly_slow(KINDS))
 @scenario
 async def test_a_stray_exit_releases_nothing(api, kind):
     lock = KINDS[kind](api)
@@ -321,7 +322,7 @@ async def test_a_stray_exit_releases_nothing(api, kind):
         await body(lock.lease if kind in LOCKS else acquired)
 
 
-@each(KINDS)
+@each(mostly_slow(KINDS))
 @scenario
 async def test_a_direct_entry_can_be_exited_elsewhere_once(api, kind):
     lock = KINDS[kind](api)
@@ -403,7 +404,7 @@ IDIOMS = {
 """The arguments with which each library's `acquire` gives up on a lock that is taken."""
 
 
-@each(ACQUIRABLE)
+@each(mostly_slow(ACQUIRABLE))
 @scenario
 async def test_foreign_arguments_acquire_only_a_free_lock_or_raise(api, kind):
     lock = KINDS[kind](api)

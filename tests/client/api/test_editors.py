@@ -29,6 +29,7 @@ def query(tmp_path_factory):
         yield lambda code: send(f"import lessor\n{code}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("typed", "wanted"),
     [
@@ -45,6 +46,7 @@ def test_completion_offers_the_api(query, typed, wanted):
     assert set(wanted) <= set(offered)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "call", ['lock("x")', 'lock(("invoice", 42), timeout=10)', 'lock(lessor.units("x", 1, limit=4))', 'try_lock("x")']
 )

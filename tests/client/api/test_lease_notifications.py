@@ -187,6 +187,7 @@ threading.Event().wait(90)
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("action", "number"), [("terminate", signal.SIGTERM), ("kill", signal.SIGKILL)])
 def test_on_lost_ends_the_process_with_the_chosen_signal(node: Embedded, action: str, number: signal.Signals) -> None:
     done = subprocess.run([sys.executable, "-c", TERMINATED, node.endpoints, action], timeout=60, check=False)

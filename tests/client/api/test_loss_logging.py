@@ -49,7 +49,7 @@ def test_a_lease_that_another_client_ends_is_logged(cause, node, client, losses)
     with lessor.connect(node.endpoints, client.namespace) as other:
         ENDINGS[cause](lease, other)
         (line,) = until(losses, "the loss is logged")
-    assert f"'jobs/x' (token {lease.token})" in line
+    assert f"('jobs', 'x') (token {lease.token})" in line
     assert cause in line
 
 
@@ -115,6 +115,7 @@ def test_a_holder_that_meets_an_empty_server_names_the_likely_cause(tmp_path, ca
     assert "a server has lost its volume, or a second server is running" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.system
 def test_a_holder_whose_renewals_fail_says_why(tmp_path, losses):
     endpoints = free_endpoints(1)

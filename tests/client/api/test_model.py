@@ -496,7 +496,7 @@ def _deadlock_of_threads(client: lessor.Client, observer: lessor.Client) -> Any:
 
 def test_a_truncated_deadlock_report_states_how_much_is_omitted() -> None:
     own = ChainLink("me", "n", ("a", "b"), 1)
-    with pytest.raises(lessor.DeadlockDetected, match=r"would deadlock: 7 more <- 'a/b' \(me\)") as caught:
+    with pytest.raises(lessor.DeadlockDetected, match=r"would deadlock: 7 more <- \('a', 'b'\) \(me\)") as caught:
         check_result(DeadlockDetected((own,), 7))
     assert (caught.value.circle, caught.value.left_out) == ((own,), 7)
 
@@ -516,6 +516,7 @@ def test_deadlocks_are_not_detected_by_default(run_body: Any) -> None:
 # --- taking over a session -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_new_client_takes_over_the_leases_of_a_killed_process(run_body: Any, node: Embedded) -> None:
     async def body(connect: Connect) -> None:
         observer = connect()

@@ -13,6 +13,8 @@ import lessor
 from lessor.client.shared import client_ref, settings
 from lessor.client.shared.name_function import NameFunction
 
+from ...support.tiers import mostly_slow
+
 
 def supply(*first, **keywords):
     return lambda function: functools.wraps(function)(lambda *args, **kw: function(*first, *args, **keywords, **kw))
@@ -40,8 +42,8 @@ class Bank:
         return account
 
 
-@pytest.mark.parametrize("entry", ["lock", "singleton", "client.singleton"])
-@pytest.mark.parametrize("blocking", [True, False])
+@pytest.mark.parametrize("entry", mostly_slow(["lock", "singleton", "client.singleton"]))
+@pytest.mark.parametrize("blocking", mostly_slow([True, False]))
 def test_every_decorator_refuses_shifted_arguments(node, monkeypatch, entry, blocking):
     monkeypatch.setattr(settings, "_configured", settings.Settings(node.endpoints))
     monkeypatch.setattr(client_ref, "_pool", {})

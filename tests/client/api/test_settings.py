@@ -237,6 +237,7 @@ def test_every_signature_has_the_shared_options():
     assert set(Options.__annotations__) == set(signatures[0]) - {"endpoints", "namespace"}
 
 
+@pytest.mark.slow
 def test_the_cli_takes_the_namespace_from_the_url(url, node, monkeypatch, tmp_path, capsys):
     def run(*arguments):
         try:

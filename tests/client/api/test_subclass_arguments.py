@@ -80,6 +80,7 @@ def visible(convert: Callable[[Any], Any]) -> list[str]:
         return [repr(each) for each in use_everything(node, convert)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("convert", [as_enum, as_odd_subclass])
 def test_every_call_does_the_same_as_with_plain_values(convert: Callable[[Any], Any]) -> None:
     assert visible(convert) == visible(lambda value: value)

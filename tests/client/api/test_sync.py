@@ -502,10 +502,12 @@ def test_held_can_be_read_while_the_session_ends(make: Callable[..., Client], mo
     assert readings == [True]
 
 
+@pytest.mark.slow
 def test_ctrl_c_during_a_wait_leaves_no_claim_in_the_queue(node: Embedded) -> None:
     assert run(INTERRUPTED, node.endpoints) == "left nothing behind\n"
 
 
+@pytest.mark.slow
 def test_a_program_that_ends_without_closing_exits_at_once_and_its_session_soon_after(node: Embedded) -> None:
     token = int(run(LEFT_OPEN, node.endpoints))
     assert token > 0

@@ -22,6 +22,7 @@ from lessor.testing import Cluster
 
 from ...support.platforms import needs_linux
 from ...support.sockets import free_port
+from ...support.tiers import mostly_slow
 from ...support.upgrades import wait_for_upgrade
 from ...support.waiting import until
 from ..loops import Body, run_with_client
@@ -167,7 +168,7 @@ def test_polling_stays_frequent_until_a_feed_is_connected() -> None:
     assert state.next_poll_interval() == POLL_INTERVAL_MAX_S
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", mostly_slow(range(20)))
 def test_each_event_is_delivered_once_whatever_the_feed_loses(seed: int) -> None:
     rng = random.Random(seed)
     history: list[Event] = []

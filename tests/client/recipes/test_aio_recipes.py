@@ -14,6 +14,7 @@ from lessor.client.shared import recipes
 from lessor.client.shared.recipes import TaskAllocator
 from lessor.recipes import SKIPPED, LeadershipChanged, aio
 
+from ...support.tiers import mostly_slow
 from ...support.timeouts import escalating_timeouts, timed_out_async
 from ..loops import Body, Client, run_with_client, until
 
@@ -193,6 +194,7 @@ def test_a_cancellation_from_outside_passes_through_a_stable_leadership(run: Cal
     run(body)
 
 
+@pytest.mark.slow
 def test_barriers_open_for_all_parties_except_cancelled_ones(run: Callable[[Body], None]) -> None:
     async def body(client: Client) -> None:
         barrier = client.barrier("b", 3)
@@ -354,7 +356,7 @@ def test_workers_share_tasks_and_leave_nothing_when_cancelled(run: Callable[[Bod
     run(body)
 
 
-@pytest.mark.parametrize("turns", range(12))
+@pytest.mark.parametrize("turns", mostly_slow(range(12)))
 def test_a_cancelled_take_holds_only_what_the_worker_lists(run: Callable[[Body], None], turns: int) -> None:
     async def body(client: Client) -> None:
         await client.revision()

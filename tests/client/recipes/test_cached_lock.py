@@ -281,6 +281,7 @@ def test_threads_of_several_processes_lose_no_update(node: Embedded, tmp_path: P
 # --- asyncio ---------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_task_cancelled_at_any_step_passes_its_turn_on(node: Embedded) -> None:
     async def body(client: Client) -> None:
         inside: list[str] = []

@@ -225,6 +225,7 @@ def test_a_stable_leadership_ends_when_its_watch_fails(
         assert scope.changed.wait(SOON_S)
 
 
+@pytest.mark.slow
 def test_leaderships_and_observers_survive_the_death_of_the_leading_node() -> None:
     with Cluster(3) as cluster, cluster.client(holder="one") as one, cluster.client(holder="other") as other:
         leading = one.election("e", ttl=60).campaign(b"1")

@@ -179,6 +179,7 @@ assert open_files[1] == open_files[-1], open_files
 """
 
 
+@pytest.mark.slow
 def test_asyncio_clients_dropped_with_their_loops_leak_no_sockets(node: Embedded, observer: lessor.Client) -> None:
     run(DROPPED, node.endpoints, observer.namespace)
     assert observer.leases() == []
@@ -305,6 +306,7 @@ def test_a_call_after_interpreter_exit_is_refused_without_hanging(node: Embedded
 INTERRUPTED = read_program(__file__, "call_in_signal_handler.py")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", ["close", "release"])
 def test_a_signal_handler_can_use_the_client_it_interrupted(node: Embedded, observer: lessor.Client, what: str) -> None:
     run(INTERRUPTED, node.endpoints, observer.namespace, what)
@@ -363,6 +365,7 @@ def test_a_forked_child_loses_the_leases_and_gets_a_fresh_session(node: Embedded
 FORKED_IN_A_LOOP = read_program(__file__, "fork_in_a_loop.py")
 
 
+@pytest.mark.slow
 def test_a_child_forked_in_a_loop_loses_the_leases_and_the_parent_keeps_them(
     node: Embedded, observer: lessor.Client
 ) -> None:
@@ -373,6 +376,7 @@ def test_a_child_forked_in_a_loop_loses_the_leases_and_the_parent_keeps_them(
 WATCHED = read_program(__file__, "fork_with_watch.py")
 
 
+@pytest.mark.slow
 def test_a_forked_child_reads_its_own_watch_and_leaves_the_parents_alone(
     node: Embedded, observer: lessor.Client
 ) -> None:
@@ -382,6 +386,7 @@ def test_a_forked_child_reads_its_own_watch_and_leaves_the_parents_alone(
 WATCHED_IN_A_LOOP = read_program(__file__, "fork_with_async_watch.py")
 
 
+@pytest.mark.slow
 def test_a_forked_child_reads_an_asyncio_watch_in_a_new_loop(node: Embedded, observer: lessor.Client) -> None:
     run(WATCHED_IN_A_LOOP, node.endpoints, observer.namespace)
 
@@ -402,6 +407,7 @@ with lessor.connect(sys.argv[1], sys.argv[2]) as observer:
 """
 
 
+@pytest.mark.slow
 def test_collecting_a_client_in_a_forked_child_does_not_release_the_parents_leases(
     node: Embedded, observer: lessor.Client
 ) -> None:
@@ -420,6 +426,7 @@ def test_a_fork_during_requests_of_other_threads_leaves_a_working_client(
     assert observer.leases() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("ending", "code"), [("raise KeyboardInterrupt", -signal.SIGINT), ("raise ValueError", 1)])
 def test_an_open_client_does_not_change_the_exit_status(node: Embedded, ending: str, code: int) -> None:
     program = f"import lessor, sys; client = lessor.connect(sys.argv[1]); client.ping(); {ending}"

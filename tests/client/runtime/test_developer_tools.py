@@ -213,6 +213,7 @@ def test_lease_is_renewed_at_a_pdb_breakpoint(start: Start, node: Embedded, prog
     assert "held True\n" in process.communicate("continue\n", timeout=200)[0]
 
 
+@pytest.mark.slow
 @needs("_testcapi")
 def test_second_interpreter_is_given_the_remedy(start: Start) -> None:
     assert "--single-interpreter" in start(SECOND_INTERPRETER).communicate(timeout=200)[0]

@@ -40,6 +40,7 @@ def run(*arguments: str, endpoints: str) -> "subprocess.CompletedProcess[str]":
     return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=200, check=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("library", ["gevent", "eventlet"])
 def test_the_hub_is_detected(library: str) -> None:
     if find_spec(library) is None:
@@ -48,6 +49,7 @@ def test_the_hub_is_detected(library: str) -> None:
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when", ["before", pytest.param("after", marks=pytest.mark.deep)])
 @pytest.mark.parametrize("library", ["eventlet", pytest.param("gevent", marks=pytest.mark.deep)])
 def test_native_threads_create_no_hub(node: Embedded, tmp_path: Path, library: str, when: str) -> None:

@@ -202,6 +202,7 @@ def test_progress_timeout_counts_from_when_the_keeper_is_ready(observer: lessor.
     assert any(survives_a_slow_start(ttl) for ttl in escalating_timeouts(0.5))
 
 
+@pytest.mark.slow
 def test_a_keeper_that_ends_before_it_is_ready_fails_the_acquire(observer: lessor.Client, keeper_gate: Path) -> None:
     threading.Thread(target=keeper_gate.write_text, args=("import os; os._exit(7)",)).start()
     with pytest.raises(lessor.Unavailable, match=r"'x'.* status 7"):

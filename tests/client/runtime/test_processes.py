@@ -17,6 +17,7 @@ from lessor.actors.embedded import Embedded
 
 from ...support.children import WARNINGS_AS_ERRORS
 from ...support.progress import without_progress
+from ...support.tiers import mostly_slow
 from ...support.timeouts import EXTEND_CLOSE_TIMEOUTS
 
 
@@ -50,7 +51,7 @@ def run(program: str, observer: lessor.Client, tmp_path: Path) -> str:
 # --- multiprocessing -------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("method", ["fork", "spawn", "forkserver"])
+@pytest.mark.parametrize("method", mostly_slow(["fork", "spawn", "forkserver"]))
 def test_a_multiprocessing_job_releases_its_leases_at_its_end(
     observer: lessor.Client, tmp_path: Path, method: str
 ) -> None:
@@ -70,6 +71,7 @@ def test_a_multiprocessing_job_releases_its_leases_at_its_end(
     assert observer.leases() == []
 
 
+@pytest.mark.slow
 def test_a_forked_child_using_its_parents_client_releases_only_its_own_leases(
     observer: lessor.Client, tmp_path: Path
 ) -> None:
@@ -88,6 +90,7 @@ def test_a_forked_child_using_its_parents_client_releases_only_its_own_leases(
     assert observer.leases() == []
 
 
+@pytest.mark.slow
 def test_threads_that_outlive_the_childs_function_keep_their_leases(observer: lessor.Client, tmp_path: Path) -> None:
     program = """
         import concurrent.futures, multiprocessing, os, threading, time, lessor
@@ -156,6 +159,7 @@ def test_exit_handlers_can_still_use_the_client(observer: lessor.Client, tmp_pat
     assert observer.leases() == []
 
 
+@pytest.mark.slow
 def test_busy_daemon_threads_end_silently_with_the_program(observer: lessor.Client, tmp_path: Path) -> None:
     program = """
         import os, threading, lessor

@@ -14,6 +14,7 @@ import pytest
 import lessor
 
 from ...support.privileges import unprivileged_node
+from ...support.tiers import mostly_slow
 from ...support.waiting import until
 
 ROOT = Path(__file__).parents[3]
@@ -59,20 +60,23 @@ def run(program, endpoint, action):
 
 @pytest.mark.parametrize(
     ("setup", "action", "status"),
-    [
-        (BLOCK_LOGGING, "terminate", -signal.SIGTERM),
-        (BLOCK_LOGGING + SUSPEND, "kill", -signal.SIGKILL),
-        ("log_with(lambda _: 1 / 0)", "kill", -signal.SIGKILL),
-        ("threading.stack_size(2**60)", "kill", -signal.SIGKILL),
-        (IGNORE, "terminate", 143),
-        (HANDLE, "terminate", 7),
-        (HANDLE, "kill", -signal.SIGKILL),
-    ],
+    mostly_slow(
+        [
+            (BLOCK_LOGGING, "terminate", -signal.SIGTERM),
+            (BLOCK_LOGGING + SUSPEND, "kill", -signal.SIGKILL),
+            ("log_with(lambda _: 1 / 0)", "kill", -signal.SIGKILL),
+            ("threading.stack_size(2**60)", "kill", -signal.SIGKILL),
+            (IGNORE, "terminate", 143),
+            (HANDLE, "terminate", 7),
+            (HANDLE, "kill", -signal.SIGKILL),
+        ]
+    ),
 )
 def test_a_lost_holder_stops(endpoint, setup, action, status):
     assert run(PRELUDE + LOSE.format(setup), endpoint, action) == status
 
 
+@pytest.mark.slow
 def test_a_lost_holder_stops_although_sigterm_is_blocked(endpoint):
     block = "import signal; signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])"
     assert run(block + PRELUDE + LOSE.format(""), endpoint, "terminate") == 143

@@ -4,6 +4,8 @@ import asyncio
 import runpy
 import threading
 
+import pytest
+
 import lessor
 from lessor.actors.embedded import Embedded
 from lessor.client.aio.task_id import current_task_id as task_number
@@ -44,6 +46,7 @@ def test_task_numbers_are_stable_and_never_reused() -> None:
     assert all(one == two != 0 for one, two in found)
 
 
+@pytest.mark.slow
 def test_a_finished_task_causes_no_false_deadlock(node: Embedded) -> None:
     """A lease acquired in a finished task is not attributed to a new task at the same memory address."""
 

@@ -11,6 +11,7 @@ from lessor.client.sansio import send_window
 
 from ...support.fake_service import World
 from ...support.releases import COMMITS, import_release
+from ...support.tiers import mostly_slow
 
 CURRENT = "current"
 PATHS = {
@@ -81,7 +82,7 @@ def package(request, tmp_path_factory):
     return "lessor" if request.param == CURRENT else import_release(request.param, tmp_path_factory.mktemp("release"))
 
 
-@pytest.mark.parametrize("names", PATHS)
+@pytest.mark.parametrize("names", mostly_slow(PATHS))
 def test_an_application_recovers_from_an_overload_and_keeps_its_order(package, names, monkeypatch):  # P7
     monkeypatch.setattr(send_window, "BURST_START", send_window.WINDOW)  # a smaller burst would not be refused
     app = Application(package, names)
@@ -103,7 +104,7 @@ def test_an_application_recovers_from_an_overload_and_keeps_its_order(package, n
         assert app.granted == sorted(app.granted)
 
 
-@pytest.mark.parametrize("names", PATHS)
+@pytest.mark.parametrize("names", mostly_slow(PATHS))
 def test_a_request_quota_is_used_in_full_and_keeps_the_order(package, names):  # P7
     app = Application(package, names)
     app.client.connection = replace(app.client.connection, key_name="team", requests_max=100)
@@ -116,6 +117,7 @@ def test_a_request_quota_is_used_in_full_and_keeps_the_order(package, names):  #
         assert app.granted == sorted(app.granted)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("names", ["paths", "one name"])
 def test_callers_that_time_out_do_not_waste_a_request_quota(names):
     app = Application("lessor", names)
@@ -143,6 +145,7 @@ def test_slow_disks_delay_calls_but_refuse_none(package, names):
         assert max(app.waits_ms) < 2 * 600
 
 
+@pytest.mark.slow
 def test_a_long_backlog_starves_no_claim_and_costs_no_lease(package):
     app = Application(package, "paths")
     world, gateway = app.world, app.gateway

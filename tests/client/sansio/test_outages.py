@@ -39,6 +39,7 @@ def kill_two(world):
 OUTAGES = pytest.mark.parametrize("begin_outage", [World.depose, hang, kill_two])
 
 
+@pytest.mark.slow
 @OUTAGES
 def test_traffic_and_memory_do_not_grow_with_an_outage(begin_outage):
     world = World()

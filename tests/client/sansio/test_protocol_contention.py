@@ -1,5 +1,7 @@
 """The client learns that a conflicting claim is waiting, whatever happens to the notice."""
 
+import pytest
+
 from lessor.client.sansio.records import DEFAULT_TERMS, LeaseRecord
 from lessor.client.sansio.resume import LeaseResumer
 from lessor.client.ticket import Ticket
@@ -128,6 +130,7 @@ def test_a_notice_that_arrives_while_a_grant_is_being_confirmed_is_kept() -> Non
     assert second.lease.contended
 
 
+@pytest.mark.slow
 def test_many_watched_leases_are_polled_in_turn_and_only_until_they_are_contended() -> None:  # P10
     world = World()
     holder, other = world.client(), world.client()

@@ -13,6 +13,7 @@ from lessor.core.paxos.peer_policy import NodeSettings
 
 from ...support.fake_clients import contacted
 from ...support.fake_service import LATENCY_MS, FakeClient, World
+from ...support.tiers import mostly_slow
 
 INSIDE = {node: f"tcp://inside{node}:7411" for node in (1, 2, 3)}
 A, B, C = "tcp://a:1", "tcp://b:1", "tcp://c:1"
@@ -138,7 +139,7 @@ def test_a_leader_whose_connection_keeps_failing_is_still_tried() -> None:
     assert leader in targets[100:]
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", mostly_slow(range(40)))
 def test_the_successor_of_a_leader_that_stands_still_is_found_soon(seed: int) -> None:
     """The other nodes name the old leader until the election. Then no guess may lead back to an unresponsive node."""
     random = Random(seed)
