@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [check, docs, model, cost, test, windows, lowest, deep, simulation, mutants, containers, chaos, demo]
+        stage: [check, docs, model, cost, test, slow, windows, lowest, deep, simulation, mutants, containers, chaos, demo]
         include:
           - {stage: pythons, python: "3.12"}
           - {stage: pythons, python: "3.13"}
@@ -61,7 +61,7 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.14"
-      - run: ulimit -Sn 256 && make run && make test
+      - run: ulimit -Sn 256 && make run && make test && make slow
 
   windows:
     runs-on: windows-2025

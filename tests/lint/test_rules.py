@@ -226,6 +226,14 @@ def test_wrong_files_and_links_in_the_import_folder_are_reported(tmp_path: Path)
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("target", "has_slow"), [("tests/lint", False), ("tests/lint/test_rules.py", True)])
+def test_slow_tests_run_if_their_file_is_named(target, has_slow):
+    command = [sys.executable, "-m", "pytest", "--collect-only", "-q", target]
+    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
+    assert ("test_slow_tests_run_if_their_file_is_named" in result.stdout) is has_slow
+
+
+@pytest.mark.slow
 def test_a_deep_test_runs_if_it_is_named() -> None:
     name = "tests/system/test_crashes.py::test_two_of_three_nodes_are_enough"
     command = [sys.executable, "-m", "pytest", "--collect-only", "-q", name]
