@@ -1,0 +1,29 @@
+"""The docstrings that guide a reader through a package name each of its modules, and no file that is gone."""
+
+import ast
+import re
+from pathlib import Path
+
+import pytest
+
+from ..support.project import ROOT, name_of, python_files
+
+pytestmark = pytest.mark.parametrize("package", ["actors", "core/gateway", "core/paxos"])
+
+
+def list_named_files(package: str) -> list[Path]:
+    """Return the modules that a docstring names in backticks, by their path from the package or from the root."""
+    folder = ROOT / package
+    docstring = ast.get_docstring(ast.parse((folder / "__init__.py").read_text(encoding="utf-8"))) or ""
+    names = re.findall(r"`([\w/]+\.py)`", docstring)
+    return [folder / name if (folder / name).exists() else ROOT / name for name in names]
+
+
+def test_the_docstring_names_every_module(package: str) -> None:
+    modules, named = [path for path in python_files(package) if path.name != "__init__.py"], list_named_files(package)
+    assert modules
+    assert [name_of(path) for path in modules if path not in named] == [], f"describe them in {package}/__init__.py"
+
+
+def test_every_named_module_exists(package: str) -> None:
+    assert [name_of(path) for path in list_named_files(package) if not path.is_file()] == []
