@@ -44,6 +44,7 @@ from ..client.sync import default_client
 from ..client.sync.lease import Lease
 from ..client.sync.task_id import current_task_id as current_thread_id
 from ..core import limits
+from ..core.text import format_name
 from ..core.wire.resources import Resource
 from ..fencing import NoTransaction
 from ..fencing.connections import connections_of, find_sessions, unsupported_sqlalchemy
@@ -436,8 +437,8 @@ class _LockedTransaction(Generic[L]):
         for lease in self.fences[0].leases:
             if was_released(lease):
                 raise LockMisused(
-                    f"{lease.name!r} was released before the commit; call lock_transaction without `with`, and let the "
-                    "transaction release the lease"
+                    f"{format_name(lease.path)} was released before the commit; call lock_transaction without `with`, "
+                    "and let the transaction release the lease"
                 )
             lease.check()
         for fences in self.fences:

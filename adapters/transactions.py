@@ -12,6 +12,7 @@ from ..client.runtime.green import spawned_greenlet
 from ..client.shared import task_leases
 from ..client.shared.lease import BaseLease
 from ..client.sync.lease import Lease
+from ..core.text import format_name
 from ..core.wire.resources import WRITE, Resource, covers
 
 L = TypeVar("L", bound=Lease | AsyncLease)
@@ -81,8 +82,8 @@ class TransactionLeases(Generic[L]):
         for lease in self._users:
             if any(covers(resource, held) for resource in missing for held in lease.resources):
                 raise LockMisused(
-                    f"{format_resources(missing)} would wait forever for {lease.name!r}, which this transaction holds; "
-                    "lock the shorter path first"
+                    f"{format_resources(missing)} would wait forever for {format_name(lease.path)}, which this "
+                    "transaction holds; lock the shorter path first"
                 )
         return missing
 
@@ -104,8 +105,9 @@ class TransactionLeases(Generic[L]):
                 # Its second commit would leave the fence row unchanged, so a successor could miss it.
                 if (lease, transaction) in self._committed:
                     raise LockMisused(  # noqa: TRY301
-                        f"{lease.name!r} is held for a transaction in another database, and this database has already "
-                        "committed under that lease; make the changes to this database in a single transaction"
+                        f"{format_name(lease.path)} is held for a transaction in another database, and this database "
+                        "has already committed under that lease; make the changes to this database in a single "
+                        "transaction"
                     )
             yield pairs
             for _, lease in pairs:

@@ -16,7 +16,6 @@ from . import exit_codes
 from .command_tree import build_command_tree
 from .config import load_config
 from .errors import MissingExtra, explain_error
-from .names import suggest_path
 from .options import get_command_name
 from .output import print_error
 from .overview import format_overview
@@ -154,9 +153,7 @@ def _run(argv: Sequence[str] | None, on_loaded: Callable[[], object]) -> int:
         return exit_codes.from_interrupt(interrupt)
     except (LessorError, MissingExtra) as error:
         command = get_command_name(options)
-        addresses = getattr(options, "endpoints", None) or ()
-        message = explain_error(error, addresses, read_only=command in READ_ONLY_COMMANDS)
-        print_error(command, message + suggest_path(error, options))
+        print_error(command, explain_error(error, options, read_only=command in READ_ONLY_COMMANDS))
         return exit_code_for(error)
     except (OSError, RuntimeError) as error:
         resource_error = translate_exhaustion_error(error)

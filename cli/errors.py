@@ -1,5 +1,6 @@
 """Error messages that state the cause, whether the request may have taken effect, and how to fix the problem."""
 
+import argparse
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Final
@@ -18,22 +19,17 @@ from ..core.diagnostics.conditions import ConditionKind, find_outage
 from ..core.diagnostics.diagnosis import RECOVERY_HINT
 from ..core.endpoints import DEFAULT_ENDPOINTS
 from ..core.extras import explain_install, is_server_extra_missing
+from ..core.wire.commands import DEFAULT_NAMESPACE
 from ..platforms.fd_limits import NoDescriptors
 from ..transport.local.endpoint import find_directory
 from ..transport.resolver import describe_unresolved_hosts
+from .names import list_paths, respell_names, suggest_path
+from .options import recommend, recommend_here
 from .output import printable
 
 STATUS_TIMEOUT_S: Final = 1.0
 
 DEV_HINT: Final = "run `lessor serve --dev` to start a node for development"
-
-HINTS: Final[dict[type[Exception], str]] = {
-    NoSuchNamespace: "`lessor namespaces` lists them; `lessor namespace create` creates one",
-    NoSuchSemaphore: "`lessor semaphores` lists them; `lessor semaphore create` creates one",
-    NamespaceExists: "`lessor namespace alter` changes its settings",
-    SemaphoreExists: "`lessor semaphore update` changes its data, and `lessor semaphore resize` its limit",
-    LimitDiffers: "omit the limit for a semaphore that was created explicitly",
-}
 
 
 class MissingExtra(Exception):
@@ -43,12 +39,12 @@ class MissingExtra(Exception):
         super().__init__(f"{problem}; {explain_install(extra)}")
 
 
-def explain_error(error: Exception, endpoints: Sequence[str] = (), *, read_only: bool = False) -> str:
+def explain_error(error: Exception, options: argparse.Namespace, *, read_only: bool = False) -> str:
     """Build the message to print for an error.
 
-    If the request got no response, query `endpoints` to find out why. Set `read_only` if it has no side effects.
+    If the request got no response, query the nodes to find out why. Set `read_only` if it has no side effects.
     """
-    text = str(error)
+    text, endpoints = respell_names(str(error), options), getattr(options, "endpoints", None)
     if isinstance(error, KeyRefused):
         return text
     indefinite = getattr(error, "indefinite", False)
@@ -59,8 +55,29 @@ def explain_error(error: Exception, endpoints: Sequence[str] = (), *, read_only:
         text += f"; {outage}"
     if indefinite and not read_only:
         text += "; the request may have taken effect"
-    hint = HINTS.get(type(error))
-    return f"{text}; {hint}" if hint else text
+    hint = _suggest_remedy(error, options)
+    return (f"{text}; {hint}" if hint else text) + suggest_path(error, options)
+
+
+def _suggest_remedy(error: Exception, options: argparse.Namespace) -> str:
+    """Return the commands that resolve a refusal, or "" if there are none."""
+    if isinstance(error, NoSuchNamespace | NamespaceExists):
+        namespace = options.name if options.command == "namespace" else getattr(options, "namespace", DEFAULT_NAMESPACE)
+        if isinstance(error, NamespaceExists):
+            alter = recommend(options, "namespace alter --ttl-max TIME", namespace)
+            return f"to change a setting, use a command such as `{alter}`"
+        create = recommend(options, "namespace create", namespace)
+        return f"`{recommend(options, 'namespaces')}` lists them; `{create}` creates it"
+    paths = list_paths(options)
+    name = paths[0] if len(paths) == 1 else "NAME"
+    if isinstance(error, NoSuchSemaphore):
+        create = recommend_here(options, "semaphore create", name, limit="N")
+        return f"`{recommend_here(options, 'semaphores')}` lists them; `{create}` creates it"
+    if isinstance(error, SemaphoreExists):
+        update = recommend_here(options, "semaphore update", name, data="TEXT")
+        resize = recommend_here(options, "semaphore resize", name, limit="N")
+        return f"`{update}` changes its data, and `{resize}` its limit"
+    return "omit the limit for a semaphore that was created explicitly" if isinstance(error, LimitDiffers) else ""
 
 
 def diagnose_outage(endpoints: Sequence[str], *, suggest_recovery: bool = True) -> str:

@@ -1,11 +1,12 @@
 """Parses the NAME argument (a single segment, or a full path with --path) and formats paths for output."""
 
 import argparse
+from contextlib import suppress
 from typing import Any, Final
 
 from ..client.errors import NotAllowed
-from ..client.ops.formatting import join_path
 from ..core.errors import BadRequest
+from ..core.text import format_name, format_shell_name, join_path
 from .output import printable
 from .parser import Parser
 
@@ -45,7 +46,9 @@ def suggest_path(error: Exception, options: argparse.Namespace) -> str:
         return ""
     names = options.name if isinstance(options.name, list) else [options.name or ""]
     name = next((name for name in names if "/" in name), None)
-    return f"; {name!r} is treated as a plain name, so pass --path if you mean a path" if name else ""
+    return (
+        f"; {format_shell_name((name,))} is treated as a plain name, so pass --path if you mean a path" if name else ""
+    )
 
 
 def parse_path(text: str) -> Path:
@@ -82,12 +85,25 @@ def format_path(path: Path) -> str:
     >>> [format_path(path) for path in ((), ("a/b",), ("users", "42"), ("a/b", "c"))]
     ['/', 'a/b', '/users/42', '/a\\/b/c']
     """
-    return printable(join_path(path))
+    return printable(path[0] if len(path) == 1 else join_path(path))
 
 
-def quote_path(path: Path) -> str:
-    """Format a path for use in a message."""
-    return repr(join_path(path)) if path else "the whole namespace"
+def list_paths(options: argparse.Namespace) -> list[Path]:
+    """Return the valid paths that the command's NAME arguments select."""
+    paths = []
+    if getattr(options, "name", None) and hasattr(options, "path"):
+        for name in options.name if isinstance(options.name, list) else [options.name]:
+            with suppress(BadRequest):
+                paths.append(parse_name(name, options))
+    return paths
+
+
+def respell_names(text: str, options: argparse.Namespace) -> str:
+    """Rewrite the command's names in a message of the client library, from Python's syntax to the shell's."""
+    paths = {*list_paths(options), *[marker.path for marker in getattr(options, "markers", ())]}
+    for path in sorted(paths, key=len, reverse=True):  # a plain name may also be a segment of a longer path
+        text = text.replace(format_name(path), format_shell_name(path))
+    return text
 
 
 def path_fields(options: argparse.Namespace) -> dict[str, Any]:

@@ -1,6 +1,7 @@
 """Options shared by several commands, and the argument types that parse option values."""
 
 import argparse
+import os
 from collections.abc import Callable
 from functools import partial
 
@@ -8,11 +9,12 @@ from ..client.durations import parse_seconds
 from ..client.shared.settings import warn_about_url
 from ..core.endpoints import DEFAULT_ENDPOINTS, DEFAULT_PORT, split_url
 from ..core.errors import BadRequest
+from ..core.text import format_command
 from ..core.wire.commands import DEFAULT_NAMESPACE
 from ..transport.local.endpoint import find_directory, parse_endpoints
 from ..transport.ports import parse_host
 from ..transport.security.keys import is_key_text, redact
-from .parser import Commands, Parser
+from .parser import Commands, Parser, env_var_for
 from .process import decode_argument
 
 # --- argument types --------------------------------------------------------------------------------------------------
@@ -225,6 +227,30 @@ def add_group(commands: "Commands[Parser]", name: str, help: str, summary: str, 
 def describe_scope(options: argparse.Namespace) -> str:
     """Describe which namespaces a listing covers, such as `in namespace 'default'`."""
     return "in any namespace" if options.all else f"in namespace {options.namespace!r}"
+
+
+def recommend(options: argparse.Namespace, command: str, *arguments: str | tuple[str, ...], **settings: str) -> str:
+    """Format a command line that reaches the same cluster, with the same key, from the shell that ran this command.
+
+    What the environment sets needs no repeating. A command that takes `--namespace` needs `recommend_here`.
+    """
+    typed = options.on_command_line
+    # The configuration file may set the endpoints for this command alone.
+    is_from_file = options.endpoints != [DEFAULT_ENDPOINTS] and not os.environ.get(env_var_for("--endpoints"))
+    if "endpoints" in typed or is_from_file:
+        settings["endpoints"] = ",".join(options.endpoints)
+    settings |= {name: getattr(options, name) for name in ("key", "config") if name in typed}
+    return format_command(command, *arguments, **settings)
+
+
+def recommend_here(
+    options: argparse.Namespace, command: str, *arguments: str | tuple[str, ...], **settings: str
+) -> str:
+    """Like `recommend`, and also in the same namespace."""
+    is_implied = options.namespace == DEFAULT_NAMESPACE and {"namespace", "endpoints"}.isdisjoint(
+        options.on_command_line
+    )
+    return recommend(options, command, *arguments, **settings, namespace="" if is_implied else options.namespace)
 
 
 def get_command_name(options: argparse.Namespace) -> str:

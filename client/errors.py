@@ -8,9 +8,11 @@ from dataclasses import replace
 from typing import Final, TypeVar
 
 from ..core.errors import BadRequest, LessorError
+from ..core.text import format_name
 from ..core.wire import results
 from ..core.wire.compat import downgrade_to_v1
 from ..core.wire.reasons import format_reason
+from ..core.wire.resources import format_quoted_path
 from ..core.wire.results import ChainLink, Failed, Result
 from .states import Loss
 
@@ -198,7 +200,7 @@ class DeadlockDetected(Refused):
     """
 
     def __init__(self, circle: tuple[ChainLink, ...], left_out: int = 0) -> None:
-        links = [f"{'/'.join(link.path)!r} ({link.holder})" for link in circle]
+        links = [f"{format_name(link.path)} ({link.holder})" for link in circle]
         if left_out:
             links.insert(0, f"{left_out} more")
         super().__init__(f"waiting would deadlock: {' <- '.join(links)}")
@@ -228,13 +230,29 @@ _ERRORS_BY_CODE: Final[dict[str, type[LessorError]]] = {
 }
 
 
+def _explain(outcome: Failed | results.Declined | results.Denied) -> str:
+    """Return the reason for a refusal, with names that can be pasted back.
+
+    `format_reason` joins a path with slashes, and must go on doing so, because state version 1 stores its texts.
+    """
+    if isinstance(outcome, results.Denied):
+        paths = list(outcome.paths)
+    else:  # the name in a refusal for lack of a right starts with its namespace
+        paths = [each.name[1:] if each.kind.startswith("needs_") else each.name for each in outcome.details]
+    text = format_reason(outcome)
+    for path in paths:
+        if len(path) > 1:
+            text = text.replace(format_quoted_path(path), format_name(path), 1)
+    return text
+
+
 def failure_to_error(failed: Failed, *, outcome_unknown: bool = False) -> LessorError:
     """Return the exception for a failed request. If `outcome_unknown`, an earlier attempt may have taken effect."""
-    text = format_reason(failed)
+    text = _explain(failed)
     if failed.code == results.NOT_COVERED:
         text += "; writing a register requires an exclusive (write) lease on its name or on a path above it"
     elif failed.code == results.LIMIT_DIFFERS:
-        text += "; for a limit that can change, run `lessor semaphore create` and `resize`, and omit limit="
+        text += "; for a limit that can change, use `lessor semaphore create` and `resize`, and omit limit="
     elif failed.code == results.NO_SUCH_SEMAPHORE:
         text += "; create it first, or acquire it with a limit, as in units(name, limit=4)"
     elif failed.code == results.NOT_ALLOWED and not (failed.details or failed.message):  # the name is hidden
@@ -257,9 +275,9 @@ def expand_reasons(result: Result) -> Result:
         return result
     match result:
         case results.Denied():
-            return downgrade_to_v1(result)
+            return replace(downgrade_to_v1(result), reason=_explain(result))
         case results.Declined():
-            return replace(result, reason=format_reason(result))
+            return replace(result, reason=_explain(result))
         case results.EventPage(events):
             return replace(result, events=tuple([replace(event, why=format_reason(event)) for event in events]))
         case _:

@@ -11,6 +11,7 @@ lookup and the operation on every attempt, the call raises ServiceBusy.
 from collections.abc import Callable
 from typing import Final
 
+from ..core.text import format_name
 from ..core.value import frozen
 from ..core.wire.commands import Amend, Claim, Describe, Release, Renew
 from ..core.wire.resources import Mode, Resource
@@ -54,7 +55,7 @@ def _find_lease(page: ClaimPage, path: tuple[str, ...], holder: str = "") -> Cla
 
 
 def _contention_error(path: tuple[str, ...]) -> ServiceBusy:
-    return ServiceBusy(f"the lease on {'/'.join(path)!r} is changing too quickly; try again shortly")
+    return ServiceBusy(f"the lease on {format_name(path)} is changing too quickly; try again shortly")
 
 
 def _renew(lease: ClaimInfo, ttl_ms: int, clock_ms: int) -> Steps[HeldLease | None]:
@@ -127,7 +128,7 @@ def revoke(namespace: str, path: tuple[str, ...], holder: str) -> Steps[bool]:
             other = _find_lease(page, path)
             if other is None:
                 return False
-            raise NotHeldError(f"{other.holder!r} holds {'/'.join(path)!r}, not {holder!r}")
+            raise NotHeldError(f"{other.holder!r} holds {format_name(path)}, not {holder!r}")
         if not isinstance((yield Release(lease.token)), NotHeld):
             return True
     raise _contention_error(path)
@@ -139,7 +140,7 @@ def check(namespace: str, path: tuple[str, ...], holder: str) -> Steps[ClaimInfo
     page = expect((yield Describe(namespace, path)), ClaimPage)
     lease = _find_lease(page, path, holder)
     if lease is None:
-        raise NotHeldError(f"{holder!r} does not hold {'/'.join(path)!r}")
+        raise NotHeldError(f"{holder!r} does not hold {format_name(path)}")
     return lease
 
 

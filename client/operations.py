@@ -10,6 +10,7 @@ from typing import Final, Generic, TypeAlias, TypeVar, cast
 
 from ..core import limits
 from ..core.errors import BadRequest
+from ..core.text import format_name
 from ..core.value import frozen
 from ..core.wire import results
 from ..core.wire.commands import (
@@ -404,7 +405,7 @@ def _read_registers(namespace: str, path: tuple[str, ...], *, data: bool) -> Ste
                 return page.records
         previous = records
     raise ServiceBusy(
-        f"the registers under {'/'.join(path)!r} do not fit in one response, and change too often to be read "
+        f"the registers under {format_name(path)} do not fit in one response, and change too often to be read "
         "consistently; list a longer path, or try again"
     )
 

@@ -7,6 +7,7 @@ from datetime import date
 from typing import Any, Final, TypeGuard, TypeVar
 
 from ..core.errors import BadRequest
+from ..core.text import format_name
 from ..core.wire.resources import WRITE, Mode, Resource
 from ..core.wire.validation import check_resource
 from .normalization import normalize
@@ -132,7 +133,7 @@ def to_list(names: Iterable[T]) -> list[T]:
 
 def format_resources(resources: Iterable[Resource]) -> str:
     """Format resource paths for use in an error message."""
-    return ", ".join(repr("/".join(resource.path)) for resource in resources)
+    return ", ".join(format_name(resource.path) for resource in resources)
 
 
 def _is_non_string_iterable(value: object) -> TypeGuard[Iterable[Any]]:

@@ -1,10 +1,16 @@
-"""Text for people: decodes the files that they edit by hand, escapes what they could not see, and hides keys."""
+"""Text for people: decodes the files that they edit by hand, hides keys, and prints names and commands.
+
+Every message prints a lock's name with `format_name` or, for a reader at a shell, `format_shell_name`. Both can be
+pasted back. Joining a path with slashes would not do, because "a/b" is a different lock from ("a", "b").
+"""
 
 import re
 from typing import Final
 
 KEY_LABEL: Final = "lessor-key"
 """The first field of a private key that is written as one line."""
+
+_WHOLE_NAMESPACE: Final = "the whole namespace"
 
 _BOMS: Final = {"\ufeff".encode(encoding): encoding for encoding in ("utf-8", "utf-16-le", "utf-16-be")}
 """The byte order marks that some Windows editors and shells write, and the encoding that each one indicates."""
@@ -39,3 +45,76 @@ def printable(text: str) -> str:
     ends '\x1b[31m' '10\u202fAM'
     """
     return text if text.isprintable() else repr(text)
+
+
+def format_name(path: tuple[str, ...]) -> str:
+    """Format a name or path as the Python expression that selects it.
+
+    >>> print(format_name(("a/b",)), format_name(("a", "b")))
+    'a/b' ('a', 'b')
+    """
+    return repr(path[0] if len(path) == 1 else path) if path else _WHOLE_NAMESPACE
+
+
+def format_shell_name(path: tuple[str, ...]) -> str:
+    """Format a name or path as the command-line arguments that select it. The quotes set it apart in a sentence.
+
+    >>> print(format_shell_name(("a/b",)), format_shell_name(("a", "b")), format_shell_name(("-a",)))
+    'a/b' --path '/a/b' --path '/-a'
+    """
+    if not path:
+        return _WHOLE_NAMESPACE
+    return _quote(path[0]) if _is_plain(path) else f"--path {_quote(join_path(path))}"
+
+
+def join_path(path: tuple[str, ...]) -> str:
+    """Return a path in the syntax of `--path`, without the shell's quotes."""
+    return "/" + "/".join([segment.replace("\\", "\\\\").replace("/", "\\/") for segment in path])
+
+
+def format_command(command: str, *arguments: str | tuple[str, ...], **options: str) -> str:
+    """Format a command line for a message to recommend. A tuple is a name or path, and empty options are omitted.
+
+    >>> print(format_command("unpin", ("a", "b"), "night shift", namespace="shop"))
+    lessor unpin --path /a/b 'night shift' --namespace shop
+    """
+    switches, values = [], []
+    for argument in arguments:
+        if isinstance(argument, str):
+            values.append(argument)
+        elif _is_plain(argument):
+            values.append(argument[0])
+        else:
+            switches.append("--path")
+            values.append(join_path(argument))
+    flags = [
+        f"--{name}{'=' if value.startswith('-') else ' '}{quote_argument(value)}"
+        for name, value in options.items()
+        if value
+    ]
+    words = [quote_argument(value) for value in values]
+    rest = [*flags, "--", *words] if any(value.startswith("-") for value in values) else [*words, *flags]
+    return " ".join(["lessor", command, *switches, *rest])
+
+
+def quote_argument(text: str) -> str:
+    """Quote text for a shell, unless that is unnecessary."""
+    return text if re.fullmatch(r"[\w@%+:,./-]+", text, re.ASCII) else _quote(text)
+
+
+def _is_plain(path: tuple[str, ...]) -> bool:
+    """Return whether a command takes the name without `--path`. One that starts with a dash would be an option."""
+    return len(path) == 1 and not path[0].startswith("-")
+
+
+def _quote(text: str) -> str:
+    if text.isprintable():
+        return "'" + text.replace("'", "'\\''") + "'"
+    # Only the $'...' of bash and zsh can spell an invisible character. In it, \xa0 would be a byte, not a character.
+    return "$'" + "".join([_escape(char) for char in text]) + "'"
+
+
+def _escape(char: str) -> str:
+    if char.isprintable():
+        return f"\\{char}" if char in "\\'" else char
+    return f"\\u{ord(char):04x}" if ord(char) <= 0xFFFF else f"\\U{ord(char):08x}"

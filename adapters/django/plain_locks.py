@@ -9,6 +9,7 @@ from django.db import connections
 
 from ...client.shared import holds
 from ...client.shared.lease import BaseLease
+from ...core.text import format_name
 from ...core.wire.resources import WRITE
 from .internals import list_atomic_blocks, list_missing_features
 
@@ -25,17 +26,17 @@ def _on_grant(lease: BaseLease) -> Callable[[], None] | None:
     if WRITE not in [resource.mode for resource in lease.resources]:  # a reader or a semaphore guards no update
         return None
     blocks = [(each, block) for each in connections.all(initialized_only=True) for block in list_atomic_blocks(each)]
-    return partial(_warn_if_open, lease.name, blocks) if blocks else None
+    return partial(_warn_if_open, lease.path, blocks) if blocks else None
 
 
-def _warn_if_open(name: str, blocks: list[tuple[Any, Any]]) -> None:
+def _warn_if_open(path: tuple[str, ...], blocks: list[tuple[Any, Any]]) -> None:
     aliases = [connection.alias for connection, block in blocks if block in connection.atomic_blocks]
     if aliases and holds.on_grant is not None:
         holds.on_grant = None
         log.warning(
-            "the lock %r was released inside an atomic block on the database %r (is ATOMIC_REQUESTS set?), so the next "
+            "the lock %s was released inside an atomic block on the database %r (is ATOMIC_REQUESTS set?), so the next "
             "holder can read rows from before the commit; if the lock protects rows, use "
             "lessor.adapters.django.locked_transaction. This is logged only once",
-            name,
+            format_name(path),
             aliases[0],
         )

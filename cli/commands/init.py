@@ -11,7 +11,7 @@ from ...core.diagnostics.diagnosis import find_empty_replica
 from ...core.errors import LessorError
 from ...core.wire.requests import StatusResponse
 from .. import exit_codes
-from ..options import non_negative_int, setup_cluster_command
+from ..options import non_negative_int, recommend, setup_cluster_command
 from ..output import print_error, print_json
 from ..parser import Commands, Parser
 from ..polling import POLL_INTERVAL_S, POLL_TIMEOUT_S, Progress, poll_members
@@ -92,7 +92,8 @@ def _initialize(options: argparse.Namespace) -> tuple[ClusterStatus, bool]:
         if joined and (not request_sent or (cluster.leader and len(joined) == len(cluster.responses))):
             return cluster, request_sent
         if joined:
-            message = "the cluster is initialized, but not all nodes have joined yet; run `lessor doctor`"
+            doctor = recommend(options, "doctor")
+            message = f"the cluster is initialized, but not all nodes have joined yet; run `{doctor}`"
         else:
             message, maybe_accepted = _request_init(cluster, options.tokens_above)
             request_sent |= maybe_accepted

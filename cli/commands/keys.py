@@ -13,6 +13,7 @@ from ...client.access import KeyRight, KeyRule
 from ...client.shared.credentials import load_credentials
 from ...client.sync.client import Client
 from ...core.errors import BadRequest, LessorError
+from ...core.text import join_path
 from ...core.wire.access import Right
 from ...transport.local.endpoint import find_directory
 from ...transport.security.keys import (
@@ -30,7 +31,15 @@ from ...transport.security.secret import OPERATOR, find_secret
 from .. import exit_codes
 from ..connection import connect_client
 from ..names import parse_path
-from ..options import Choice, add_group, add_namespace, non_empty_str, non_negative_int, setup_cluster_command
+from ..options import (
+    Choice,
+    add_group,
+    add_namespace,
+    non_empty_str,
+    non_negative_int,
+    recommend,
+    setup_cluster_command,
+)
 from ..output import print_error, print_json, print_list, printable
 from ..parser import Commands, Parser
 
@@ -251,7 +260,7 @@ def format_rights(rule: KeyRule) -> str:
 def _format_right(right: KeyRight) -> str:
     if right.namespace is None:
         return f"{right.right} everywhere"
-    return f"{right.right} {printable('/' + '/'.join(right.path))} in {printable(right.namespace)}"
+    return f"{right.right} {printable(join_path(right.path))} in {printable(right.namespace)}"
 
 
 def run_allow(options: argparse.Namespace) -> int:
@@ -289,7 +298,10 @@ def run_issue(options: argparse.Namespace) -> int:
             f"put this line in {name}'s LESSOR_KEY" + (f"; its rights: {format_rights(rule)}" if rule else ""),
         )
     if rule and not any(right.namespace in (None, options.namespace) for right in rule.rights):
-        print_error("keys issue", f"warning: {name!r} has no right in {options.namespace!r}; see `lessor keys allow`")
+        allow = recommend(options, "keys allow", name, right="hold", namespace=options.namespace)
+        print_error(
+            "keys issue", f"warning: {name!r} has no right in {options.namespace!r}; to grant one, run `{allow}`"
+        )
     return exit_codes.OK
 
 
@@ -313,7 +325,7 @@ def _update_rule(options: argparse.Namespace, changed_label: str, unchanged_labe
         for key in _load_public_keys(options.public):
             changed |= update(options.name, key, right=options.right, namespace=namespace, under=options.under, **quota)
         if is_allow:
-            warning = _describe_missing_key(client, options.name)
+            warning = _describe_missing_key(client, options)
         else:
             warning = "" if changed else f"nothing was revoked{_explain_no_match(client, options)}"
     if options.json:
@@ -337,14 +349,14 @@ def _suggest_name(name: str, rules: dict[str, KeyRule]) -> str:
     return f" (did you mean {matches[0]!r}?)" if matches else ""
 
 
-def _describe_missing_key(client: Client, name: str) -> str:
-    """Return a warning if `name` has no public key, so that no client can use its rights. Otherwise return ""."""
-    rules = _fetch_rules(client) or {}
+def _describe_missing_key(client: Client, options: argparse.Namespace) -> str:
+    """Return a warning if NAME has no public key, so that no client can use its rights. Otherwise return ""."""
+    name, rules = options.name, _fetch_rules(client) or {}
     if name not in rules or rules[name].keys:
         return ""
     return (
         f"{name!r} has no public key in the cluster{_suggest_name(name, rules)}, so its rights and quotas apply to "
-        "nobody; add one with --public, or remove the name with `lessor keys revoke`"
+        f"nobody; add one with --public, or remove the name with `{recommend(options, 'keys revoke', name)}`"
     )
 
 
@@ -352,14 +364,14 @@ def _explain_no_match(client: Client, options: argparse.Namespace) -> str:
     """Return the rest of the warning that nothing was revoked."""
     name, rules = options.name, _fetch_rules(client)
     if rules is None:
-        return "; see `lessor keys list`"
+        return f"; see `{recommend(options, 'keys list')}`"
     if name not in rules:
         return (
             f": the cluster has no client named {name!r}{_suggest_name(name, rules)}. To revoke a key in the nodes' "
             "key directories, delete its file; to revoke the secret, rotate it"
         )
     if options.right is None:
-        return f": {name!r} does not have this public key; `lessor keys list --json` shows its keys"
+        return f": {name!r} does not have this public key; `{recommend(options, 'keys list --json')}` shows its keys"
     return (
         f": {name!r} still has these rights: {format_rights(rules[name])}. Specify one exactly, with its --namespace "
         "or --all, and with --under if it has a path"

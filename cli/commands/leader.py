@@ -6,7 +6,7 @@ from typing import Final
 
 from ...client.ops.status import ClusterStatus, query_status, transfer_leadership
 from .. import exit_codes
-from ..options import add_group, positive_int, setup_cluster_command
+from ..options import add_group, positive_int, recommend, setup_cluster_command
 from ..output import print_error, print_json
 from ..parser import Commands, Parser
 from .status import explain_unhealthy
@@ -67,7 +67,8 @@ def run(options: argparse.Namespace) -> int:
     if not leader:
         print_error("leader transfer", f"no new leader was elected within {options.request_timeout:g} s")
     elif options.to and leader != options.to:
-        print_error("leader transfer", f"node {options.to} did not become leader; run `lessor doctor`")
+        doctor = recommend(options, "doctor")
+        print_error("leader transfer", f"node {options.to} did not become leader; run `{doctor}`")
     else:
         return exit_codes.OK
     return exit_codes.FAILED

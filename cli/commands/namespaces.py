@@ -9,7 +9,7 @@ from ...client.operations import Namespace
 from ...core.bookkeeping import Listing
 from .. import exit_codes
 from ..connection import connect_client
-from ..options import add_group, duration, get_command_name, non_negative_int, setup_cluster_command
+from ..options import add_group, duration, get_command_name, non_negative_int, recommend, setup_cluster_command
 from ..output import confirm, format_duration, pluralize, print_error, print_json, print_list
 from ..parser import Commands, Parser
 
@@ -178,7 +178,8 @@ def run_drop(options: argparse.Namespace) -> int:
         try:
             client.drop_namespace(options.name, force=options.force)
         except NamespaceInUse as error:
-            hint = f"list its leases with `lessor ls --namespace {options.name}`, or end them with --force"
+            listing = recommend(options, "ls", namespace=options.name)
+            hint = f"list its leases with `{listing}`, or end them with --force"
             print_error(command, f"{error}; {hint}")
             return exit_codes.FAILED
     if options.json:

@@ -4,10 +4,11 @@ import argparse
 from typing import Any
 
 from ...client.operations import Pinned
+from ...core.text import format_shell_name
 from .. import exit_codes
 from ..connection import connect_client
 from ..name_hints import connect_for_name
-from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, quote_path
+from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields
 from ..options import add_all_namespaces, describe_scope, setup_client_command
 from ..output import print_json, print_list, printable
 from ..parser import Commands, Parser
@@ -86,5 +87,5 @@ def _report(options: argparse.Namespace, outcome: str, *, changed: bool) -> int:
         print_json({**path_fields(options), "changed": changed})
     else:
         entity = printable(options.entity)
-        print(f"{outcome}: {quote_path(get_path(options))} in namespace {options.namespace!r} by {entity}")
+        print(f"{outcome}: {format_shell_name(get_path(options))} in namespace {options.namespace!r} by {entity}")
     return exit_codes.OK

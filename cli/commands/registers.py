@@ -6,10 +6,11 @@ import sys
 from ...client.errors import NotHeldError, VersionConflict
 from ...client.ops.serialization import data_fields
 from ...core.bookkeeping import Listing
+from ...core.text import format_shell_name
 from .. import exit_codes
 from ..connection import connect_client
 from ..name_hints import connect_for_name
-from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, quote_path
+from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields
 from ..options import (
     add_all_namespaces,
     add_group,
@@ -18,6 +19,7 @@ from ..options import (
     non_empty_str,
     non_negative_int,
     positive_int,
+    recommend_here,
     setup_client_command,
 )
 from ..output import confirm, pluralize, print_error, print_json, print_list
@@ -202,7 +204,7 @@ def run_erase(options: argparse.Namespace) -> int:
 
 def _purge(options: argparse.Namespace) -> int:
     path = get_path(options)
-    scope = f"{quote_path(path)}{' and below' if options.below else ''} in namespace {options.namespace!r}"
+    scope = f"{format_shell_name(path)}{' and below' if options.below else ''} in namespace {options.namespace!r}"
     if options.below and not confirm(get_command_name(options), f"Erase all registers at {scope}?", yes=options.yes):
         return exit_codes.FAILED
     try:
@@ -218,16 +220,16 @@ def _purge(options: argparse.Namespace) -> int:
 
 
 def _describe(options: argparse.Namespace) -> str:
-    return f"register {quote_path(get_path(options))} in namespace {options.namespace!r}"
+    return f"register {format_shell_name(get_path(options))} in namespace {options.namespace!r}"
 
 
 def _report_rejection(options: argparse.Namespace, error: NotHeldError | VersionConflict) -> int:
     if isinstance(error, VersionConflict):
         actual = f"is at version {error.version}" if error.version else "does not exist"
-        reason = f"register {quote_path(get_path(options))} {actual}, expected version {options.version}"
-        hint = "read it again with `lessor register get`"
+        reason = f"register {format_shell_name(get_path(options))} {actual}, expected version {options.version}"
+        hint = f"read it again with `{recommend_here(options, 'register get', get_path(options))}`"
     else:
         reason = f"the lease with token {options.token} has ended or never existed"
-        hint = "run `lessor show` to see the current holder"
+        hint = f"run `{recommend_here(options, 'show', get_path(options))}` to see the current holder"
     print_error(get_command_name(options), f"nothing was written: {reason}; {hint}")
     return exit_codes.FAILED

@@ -12,10 +12,10 @@ from typing import Final
 from ...client.access import KeyRule, to_key_rule
 from ...core import limits
 from ...core.errors import BadRequest, ForeignDatabase, Malformed
+from ...core.text import format_shell_name
 from ...core.wire.codec import INT_MAX
 from .. import exit_codes
 from ..errors import guard_server_import
-from ..names import quote_path
 from ..options import add_json, duration, non_empty_str
 from ..output import format_duration, pluralize, print_error, print_json, printable
 from ..parser import Commands, Parser
@@ -109,7 +109,7 @@ def run(options: argparse.Namespace) -> int:
             hint = "The backup contains no leases, but some may have been granted since"
             if longest := find_longest_lease(state):
                 lease, duration_ms = longest
-                location = f"{quote_path(lease.resources[0].path)} in namespace {lease.namespace!r}"
+                location = f"{format_shell_name(lease.resources[0].path)} in namespace {lease.namespace!r}"
                 hint = f"The longest lease in the backup lasts {format_duration(duration_ms / 1000)}, on {location}"
             options.parser.error(
                 f"missing --longest-lease: specify how long a lease from the old cluster can last. {hint}"

@@ -6,18 +6,20 @@ from typing import Any
 from ...client.errors import SemaphoreInUse
 from ...client.operations import Semaphore
 from ...client.ops.serialization import data_fields
+from ...core.text import format_shell_name
 from .. import exit_codes
 from ..blocks import find_blocks
 from ..claims import claims_at
 from ..connection import connect_client
 from ..name_hints import connect_for_name
-from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, quote_path
+from ..names import PATH_HELP, add_name_argument, format_path, get_path, path_fields, respell_names
 from ..options import (
     add_all_namespaces,
     add_group,
     describe_scope,
     get_command_name,
     positive_int,
+    recommend_here,
     setup_client_command,
 )
 from ..output import confirm, format_data, pluralize, print_error, print_json, print_list
@@ -165,13 +167,14 @@ def run_delete(options: argparse.Namespace) -> int:
         if options.force:
             claims = claims_at(path, client.describe(path))
             usage = f"{pluralize(len(claims.holders), 'holder')} and {pluralize(len(claims.waiting), 'waiter')}"
-            prompt = f"Semaphore {quote_path(path)} has {usage}, who will lose their claims. Delete it?"
+            prompt = f"Semaphore {format_shell_name(path)} has {usage}, who will lose their claims. Delete it?"
             if not confirm(command, prompt, yes=options.yes):
                 return exit_codes.FAILED
         try:
             client.delete_semaphore(path, force=options.force)
         except SemaphoreInUse as error:
-            print_error(command, f"{error}; run `lessor semaphore show` for details, or delete it with --force")
+            reason, show = respell_names(str(error), options), recommend_here(options, "semaphore show", path)
+            print_error(command, f"{reason}; run `{show}` for details, or delete it with --force")
             return exit_codes.FAILED
     return _report(options, "deleted")
 
@@ -184,10 +187,10 @@ def run_show(options: argparse.Namespace) -> int:
     if options.json:
         print_json(details_to_json(options.namespace, claims, info, blocks, []))
     elif info.created:
-        print_details(options.namespace, claims, info, blocks, [])
+        print_details(options, claims, info, blocks, [])
     else:
-        hint = "; run `lessor show` to see the current holder" if claims.held else ""
-        print_error(get_command_name(options), f"semaphore {quote_path(path)} was not created{hint}")
+        hint = f"; run `{recommend_here(options, 'show', path)}` to see the current holder" if claims.held else ""
+        print_error(get_command_name(options), f"semaphore {format_shell_name(path)} was not created{hint}")
     return exit_codes.OK if info.created else exit_codes.FAILED
 
 
@@ -196,5 +199,5 @@ def _report(options: argparse.Namespace, action: str, *, changed: bool = True) -
         print_json({**path_fields(options), "changed": changed})
     else:
         outcome = action if changed else "unchanged"
-        print(f"{outcome}: semaphore {quote_path(get_path(options))} in namespace {options.namespace!r}")
+        print(f"{outcome}: semaphore {format_shell_name(get_path(options))} in namespace {options.namespace!r}")
     return exit_codes.OK

@@ -8,6 +8,7 @@ from ...client.ops.status import ClusterStatus, NodeStatus, describe_role, query
 from ...core.diagnostics.conditions import ConditionKind, find_condition, find_outage
 from ...core.diagnostics.diagnosis import newest_status
 from ...core.endpoints import DEFAULT_ENDPOINTS
+from ...core.text import format_command
 from ...core.wire import versions
 from ...core.wire.requests import StatusResponse
 from ...transport.ingress.guard import DESCRIPTOR_SHORTAGE_COUNTER
@@ -211,4 +212,5 @@ def explain_unhealthy(cluster: ClusterStatus) -> str:
         is_unconfigured = not cluster.responses and [node.endpoint for node in cluster.nodes] == [DEFAULT_ENDPOINTS]
         return printable(f"{outage}, or {DEV_HINT}" if is_unconfigured else str(outage))
     responded = f"only {len(cluster.responses)} of {len(cluster.nodes)} endpoints responded"
-    return f"{responded}; a majority is required. Check --endpoints, or run `lessor doctor`"
+    doctor = format_command("doctor", endpoints=",".join(node.endpoint for node in cluster.nodes))
+    return f"{responded}; a majority is required. Check --endpoints, or run `{doctor}`"

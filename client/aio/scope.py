@@ -2,6 +2,7 @@
 
 import asyncio
 
+from ...core.text import format_name
 from ..errors import LeaseLost
 from ..sansio.records import LeaseRecord
 from ..shared.lease import BaseLease
@@ -49,8 +50,10 @@ class CancelScope(BlockCanceller):
         """Exit the scope. Raise LeaseLost if `error` is a cancellation caused solely by the loss of the lease."""
         self.stop()
         if self.absorb_cancellation(error):
-            raise LeaseLost(f"{self._lease.name!r} was lost: {self._lease.why_lost}", self._lease.loss) from error
+            raise LeaseLost(
+                f"{format_name(self._lease.path)} was lost: {self._lease.why_lost}", self._lease.loss
+            ) from error
 
     def _on_change(self, record: LeaseRecord) -> None:
         if record.state is LeaseState.LOST:
-            self.cancel_block(f"the lease on {'/'.join(record.path)!r} was lost: {record.reason}")
+            self.cancel_block(f"the lease on {format_name(record.path)} was lost: {record.reason}")

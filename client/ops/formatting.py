@@ -26,10 +26,3 @@ def format_duration(seconds: float) -> str:
     if days:
         return f"{days}d{hours:02}h"
     return f"{hours}h{minutes:02}m" if hours else f"{minutes}m{rest:02}s"
-
-
-def join_path(path: tuple[str, ...]) -> str:
-    """Return a single segment as is, and any other path in `--path` syntax."""
-    if len(path) == 1:
-        return path[0]
-    return "/" + "/".join(segment.replace("\\", "\\\\").replace("/", "\\/") for segment in path)

@@ -20,6 +20,7 @@ import tempfile
 from contextlib import suppress
 from typing import IO, Final
 
+from ...core.text import format_name
 from ...platforms import native
 from ..clock import now_ms
 from ..errors import Unavailable
@@ -106,7 +107,7 @@ class Keeper:
             return
         self._exit_reported = True
         raise Unavailable(
-            f"the keeper of {'/'.join(self._record.path)!r} {problem} before renewing the lease, which is being "
+            f"the keeper of {format_name(self._record.path)} {problem} before renewing the lease, which is being "
             "released; check its output on stderr, and that it can reach the service",
             indefinite=True,
         )
@@ -131,8 +132,8 @@ class Keeper:
         log_from_engine(
             log,
             logging.WARNING,
-            "the keeper of %r has exited (status %d); the lease is now renewed only while this process can get the GIL",
-            "/".join(self._record.path),
+            "the keeper of %s has exited (status %d); the lease is now renewed only while this process can get the GIL",
+            format_name(self._record.path),
             self._process.returncode,
         )
 

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Final
 
 from ...core.extras import SERVER_PACKAGES, explain_install
+from ...core.text import format_command
 from ...platforms import native
 from ...platforms.file_locks import try_process_lock
 from ...platforms.files import O_NOFOLLOW
@@ -103,8 +104,9 @@ def _start(directory: LocalDirectory, deadline: float) -> None:
         )
     uid, gid = directory.find_owner()
     if get_user()[0] not in (0, uid):
+        serve = format_command("local serve", str(directory.path))
         raise UnusableDirectory(
-            f"only user {uid} can start the node of {directory.path}; run `lessor local serve` as that user, or make "
+            f"only user {uid} can start the node of {directory.path}; run `{serve}` as that user, or make "
             "the directory writable by a group that you share"
         )
     with ExitStack() as stack:

@@ -16,6 +16,7 @@ from operator import attrgetter
 
 from ...core import limits
 from ...core.errors import LessorError
+from ...core.text import format_name
 from ...core.wire import versions
 from ...core.wire.commands import FOREVER, Cancel, Claim, Ping, Release
 from ...core.wire.inspection import ListBlockers
@@ -154,7 +155,7 @@ class AcquireTable:
     def _ask_for_blockers(self, acquire: Acquire) -> None:
         def done(result: ResultOrError) -> None:
             if isinstance(result, Blockers) and self.on_blocked is not None:
-                cause, is_block = describe_blockers(result)
+                cause, is_block = describe_blockers(result, acquire.operation, self._requests.selector.configured)
                 if cause and cause != acquire.blocked_by:
                     self.on_blocked(_format_name(acquire), cause, is_block)
                 for other in alike:
@@ -436,4 +437,4 @@ _get_due_ms = attrgetter("ask_at_ms")
 
 
 def _format_name(acquire: Acquire) -> str:
-    return repr("/".join(acquire.operation.resources[0].path))
+    return format_name(acquire.operation.resources[0].path)

@@ -3,7 +3,9 @@
 from collections.abc import Sequence
 from typing import Final
 
+from ...core.text import format_command, format_name
 from ...core.wire import causes
+from ...core.wire.commands import Claim
 from ...core.wire.requests import StatusResponse
 from ...core.wire.results import Blockers
 from .calls import NO_RESPONSE
@@ -67,18 +69,20 @@ def find_fault(status: StatusResponse) -> str:
     return "; ".join([found.cause for found in status.conditions if found.node and found.level == "fault"][:1])
 
 
-def describe_blockers(result: Blockers) -> tuple[str, bool]:
+def describe_blockers(result: Blockers, claim: Claim, endpoints: Sequence[str]) -> tuple[str, bool]:
     """Return what keeps a claim in its queue, and whether that is a block rather than another client."""
     for blocker in result.blockers:
-        name = repr("/".join(blocker.path))
+        name = format_name(blocker.path)
         for tombstone in blocker.tombstones:
             if tombstone.cause == causes.RESTORED:
-                return "after a restore, leases of the old cluster may still be held; see `lessor show`", True
+                path = blocker.path or claim.resources[0].path
+                show = format_command("show", path, namespace=claim.namespace, endpoints=",".join(endpoints))
+                return f"after a restore, leases of the old cluster may still be held; see `{show}`", True
             return f"a lock delay blocks {name} since the lease of {tombstone.holder!r} ended", True
         if blocker.reason == "capacity":
             return f"the semaphore {name} has {blocker.units} of its {blocker.limit} units in use", False
-        for claim in blocker.claims:
-            if claim.token:
+        for other in blocker.claims:
+            if other.token:
                 pins = f", and pinned by {blocker.pins[0]!r}" if blocker.pins else ""
-                return f"{name} is held by {claim.holder!r} (token {claim.token}){pins}", False
+                return f"{name} is held by {other.holder!r} (token {other.token}){pins}", False
     return QUEUED if result.blockers else "", False

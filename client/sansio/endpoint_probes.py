@@ -13,6 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from ...core.text import format_command
 from ...core.wire import versions
 from ...core.wire.requests import Announce, StatusRequest, StatusResponse
 from ...transport.packets import encode_packet
@@ -87,9 +88,10 @@ class EndpointProbes:
                 f"{name} leads to {' and '.join(self._list_addresses(name))}, which belong to different clusters and "
                 "could grant the same lock; run only one replica, and stop the one that was started last"
             )
+        doctor = format_command("doctor", endpoints=",".join(self._configured))
         return (
             f"{first} and {second} belong to different clusters, which could both grant the same lock; configure "
-            "only the endpoints of one cluster, or stop the other cluster's nodes (`lessor doctor` lists them)"
+            f"only the endpoints of one cluster, or stop the other cluster's nodes (`{doctor}` lists them)"
         )
 
     def can_send(self, now_ms: int) -> bool:

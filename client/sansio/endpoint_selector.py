@@ -23,6 +23,7 @@ class EndpointSelector:
 
     def __init__(self, endpoints: list[str], timers: Timers, *, is_foreign: Callable[[str], bool]) -> None:
         """Target the first endpoint; redirects may add more."""
+        self.configured = tuple(endpoints)
         self.endpoints = list(endpoints)
         self.target = self.endpoints[0]
         self.locator = LeaderLocator(endpoints)

@@ -4,6 +4,7 @@ The client validates the token to learn the lease's details, then adopts the lea
 notifies the previous owner. If the caller stops waiting, no further request is sent and an adopted lease is released.
 """
 
+from ...core.text import format_name
 from ...core.wire.commands import Adopt, Validate
 from ...core.wire.results import ClaimPhase, ClaimStatus, NotHeld, Valid
 from ..errors import LeaseLost, to_error
@@ -88,7 +89,7 @@ class LeaseResumer:
             ticket = self._ticket
             hint = "" if ticket.detached else "; to outlive its client, a lease must be acquired with detached=True"
             result = LeaseLost(
-                f"{ticket.name!r} is no longer held (the ticket is for token {ticket.token}): it has been released or "
-                f"broken, or has expired{hint}"
+                f"{format_name(ticket.path)} is no longer held (the ticket is for token {ticket.token}): it has been "
+                f"released or broken, or has expired{hint}"
             )
         self._on_done(to_error(result))

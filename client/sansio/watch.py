@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from ...core import limits
+from ...core.text import format_name
 from ...core.value import value
 from ...core.wire.events import Event
 from ...core.wire.validation import check_flag, check_operation
@@ -85,7 +86,7 @@ class WatchState:
         check_operation(self._request_since(0 if since is None else since).operation)  # reject invalid arguments early
 
     def __str__(self) -> str:
-        name = "everything" if self._name is None else repr("/".join(self.path))
+        name = "everything" if self._name is None else format_name(self.path)
         return f"{name} and below" if self.below and self._name is not None else name
 
     @property

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable
 from contextlib import AsyncContextDecorator, ContextDecorator
 from typing import Final, TypeVar
 
+from ...core.text import format_name
 from ..errors import BadRequest
 
 T = TypeVar("T")
@@ -90,7 +91,7 @@ def warn_about_placeholders(function: Callable[..., object], paths: Iterable[tup
         if parameters:
             parts = ", ".join([f"f{part!r}" if re.search(_PLACEHOLDER, part) else repr(part) for part in path])
             warnings.warn(
-                f"the braces in {'/'.join(path)!r} are not filled in, so all calls of {_get_name(function)} share one "
+                f"the braces in {format_name(path)} are not filled in, so all calls of {_get_name(function)} share one "
                 "lock; give lessor.lock, singleton or locked_transaction a function as the name: "
                 f"lambda {', '.join(parameters)}: {parts if len(path) == 1 else f'({parts})'}",
                 RuntimeWarning,

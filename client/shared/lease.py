@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, Self, TypeVar
 
 from ...core.errors import BadRequest, LessorError
+from ...core.text import format_name
 from ...core.wire.resources import Mode, Resource
 from ...core.wire.results import ClaimPhase, ClaimStatus, NotHeld
 from .. import clock
@@ -65,7 +66,7 @@ class BaseLease:
             self._start_keeper(SIGNALS[normalize(on_lost)] if isinstance(on_lost, str) else 0)
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} {self.name!r} token={self.token} {self.state.value}>"
+        return f"<{type(self).__name__} {format_name(self.path)} token={self.token} {self.state.value}>"
 
     @property
     def _record(self) -> LeaseRecord:
@@ -357,12 +358,14 @@ class BaseLease:
         if self.held:
             return None, None
         loss, reason = self._get_loss()
-        lost = LeaseLost(f"{self.name!r} was lost before {action}: {format_loss(loss, reason)}", loss)
+        lost = LeaseLost(f"{format_name(self.path)} was lost before {action}: {format_loss(loss, reason)}", loss)
         return lost if reason else None, min(_LOST_RELEASE_TIMEOUT_MS, self._connection.request_timeout_ms) / 1000
 
     def _make_lost_error(self) -> LeaseLost:
         loss, reason = self._get_loss()
-        return LeaseLost(f"{self.name!r} is no longer held: {format_loss(loss, reason) or 'it was released'}", loss)
+        return LeaseLost(
+            f"{format_name(self.path)} is no longer held: {format_loss(loss, reason) or 'it was released'}", loss
+        )
 
     def expire_time_unsafe(self) -> int:
         """Return the deadline in milliseconds since the epoch on *this machine's wall clock*.

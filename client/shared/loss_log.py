@@ -4,6 +4,7 @@ import logging
 from dataclasses import dataclass, field
 from typing import Final
 
+from ...core.text import format_name
 from ..runtime.engine_log import log_from_engine
 from ..sansio.protocol import Protocol
 from ..sansio.records import LeaseRecord
@@ -60,11 +61,11 @@ class LossLog:
 
 def _describe(losses: _Losses) -> str:
     if losses.count == 1:
-        return f"the lease on {_format_name(losses.first[0])} was lost: {losses.cause}"
-    names = ", ".join([_format_name(each) for each in losses.first])
+        return f"the lease on {_format_lease(losses.first[0])} was lost: {losses.cause}"
+    names = ", ".join([_format_lease(each) for each in losses.first])
     others = f" and {losses.count - NAMES_MAX} more" if losses.count > NAMES_MAX else ""
     return f"{losses.count} leases were lost, on {names}{others}. For the first, {losses.cause}"
 
 
-def _format_name(lease: LeaseRecord) -> str:
-    return f"{'/'.join(lease.path)!r} (token {lease.token})"
+def _format_lease(lease: LeaseRecord) -> str:
+    return f"{format_name(lease.path)} (token {lease.token})"

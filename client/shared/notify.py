@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Generic, Literal, TypeAlias, TypeVar
 
+from ...core.text import format_name
 from ...platforms import native
 from ..errors import BadRequest
 from ..normalization import normalize
@@ -128,9 +129,9 @@ def make_loss_hook(
             return
         if isinstance(on_lost, str):
             try:
-                message = "%r was lost (%s): terminating this process with %s"
+                message = "%s was lost (%s): terminating this process with %s"
                 signal_name = SIGNALS[normalize(on_lost)].name
-                log_from_engine(log, logging.CRITICAL, message, "/".join(record.path), record.reason, signal_name)
+                log_from_engine(log, logging.CRITICAL, message, format_name(record.path), record.reason, signal_name)
             finally:
                 stop_this_process(normalize(on_lost))
             return

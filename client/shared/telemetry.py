@@ -35,7 +35,7 @@ class Instruments:
             from opentelemetry import metrics, trace  # noqa: PLC0415 - an optional dependency
         except ImportError as error:
             raise BadRequest(
-                f"telemetry requires the opentelemetry extra; run: pip install opentelemetry-api ({error})"
+                f"telemetry requires the opentelemetry extra ({error}); run: pip install opentelemetry-api"
             ) from error
         self.tracer = trace.get_tracer("lessor")
         self.no_span: trace.Span = trace.INVALID_SPAN

@@ -75,7 +75,7 @@ def delay(client: lessor.Client, name: str | tuple[str, ...]) -> int:
 def test_a_lock_delay_below_a_name_is_explained_and_can_be_ended(client: lessor.Client, cli: Run) -> None:
     token = delay(client, ("a", "b"))
     shown = cli("show", "a")
-    assert "on '/a/b' (lock delay)" in shown.out
+    assert "on --path '/a/b' (lock delay)" in shown.out
     details = cli("show", "a", "--json").json
     assert details["closed_for"] > 0
     assert [(block["paths"], block["token"]) for block in details["closed_by"]] == [([["a", "b"]], token)]

@@ -112,7 +112,7 @@ def test_a_client_without_a_leader_leaves_recovery_advice_to_doctor(deployment: 
         with client, pytest.raises(lessor.Unavailable) as raised:
             client.try_acquire("x")
         if "no leader" in (message := str(raised.value)):
-            assert "`lessor doctor`" in message
+            assert "`lessor doctor --endpoints " in message
             assert "backup" not in message
         return message
 

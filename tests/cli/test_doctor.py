@@ -118,7 +118,7 @@ def test_status_refers_to_doctor_if_only_this_machine_cannot_reach_a_majority() 
     cluster = ClusterStatus(probe(status(1), UNREACHABLE_ERROR, UNREACHABLE_ERROR).nodes)
     assert cluster.leader
     message = explain_unhealthy(cluster)
-    assert "`lessor doctor`" in message
+    assert "`lessor doctor --endpoints " in message
     assert "backup" not in message
 
 

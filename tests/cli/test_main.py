@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+from argparse import Namespace
 from pathlib import Path
 
 import pytest
@@ -38,8 +39,8 @@ def test_each_kind_of_error_has_its_exit_code(error: Exception, code: int) -> No
 
 def test_an_indefinite_error_says_that_the_request_may_have_taken_effect() -> None:
     """P9: the caller learns whether the request may have had an effect."""
-    assert "may have taken effect" in explain_error(Unavailable("x", indefinite=True))
-    assert "may have taken effect" not in explain_error(Unavailable("x", indefinite=False))
+    assert "may have taken effect" in explain_error(Unavailable("x", indefinite=True), Namespace())
+    assert "may have taken effect" not in explain_error(Unavailable("x", indefinite=False), Namespace())
 
 
 @pytest.mark.parametrize("command", [("ls",), ("show", "x")])

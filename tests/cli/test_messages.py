@@ -1,6 +1,7 @@
 """Error messages say what is wrong, where, and how to fix it."""
 
 import errno
+from argparse import Namespace
 from pathlib import Path
 
 import pytest
@@ -92,7 +93,7 @@ def test_a_lack_of_file_descriptors_is_reported(monkeypatch: pytest.MonkeyPatch)
         raise NoDescriptors("this process has no file descriptors left")
 
     monkeypatch.setattr("lessor.cli.errors.query_status", descriptors_exhausted)
-    message = explain_error(lessor.Unavailable("no answer", indefinite=False), [DEAD_ENDPOINT])
+    message = explain_error(lessor.Unavailable("no answer", indefinite=False), Namespace(endpoints=[DEAD_ENDPOINT]))
     assert message == "the service is unavailable: this process has no file descriptors left"
 
 

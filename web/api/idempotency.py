@@ -30,6 +30,7 @@ from ...client.errors import AcquireTimeout, BadRequest, LeaseLost, LessorError,
 from ...client.views import LeaseView
 from ...core import limits
 from ...core.bookkeeping import is_marker, make_marker
+from ...core.text import format_name
 from ...core.wire.resources import Mode
 from ..clients import ClientPool
 from ..errors import KeyReused, StillWaiting
@@ -161,7 +162,7 @@ class _Attempt:
                 if token := self._find_token(await self._records.read(client, self._key)):
                     return token
                 if not twins:
-                    error.args = (str(error).replace(f", {'/'.join(state.marker.path)!r}", ""),)
+                    error.args = (str(error).replace(f", {format_name(state.marker.path)}", ""),)
                     raise
             return await self._claim(client, state, None)
 

@@ -14,8 +14,9 @@ from ...client.views import Description, Lapse, LeaseView
 from ...core.bookkeeping import is_marker
 from ...core.diagnostics.diagnosis import newest_status
 from ...core.latest_events import LatestEvents
+from ...core.text import format_name
 from ...core.wire.events import Event
-from ...core.wire.resources import Mode, Resource, format_quoted_path
+from ...core.wire.resources import Mode, Resource
 from ...core.wire.results import Blocker, Blockers, NamespaceInfo, SemaphoreInfo, SessionInfo
 from ..callers import find_caller_host
 
@@ -165,7 +166,7 @@ def _serialize_blocker(blocker: Blocker, namespace: str, inspector: Inspector) -
 
 
 def _describe_blocker(blocker: Blocker) -> str:
-    name = format_quoted_path(blocker.path) if blocker.path else "the whole namespace"
+    name = format_name(blocker.path)
     match blocker:
         case Blocker(reason="queued", claims=(claim,)):
             return f"{claim.holder!r} is ahead in the queue for {name}"

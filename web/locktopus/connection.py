@@ -17,7 +17,8 @@ from starlette.websockets import WebSocket, WebSocketDisconnect
 from ...client.aio.client import Client, Lease
 from ...client.errors import LeaseLost, LessorError
 from ...core import limits
-from ...core.wire.resources import Resource, format_quoted_path
+from ...core.text import format_name
+from ...core.wire.resources import Resource
 from ..callers import get_caller_host
 from ..errors import classify
 from .messages import ACQUIRED, ENQUEUED, LOCK, READY, RELEASE, encode_response, parse_request
@@ -178,7 +179,7 @@ class LocktopusConnection:
             pass  # the next receive reports the disconnect
 
     def _log_state(self, state: str) -> None:
-        names = ", ".join(format_quoted_path(resource.path) for resource in self._resources)
+        names = ", ".join(format_name(resource.path) for resource in self._resources)
         log.info("lock %d (%s) is %s: %s", self._lock_id, self._holder, state, names)
 
 

@@ -12,12 +12,13 @@ from ....client.resources import units
 from ....client.shared import loss_log, progress_log
 from ....client.sync.client import Lease
 from ....core.errors import LessorError
+from ....core.text import format_shell_name
 from ....core.wire.resources import Mode, Resource
 from ....transport.local.endpoint import find_directory
 from ... import exit_codes
 from ...connection import connect_client
 from ...errors import explain_error
-from ...names import parse_name, quote_path, suggest_path
+from ...names import parse_name
 from ...options import add_client_options, duration, get_command_name, non_empty_str, positive_duration, positive_int
 from ...output import print_error
 from ...parser import Parser
@@ -108,7 +109,7 @@ def acquire_and_run(options: argparse.Namespace, callback: LeaseCallback, *, for
         return _acquire_and_run(options, signals, callback, for_children=for_children)
     except Refused as error:
         # Avoid exit code 1, which could be mistaken for the exit code of the command that `lessor lock` runs.
-        print_error(get_command_name(options), explain_error(error) + suggest_path(error, options))
+        print_error(get_command_name(options), explain_error(error, options))
         return exit_codes.USAGE
     finally:
         progress_log.log.disabled = loss_log.log.disabled = False
@@ -151,7 +152,7 @@ def release(lease: Lease, options: argparse.Namespace) -> bool:
     except LessorError as error:
         gave_up_early = type(error) is Unavailable and options.request_timeout >= RELEASE_TIMEOUT_S
         reason = "the service is not responding" if gave_up_early else str(error)
-        message = f"cannot release {quote_path(lease.path)}: {reason}; others may have to wait until it expires"
+        message = f"cannot release {format_shell_name(lease.path)}: {reason}; others may have to wait until it expires"
         report(get_command_name(options), message)
         return False
 

@@ -164,5 +164,5 @@ def _shell_syntax_hint(command: str) -> str:
     if len(command.split()) > 1:
         return f"; to run a shell command, use: lessor lock NAME -- sh -c {shlex.quote(command)}"
     if command.partition("=")[0].isidentifier() and "=" in command:
-        return f"; to set a variable, use: lessor lock NAME -- env {command} COMMAND"
+        return f"; to set a variable, use: lessor lock NAME -- env {shlex.quote(command)} COMMAND"
     return ""

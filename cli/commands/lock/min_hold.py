@@ -17,12 +17,12 @@ from ....client.shared.recipes import cooldown_path
 from ....client.sync.client import Client
 from ....client.sync.recipes.markers import make_marker_data, release_overdue_marker
 from ....core import limits
+from ....core.text import format_shell_name
 from ....core.wire.resources import Mode, Resource, overlaps
 from ....core.wire.validation import check_path
 from ...blocks import find_blocks
 from ...claims import claims_at
 from ...markers import describe_marker, find_marker
-from ...names import quote_path
 from ...output import format_duration
 
 
@@ -49,7 +49,8 @@ def resolve_markers(options: argparse.Namespace) -> None:
     for marker, path in product(markers, paths):
         check_path(marker)
         if overlaps(marker, path):
-            parser.error(f"--min-hold cannot be used: its marker {quote_path(marker)} overlaps {quote_path(path)}")
+            overlap = f"{format_shell_name(marker)} overlaps {format_shell_name(path)}"
+            parser.error(f"--min-hold cannot be used: its marker {overlap}")
     options.markers = [Resource(marker, Mode.WRITE) for marker in markers]
 
 
@@ -73,7 +74,7 @@ def describe_recent_start(client: Client, options: argparse.Namespace) -> str:
     """Describe the run that has started too recently for the job to run again. Return "" if there is none."""
     for resource in options.resources if options.markers else ():
         if marker := find_marker(client, resource.path):
-            return describe_marker(client, marker, resource.path)
+            return describe_marker(client, marker, resource.path, options)
     return ""
 
 

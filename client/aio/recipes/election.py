@@ -6,6 +6,7 @@ import asyncio
 from types import TracebackType
 from typing import Literal, Self
 
+from ....core.text import format_name
 from ...durations import Duration
 from ...resources import Name
 from ...shared.recipes import Leader, check_name_and_ttl, find_leader, list_candidates, subpath
@@ -88,7 +89,7 @@ class Election:
         self._name, self._ttl = name, ttl
 
     def __repr__(self) -> str:
-        return f"<Election {'/'.join(subpath(self._name))!r}>"
+        return f"<Election {format_name(subpath(self._name))}>"
 
     async def campaign(
         self,

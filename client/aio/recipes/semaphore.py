@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from types import TracebackType
 from typing import Any, Literal, TypeVar, overload
 
+from ....core.text import format_name
 from ....core.wire.resources import ALL_FREE
 from ...durations import Duration
 from ...errors import LockMisused
@@ -56,7 +57,7 @@ class Semaphore(BaseLock):
 
     def __repr__(self) -> str:
         limit = "" if self._limit is None else f" limit={self._limit}"
-        return f"<Semaphore {'/'.join(subpath(self._name))!r}{limit}>"
+        return f"<Semaphore {format_name(subpath(self._name))}{limit}>"
 
     def __call__(self, function: F) -> F:
         """Decorate a function so that every call holds one unit."""

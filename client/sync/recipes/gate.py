@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import time
 
+from ....core.text import format_name
 from ...durations import Duration
 from ...errors import NoSuchSemaphore, SemaphoreExists
 from ...resources import Name
@@ -32,7 +33,7 @@ class Gate:
         check_name_and_ttl(self._marker, None)
 
     def __repr__(self) -> str:
-        return f"<Gate {'/'.join(self._marker[:-1])!r}>"
+        return f"<Gate {format_name(self._marker[:-1])}>"
 
     def shut(self, *, timeout: Duration | None = None) -> bool:
         """Shut the gate. Return False if it was already shut."""

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from ....core.text import format_name
 from ...durations import Duration
 from ...errors import AcquireTimeout, NoSuchSemaphore, SemaphoreExists, SemaphoreInUse
 from ...normalization import normalize
@@ -48,7 +49,7 @@ class Group:
         self._ttl = ttl
 
     def __repr__(self) -> str:
-        return f"<Group {'/'.join(self._members[:-1])!r}>"
+        return f"<Group {format_name(self._members[:-1])}>"
 
     def create(self, *, timeout: Duration | None = None) -> bool:
         """Create the group. Return False if it already exists."""

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import Final, Literal, ParamSpec, TypeVar
 
 from ....core.endpoints import DEFAULT_ENDPOINTS
+from ....core.text import format_name
 from ...durations import Duration, to_milliseconds
 from ...errors import AcquireTimeout, BadRequest, LessorError, LockMisused
 from ...resources import Name
@@ -195,5 +196,5 @@ def _skip(client: LeaseClient, name: Name, blocked: tuple[str, ...], template: s
             if held := [view for view in client.describe(blocked, timeout=DESCRIBE_TIMEOUT_S) if view.token]:
                 since = dt.datetime.now(dt.UTC) - dt.timedelta(seconds=held[0].held_for)
                 reason = template.format(holder=held[0].holder, since=since.isoformat(timespec="seconds"))
-        log.info("skipped the job %r: %s", "/".join(subpath(name)), reason)
+        log.info("skipped the job %s: %s", format_name(subpath(name)), reason)
     return SKIPPED

@@ -93,7 +93,7 @@ def test_a_lease_shows_what_was_granted(frozen: dict[str, int]) -> None:
         7,
         b"data",
     )
-    assert repr(mine) == "<BaseLease 'nightly/report' token=7 held>"
+    assert repr(mine) == "<BaseLease ('nightly', 'report') token=7 held>"
 
 
 def test_a_lease_is_held_exactly_until_its_deadline(frozen: dict[str, int]) -> None:  # P8

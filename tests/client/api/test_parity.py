@@ -120,7 +120,7 @@ def test_reprs_are_readable(api: Any) -> None:
     client = api.connect("tcp://127.0.0.1:7411", "reports", holder="me")
     expected_reprs = {
         client: "<Client 'reports' holder='me' at tcp://127.0.0.1:7411>",
-        client.lock(("users", "42")): "<Lock 'users/42'>",
+        client.lock(("users", "42")): "<Lock ('users', '42')>",
         client.lock_all(["a", "b"]): "<Lock 'a', 'b'>",
         client.election("e"): "<Election 'e'>",
         client.semaphore("p", 2): "<Semaphore 'p' limit=2>",

@@ -7,9 +7,10 @@ import pytest
 from lessor.client.errors import AcquireTimeout, KeyRefused, Unavailable
 from lessor.client.sansio.causes import DOWN_AFTER_MS, describe_blockers
 from lessor.core.wire import causes
-from lessor.core.wire.commands import FOREVER
+from lessor.core.wire.commands import FOREVER, Claim
 from lessor.core.wire.inspection import ListBlockers
 from lessor.core.wire.requests import Request, StatusRequest
+from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Blocker, Blockers, Tombstone
 
 from ...support.fake_service import World
@@ -93,16 +94,19 @@ def test_waiters_learn_the_holder_with_few_queries():
     assert count(world, lambda message: type(message) is Request and type(message.operation) is ListBlockers) == 2
 
 
+CLAIM = Claim("default", (Resource(("x",)),), "me", b"", 0, 0, detached=False)
+
+
 @pytest.mark.parametrize(("cause", "word"), [(causes.RESTORED, "restore"), (causes.EXPIRED, "lock delay")])
 def test_a_block_is_told_from_a_holder(cause, word):
     tombstone = Tombstone(1, "h1:7", 1, 0, 0, 9, "", cause)
     blockers = (Blocker(0, 3, "hidden"), Blocker(0, 3, "lock_delay", ("x",), tombstones=(tombstone,)))
-    text, is_block = describe_blockers(Blockers(None, blockers, complete=True))
+    text, is_block = describe_blockers(Blockers(None, blockers, complete=True), CLAIM, [])
     assert is_block
     assert word in text
 
 
 def test_a_full_semaphore_is_blamed_on_its_limit_and_not_on_one_holder():
     blockers = (Blocker(0, 3, "capacity", ("gpus",), limit=4, units=3),)
-    text, is_block = describe_blockers(Blockers(None, blockers, complete=True))
+    text, is_block = describe_blockers(Blockers(None, blockers, complete=True), CLAIM, [])
     assert (text, is_block) == ("the semaphore 'gpus' has 3 of its 4 units in use", False)

@@ -76,7 +76,7 @@ def test_codes_from_the_service_become_readable_messages() -> None:
     assert str(failure_to_error(Failed(NAMESPACE_EXISTS, "", details))) == "namespace 'jobs' exists"
     assert str(failure_to_error(Failed(NAMESPACE_EXISTS, "as an older node says"))) == "as an older node says"
     denied = expand_reasons(Denied("", 0, 0, "", "default", (("a", "b"),)))
-    assert denied.reason == "something below 'a/b' in namespace 'default' is held or waited for"
+    assert denied.reason == "something below ('a', 'b') in namespace 'default' is held or waited for"
 
 
 # --- extensions ------------------------------------------------------------------------------------------------------
