@@ -12,7 +12,7 @@ import os
 import secrets
 import threading
 import weakref
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import ExitStack, closing
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,7 +21,7 @@ from typing import Final, Self
 import sqlite_utils
 
 from ..core.errors import ForeignDatabase
-from ..core.paxos.bootstrap import continued_state, single_server_state
+from ..core.state.machine import StateMachine
 from ..core.wire.codec import INT_MAX
 from ..platforms.file_locks import try_lock
 from ..platforms.fsync import sync_directory
@@ -80,8 +80,7 @@ class DataDirectory:
         *,
         joins: bool = False,
         store: StoreSpec | None = None,
-        tokens_above: int = 0,
-        counters_above: int = 0,
+        first_state: Callable[[int], StateMachine] | None = None,
     ) -> None:
         """Open the directory, creating it if necessary.
 
@@ -91,8 +90,8 @@ class DataDirectory:
             joins: if True and the directory is new, the node does not vote until a log entry makes it a member.
             store: where to keep the journal and the lease state instead of SQLite: a string as for `--store`, or the
                 factory of a key-value store.
-            tokens_above: where tokens start if the directory is new. All founders must get the same value.
-            counters_above: instead, for a single server, where both tokens and revisions start.
+            first_state: given the incarnation, returns the lease state that a new directory starts with instead of an
+                empty one. All founders must get the same state.
 
         Raises:
             BadRequest: `store` is invalid or cannot be loaded.
@@ -126,7 +125,7 @@ class DataDirectory:
             self._verify_members()
             self._roster = self._read_roster()
             if not self._roster:
-                self._create_databases(tokens_above, counters_above)
+                self._create_databases(first_state)
             self.open_journal().close()  # opening a database verifies it
             self.open_lease_tables().close()
             self._cleanup = cleanup.pop_all()
@@ -200,7 +199,7 @@ class DataDirectory:
             self._write_cluster(roster_sum=0)
         return owner
 
-    def _create_databases(self, tokens_above: int, counters_above: int) -> None:
+    def _create_databases(self, first_state: Callable[[int], StateMachine] | None) -> None:
         """Create the journal and the lease tables.
 
         Initialization is complete only once the node is in its own roster. Until then it has promised nothing, so files
@@ -208,13 +207,9 @@ class DataDirectory:
         """
         Journal.create(self._store, self._owner)
         LeaseTables.create(self._store, self._owner)
-        if (tokens_above or counters_above) and not self.joined:  # a node that joins copies its state
+        if first_state is not None and not self.joined:  # a node that joins copies its state
             with self.open_lease_tables() as tables:
-                tables.replace(
-                    single_server_state(self.identity.node, self.incarnation, counters_above)
-                    if counters_above
-                    else continued_state(tokens_above)
-                )
+                tables.replace(first_state(self.incarnation))
             log.info("%s was empty, so this is a new cluster, without any earlier leases or issued keys", self.path)
         sync_directory(self.path)
         self._write_roster(self.identity.node, self.incarnation)

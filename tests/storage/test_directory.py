@@ -8,6 +8,7 @@ import shutil
 import sqlite3
 import stat
 import threading
+from collections.abc import Callable
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +17,7 @@ from unittest import mock
 import pytest
 
 from lessor.core.errors import Corrupt, ForeignDatabase
+from lessor.core.paxos.bootstrap import continued_state
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire.codec import INT_MAX
 from lessor.storage.database import Schema
@@ -35,6 +37,10 @@ from .stores import MemoryStore, postgres_url
 
 SCHEMAS = {schema.kind: schema for schema in (NODE, JOURNAL, LEASES)}
 DATABASES = tuple(f"{kind}.db" for kind in SCHEMAS)
+
+
+def continuing(tokens_above: int) -> Callable[[int], StateMachine]:
+    return lambda _: continued_state(tokens_above)
 
 
 def remove(path: Path) -> None:
@@ -105,10 +111,10 @@ def test_an_interrupted_first_opening_does_not_lose_the_first_token(
     store = {"sqlite": None, "memory": MemoryStore().open}.get(backend)
     spec = postgres_url(request.getfixturevalue("server")) if backend == "postgresql" else store
     with mock.patch(f"lessor.storage.{step}", side_effect=KeyboardInterrupt), pytest.raises(KeyboardInterrupt):
-        DataDirectory(tmp_path, ALICE, store=spec, tokens_above=400)
+        DataDirectory(tmp_path, ALICE, store=spec, first_state=continuing(400))
     for tokens_above in (500, 600):
         with (
-            DataDirectory(tmp_path, ALICE, store=spec, tokens_above=tokens_above) as directory,
+            DataDirectory(tmp_path, ALICE, store=spec, first_state=continuing(tokens_above)) as directory,
             directory.open_lease_tables() as tables,
         ):
             assert tables.load().header.last_token == 500
@@ -119,7 +125,10 @@ def test_only_the_new_directory_of_a_founder_gets_a_first_token(tmp_path: Path, 
     """An existing one may have a journal that it has not applied yet, and would derive other tokens from it."""
     if not joins:
         DataDirectory(tmp_path, ALICE).close()
-    with DataDirectory(tmp_path, ALICE, joins=joins, tokens_above=500) as opened, opened.open_lease_tables() as tables:
+    with (
+        DataDirectory(tmp_path, ALICE, joins=joins, first_state=continuing(500)) as opened,
+        opened.open_lease_tables() as tables,
+    ):
         assert tables.load().applied_upto == 0
 
 

@@ -578,11 +578,11 @@ class ShellWorld(World):
         return False
 
     def open_directory(
-        self, path: Path, identity: Identity, *, joins: bool = False, store: None = None, **counters: int
+        self, path: Path, identity: Identity, *, joins: bool = False, store: None = None, first_state: None = None
     ) -> DataDirectory:
         """Open the data directory of a node. These nodes have no other store, and their tokens start at 1."""
         assert store is None
-        assert not any(counters.values())
+        assert first_state is None
         return WatchedDirectory(path, identity, self.running, joins=joins)
 
     def violation_error(self, guarantee: str, detail: str) -> Violation:
