@@ -13,6 +13,7 @@ from lessor.core.wire.messages import ReplaceState
 
 ENDPOINTS = {1: "tcp://a:1", 2: "tcp://b:1", 3: "tcp://c:1"}
 LONG = limits.BOOTSTRAP_LISTEN_MS
+WALL_MS = 1_800_000_000_000
 
 
 def nodes(*, cut=(), **third):
@@ -30,27 +31,27 @@ def nodes(*, cut=(), **third):
 
 
 def test_the_initial_state_lists_every_data_directory_and_is_written_once():
-    found = nodes()[1].bootstrap(500, 0, LONG)
+    found = nodes()[1].bootstrap(500, 0, LONG, WALL_MS)
     assert found.members.voters == tuple(Voter(node, at, 11 * node, 1) for node, at in ENDPOINTS.items())
     assert StateMachine.restore(initial_state(found).snapshot()).header.last_token == 500
     learner = Learner(1, (1, 2, 3), StateMachine(), 11, joined=True)
     assert not learner.membership.is_voter
     assert learner.step(found).writes == [ReplaceState()]
     assert learner.membership.is_voter
-    assert learner.step(nodes()[1].bootstrap(0, 0, LONG)).writes == []
+    assert learner.step(nodes()[1].bootstrap(0, 0, LONG, WALL_MS)).writes == []
     assert learner.state.header.last_token == 500
 
 
 @pytest.mark.parametrize("link", [(a, b) for a in ENDPOINTS for b in ENDPOINTS if a != b])
 def test_no_cluster_is_founded_while_any_node_cannot_reach_another(link):
-    blocker = nodes(cut=[link])[1].bootstrap(0, 0, LONG)
+    blocker = nodes(cut=[link])[1].bootstrap(0, 0, LONG, WALL_MS)
     assert f"node {link[1]} has not heard from node {link[0]}" in blocker
     assert f"node {link[0]} is running at {ENDPOINTS[link[0]]} and can reach node {link[1]}" in blocker
 
 
 def test_no_cluster_is_founded_on_stale_greetings_or_right_after_startup():
-    assert "has not heard" in nodes()[1].bootstrap(0, limits.HELLO_VALID_MS, LONG)
-    assert "is listening for an existing cluster" in nodes()[1].bootstrap(0, 0, LONG - 1)
+    assert "has not heard" in nodes()[1].bootstrap(0, limits.HELLO_VALID_MS, LONG, WALL_MS)
+    assert "is listening for an existing cluster" in nodes()[1].bootstrap(0, 0, LONG - 1, WALL_MS)
 
 
 @pytest.mark.parametrize(
@@ -64,27 +65,27 @@ def test_no_cluster_is_founded_on_stale_greetings_or_right_after_startup():
 )
 def test_members_with_different_configurations_are_refused(third, reason):
     with pytest.raises(BadRequest, match=reason):
-        nodes(**third)[1].bootstrap(0, 0, LONG)
+        nodes(**third)[1].bootstrap(0, 0, LONG, WALL_MS)
 
 
 def test_only_the_lowest_node_founds_and_only_within_the_limit():
     with pytest.raises(BadRequest, match="only node 1"):
-        nodes()[2].bootstrap(0, 0, LONG)
+        nodes()[2].bootstrap(0, 0, LONG, WALL_MS)
     with pytest.raises(BadRequest, match="--tokens-above must be at most"):
-        nodes()[1].bootstrap(limits.TOKENS_ABOVE_MAX + 1, 0, LONG)
+        nodes()[1].bootstrap(limits.TOKENS_ABOVE_MAX + 1, 0, LONG, WALL_MS)
 
 
 def test_a_node_contacted_by_an_existing_cluster_does_not_found_another():
     policy = PeerPolicy(NodeSettings(1, "test", "0", {1: "tcp://a:1"}, incarnation=11, joined=True))
     policy.bind(5)
     with pytest.raises(BadRequest, match="lessor member replace 1"):
-        Bootstrapper(policy).bootstrap(0, 0, LONG)
+        Bootstrapper(policy).bootstrap(0, 0, LONG, WALL_MS)
 
 
 def test_a_waiting_node_that_has_lost_its_cluster_option_does_not_found_a_cluster_of_one():
     policy = PeerPolicy(NodeSettings(1, "test", "0", {1: ""}, incarnation=11, joined=True))
     with pytest.raises(BadRequest, match="Start every node with --join"):
-        Bootstrapper(policy).bootstrap(0, 0, LONG)
+        Bootstrapper(policy).bootstrap(0, 0, LONG, WALL_MS)
     assert "--cluster MEMBERS --join" in policy.address_mismatches()[0]
 
 
@@ -100,4 +101,4 @@ def test_a_single_server_that_a_cluster_has_contacted_does_not_found_another():
     policy = PeerPolicy(NodeSettings(1, "test", "0", {1: ""}, incarnation=11, joined=True, awaits_init=True))
     policy.bind(5)
     with pytest.raises(BadRequest, match="lessor member replace 1"):
-        Bootstrapper(policy).bootstrap(0, 0, LONG)
+        Bootstrapper(policy).bootstrap(0, 0, LONG, WALL_MS)
