@@ -1,6 +1,8 @@
 """Fixtures for CLI tests: a terminal of fixed width, and a single-node service."""
 
+import uuid
 from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -13,14 +15,18 @@ from ..support.waiting import until
 from .commands import Run, run_main
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "shared_node: `service` is the module's node, with a namespace for each test")
+    config.addinivalue_line("markers", "own_node: overrides `shared_node`, for a test that looks beyond its namespace")
+
+
 @pytest.fixture(autouse=True)
 def _fixed_width(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("COLUMNS", "100")
 
 
-@pytest.fixture
-def service() -> Iterator[str]:
-    """The endpoint of an in-process service. Each test gets its own, so leaked leases cannot block other tests."""
+@contextmanager
+def _running_node() -> Iterator[str]:
     with lessor.embedded() as node:
 
         def is_ready() -> bool:  # the status lags behind the log entry that assigns the cluster ID
@@ -29,6 +35,26 @@ def service() -> Iterator[str]:
 
         until(is_ready, "the node leads, and reports its cluster's identity")
         yield node.endpoints
+
+
+@pytest.fixture(scope="module")
+def _shared_node() -> Iterator[str]:
+    with _running_node() as endpoint:
+        yield endpoint
+
+
+@pytest.fixture
+def service(request: pytest.FixtureRequest) -> Iterator[str]:
+    """The endpoint of an in-process service, on which leaked leases cannot block other tests.
+
+    Each test gets its own node. With the mark `shared_node`, it gets a URL with its own namespace instead.
+    """
+    if request.node.get_closest_marker("shared_node") and not request.node.get_closest_marker("own_node"):
+        url = request.getfixturevalue("_shared_node").replace("tcp:", "lessor:")
+        yield f"{url}/test-{uuid.uuid4().hex[:8]}"
+    else:
+        with _running_node() as endpoint:
+            yield endpoint
 
 
 @pytest.fixture

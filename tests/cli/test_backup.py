@@ -28,7 +28,7 @@ from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, Run
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.shared_node]
 
 SINGLE_NODE = "1=tcp://127.0.0.1:1"
 
@@ -54,6 +54,7 @@ def backup(service: str, client: lessor.Client, run: Run, tmp_path: Path) -> Ite
         client.delete_semaphore("workers")
 
 
+@pytest.mark.own_node
 def test_restored_cluster_keeps_its_state_and_issues_higher_tokens(
     backup: Path, client: lessor.Client, restore: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -70,6 +71,7 @@ def test_restored_cluster_keeps_its_state_and_issues_higher_tokens(
         assert status.identity == result.json["cluster_id"]
 
 
+@pytest.mark.own_node
 def test_a_restored_cluster_grants_nothing_until_the_longest_lease_is_over(
     backup: Path, restore: Callable[..., Any], tmp_path: Path
 ) -> None:
@@ -79,6 +81,7 @@ def test_a_restored_cluster_grants_nothing_until_the_longest_lease_is_over(
 
 
 @pytest.mark.deep
+@pytest.mark.own_node
 def test_three_nodes_start_from_a_backup_of_another_cluster(backup: Path, run: Run, tmp_path: Path) -> None:
     endpoints = free_endpoints(3)
     cluster = ",".join(f"{node}={endpoint}" for node, endpoint in endpoints.items())
@@ -96,6 +99,7 @@ def test_three_nodes_start_from_a_backup_of_another_cluster(backup: Path, run: R
             )
 
 
+@pytest.mark.own_node
 def test_longest_lease_is_required_and_the_error_suggests_a_value(backup: Path, restore: Callable[..., Any]) -> None:
     result = restore(backup)
     assert result.code == exit_codes.USAGE
@@ -161,6 +165,7 @@ def test_backup_dated_in_the_future_is_reported_as_a_clock_error(backup: Path, r
     assert "is dated in the future; correct this machine's clock" in restore(backup, "--longest-lease", "0").err
 
 
+@pytest.mark.own_node
 def test_a_full_disk_leaves_no_part_of_a_file_or_directory(
     backup: Path, service: str, run: Run, restore: Callable[..., Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -184,6 +189,7 @@ def test_a_full_disk_leaves_no_part_of_a_file_or_directory(
     assert (result.code, list((tmp_path / "new").iterdir())) == (exit_codes.FAILED, [])
 
 
+@pytest.mark.own_node
 def test_an_interrupt_leaves_nothing_behind(
     backup: Path, service: str, run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -207,6 +213,7 @@ def test_backup_is_readable_only_by_its_owner(backup: Path) -> None:
     assert backup.stat().st_mode & 0o777 == 0o600
 
 
+@pytest.mark.own_node
 def test_second_line_of_a_backup_describes_its_contents(backup: Path, service: str) -> None:
     (status,) = query_status([service], timeout=60).responses
     header = json.loads(backup.read_bytes().split(b"\n")[1])

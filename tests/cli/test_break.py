@@ -14,6 +14,8 @@ from lessor.client.states import Loss
 from ..support.waiting import until
 from .commands import Run
 
+pytestmark = pytest.mark.shared_node
+
 
 @pytest.fixture
 def terminal_input(monkeypatch: pytest.MonkeyPatch) -> io.StringIO:
@@ -24,6 +26,7 @@ def terminal_input(monkeypatch: pytest.MonkeyPatch) -> io.StringIO:
     return stream
 
 
+@pytest.mark.own_node
 def test_break_by_name_ends_the_lease_and_the_holder_learns_why(service: str, client: lessor.Client, run: Run) -> None:
     lease = client.acquire("x", ttl=60)
     result = run("break", "x", "--reason", "host h7 is gone", "--yes", "--endpoints", service)
@@ -48,6 +51,7 @@ def test_break_by_token_works_across_namespaces(service: str, run: Run) -> None:
         assert eve.validate(lease.token) is None
 
 
+@pytest.mark.own_node
 def test_break_of_a_name_with_several_holders_lists_their_tokens(service: str, client: lessor.Client, run: Run) -> None:
     first, second = client.acquire(read("shared")), client.acquire(read("shared"))
     result = run("break", "shared", "--reason", "r", "--yes", "--endpoints", service)
@@ -59,6 +63,7 @@ def test_break_of_a_name_with_several_holders_lists_their_tokens(service: str, c
         lease.release()
 
 
+@pytest.mark.own_node
 def test_break_does_not_end_a_lease_on_a_path_below(service: str, client: lessor.Client, run: Run) -> None:
     with client.lock(("top", "part")) as lease:
         result = run("break", "top", "--reason", "r", "--yes", "--endpoints", service)
@@ -90,7 +95,7 @@ def test_break_asks_for_a_confirmation_on_a_terminal(
     terminal_input.write(typed)
     terminal_input.seek(0)
     result = run("break", "asked", "--reason", "r", "--endpoints", service)
-    assert f"lease on 'asked' in namespace 'default' (tester, token {lease.token})" in result.err
+    assert f"lease on 'asked' in namespace '{client.namespace}' (tester, token {lease.token})" in result.err
     assert "An unreachable holder keeps working until then. Break the lease? [y/N]" in result.err
     assert result.code == (exit_codes.OK if broken else exit_codes.FAILED)
     assert (client.validate(lease.token) is None) == broken

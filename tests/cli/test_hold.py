@@ -13,7 +13,7 @@ from ..support.platforms import needs_linux
 from ..support.progress import without_progress
 from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, read_until, run_process
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.shared_node]
 
 
 def hold(service: str, *args: str) -> tuple[str, ...]:

@@ -10,6 +10,8 @@ from lessor.cli import exit_codes
 from ..support.waiting import until
 from .commands import Run
 
+pytestmark = pytest.mark.shared_node
+
 KEYS = {
     "name",
     "path",
@@ -54,6 +56,7 @@ def waiter(client: lessor.Client, lease: lessor.Lease) -> threading.Thread:
     return thread
 
 
+@pytest.mark.own_node
 def test_show_prints_everything_about_a_lease(
     service: str, lease: lessor.Lease, waiter: threading.Thread, run: Run
 ) -> None:
@@ -77,6 +80,7 @@ def test_show_prints_everything_about_a_lease(
     waiter.join(60)
 
 
+@pytest.mark.own_node
 def test_show_of_a_free_name_fails_with_the_same_json_keys(service: str, run: Run) -> None:
     result = run("show", "free", "--json", "--endpoints", service)
     assert result.code == exit_codes.FAILED
@@ -113,6 +117,7 @@ def test_ls_lists_every_lease_by_name(service: str, client: lessor.Client, run: 
         assert [line.split()[0] for line in lines] == ["a", "b"]
 
 
+@pytest.mark.own_node
 def test_ls_lists_one_namespace_unless_all_is_given(service: str, client: lessor.Client, run: Run) -> None:
     with lessor.connect(service, namespace="other") as elsewhere, client.lock("here"), elsewhere.lock("there"):
 

@@ -21,6 +21,8 @@ from ..support.platforms import require_linux
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until
 
+pytestmark = pytest.mark.shared_node
+
 # A step of a script. It prints its parent's PID and then the name of each signal, and exits when its input ends.
 STEP = """
 import os, signal, sys, threading

@@ -7,7 +7,7 @@ import lessor
 from ..support.progress import without_progress
 from .commands import Run, run_process
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.shared_node]
 
 HINT = "is treated as a plain name; pass --path if you mean the path '/users/42', which is in use"
 

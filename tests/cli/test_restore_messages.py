@@ -15,6 +15,8 @@ from lessor.cli import exit_codes
 from ..support.sockets import free_endpoints
 from .commands import Run, run_process
 
+pytestmark = pytest.mark.shared_node
+
 
 @pytest.fixture
 def restore(service: str, endpoint: str, run: Run, tmp_path: Path) -> list[str]:
@@ -37,6 +39,7 @@ def test_restore_warns_what_must_be_stopped_first(
 
 @pytest.mark.system
 @pytest.mark.deep
+@pytest.mark.own_node
 def test_lock_says_that_the_cluster_was_restored(restore: list[str], endpoint: str, run: Run, tmp_path: Path) -> None:
     assert run(*restore).code == exit_codes.OK
     with Node(NodeConfig(1, {1: endpoint}, tmp_path / "node1")).start():
@@ -67,6 +70,7 @@ def test_restore_lists_all_missing_options_at_once(run: Run) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.own_node
 def test_the_pause_is_not_counted_as_a_lapsed_lease(
     restore: list[str], endpoint: str, run: Run, tmp_path: Path
 ) -> None:
@@ -81,6 +85,7 @@ def test_the_pause_is_not_counted_as_a_lapsed_lease(
 
 @pytest.mark.system
 @pytest.mark.deep
+@pytest.mark.own_node
 def test_doctor_names_separate_restores(restore: list[str], run: Run, tmp_path: Path) -> None:
     endpoints = free_endpoints(2)
     members = ",".join(f"{node}={endpoint}" for node, endpoint in endpoints.items())

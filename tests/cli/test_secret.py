@@ -43,6 +43,16 @@ def node(monkeypatch):
         yield node
 
 
+@pytest.fixture(scope="module")
+def shared_url():
+    """The URL of a node with the secret, for tests that change nothing."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("LESSOR_SECRET", SECRET)
+        node = lessor.embedded()
+    with node:
+        yield node.endpoints.replace("tcp", "lessor") + "/shop"
+
+
 @pytest.fixture
 def line(node, run):
     issued = run("keys", "issue", "shop")
@@ -164,8 +174,8 @@ MATERIALS = {
 
 @pytest.mark.parametrize("material", MATERIALS.values(), ids=MATERIALS)
 @pytest.mark.parametrize("variable", ["LESSOR_KEY", "LESSOR_KEYS", "LESSOR_SECRET", "LESSOR_SECRET_FILE"])
-def test_a_misplaced_secret_is_not_repeated(node, run, monkeypatch, caplog, tmp_path, variable, material):
-    monkeypatch.delenv("LESSOR_SECRET")
+def test_a_misplaced_secret_is_not_repeated(shared_url, run, monkeypatch, caplog, tmp_path, variable, material):
+    monkeypatch.setenv("LESSOR_ENDPOINTS", shared_url)
     monkeypatch.setenv(variable, material)
     commands = [["config", "show"], ["config", "show", "lock", "--json"], ["config", "show", "serve"]]
     calls = [lambda: make_app(None), lambda: lessor.embedded(tmp_path, keys=material)]

@@ -13,6 +13,8 @@ from lessor.client.resources import ResourceSpec, read, units, write
 from ..support.waiting import until
 from .commands import Run
 
+pytestmark = pytest.mark.shared_node
+
 
 @pytest.fixture
 def other(service: str) -> Iterator[lessor.Client]:

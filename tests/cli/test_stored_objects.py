@@ -13,6 +13,8 @@ from lessor.client.resources import units
 
 from .commands import CliResult, Run
 
+pytestmark = pytest.mark.shared_node
+
 
 @pytest.fixture
 def cli(service: str, run: Run) -> Run:
@@ -29,6 +31,7 @@ def check_refused(result: CliResult, *fragments: str) -> None:
 # --- semaphores ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.own_node
 def test_a_semaphore_is_created_listed_updated_and_deleted(client: lessor.Client, cli: Run) -> None:
     assert "created: semaphore 'seats'" in cli("semaphore", "create", "seats", "--limit", "4", "--data", "row 1").out
     check_refused(
@@ -79,6 +82,7 @@ def test_commands_on_a_missing_semaphore_report_what_to_do(cli: Run) -> None:
 # --- pins ------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.own_node
 def test_a_name_is_pinned_and_unpinned(cli: Run) -> None:
     assert cli("pin", "--path", "users/42", "ops").out == "pinned: '/users/42' in namespace 'default' by ops\n"
     assert cli("pin", "--path", "users/42", "ops", "--json").json["changed"] is False
@@ -95,6 +99,7 @@ def test_a_name_is_pinned_and_unpinned(cli: Run) -> None:
 # --- registers -------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.own_node
 def test_a_register_is_written_under_a_token_and_read_without_one(client: lessor.Client, cli: Run) -> None:
     with client.lock("state") as lease:
         token = ("--token", str(lease.token))
@@ -151,6 +156,7 @@ def test_register_put_stores_binary_data_from_stdin(
 # --- namespaces ------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.own_node
 def test_a_namespace_is_created_altered_described_and_dropped(cli: Run) -> None:
     created = cli("namespace", "create", "reports", "--default-ttl", "30s", "--lock-delay", "5s", "--json").json
     assert (created["default_ttl"], created["lock_delay"], created["ttl_max"], created["created"]) == (30, 5, 0, True)
@@ -188,6 +194,7 @@ def test_forced_drop_of_a_namespace_needs_a_confirmation(service: str, cli: Run)
 # --- sessions --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.own_node
 def test_sessions_are_listed_with_their_number_of_leases(service: str, cli: Run) -> None:
     with (
         lessor.connect(service, "apart", holder="w7", description="worker 7", session_timeout=20) as worker,

@@ -16,6 +16,8 @@ from ..support.names import ESCAPED_NAME, UNICODE_NAME
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until
 
+pytestmark = pytest.mark.shared_node
+
 
 def assert_escaped(text):
     assert ESCAPED_NAME in text
@@ -53,6 +55,7 @@ def test_json_is_exact(service, client, run):
         assert run("show", UNICODE_NAME, "--endpoints", service, "--json").json["path"] == [UNICODE_NAME]
 
 
+@pytest.mark.own_node
 def test_top(service, client, run, monkeypatch):
     pytest.importorskip("rich")
     monkeypatch.setenv("COLUMNS", "300")
@@ -89,6 +92,7 @@ def test_the_audit_log_is_escaped(caplog):
 
 
 @pytest.mark.system
+@pytest.mark.own_node
 def test_the_name_survives_a_backup_and_a_restore(service, client, run, tmp_path):
     client.create_semaphore(UNICODE_NAME, 4)
     backup, into = str(tmp_path / "backup"), str(tmp_path / "new")
