@@ -86,12 +86,18 @@ def read_registers(file: Path) -> list[bytes]:
     return [record.data for record in StateMachine.restore(read_backup(file)[1]).registers.table.records()]
 
 
-@pytest.fixture
-def stopped_node(data: Path) -> Path:
-    """The directory of a node that has one register."""
+@pytest.fixture(scope="module")
+def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    data = tmp_path_factory.mktemp("original") / "1"
     with lessor.embedded(data) as node:
         write_register(node.endpoints)
     return data
+
+
+@pytest.fixture
+def stopped_node(original: Path, data: Path) -> Path:
+    """The directory of a node that has one register. It is a copy, which the test may damage."""
+    return shutil.copytree(original, data)
 
 
 def test_the_survivor_of_three_nodes_becomes_a_new_cluster(save: Save, file: Path, run: Run, tmp_path: Path) -> None:

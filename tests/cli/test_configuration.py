@@ -2,6 +2,7 @@
 
 import argparse
 import codecs
+import functools
 from pathlib import Path
 
 import pytest
@@ -27,11 +28,13 @@ version = 7
 """
 
 
+full_parser = functools.cache(build_parser)
+
+
 def parse(path: Path, *arguments: str) -> argparse.Namespace:
     """Parse a command line, taking the remaining options from the file at `path`."""
-    parser = build_parser()
-    options = parser.parse_args(arguments)
-    options.parser.resolve_options(options, load_config(str(path), parser))
+    options = build_parser(arguments[0]).parse_args(arguments)
+    options.parser.resolve_options(options, load_config(str(path), full_parser()))
     return options
 
 

@@ -26,7 +26,7 @@ from ..support.sockets import free_port
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, read_until, run_process, wait_for_file
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.shared_node]
 
 # Writes its own and its child's PID to a file. Both ignore SIGTERM and run until they are killed.
 STUBBORN = """
@@ -69,6 +69,7 @@ def test_command_killed_by_a_signal_exits_with_128_plus_the_signal(service: str)
     assert result.code == exit_codes.SIGNALLED + signal.SIGKILL
 
 
+@pytest.mark.own_node
 def test_the_command_gets_the_standard_streams_and_its_token(service: str, client: lessor.Client) -> None:
     with client.lock("x") as before:
         pass
@@ -118,9 +119,9 @@ def test_lock_takes_units_of_a_semaphore_while_some_are_free(service: str, clien
         assert "(3 of 4 units, token" in result.err
 
 
-def test_a_refusal_of_the_service_has_its_own_exit_code(service: str, tmp_path: Path) -> None:
+def test_a_refusal_of_the_service_has_its_own_exit_code(service: str, run: Run, tmp_path: Path) -> None:
     """Exit code 1 would be indistinguishable from the command's own."""
-    result = run_process(*lock(service, "none", "--count", "1", "-E", "0"), "touch", str(tmp_path / "ran"))
+    result = run(*lock(service, "none", "--count", "1", "-E", "0"), "touch", str(tmp_path / "ran"))
     assert result.code == exit_codes.USAGE
     assert "no semaphore 'none'" in result.err
     assert not (tmp_path / "ran").exists()
@@ -181,11 +182,11 @@ def test_the_reason_for_stopping_uses_the_clock_of_the_lease(
     lease.release()
 
 
-def test_lock_reports_a_name_closed_by_the_lock_delay(service: str, client: lessor.Client) -> None:
+def test_lock_reports_a_name_closed_by_the_lock_delay(service: str, client: lessor.Client, run: Run) -> None:
     client.create_namespace("delayed", lock_delay=60)
     with lessor.connect(service, "delayed") as delayed:
         client.break_lease(delayed.acquire("x").token, "gone")
-        result = run_process(*lock(service, "x", "--namespace", "delayed", "--timeout", "0"), "true")
+        result = run(*lock(service, "x", "--namespace", "delayed", "--timeout", "0"), "true")
     assert result.code == exit_codes.NOT_ACQUIRED
     assert "after its last lease expired or was broken (lock delay)" in result.err
 

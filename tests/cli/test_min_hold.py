@@ -17,7 +17,7 @@ from ..support.progress import without_progress
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, CliResult, Run, finish, lessor_process, run_process
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.shared_node]
 
 RAN = CliResult(0, "ran\n", "")
 SKIPPED = CliResult(exit_codes.NOT_ACQUIRED, "", "")
@@ -43,11 +43,11 @@ def running(service: str, *options: str) -> "Iterator[subprocess.Popen[str]]":
             finish(process)
 
 
-def test_a_short_job_is_not_repeated_by_a_host_that_starts_late(service: str, client: lessor.Client) -> None:
+def test_a_short_job_is_not_repeated_by_a_host_that_starts_late(service: str, client: lessor.Client, run: Run) -> None:
     assert run_process(*job(service, "backup", "--holder", "early")) == RAN
     assert client.describe("backup") == []
     assert run_process(*job(service, "backup", "-E", "0")) == CliResult(0, "", "")
-    late = run_process(*job(service, "backup", "--no-quiet"))
+    late = run(*job(service, "backup", "--no-quiet"))
     assert (late.code, late.out) == (exit_codes.NOT_ACQUIRED, "")
     assert without_progress(late.err).startswith("lessor lock: skipped 'backup': early started it ")
 
@@ -110,9 +110,9 @@ def test_ctrl_c_while_waiting_does_not_count_as_a_start(service: str, client: le
     assert client.describe("backup.started") == []
 
 
-def test_the_marker_is_shared_with_singleton(service: str, client: lessor.Client) -> None:
+def test_the_marker_is_shared_with_singleton(service: str, client: lessor.Client, run: Run) -> None:
     assert client.singleton("python-first", min_hold="1h")(lambda: "ran")() == "ran"
-    assert run_process(*job(service, "python-first")) == SKIPPED
+    assert run(*job(service, "python-first")) == SKIPPED
     assert run_process(*job(service, "--path", "jobs/shell-first")) == RAN
     assert client.singleton(("jobs", "shell-first"), min_hold="1h")(lambda: "ran")() is lessor.recipes.SKIPPED
 
@@ -186,6 +186,7 @@ def test_only_a_lease_on_the_job_itself_causes_a_quiet_skip(service: str, client
         assert "'jobs' is held by" in run(*job(service, "--path", "/jobs/backup")).err
 
 
+@pytest.mark.own_node
 def test_commands_point_to_the_marker_and_to_a_way_to_rerun(service: str, client: lessor.Client, run: Run) -> None:
     client.singleton("backup", min_hold="1h")(lambda: None)()
     (marker,) = client.describe("backup.started")

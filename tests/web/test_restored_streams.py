@@ -1,10 +1,11 @@
 """Every way to read events tells a new history, as after a restore or a lost disk, from a gap in the same one."""
 
+import io
 import json
 import os
 import sys
 from collections.abc import Iterator
-from contextlib import closing
+from contextlib import closing, redirect_stdout
 from http.client import HTTPConnection
 from itertools import takewhile
 from pathlib import Path
@@ -14,6 +15,7 @@ import pytest
 
 import lessor
 from lessor.actors.node import Node, NodeConfig
+from lessor.cli.app import main
 from lessor.cli.commands.top.poller import ClusterPoller
 
 from ..cli.commands import finish, lessor_process, serving
@@ -35,9 +37,9 @@ class Restored(NamedTuple):
 
 
 def run_lessor(*arguments: str) -> str:
-    result = finish(lessor_process(*arguments))
-    assert result.code == 0, result.err
-    return result.out
+    with redirect_stdout(io.StringIO()) as output:
+        assert main(arguments) == 0
+    return output.getvalue()
 
 
 @pytest.fixture(scope="module")
