@@ -12,7 +12,7 @@ from lessor.testing.local_cluster import LocalCluster
 
 from ..support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.deep]
+pytestmark = pytest.mark.system
 
 
 class Grants:
@@ -54,6 +54,7 @@ def all_held(endpoints: str) -> dict[str, int]:
         return {lease.name: lease.token for lease in client.leases()}
 
 
+@pytest.mark.deep
 def test_acknowledged_grants_survive_the_kill_of_any_node(cluster: LocalCluster, rng: random.Random) -> None:
     """P2, P5: each node in turn gets SIGKILL at a random moment, while leases are granted."""
     with Grants(cluster.endpoints, "a") as one, Grants(cluster.endpoints, "b") as two:
@@ -70,6 +71,7 @@ def test_acknowledged_grants_survive_the_kill_of_any_node(cluster: LocalCluster,
     assert len(set(held.values())) == len(held), "no token was given twice"
 
 
+@pytest.mark.deep
 def test_acknowledged_grants_survive_the_kill_of_all_nodes(cluster: LocalCluster) -> None:
     """P2, P5: also if no node is left for a moment."""
     acknowledged: dict[str, int] = {}
@@ -97,6 +99,7 @@ def test_two_of_three_nodes_are_enough(cluster: LocalCluster, client: lessor.Cli
         assert client.describe("x")[0].token == lease.token
 
 
+@pytest.mark.deep
 def test_one_of_three_nodes_grants_nothing_and_reports_it_in_time(cluster: LocalCluster, client: lessor.Client) -> None:
     """P9: the client gets an error, and does not wait forever."""
     lease = client.acquire("x", ttl=60)
@@ -114,6 +117,7 @@ def test_one_of_three_nodes_grants_nothing_and_reports_it_in_time(cluster: Local
     assert client.describe("x")[0].token == lease.token
 
 
+@pytest.mark.deep
 def test_a_follower_catches_up_after_the_journal_was_truncated(cluster: LocalCluster, client: lessor.Client) -> None:
     """P1: it receives a snapshot, and then the rest from the journals of the others."""
     follower = next(node for node in cluster.nodes if node != cluster.wait_for_leader())
@@ -132,6 +136,7 @@ def test_a_follower_catches_up_after_the_journal_was_truncated(cluster: LocalClu
     assert client.describe("kept")[0].token == kept.token
 
 
+@pytest.mark.deep
 def test_a_node_that_was_paused_catches_up(cluster: LocalCluster, client: lessor.Client) -> None:
     """P1: its connections stay open meanwhile, as after a network failure."""
     follower = next(node for node in cluster.nodes if node != cluster.wait_for_leader())
