@@ -43,6 +43,7 @@ poll_and_print()
 
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="other allocators release memory differently")
 @needs_linux("/proc")
+@pytest.mark.slow
 def test_freed_memory_below_a_live_allocation_is_returned_after_a_flood() -> None:
     before, after = map(int, subprocess.check_output([sys.executable, "-c", TRIMMING], timeout=120).split())
     assert before > 100
@@ -66,6 +67,7 @@ sys.exit(main())
 """
 
 
+@pytest.mark.slow
 def test_serve_trims_the_heap_after_a_flood(tmp_path) -> None:
     options = ["--node-id", "1", "--cluster", f"1={free_endpoints(1)[1]}", "--data", str(tmp_path / "data")]
     assert subprocess.call([sys.executable, "-c", SERVING, "serve", *options], timeout=60) == 42

@@ -252,6 +252,7 @@ def test_backup_restarts_when_its_source_node_dies(tmp_path: Path, monkeypatch: 
         assert StateMachine.restore(data).semaphores.table.records()
 
 
+@pytest.mark.slow
 def test_a_restore_lists_the_keys_that_it_brings_back(
     run: Run, restore: Callable[..., Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

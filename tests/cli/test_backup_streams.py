@@ -37,6 +37,7 @@ def terminal() -> Iterator[int]:
         os.close(end)
 
 
+@pytest.mark.slow
 def test_a_backup_is_piped_into_a_restore(service: str, tmp_path: Path) -> None:
     backup = lessor_process("backup", "--json", "-", "--endpoints", service, cwd=tmp_path)
     restored = run_process("restore", "-", *RESTORE_ARGS, "--into", "new", "--json", stdin=backup.stdout, cwd=tmp_path)
@@ -45,6 +46,7 @@ def test_a_backup_is_piped_into_a_restore(service: str, tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["new"]
 
 
+@pytest.mark.slow
 def test_link_to_stdout_is_streamed_even_if_stdout_is_a_file(service: str, tmp_path: Path) -> None:
     (tmp_path / "link").symlink_to("/dev/stdout")
     with (tmp_path / "file").open("w+b") as file:
@@ -70,6 +72,7 @@ def test_pipe_reader_gets_eof_if_the_backup_fails(pipe: Path, run: Run) -> None:
         assert (result.code, reader.result(60)) == (exit_codes.UNAVAILABLE, b"")
 
 
+@pytest.mark.slow
 def test_closed_pipe_is_an_error(service: str) -> None:
     reader, writer = os.pipe()
     os.close(reader)

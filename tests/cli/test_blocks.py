@@ -100,6 +100,7 @@ def test_breaking_by_token_reports_the_lock_delay_of_another_namespace(client, c
 
 
 @pytest.mark.system
+@pytest.mark.slow
 def test_ending_the_pause_names_the_namespaces_that_are_still_blocked(client, cli, restore):
     client.acquire("long", 7200)
     restore("--longest-lease", "1h")
@@ -161,6 +162,7 @@ def test_a_lock_delay_on_a_marker_is_explained_for_its_job(client: lessor.Client
 
 
 @pytest.mark.parametrize(("name", "pinned"), [("a", ("a", "b")), ("job", ("job.started",))])
+@pytest.mark.slow
 def test_a_pin_that_keeps_an_overdue_lease_is_named(
     service: str, client: lessor.Client, cli: Run, name: str, pinned: tuple[str, ...]
 ) -> None:
@@ -195,6 +197,7 @@ def test_the_holds_and_the_pause_after_a_restore_can_be_ended(
 
 
 @pytest.mark.system
+@pytest.mark.slow
 def test_a_restored_marker_holds_off_its_job_until_it_is_broken(
     client: lessor.Client, cli: Run, restore: Restore, endpoint: str
 ) -> None:

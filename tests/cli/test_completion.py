@@ -62,6 +62,7 @@ def require_shell(shell: str) -> str:
 
 
 @pytest.mark.parametrize("shell", SHELLS)
+@pytest.mark.slow
 def test_tab_completes_what_is_typed(shell: str, folder: Path, run: Run) -> None:
     program, (options, prepare) = require_shell(shell), SHELLS[shell]
     script = write_script(shell, folder, run)
@@ -88,6 +89,7 @@ def test_tab_completes_what_is_typed(shell: str, folder: Path, run: Run) -> None
 
 
 @pytest.mark.parametrize(("typed", "expected"), TYPED)
+@pytest.mark.slow
 def test_fish_completes(typed: str, expected: list[str], folder: Path, run: Run) -> None:
     fish = require_shell("fish")
     script = write_script("fish", folder, run)

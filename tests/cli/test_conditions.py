@@ -103,6 +103,7 @@ def test_nodes_that_wait_for_init(deployment: Deployment) -> None:
     assert "`lessor init`" in deployment.command("ls", "--request-timeout", "0.5").err
 
 
+@pytest.mark.slow
 def test_a_client_without_a_leader_leaves_recovery_advice_to_doctor(deployment: Deployment) -> None:
     """The error names a cause only if the node's status arrives in time, and gives the same advice either way."""
     deployment.start(1)
@@ -138,6 +139,7 @@ def test_lock_gives_no_recovery_advice_while_it_is_still_trying(deployment: Depl
 
 @pytest.mark.usefixtures("long_outage")
 @pytest.mark.parametrize("command", ["ls", "backup"])
+@pytest.mark.slow
 def test_a_failed_command_gives_recovery_advice_once(deployment: Deployment, tmp_path: Path, command: str) -> None:
     deployment.start(1)
     deployment.expect_condition(1, "no_majority", "`lessor backup FILE --from-data DIR`", ready=False)
@@ -206,6 +208,7 @@ def test_a_second_cluster_at_the_address_of_a_member(deployment: Deployment, mon
         first.stop()
 
 
+@pytest.mark.slow
 def test_names_that_are_closed_after_a_restore(deployment: Deployment) -> None:
     deployment.start(1, size=1)
     until(lambda: query_status(deployment.endpoints).healthy, "a leader")
@@ -312,6 +315,7 @@ def test_a_store_that_hangs_while_the_cluster_is_idle(deployment: Deployment, mo
         unblock.set()
 
 
+@pytest.mark.slow
 def test_a_node_notifies_systemd_before_it_has_a_leader(tmp_path: Path) -> None:
     members = ",".join(f"{node}={endpoint}" for node, endpoint in free_endpoints(3).items())
     args = ("serve", "--node-id", "1", "--cluster", members, "--data", str(tmp_path))

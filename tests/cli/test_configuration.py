@@ -11,6 +11,7 @@ from lessor.cli import exit_codes
 from lessor.cli.app import build_parser
 from lessor.cli.config import load_config
 
+from ..support.tiers import mostly_slow
 from .commands import DEAD_ENDPOINT, Run
 
 FILE = """\
@@ -73,15 +74,17 @@ def test_a_general_option_in_the_file_does_not_affect_bench(tmp_path: Path) -> N
 
 @pytest.mark.parametrize(
     "contents",
-    [
-        codecs.BOM_UTF8 + FILE.encode(),
-        codecs.BOM_UTF16_LE + FILE.encode("utf-16-le"),
-        codecs.BOM_UTF16_BE + FILE.encode("utf-16-be"),
-        FILE.replace("\n", "\r\n").encode(),
-        FILE.replace("\n", "\r").encode(),
-        FILE.replace("node-id", "Node_ID").replace("serve", "Serve").replace("true", "True").encode(),
-        FILE.replace(" = ", "\u00a0=\u00a0").encode(),
-    ],
+    mostly_slow(
+        [
+            codecs.BOM_UTF8 + FILE.encode(),
+            codecs.BOM_UTF16_LE + FILE.encode("utf-16-le"),
+            codecs.BOM_UTF16_BE + FILE.encode("utf-16-be"),
+            FILE.replace("\n", "\r\n").encode(),
+            FILE.replace("\n", "\r").encode(),
+            FILE.replace("node-id", "Node_ID").replace("serve", "Serve").replace("true", "True").encode(),
+            FILE.replace(" = ", "\u00a0=\u00a0").encode(),
+        ]
+    ),
     ids=["UTF-8 with a mark", "UTF-16", "big UTF-16", "Windows", "old Mac", "letter case", "hard spaces"],
 )
 def test_the_encoding_of_the_file_does_not_matter(contents: bytes, config: Path, run: Run) -> None:

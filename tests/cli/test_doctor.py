@@ -452,12 +452,14 @@ def test_a_mismatch_in_strict_namespaces_is_a_fault() -> None:
 
 
 @pytest.mark.parametrize("strict", [False, True])
+@pytest.mark.slow
 def test_a_node_reports_whether_its_namespaces_are_strict(*, strict: bool) -> None:
     with lessor.embedded(strict_namespaces=strict) as node:
         (response,) = query_status([node.endpoints], 60).responses
     assert response.counter("strict_namespaces", -1) == strict
 
 
+@pytest.mark.slow
 def test_two_servers_behind_one_name_are_reported(doctor: Callable[..., CliResult], service: str, monkeypatch) -> None:
     require_linux("a second loopback address")
     port = service.rpartition(":")[2]

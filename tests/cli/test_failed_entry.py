@@ -97,6 +97,7 @@ def test_a_backup_from_the_data_of_a_failed_node_ends_before_the_entry(size, run
     check_cluster(endpoints, tmp_path / "new", token)
 
 
+@pytest.mark.slow
 def test_a_cluster_that_0_6_0_has_stopped_starts_after_an_upgrade(tmp_path):
     old = importlib.import_module(f"{import_release('0.6.0', tmp_path / 'release')}.actors.node")
     endpoints = free_endpoints(3)
@@ -106,6 +107,7 @@ def test_a_cluster_that_0_6_0_has_stopped_starts_after_an_upgrade(tmp_path):
 
 
 @pytest.mark.parametrize("is_postponed", [False, True])
+@pytest.mark.slow
 def test_a_restart_gets_past_a_failed_query(is_postponed, tmp_path, monkeypatch):
     endpoints = free_endpoints(1)
     monkeypatch.setattr(AccessControl, "page", lambda *_: 1 / 0)

@@ -11,6 +11,7 @@ from lessor.cli import exit_codes
 
 from ..support.platforms import needs_linux
 from ..support.progress import without_progress
+from ..support.tiers import mostly_slow
 from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, read_until, run_process
 
 pytestmark = [pytest.mark.system, pytest.mark.shared_node]
@@ -21,7 +22,7 @@ def hold(service: str, *args: str) -> tuple[str, ...]:
     return ("hold", *args, "--endpoints", service, "--ttl", "600")
 
 
-@pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM, signal.SIGHUP])
+@pytest.mark.parametrize("signum", mostly_slow([signal.SIGINT, signal.SIGTERM, signal.SIGHUP]))
 def test_hold_prints_its_token_and_releases_on_a_signal(
     signum: signal.Signals, service: str, client: lessor.Client
 ) -> None:
@@ -64,6 +65,7 @@ def test_hold_reports_a_lost_lease(service: str, client: lessor.Client) -> None:
     assert (result.json["kind"], result.json["why"]) == ("lost", "an operator broke it: host h7 is gone")
 
 
+@pytest.mark.slow
 def test_hold_ends_after_max_hold(service: str) -> None:
     result = run_process(*hold(service, "x", "--max-hold", "1s"))
     assert result.code == exit_codes.LEASE_LOST
@@ -72,6 +74,7 @@ def test_hold_ends_after_max_hold(service: str) -> None:
 
 
 @needs_linux("/dev/full")
+@pytest.mark.slow
 def test_hold_releases_if_its_output_cannot_be_written(service: str, client: lessor.Client) -> None:
     with Path("/dev/full").open("w") as full:
         result = run_process(*hold(service, "x"), stdout=full)
@@ -109,6 +112,7 @@ def test_wrong_arguments_of_hold_are_refused(arguments: tuple[str, ...], expecte
     assert expected in result.err
 
 
+@pytest.mark.slow
 def test_names_that_start_with_a_dash_can_be_held(service: str, client: lessor.Client) -> None:
     process = lessor_process("hold", "--endpoints", service, "--", "-x", "-y")
     assert process.stdout is not None

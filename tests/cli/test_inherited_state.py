@@ -40,6 +40,7 @@ def lock(service: str, *options: str) -> tuple[str, ...]:
 
 
 @pytest.mark.shared_node
+@pytest.mark.slow
 def test_an_ignored_sigchld_does_not_lose_the_exit_code(service: str) -> None:
     ignored = "signal.signal(signal.SIGCHLD, signal.SIG_IGN)"
     assert run_after(ignored, *lock(service), "sh", "-c", "exit 7").code == 7
@@ -100,6 +101,7 @@ def test_the_command_inherits_exactly_the_files_open_before(service: str) -> Non
 
 
 @pytest.mark.shared_node
+@pytest.mark.slow
 def test_a_script_without_an_interpreter_gets_a_hint(service: str, tmp_path: Path) -> None:
     """A shell runs such a script, so its author may never have noticed."""
     script = tmp_path / "script"

@@ -19,6 +19,7 @@ from lessor.core.errors import ForeignDatabase
 from lessor.core.wire.requests import ChangeKind, ChangeMember
 
 from ..support.sockets import free_endpoints
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, lessor_process
 
@@ -100,6 +101,7 @@ def test_waiting_nodes_become_a_cluster_once_and_a_lost_one_waits_to_be_replaced
     assert deployment.token() == 5002
 
 
+@pytest.mark.slow
 def test_a_watch_says_that_the_nodes_are_waiting(deployment):
     deployment.start(1, [1], joins=True)
     with lessor_process("watch", "--all", "--endpoints", deployment.addresses[1]) as watch:
@@ -109,6 +111,7 @@ def test_a_watch_says_that_the_nodes_are_waiting(deployment):
             watch.kill()
 
 
+@pytest.mark.slow
 def test_nodes_with_different_options_are_refused(deployment):
     for node in (1, 2, 3):
         deployment.start(node, joins=True, strict=node == 3)
@@ -165,7 +168,9 @@ def test_empty_nodes_stop_when_a_restored_node_contacts_them(deployment, tmp_pat
     assert deployment.token() > limits.RESTORE_COUNTER_GAP
 
 
-@pytest.mark.parametrize("endpoint", ["127.0.0.1:7411", "tcp://:1", "tcp://127.0.0.1:65535", "tcp://a b:1", "\0"])
+@pytest.mark.parametrize(
+    "endpoint", mostly_slow(["127.0.0.1:7411", "tcp://:1", "tcp://127.0.0.1:65535", "tcp://a b:1", "\0"])
+)
 def test_invalid_endpoint_in_a_request_does_not_crash_a_node(deployment, endpoint):  # P11
     deployment.start(1, [1])
     assert deployment.token()
@@ -177,6 +182,7 @@ def test_invalid_endpoint_in_a_request_does_not_crash_a_node(deployment, endpoin
     assert deployment.token()
 
 
+@pytest.mark.slow
 def test_a_client_says_that_the_nodes_are_waiting_for_init(deployment):
     deployment.start(1, joins=True)
 

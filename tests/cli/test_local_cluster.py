@@ -41,6 +41,7 @@ def test_nodes_can_be_killed_stopped_paused_and_restarted(tmp_path: Path) -> Non
 
 
 @pytest.mark.system
+@pytest.mark.slow
 def test_a_failed_start_is_reported_with_the_last_log_lines(tmp_path: Path) -> None:
     with LocalCluster(1, tmp_path) as cluster:
         cluster.start(options=("--log-level", "nonsense"))
@@ -50,6 +51,7 @@ def test_a_failed_start_is_reported_with_the_last_log_lines(tmp_path: Path) -> N
 
 
 @pytest.mark.system
+@pytest.mark.slow
 def test_a_machine_without_a_loopback_interface_is_reported(tmp_path: Path) -> None:
     isolated = ("unshare", "--map-root-user", "--net")  # a new network namespace, whose loopback interface is down
     if not shutil.which("unshare") or subprocess.run([*isolated, "true"], check=False).returncode:
@@ -60,6 +62,7 @@ def test_a_machine_without_a_loopback_interface_is_reported(tmp_path: Path) -> N
 
 
 @pytest.mark.system
+@pytest.mark.slow
 def test_a_secure_cluster_brings_a_key_and_gives_the_old_one_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -23,6 +23,7 @@ from ..support.platforms import require_linux
 from ..support.processes import has_process_exited
 from ..support.progress import without_progress
 from ..support.sockets import free_port
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, read_until, run_process, wait_for_file
 
@@ -55,6 +56,7 @@ def test_lock_exits_with_the_code_of_the_command(service: str) -> None:
     assert run_process(*lock(service, "x"), "true").code == 0
 
 
+@pytest.mark.slow
 def test_a_name_that_starts_with_a_dash_can_be_locked_and_shown(service: str, client: lessor.Client, run: Run) -> None:
     result = run_process(
         "lock", "--endpoints", service, "--", "-x", "--", "sh", "-c", 'echo "$LESSOR_LOCK_NAME" "$@"', "--"
@@ -64,6 +66,7 @@ def test_a_name_that_starts_with_a_dash_can_be_locked_and_shown(service: str, cl
         assert run("show", "--endpoints", service, "--json", "--", "-x").json["holder"] == "tester"
 
 
+@pytest.mark.slow
 def test_command_killed_by_a_signal_exits_with_128_plus_the_signal(service: str) -> None:
     result = run_process(*lock(service, "x"), "sh", "-c", "kill -9 $$")
     assert result.code == exit_codes.SIGNALLED + signal.SIGKILL
@@ -87,6 +90,7 @@ def test_the_command_gets_the_standard_streams_and_its_token(service: str, clien
     assert (without_progress(result.err), result.code) == ("oops\n", 3)
 
 
+@pytest.mark.slow
 def test_lock_holds_several_names_and_paths_at_once(service: str, client: lessor.Client, tmp_path: Path) -> None:
     gate = tmp_path / "gate"
     os.mkfifo(gate)
@@ -366,11 +370,13 @@ sys.stdin.read()
 
 @pytest.mark.parametrize(
     ("script", "target", "code"),
-    [
-        ('"$@"; echo finished', "lessor", 128 + signal.SIGTERM),
-        ('trap "exit 0" TERM; exec 3<&0; "$@" <&3 & wait', "lessor", 0),
-        ('"$@"; echo finished', "script", 128 + signal.SIGKILL),
-    ],
+    mostly_slow(
+        [
+            ('"$@"; echo finished', "lessor", 128 + signal.SIGTERM),
+            ('trap "exit 0" TERM; exec 3<&0; "$@" <&3 & wait', "lessor", 0),
+            ('"$@"; echo finished', "script", 128 + signal.SIGKILL),
+        ]
+    ),
 )
 def test_after_a_signal_the_lock_is_held_until_the_descendants_have_stopped(
     script: str, target: str, code: int, service: str, client: lessor.Client
@@ -395,6 +401,7 @@ def test_after_a_signal_the_lock_is_held_until_the_descendants_have_stopped(
     [("", "sleep 600 >&- 2>&- & echo $!"), ("sleep 600 >&- 2>&- & echo $!;", "kill $$")],
     ids=["left by a command that exits", "not started by the command"],
 )
+@pytest.mark.slow
 def test_a_daemon_is_left_alone(before: str, script: str, service: str) -> None:
     require_linux("adopting orphans")
     result = run_process(*lock(service, "x"), "sh", "-c", script, before=("sh", "-c", f'{before} exec "$@"', "sh"))

@@ -18,6 +18,7 @@ from lessor.cli.commands.lock import supervisor
 from lessor.cli.commands.lock.signals import ReceivedSignal
 
 from ..support.platforms import require_linux
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until
 
@@ -74,8 +75,8 @@ def run_job(service: str, grace: str, action: str = "exit 3", *step_arguments: s
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("number", SIGNALS, ids=lambda number: number.name)
-@pytest.mark.parametrize("target", ["group", "lessor", "command"])
+@pytest.mark.parametrize("number", mostly_slow(SIGNALS), ids=lambda number: number.name)
+@pytest.mark.parametrize("target", mostly_slow(["group", "lessor", "command"]))
 def test_a_cleanup_gets_no_second_signal_and_keeps_the_lock(
     target: str, number: signal.Signals, service: str, client: lessor.Client
 ) -> None:
@@ -93,6 +94,7 @@ def test_a_cleanup_gets_no_second_signal_and_keeps_the_lock(
 
 
 @pytest.mark.system
+@pytest.mark.slow
 def test_a_cleanup_that_the_groups_sigterm_began_may_outlast_the_grace_period(service: str) -> None:
     with run_job(service, "1") as job:
         os.killpg(job.process.pid, signal.SIGTERM)
@@ -103,7 +105,7 @@ def test_a_cleanup_that_the_groups_sigterm_began_may_outlast_the_grace_period(se
 
 
 @pytest.mark.system
-@pytest.mark.parametrize(("number", "arguments"), [(signal.SIGTERM, ["setsid"]), (signal.SIGHUP, [])])
+@pytest.mark.parametrize(("number", "arguments"), mostly_slow([(signal.SIGTERM, ["setsid"]), (signal.SIGHUP, [])]))
 def test_a_descendant_that_the_groups_signal_has_missed_or_not_ended_is_stopped(
     number: signal.Signals, arguments: list[str], service: str
 ) -> None:

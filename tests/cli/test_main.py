@@ -19,6 +19,7 @@ from lessor.core.errors import BadRequest, Corrupt, ForeignDatabase
 from lessor.transport.ports import AddressInUse
 
 from ..support.platforms import needs_linux
+from ..support.tiers import mostly_slow
 from .commands import DEAD_ENDPOINT, UNKNOWN_HOST, Run, finish, lessor_process, read_until, run_process
 
 
@@ -98,7 +99,7 @@ def test_a_node_reports_that_its_address_belongs_to_another_machine(bind: str, t
     assert result.err == f"lessor serve: 192.0.2.1 is not an address of this machine; {remedy}\n"
 
 
-@pytest.mark.parametrize("command", ["demo", "bench", "serve"])
+@pytest.mark.parametrize("command", mostly_slow(["demo", "bench", "serve"]))
 def test_commands_that_need_the_server_report_how_to_install_it(command: str, tmp_path: Path) -> None:
     # Importing `lessor.actors` again in this process would leave later tests with two copies of it.
     program = "import sys; sys.modules['pykka'] = None; from lessor.cli.main import main; sys.exit(main())"
@@ -116,6 +117,7 @@ def test_python_m_lessor_runs_the_command() -> None:
     assert run_process("--version").out == f"lessor {lessor.__version__}\n"
 
 
+@pytest.mark.slow
 def test_a_closed_output_pipe_ends_the_command_quietly(service: str) -> None:
     read_end, write_end = os.pipe()
     os.close(read_end)
@@ -179,7 +181,9 @@ def test_each_command_is_the_same_when_it_is_loaded_alone() -> None:
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("loaded", ["lessor.cli.main", "zmq", "lessor.core.wire.commands", "lessor.cli.names"])
+@pytest.mark.parametrize(
+    "loaded", mostly_slow(["lessor.cli.main", "zmq", "lessor.core.wire.commands", "lessor.cli.names"])
+)
 def test_ctrl_c_ends_a_command_quietly_however_early_it_comes(loaded: str) -> None:
     """`-X importtime` logs each import to stderr. `watch` runs until it is interrupted."""
     arguments = ("watch", "--endpoints", DEAD_ENDPOINT)

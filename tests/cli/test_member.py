@@ -20,6 +20,7 @@ from ..support.elections import leading_ballot
 from ..support.keyed import Keyed
 from ..support.progress import without_progress
 from ..support.sockets import free_endpoints
+from ..support.tiers import mostly_slow
 from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, CliResult, Run
@@ -104,6 +105,7 @@ def members(make_cluster: Callable[[], Members]) -> Members:
     return make_cluster()
 
 
+@pytest.mark.slow
 def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(members: Members) -> None:
     """Runs right after startup, before the leader knows which releases the members run."""
     node = members.follower()
@@ -124,6 +126,7 @@ def test_a_node_with_a_new_disk_replaces_the_one_with_its_number(members: Member
 
 
 @pytest.mark.parametrize("kind", ["add", "replace"])
+@pytest.mark.slow
 def test_the_command_waits_for_a_new_node_to_start(
     members: Members, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
@@ -163,6 +166,7 @@ def test_a_leader_that_never_met_a_lost_node_replaces_it(make_cluster: Callable[
     assert members.run("replace", "5", "--json").json["epoch"] == 2
 
 
+@pytest.mark.slow
 def test_the_old_disk_of_a_replaced_node_is_no_longer_a_member(members: Members) -> None:
     node = members.follower()
     wait_for_upgrade(members.endpoints.values())
@@ -175,7 +179,7 @@ def test_the_old_disk_of_a_replaced_node_is_no_longer_a_member(members: Members)
     assert members.run("list").code == exit_codes.OK
 
 
-@pytest.mark.parametrize("elected", [False, True])
+@pytest.mark.parametrize("elected", mostly_slow([False, True]))
 def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixture, *, elected: bool) -> None:
     (endpoint,) = free_endpoints(1).values()
     missing = f"timed out after 0.2 s: node 4 is not responding at {endpoint}"

@@ -110,6 +110,7 @@ def test_ctrl_c_while_waiting_does_not_count_as_a_start(service: str, client: le
     assert client.describe("backup.started") == []
 
 
+@pytest.mark.slow
 def test_the_marker_is_shared_with_singleton(service: str, client: lessor.Client, run: Run) -> None:
     assert client.singleton("python-first", min_hold="1h")(lambda: "ran")() == "ran"
     assert run(*job(service, "python-first")) == SKIPPED

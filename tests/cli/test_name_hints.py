@@ -5,6 +5,7 @@ import pytest
 import lessor
 
 from ..support.progress import without_progress
+from ..support.tiers import mostly_slow
 from .commands import Run, run_process
 
 pytestmark = [pytest.mark.system, pytest.mark.shared_node]
@@ -12,7 +13,9 @@ pytestmark = [pytest.mark.system, pytest.mark.shared_node]
 HINT = "is treated as a plain name; pass --path if you mean the path '/users/42', which is in use"
 
 
-@pytest.mark.parametrize("command", ["show", "break --yes --reason test", "semaphore show", "register get"])
+@pytest.mark.parametrize(
+    "command", mostly_slow(["show", "break --yes --reason test", "semaphore show", "register get"])
+)
 def test_commands_suggest_path_while_the_path_is_in_use(
     command: str, service: str, client: lessor.Client, run: Run
 ) -> None:
@@ -30,6 +33,7 @@ def test_a_lease_above_the_path_counts_as_a_use(service: str, client: lessor.Cli
         assert HINT not in run("show", "--path", "users/42", "--endpoints", service).err
 
 
+@pytest.mark.slow
 def test_lock_warns_even_with_quiet_and_still_runs_the_command(service: str, client: lessor.Client) -> None:
     with client.lock(("users", "42"), ttl=600):
         result = run_process("lock", "/users/42", "-q", "--endpoints", service, "--", "echo", "ran")
@@ -42,6 +46,7 @@ def test_lock_does_not_warn_about_its_own_lease(service: str) -> None:
     assert (result.code, without_progress(result.err)) == (0, "")
 
 
+@pytest.mark.slow
 def test_a_shortened_name_is_pointed_out_unless_it_is_in_use(service: str, client: lessor.Client, run: Run) -> None:
     hint, arguments = "a name that a table has shortened", ("/jobs/ba…rted", "--path", "--endpoints", service)
     assert hint in run("show", *arguments).err

@@ -164,6 +164,7 @@ def run_on_macos(*arguments: str) -> None:
     subprocess.run([sys.executable, *arguments], env=environment, cwd=ROOT, check=True, timeout=280)
 
 
+@pytest.mark.slow
 def test_a_test_cluster_restarts_a_node() -> None:
     program = """
 from lessor.testing import Cluster
@@ -229,6 +230,7 @@ assert os.write.call_count <= 2
     run_on_macos("-c", program)
 
 
+@pytest.mark.slow
 def test_lock_warns_if_it_cannot_find_the_children_of_a_stopped_command(
     service: str, client: lessor.Client, tmp_path: Path
 ) -> None:

@@ -13,6 +13,7 @@ from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 
 from ..support.sockets import free_endpoints
+from ..support.tiers import mostly_slow
 from .commands import Run, run_process
 
 pytestmark = pytest.mark.shared_node
@@ -28,7 +29,9 @@ def restore(service: str, endpoint: str, run: Run, tmp_path: Path) -> list[str]:
 
 @pytest.mark.system
 @pytest.mark.parametrize("flags", [(), ("--json",)], ids=["text", "json"])
-@pytest.mark.parametrize(("longest_lease", "clients"), [("1h", ""), ("0", ", and stop all of its clients")])
+@pytest.mark.parametrize(
+    ("longest_lease", "clients"), mostly_slow([("1h", ""), ("0", ", and stop all of its clients")])
+)
 def test_restore_warns_what_must_be_stopped_first(
     restore: list[str], run: Run, flags: tuple[str, ...], longest_lease: str, clients: str
 ) -> None:
@@ -71,6 +74,7 @@ def test_restore_lists_all_missing_options_at_once(run: Run) -> None:
 
 @pytest.mark.system
 @pytest.mark.own_node
+@pytest.mark.slow
 def test_the_pause_is_not_counted_as_a_lapsed_lease(
     restore: list[str], endpoint: str, run: Run, tmp_path: Path
 ) -> None:

@@ -20,6 +20,7 @@ from lessor.transport.security.secret import parse_secret
 from lessor.web import make_app
 
 from ..support.platforms import require_linux
+from ..support.tiers import mostly_slow
 from .commands import DEAD_ENDPOINT
 
 SECRET = "6c1f0b7e52d94a38a7c3e9015bd8f264"
@@ -136,6 +137,7 @@ def test_a_cluster_without_keys_issues_none(run, service):
 
 
 @pytest.mark.parametrize("secret", [SECRET, "too short"])
+@pytest.mark.slow
 def test_directories_and_test_clusters_ignore_the_secret(run, monkeypatch, tmp_path, secret):
     monkeypatch.setenv("LESSOR_SECRET", secret)
     with lessor.testing.Cluster(1) as cluster:
@@ -172,8 +174,13 @@ MATERIALS = {
 }
 
 
-@pytest.mark.parametrize("material", MATERIALS.values(), ids=MATERIALS)
-@pytest.mark.parametrize("variable", ["LESSOR_KEY", "LESSOR_KEYS", "LESSOR_SECRET", "LESSOR_SECRET_FILE"])
+@pytest.mark.parametrize("material", mostly_slow(MATERIALS.values(), keep=2), ids=MATERIALS)
+@pytest.mark.parametrize(
+    "variable",
+    mostly_slow(
+        ["LESSOR_KEY", "LESSOR_KEYS", "LESSOR_SECRET", "LESSOR_SECRET_FILE"], keep=["LESSOR_KEY", "LESSOR_SECRET"]
+    ),
+)
 def test_a_misplaced_secret_is_not_repeated(shared_url, run, monkeypatch, caplog, tmp_path, variable, material):
     monkeypatch.setenv("LESSOR_ENDPOINTS", shared_url)
     monkeypatch.setenv(variable, material)
@@ -211,7 +218,7 @@ def job():
     return lessor.recipes.job_lease().namespace
 
 
-@pytest.mark.parametrize("source", ["secret", "variable", "configure", "argument"])
+@pytest.mark.parametrize("source", mostly_slow(["secret", "variable", "configure", "argument"]))
 def test_objects_and_pickles_hold_no_secret(node, line, monkeypatch, caplog, source):
     cloudpickle = pytest.importorskip("cloudpickle")  # as Dask and Ray do, it sends the decorator's settings
     if source == "variable":

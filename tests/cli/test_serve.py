@@ -103,6 +103,7 @@ def expect_refusal(*arguments: str, options: tuple[str, ...] = (), **settings: A
     return result
 
 
+@pytest.mark.slow
 def test_node_refuses_to_run_with_assertions_disabled(arguments: list[str], tmp_path: Path) -> None:
     """The assertions are part of the node (docs/architecture.md, "The roles of a node")."""
     result = expect_refusal(*arguments, options=("-O",))
@@ -229,6 +230,7 @@ def test_an_unwritable_data_directory_gives_exit_code_78(arguments: list[str], t
     assert str(tmp_path / "data" / "node.db") in result.err
 
 
+@pytest.mark.slow
 def test_node_with_a_parent_option_exits_with_its_parent(arguments: list[str]) -> None:
     script = """
 import os, subprocess, sys
@@ -263,6 +265,7 @@ def test_a_file_as_data_directory_is_refused(below: str, endpoint: str, tmp_path
     assert plain.read_text() == "text"
 
 
+@pytest.mark.slow
 def test_an_empty_data_option_is_refused() -> None:
     """With an unset variable, the node must not use the current directory."""
     result = run_process("serve", "--node-id", "1", "--cluster", "1=tcp://127.0.0.1:7411", "--data", "")

@@ -99,6 +99,7 @@ def test_status_prints_counters_on_request(service: str, run: Run) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.slow
 def test_ping_succeeds_without_a_leader_and_fails_for_an_unresponsive_node(run: Run) -> None:
     """Otherwise an orchestrator would restart healthy nodes, and delay the return of a majority."""
     with LocalCluster(3) as cluster:

@@ -13,6 +13,7 @@ from lessor.core.wire.events import Event
 from lessor.core.wire.messages import Events
 
 from ..support.names import ESCAPED_NAME, UNICODE_NAME
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until
 
@@ -26,18 +27,21 @@ def assert_escaped(text):
 
 @pytest.mark.parametrize(
     "command",
-    [
-        ("ls",),
-        ("ls", "--search", UNICODE_NAME),
-        ("show", UNICODE_NAME),
-        ("show", "--path", "/"),
-        ("pins",),
-        ("pin", UNICODE_NAME, "other"),
-        ("register", "ls"),
-        ("semaphores",),
-        ("break", UNICODE_NAME, "--yes", "--reason", "stuck"),
-        ("lock", UNICODE_NAME, "--timeout", "0", "--", "true"),
-    ],
+    mostly_slow(
+        pytest.param(command)
+        for command in [
+            ("ls",),
+            ("ls", "--search", UNICODE_NAME),
+            ("show", UNICODE_NAME),
+            ("show", "--path", "/"),
+            ("pins",),
+            ("pin", UNICODE_NAME, "other"),
+            ("register", "ls"),
+            ("semaphores",),
+            ("break", UNICODE_NAME, "--yes", "--reason", "stuck"),
+            ("lock", UNICODE_NAME, "--timeout", "0", "--", "true"),
+        ]
+    ),
     ids=lambda command: command[0],
 )
 def test_output_is_escaped_once(service, client, run, monkeypatch, command):
@@ -69,6 +73,7 @@ def test_top(service, client, run, monkeypatch):
 
 
 @pytest.mark.system
+@pytest.mark.slow
 def test_watch_escapes_the_name_and_a_command_gets_it_exactly(service, run):
     process = lessor_process("watch", UNICODE_NAME, "--endpoints", service)
     try:
@@ -93,6 +98,7 @@ def test_the_audit_log_is_escaped(caplog):
 
 @pytest.mark.system
 @pytest.mark.own_node
+@pytest.mark.slow
 def test_the_name_survives_a_backup_and_a_restore(service, client, run, tmp_path):
     client.create_semaphore(UNICODE_NAME, 4)
     backup, into = str(tmp_path / "backup"), str(tmp_path / "new")

@@ -111,6 +111,7 @@ def test_events_have_the_time_at_which_they_happened(run: Run, monkeypatch: pyte
     assert line.startswith("2023-11-1"), "an event of another day has its date"
 
 
+@pytest.mark.slow
 def test_event_times_are_not_in_the_future(service: str, client: lessor.Client) -> None:
     client.acquire("timed").release()
     with watching(service, "timed", "--json", "--since", "0") as process:
