@@ -33,6 +33,7 @@ from lessor.web.api import events
 
 from ..cli.commands import finish, lessor_process
 from ..support.sockets import HOST
+from ..support.tiers import mostly_slow
 from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from .conftest import WebClient, run_app
@@ -189,7 +190,7 @@ def test_it_explains_the_wait_that_it_causes() -> None:
 
 @pytest.mark.parametrize(
     ("namespace", "path"),
-    [("default", READY_PATH), *[(WEB_NAMESPACE, path) for path in (("mine",), (RECORD_PREFIX,), ())]],
+    mostly_slow([("default", READY_PATH), *[(WEB_NAMESPACE, path) for path in (("mine",), (RECORD_PREFIX,), ())]]),
 )
 def test_a_lock_that_lessor_would_not_take_is_listed(capfd, namespace: str, path: tuple[str, ...]) -> None:
     with (
@@ -224,6 +225,7 @@ def test_an_older_cluster_is_not_asked_to_omit_it(web: WebClient, monkeypatch: p
 
 
 @pytest.mark.parametrize("arguments", [(), ("--all",)])
+@pytest.mark.slow
 def test_lessor_watch_prints_it_only_for_the_whole_feed(
     web: WebClient, service: str, arguments: tuple[str, ...]
 ) -> None:

@@ -47,6 +47,7 @@ def test_a_signal_stops_the_server_cleanly_and_its_locks_stay_held(service: str,
         operator.release(token)
 
 
+@pytest.mark.slow
 def test_requests_without_a_namespace_use_that_of_the_url(service: str) -> None:
     url = service.replace("tcp:", "lessor:") + "/from-url"
     with run_web_process(url, "--port", "0") as (_, address), lessor.connect(url) as client:
@@ -81,6 +82,7 @@ def test_a_lock_outlives_a_killed_process_for_its_abandon_timeout(service: str) 
         operator.release(token)
 
 
+@pytest.mark.slow
 def test_locktopus_variables_are_read_and_flags_override_them(service: str, monkeypatch: pytest.MonkeyPatch) -> None:
     port = free_port()
     monkeypatch.setenv("LOCKTOPUS_PORT", "1")
@@ -121,6 +123,7 @@ def test_an_invalid_setting_is_named_in_the_error(
     assert result.err.startswith(f"lessor web: {message}")
 
 
+@pytest.mark.slow
 def test_the_access_token_is_read_from_a_private_file(service: str, tmp_path: Path) -> None:
     file = tmp_path / "web.token"
     file.write_text("t0ken-of-the-tests\n")

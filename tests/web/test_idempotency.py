@@ -23,6 +23,7 @@ from lessor.web.api.tokens import LeasesByToken
 from lessor.web.clients import ClientPool
 
 from ..support.sockets import HOST
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .conftest import WebClient, run_app
 from .helpers import call_api, run_web_process
@@ -223,7 +224,7 @@ def test_a_retry_for_the_whole_namespace_does_not_queue_behind_its_original(
         assert len({future.result()[1]["token"] for future in futures}) == 1
 
 
-@pytest.mark.parametrize("instances", [1, 2])
+@pytest.mark.parametrize("instances", mostly_slow([1, 2]))
 def test_a_wait_that_timed_out_does_not_use_up_the_key(
     web: WebClient, other: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch, instances: int
 ) -> None:
@@ -257,6 +258,7 @@ def test_a_wait_that_disconnected_keeps_its_place(
 
 
 @pytest.mark.parametrize("retry", [BODY | {"holder": "second"}, {name: BODY[name] for name in ("name", "ttl", "data")}])
+@pytest.mark.slow
 def test_an_abandoned_wait_does_not_take_another_holder_for_its_retry(
     web: WebClient, other: WebClient, key: str, client: lessor.Client, retry: dict[str, Any]
 ) -> None:
@@ -269,6 +271,7 @@ def test_an_abandoned_wait_does_not_take_another_holder_for_its_retry(
     assert [lease.holder == "cron" for lease in client.describe("x")] == [False]
 
 
+@pytest.mark.slow
 def test_waits_with_fresh_keys_do_not_starve_each_other(
     web: WebClient, other: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -350,6 +353,7 @@ def test_an_invalid_key_is_rejected(web: WebClient, invalid: str) -> None:
     assert (status, error["error"][:20]) == (400, "Idempotency-Key must")
 
 
+@pytest.mark.slow
 def test_only_old_keys_of_ended_grants_are_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
     async def sweep(endpoints: str) -> None:
         clients = ClientPool(endpoints)
@@ -368,6 +372,7 @@ def test_only_old_keys_of_ended_grants_are_deleted(monkeypatch: pytest.MonkeyPat
         assert post(web, "held", BODY | {"name": "y"})[1]["token"] == held
 
 
+@pytest.mark.slow
 def test_a_key_is_refused_only_while_the_table_is_full_of_held_leases(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_KEYS_MAX", 1)
     monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_KEYS_KEPT", 0)
@@ -392,6 +397,7 @@ def test_a_key_is_refused_only_while_the_table_is_full_of_held_leases(monkeypatc
 
 
 @pytest.mark.parametrize("fails", [False, True])
+@pytest.mark.slow
 def test_the_count_of_an_idle_namespace_is_forgotten(monkeypatch: pytest.MonkeyPatch, fails) -> None:  # P10
     instances, sweep = [], KeyRecords.sweep
 
@@ -410,6 +416,7 @@ def test_the_count_of_an_idle_namespace_is_forgotten(monkeypatch: pytest.MonkeyP
             until(lambda: bool(instances) and not instances[0].sweeps and not instances[0]._counts, "the sweeps end")
 
 
+@pytest.mark.slow
 def test_a_short_maximum_ttl_in_the_key_namespace_does_no_harm() -> None:
     with lessor.embedded() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
         client.create_namespace(WEB_NAMESPACE, ttl_max=1)
@@ -449,6 +456,7 @@ def sweep_records(ages_s: list[float], sweepers: int = 1) -> list[int]:
         return sorted(int(path[1]) for path in paths - FOREIGN_REGISTERS.keys())
 
 
+@pytest.mark.slow
 def test_concurrent_sweeps_leave_the_newest_keys(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "WEB_IDEMPOTENCY_KEYS_KEPT", 20)
     monkeypatch.setattr(key_records, "SWEEP_BATCH_SIZE", 4)

@@ -15,6 +15,7 @@ from lessor.core.gateway import gateway
 from lessor.core.wire import traits, versions
 from lessor.web.api import inspection
 
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .conftest import WebClient, run_app
 from .helpers import call_api
@@ -33,7 +34,7 @@ def client(service: str, request: pytest.FixtureRequest) -> Iterator[lessor.Clie
         yield connected
 
 
-@pytest.fixture(params=["current", "old"])
+@pytest.fixture(params=mostly_slow(["current", "old"]))
 def cluster_age(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
     """Run a test twice, the second time as if the cluster had not been upgraded yet."""
     if request.param == "old":

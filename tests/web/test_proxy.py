@@ -152,6 +152,7 @@ def test_streams_and_websockets_pass_through_a_balancer(proxy: WebClient, balanc
 
 
 @pytest.mark.parametrize("headers", [{}, {"Idempotency-Key": "killed"}], ids=["plain", "keyed"])
+@pytest.mark.slow
 def test_a_waiter_that_is_killed_behind_a_balancer_leaves_the_queue(
     proxy: WebClient, balancer: Balancer, service: str, headers: dict[str, str], tmp_path: Path
 ) -> None:
@@ -168,6 +169,7 @@ def test_a_waiter_that_is_killed_behind_a_balancer_leaves_the_queue(
         until(lambda: len(client.describe(name)) == 1, "the waiter has left, before its timeout", timeout=45)
 
 
+@pytest.mark.slow
 def test_a_balancer_passes_over_an_instance_that_is_down(balancer: Balancer, service: str, loop: str) -> None:
     headers = {"Authorization": f"Bearer {TOKEN}"}
     with run_app(service, loop, access_token=TOKEN) as web, ExitStack() as stopping:
@@ -180,6 +182,7 @@ def test_a_balancer_passes_over_an_instance_that_is_down(balancer: Balancer, ser
 
 
 @needs_haproxy
+@pytest.mark.slow
 def test_the_health_check_of_haproxy_passes_without_the_access_token(service: str, tmp_path: Path) -> None:
     def read_checks() -> list[str] | None:
         rows = csv.DictReader(proxy.request("GET", "/stats;csv")[2].decode().splitlines())
@@ -220,6 +223,7 @@ def test_the_longest_wait_passes_through_a_balancer(proxy: WebClient, balancer: 
 
 
 @pytest.mark.system
+@pytest.mark.slow
 def test_everything_works_under_a_path_prefix(service: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_ACCESS_TOKEN", TOKEN)
     with run_web_process(service, "--port", "0", "--path-prefix", "/locks/") as (_, address):

@@ -81,6 +81,7 @@ def start(request: pytest.FixtureRequest, web: WebClient, tmp_path: Path) -> Ite
         yield run
 
 
+@pytest.mark.slow
 def test_the_lease_is_renewed_despite_an_error_and_then_released(
     start: Start, client: lessor.Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -99,6 +100,7 @@ def test_the_lease_is_renewed_despite_an_error_and_then_released(
     assert (process.communicate(timeout=60)[0], process.returncode, client.leases()) == ("", 0, [])
 
 
+@pytest.mark.slow
 def test_a_renewal_that_hangs_does_not_hold_up_the_next(
     start: Start, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -154,6 +156,7 @@ def test_the_work_stops_when_the_lease_is_lost(start: Start, client: lessor.Clie
 
 
 @pytest.mark.usefixtures("client")
+@pytest.mark.slow
 def test_the_work_stops_when_renewals_hang(
     start: Start, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -173,6 +176,7 @@ def test_the_work_stops_when_renewals_hang(
 
 
 @pytest.mark.parametrize("start", ["bash"], indirect=True)
+@pytest.mark.slow
 def test_the_children_of_a_job_are_gone_before_the_release(
     start: Start, client: lessor.Client, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -192,6 +196,7 @@ def test_the_children_of_a_job_are_gone_before_the_release(
 
 
 @pytest.mark.parametrize("start", ["bash"], indirect=True)
+@pytest.mark.slow
 def test_a_signal_just_as_the_job_starts_stops_it(start: Start, client: lessor.Client, monkeypatch) -> None:
     example = manual.example("./report.sh", "/renew")
     text = example.text.replace("& job=$!", "& while :; do sleep 0.05; done; job=$!")

@@ -20,6 +20,7 @@ from lessor.cli.commands.top.poller import ClusterPoller
 
 from ..cli.commands import finish, lessor_process, serving
 from ..support.sockets import free_endpoints, free_port
+from ..support.tiers import mostly_slow
 from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from ..transport.test_feed_docs import COMPLETE, Service
@@ -60,7 +61,7 @@ def restored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Restored]:
         yield Restored(new.endpoints, seen, start)
 
 
-@pytest.fixture(params=["zero", "seen", "ahead"])
+@pytest.fixture(params=mostly_slow(["zero", "seen", "ahead"], keep=["seen"]))
 def since(request: pytest.FixtureRequest, restored: Restored) -> int:
     """A revision that is not one of the restored cluster's."""
     return {"zero": 0, "seen": restored.seen, "ahead": AHEAD}[request.param]
@@ -96,6 +97,7 @@ def test_a_page_says_where_the_history_starts(restored: Restored) -> None:
     assert (old.missed, new.missed) == (restored.start, 0), "a caller that checks only this must reload too"
 
 
+@pytest.mark.slow
 def test_the_command_reports_a_reset(restored: Restored, since: int) -> None:
     process = lessor_process("watch", "x", "--json", "--since", str(since), "--endpoints", restored.endpoints)
     try:
@@ -115,6 +117,7 @@ def test_top_does_not_take_a_restore_for_a_burst_of_events(restored: Restored) -
         assert (poller._read_events(), poller._read_events()) == (None, 0)
 
 
+@pytest.mark.slow
 def test_the_documented_subscriber_reports_a_reset(restored: Restored, since: int, tmp_path: Path) -> None:
     output = tmp_path / "output"
     with (
@@ -135,6 +138,7 @@ def grant(endpoint: str, count: int) -> int:
         return client.revision()
 
 
+@pytest.mark.slow
 def test_a_watch_reports_a_new_cluster_whose_revisions_have_passed_its_own(tmp_path: Path) -> None:
     endpoints = free_endpoints(1)
     with lessor.connect(endpoints[1], request_timeout=60) as client:
@@ -149,7 +153,9 @@ def test_a_watch_reports_a_new_cluster_whose_revisions_have_passed_its_own(tmp_p
             assert [watch.next(timeout=60).kind for _ in range(40)] == ["granted", "released"] * 20
 
 
-@pytest.mark.parametrize("options", [(), pytest.param(("--join",), marks=pytest.mark.deep)])
+@pytest.mark.parametrize(
+    "options", [pytest.param((), marks=pytest.mark.slow), pytest.param(("--join",), marks=pytest.mark.deep)]
+)
 def test_a_revision_of_a_server_that_has_lost_its_disk_resumes_with_a_reset(options: tuple, tmp_path: Path) -> None:
     port = free_port()
     endpoint, seen = f"tcp://127.0.0.1:{port}", 0

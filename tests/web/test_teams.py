@@ -23,6 +23,7 @@ from lessor.web.clients import ClientPool
 
 from ..cli.commands import DEAD_ENDPOINT, run_main
 from ..support.keyed import Keyed, keyed
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .conftest import WebClient, run_app
 from .helpers import LOCK_REQUEST, acquire_lock, call_api
@@ -73,7 +74,7 @@ def team(cluster: Keyed, request: pytest.FixtureRequest, monkeypatch: pytest.Mon
         yield made
 
 
-@pytest.mark.parametrize("in_url", [True, False])
+@pytest.mark.parametrize("in_url", mostly_slow([True, False]))
 def test_everything_works_in_the_namespace(team: Team, *, in_url: bool) -> None:
     web, cold = team.serve(in_url=in_url), team.serve(in_url=in_url)
     token = team.post(web, "key")[1]["token"]
@@ -104,7 +105,7 @@ def test_a_missing_right_is_not_a_busy_lock(team: Team) -> None:
             socket.recv(timeout=60)
 
 
-@pytest.mark.parametrize("mode", ["write", "read"])
+@pytest.mark.parametrize("mode", mostly_slow(["write", "read"]))
 def test_concurrent_retries_get_one_grant_without_the_key_namespace(team: Team, mode: str) -> None:
     with ThreadPoolExecutor(4) as pool:
         responses = list(pool.map(lambda web: team.post(web, "key", mode=mode), [team.serve(), team.serve()] * 2))
@@ -112,13 +113,14 @@ def test_concurrent_retries_get_one_grant_without_the_key_namespace(team: Team, 
     assert {body.get("token") for _, body in responses} == {team.operator.describe("x")[0].token}
 
 
-@pytest.mark.parametrize("mode", ["write", "read"])
+@pytest.mark.parametrize("mode", mostly_slow(["write", "read"]))
 def test_the_whole_namespace_can_be_acquired_with_an_idempotency_key(team: Team, mode: str) -> None:
     web = team.serve()
     first, replay = [team.post(web, "key", path=[], mode=mode) for _ in range(2)]
     assert (first[0], first[1]["token"]) == (201, replay[1]["token"])
 
 
+@pytest.mark.slow
 def test_keys_survive_a_change_of_rights(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(key_records, "RIGHTS_TTL_S", 0)
     web, namespace = team.serve(), WEB_NAMESPACE
@@ -146,8 +148,8 @@ def test_keys_in_the_namespace_expire(team: Team, monkeypatch: pytest.MonkeyPatc
     until(lambda: team.post(web, "key")[0] == 201, "the key is deleted")
 
 
-@pytest.mark.parametrize("granted_between", [True, False])
-@pytest.mark.parametrize("instances", [1, 2])
+@pytest.mark.parametrize("granted_between", mostly_slow([True, False]))
+@pytest.mark.parametrize("instances", mostly_slow([1, 2]))
 def test_a_repeated_wait_keeps_its_place(
     team: Team, instances: int, monkeypatch: pytest.MonkeyPatch, *, granted_between: bool
 ) -> None:
@@ -226,6 +228,7 @@ def test_any_instance_says_why_a_lease_has_ended(team: Team) -> None:
         ]
 
 
+@pytest.mark.slow
 def test_a_server_is_not_ready_at_its_quota_or_without_nodes(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
     web = team.serve()
     team.post(web)
@@ -266,6 +269,7 @@ def test_refusals_after_a_revocation_say_what_is_missing(team: Team, capfd: pyte
 
 
 @pytest.mark.parametrize("is_shared", [True, False])
+@pytest.mark.slow
 def test_a_full_table_forgets_the_oldest_keys_of_ended_leases(
     team: Team, monkeypatch: pytest.MonkeyPatch, *, is_shared: bool
 ) -> None:
@@ -294,6 +298,7 @@ def test_a_full_table_forgets_the_oldest_keys_of_ended_leases(
     assert team.operator.read_register("state").data == b"not a key"
 
 
+@pytest.mark.slow
 def test_a_server_keeps_the_key_of_a_lease_that_it_cannot_see(team: Team, monkeypatch: pytest.MonkeyPatch) -> None:
     """Without its record, a retry would take the reported grant for an orphan, and release it."""
     team.operator.allow_key(team.name, right="hold", namespace=WEB_NAMESPACE)
@@ -315,6 +320,7 @@ def test_a_server_keeps_the_key_of_a_lease_that_it_cannot_see(team: Team, monkey
 
 @pytest.mark.parametrize("granted_between", [True, False])
 @pytest.mark.parametrize("is_shared", [True, False])
+@pytest.mark.slow
 def test_a_wait_that_moves_to_another_instance_needs_no_polling(
     team: Team, monkeypatch: pytest.MonkeyPatch, *, is_shared: bool, granted_between: bool
 ) -> None:
