@@ -14,6 +14,7 @@ import lessor
 from lessor.transport.local import session_files
 
 from ..support.children import ALLOW_FORK
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
 PRELUDE = """
@@ -102,6 +103,7 @@ def test_a_death_without_a_node_counts_before_the_next_one_serves(spawn, client,
     until(lambda: len(list(directory.sessions.iterdir())) == 1, "only this client's file is left")
 
 
+@pytest.mark.slow
 def test_an_asyncio_holder_and_its_waiting_claim_end_too(spawn, client):
     mine = client.acquire("other", ttl=3600)
     program = """
@@ -126,12 +128,17 @@ def test_a_child_that_outlives_its_parent_does_not_keep_the_lock(spawn, client):
 
 @pytest.mark.parametrize(
     "action",
-    [
-        "if not os.fork(): sys.exit()\nos.wait()",
-        "if not os.fork(): client.close(); hold = None; os._exit(0)\nos.wait()",
-        "import pathlib\n[path.read_bytes() for path in pathlib.Path(sys.argv[1][6:]).rglob('*') if path.is_file()]",
-        "os.execv('/bin/sh', ['sh', '-c', 'echo ready; cat'])",
-    ],
+    mostly_slow(
+        [
+            "if not os.fork(): sys.exit()\nos.wait()",
+            "if not os.fork(): client.close(); hold = None; os._exit(0)\nos.wait()",
+            (
+                "import pathlib\n"
+                "[path.read_bytes() for path in pathlib.Path(sys.argv[1][6:]).rglob('*') if path.is_file()]"
+            ),
+            "os.execv('/bin/sh', ['sh', '-c', 'echo ready; cat'])",
+        ]
+    ),
     ids=["child exits", "child closes", "reads the directory", "exec"],
 )
 def test_a_living_holder_keeps_its_lock(spawn, survives, action):
@@ -145,6 +152,7 @@ def test_a_paused_holder_keeps_its_lock(spawn, survives):
 
 
 @pytest.mark.parametrize("damage", ["deleted", "emptied", "replaced by a copy", "folder deleted"])
+@pytest.mark.slow
 def test_a_damaged_file_frees_no_lock(spawn, survives, directory, tmp_path, damage):
     spawn().send_signal(signal.SIGSTOP)  # so that it makes no new file
     (path,) = directory.sessions.iterdir()
@@ -159,11 +167,13 @@ def test_a_damaged_file_frees_no_lock(spawn, survives, directory, tmp_path, dama
     assert survives()
 
 
+@pytest.mark.slow
 def test_a_detached_lease_survives(spawn, survives):
     kill(spawn("lease = hold(detached=True)"))
     assert survives()
 
 
+@pytest.mark.slow
 def test_a_lease_that_was_taken_over_survives_its_first_holder(spawn, client, survives):
     first = spawn("lease = hold(); print(lease.ticket())")
     lease = client.resume(first.said)
@@ -172,6 +182,7 @@ def test_a_lease_that_was_taken_over_survives_its_first_holder(spawn, client, su
     lease.renew()
 
 
+@pytest.mark.slow
 def test_a_session_ticket_works_after_a_restart_and_the_next_death_counts(spawn, client, survives):
     first = spawn("lease = hold(); print(client.session_ticket())")
     kill(first)
@@ -180,12 +191,14 @@ def test_a_session_ticket_works_after_a_restart_and_the_next_death_counts(spawn,
     assert client.acquire("job", timeout=60)
 
 
+@pytest.mark.slow
 def test_lessor_lock_keeps_its_lock_for_what_the_command_has_started(spawn, survives, endpoint):
     command = [sys.executable, "-m", "lessor", "lock", "job", "--endpoints", endpoint, "--ttl", "1h"]
     kill(spawn.command([*command, "--request-timeout", "60", "--", "sh", "-c", "sleep 300 & echo ready; wait"]))
     assert survives()
 
 
+@pytest.mark.slow
 def test_lessor_lock_leaves_the_queue_if_it_is_killed_while_waiting(client, endpoint):
     client.acquire("job", ttl=3600)
     command = [sys.executable, "-m", "lessor", "lock", "job", "--endpoints", endpoint, "--request-timeout", "60"]
@@ -215,6 +228,7 @@ def test_a_closed_client_leaves_no_file(directory, endpoint):
     until(lambda: not list(directory.sessions.iterdir()), "the file is gone")
 
 
+@pytest.mark.slow
 def test_a_client_that_closes_without_a_node_frees_its_locks(directory, endpoint, client):
     with lessor.connect(endpoint, request_timeout=60, session_timeout=1800) as holder:
         holder.acquire("job", ttl=3600)

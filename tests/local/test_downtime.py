@@ -45,6 +45,7 @@ def test_a_boot_id_that_a_container_has_mounted_proves_no_reboot(tmp_path, monke
 
 
 @pytest.mark.parametrize("is_killed", [False, True])
+@pytest.mark.slow
 def test_a_lease_ages_without_a_node_but_not_twice(directory, endpoint, is_killed):
     def stop():
         if is_killed:
@@ -79,6 +80,7 @@ def test_a_note_from_before_the_last_entry_ends_no_lease(directory, endpoint):
         assert client.validate(lease.token)
 
 
+@pytest.mark.slow
 def test_a_time_namespace_that_is_ahead_ends_no_lease(directory, endpoint):
     unshare = ["unshare", *([] if os.geteuid() == 0 else ["--map-current-user"]), "--time", "--fork"]
     unshare += ["--boottime", "100000", "--monotonic", "50000"]

@@ -14,6 +14,7 @@ import pytest
 
 from ..support.children import default_signal_handling
 from ..support.project import MACOS, ROOT, name_of
+from ..support.tiers import mostly_slow
 
 pytestmark = pytest.mark.system
 
@@ -21,7 +22,8 @@ PROGRAM = Path(__file__).resolve().with_name("programs") / "either_lock.py"
 IMAGE = f"python:{sysconfig.get_python_version()}-slim-bookworm"  # must match this environment's compiled packages
 WAIT_S = 30
 
-each_signal = pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGKILL], ids=lambda signum: signum.name)
+SIGNALS = [signal.SIGTERM, signal.SIGKILL]
+each_signal = pytest.mark.parametrize("signum", SIGNALS, ids=lambda signum: signum.name)
 
 
 class Process:
@@ -117,7 +119,7 @@ def start_container(library, image):
         yield lambda host_name, **options: Container(stack, library, volume, host_name, **options)
 
 
-@each_signal
+@pytest.mark.parametrize("signum", mostly_slow(SIGNALS, keep=[signal.SIGKILL]), ids=lambda signum: signum.name)
 def test_a_killed_holder_frees_its_lock(start, signum):
     holder, successor = start(), start()
     assert holder.acquire("job") == "acquired"
@@ -155,6 +157,7 @@ def test_a_new_container_gets_the_lock_after_a_reboot(start_container, tmp_path)
     assert start_container("after", boot_id_file=tmp_path / "boot_id").acquire("job") == "acquired"
 
 
+@pytest.mark.slow
 def test_a_mac_keeps_its_locks_when_its_host_name_changes(start):
     as_macos = os.environ | {"PYTHONPATH": os.pathsep.join([str(MACOS), str(ROOT / "src")])}
     at_home = start(env=as_macos)
@@ -165,6 +168,7 @@ def test_a_mac_keeps_its_locks_when_its_host_name_changes(start):
 
 
 @pytest.mark.skipif(not shutil.which("git"), reason="git is not installed")
+@pytest.mark.slow
 def test_git_adds_no_key_or_database(start, directory):
     repository = directory.path.parent
 

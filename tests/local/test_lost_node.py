@@ -25,6 +25,7 @@ def wait_in_asyncio(endpoint):
 
 
 @pytest.mark.parametrize("wait", [wait_blocking, wait_in_asyncio])
+@pytest.mark.slow
 def test_the_waiter_logs_the_cause_and_the_fix_and_keeps_waiting(wait, directory, endpoint, monkeypatch, caplog):
     with ThreadPoolExecutor(1) as pool:
         with lessor.connect(endpoint, request_timeout=60) as client:

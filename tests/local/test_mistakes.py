@@ -41,6 +41,7 @@ def test_a_command_that_only_inspects_creates_nothing(
     assert list(tmp_path.rglob("*")) == [directory.path] * exists
 
 
+@pytest.mark.slow
 def test_a_tool_that_polls_does_not_bring_back_a_deleted_directory(directory, endpoint):
     query_status([endpoint])
     directory.stop()
@@ -68,6 +69,7 @@ def test_no_error_advises_taking_over_a_directory_with_other_files(tmp_path, mon
     assert f"install -d -m 700 -o {os.geteuid() + 1} {tmp_path / (name or 'locks')}" in str(caught.value)
 
 
+@pytest.mark.slow
 def test_a_paused_node_is_named(directory, endpoint):
     def is_named():
         with pytest.raises(lessor.Unavailable) as caught:
@@ -95,6 +97,7 @@ def test_a_slow_start_is_logged_and_a_failed_one_is_no_matter_of_keys(endpoint, 
         client.acquire("job")
 
 
+@pytest.mark.slow
 def test_a_signalled_command_leaves_the_node_that_it_started_running(directory, endpoint, tmp_path):
     require_linux("adopting orphans")
     script = f"import lessor, os; lessor.connect({endpoint!r}, request_timeout=60).ping(); os.kill(os.getpid(), 15)"

@@ -6,12 +6,15 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import lessor
 from lessor.cli.app import main
 
 from ..docs.manual import example
 
 
+@pytest.mark.slow
 def test_a_restored_directory_keeps_its_registers_and_its_tokens_rising(directory, endpoint):
     with lessor.connect(endpoint, request_timeout=60) as client, client.lock("config") as lease:
         lease.write(b"precious")

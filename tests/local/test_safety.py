@@ -46,6 +46,7 @@ def take(endpoint):
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux reserves a path with a socket")
 @pytest.mark.parametrize("is_replaced", [False, True])
+@pytest.mark.slow
 def test_no_node_serves_a_deleted_directory_while_its_leases_may_be_held(directory, endpoint, tmp_path, is_replaced):
     with lessor.connect(endpoint, request_timeout=60) as holder:
         holder.acquire("job", ttl=120)
@@ -71,6 +72,7 @@ def test_no_node_serves_a_deleted_directory_while_its_leases_may_be_held(directo
             os.kill(pid, signal.SIGKILL)
 
 
+@pytest.mark.slow
 def test_macos_keeps_the_path_of_a_deleted_directory_reserved(directory, endpoint, macos):
     with lessor.connect(endpoint, request_timeout=60) as client:
         client.acquire("job", ttl=300, detached=True)
@@ -90,6 +92,7 @@ def test_macos_keeps_the_path_of_a_deleted_directory_reserved(directory, endpoin
     assert take(endpoint) == 1
 
 
+@pytest.mark.slow
 def test_macos_warns_if_it_cannot_reserve_the_path(directory, endpoint, macos):
     macos.touch()
     assert take(endpoint) == 1
@@ -97,6 +100,7 @@ def test_macos_warns_if_it_cannot_reserve_the_path(directory, endpoint, macos):
 
 
 @pytest.mark.parametrize("platform", ["native", "macos"])
+@pytest.mark.slow
 def test_a_directory_that_is_deleted_without_leases_can_be_used_again(directory, endpoint, platform, request):
     if platform == "macos":
         request.getfixturevalue("macos")
@@ -128,6 +132,7 @@ def test_unusable_directories_are_refused(directory, endpoint):
     assert not directory.is_running()
 
 
+@pytest.mark.slow
 def test_a_node_that_is_alive_but_unreachable_gives_an_error_and_no_second_node(directory, endpoint):
     take(endpoint)
     pid = directory.read_record().pid
@@ -145,6 +150,7 @@ def test_a_node_that_is_alive_but_unreachable_gives_an_error_and_no_second_node(
     assert take(endpoint) == 2
 
 
+@pytest.mark.slow
 def test_a_slow_deletion_leaves_the_path_reserved(directory, endpoint):
     with lessor.connect(endpoint, request_timeout=60) as client:
         client.acquire("job", ttl=120, detached=True)
@@ -165,6 +171,7 @@ def test_a_slow_deletion_leaves_the_path_reserved(directory, endpoint):
             os.kill(pid, signal.SIGKILL)
 
 
+@pytest.mark.slow
 def test_a_client_refuses_a_directory_that_is_replaced_while_it_starts_the_node(directory, endpoint, monkeypatch):
     start = local_node._start
 
@@ -201,6 +208,7 @@ def test_a_holder_loses_its_lease_once_it_finds_the_directory_deleted(directory,
         assert "deleted or replaced" in lease.why_lost
 
 
+@pytest.mark.slow
 def test_a_long_path_works_and_leaks_no_descriptor(tmp_path, monkeypatch):
     monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "60")
     directory = LocalDirectory(tmp_path.resolve() / ("long" * 40) / "späť")
@@ -224,6 +232,7 @@ def test_a_long_path_works_and_leaks_no_descriptor(tmp_path, monkeypatch):
         directory.stop(retire=True)
 
 
+@pytest.mark.slow
 def test_macos_reaches_a_long_path_through_a_link_that_it_removes(tmp_path, monkeypatch, macos):
     monkeypatch.setenv("LESSOR_IDLE_TIMEOUT", "60")
     directory = LocalDirectory(tmp_path.resolve() / ("long" * 40))
@@ -276,6 +285,7 @@ def test_without_sockets_every_port_needs_a_key_that_other_users_cannot_read(dir
             assert not is_admitted(for_role(address, role), credentials, zmq.SUB if role is Role.FEED else zmq.DEALER)
 
 
+@pytest.mark.slow
 def test_a_client_follows_its_node_from_loopback_to_sockets(directory, endpoint):
     (obstacle := directory.sockets / "gateway").mkdir(parents=True)
     with lessor.connect(endpoint, request_timeout=60) as client:
@@ -295,6 +305,7 @@ def list_shared(directory, bits):
     return {path.name for path in reachable if path.stat().st_mode & bits} - {".gitignore"}
 
 
+@pytest.mark.slow
 def test_the_group_gets_what_the_directory_gives_it_and_others_get_nothing(directory, endpoint):
     def restart_with(mode):
         directory.path.chmod(mode)

@@ -46,6 +46,7 @@ def test_parsing(tmp_path, monkeypatch):
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.slow
 def test_twenty_processes_start_one_node_which_keeps_none_of_their_pipes(directory, endpoint):
     program = """
 import multiprocessing, os, lessor
@@ -98,6 +99,7 @@ def test_the_event_loop_runs_while_the_node_starts(endpoint, monkeypatch):
     assert asyncio.run(use()) == 1
 
 
+@pytest.mark.slow
 def test_the_start_of_the_node_does_not_use_up_a_timeout(directory, endpoint, monkeypatch):
     with lessor.connect(endpoint, request_timeout=60) as client:
         client.acquire("taken", ttl=300, detached=True)
@@ -131,6 +133,7 @@ def test_a_node_that_never_starts_delays_a_timeout_by_the_request_timeout_at_mos
         resumed.set()
 
 
+@pytest.mark.slow
 def test_the_node_imports_nothing_of_the_application(directory, endpoint, tmp_path, monkeypatch):
     (folder := tmp_path / "app").mkdir()
     for module in ("secrets", "click", "numpy", "sitecustomize"):  # standard, required, optional and implicit
@@ -143,12 +146,14 @@ def test_the_node_imports_nothing_of_the_application(directory, endpoint, tmp_pa
     assert directory.is_serving()
 
 
+@pytest.mark.slow
 def test_a_relative_path_is_resolved_once_and_gevent_can_start_the_node(directory):
     pytest.importorskip("gevent")
     program = f"from gevent import monkey; monkey.patch_all()\n{TAKE}import os; os.chdir('my locks')\n{TAKE}"
     assert run(program, "local:my locks", cwd=directory.path.parent).split() == ["1", "2"]
 
 
+@pytest.mark.slow
 def test_a_pickled_function_takes_its_directory_along(directory):
     pytest.importorskip("cloudpickle")
     program = """
@@ -214,6 +219,7 @@ def test_a_waiter_learns_that_the_directory_was_retired(directory, endpoint):
     assert caught.value.indefinite
 
 
+@pytest.mark.slow
 def test_a_waiter_keeps_its_place_while_the_node_cannot_be_started(directory, endpoint, monkeypatch):  # P7
     with lessor.connect(endpoint, request_timeout=60) as client, ThreadPoolExecutor(1) as pool:
         lease = client.acquire("job", ttl=300)
