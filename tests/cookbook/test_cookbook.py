@@ -70,8 +70,16 @@ def test_the_table_has_every_recipe() -> None:
 
 
 @pytest.mark.parametrize("area", AREAS)
+@pytest.mark.slow
 def test_recipes_keep_their_promises(area: str, tmp_path: Path) -> None:
     go_through_failures(AREAS[area], tmp_path)
+
+
+def test_one_recipe_keeps_its_promise_among_three_workers(tmp_path: Path) -> None:
+    """The failures take too long for `make test`, so this leaves them to the slow test above."""
+    with running([RECIPES["flask"]], tmp_path) as (_, [site]), site.explained():
+        until(lambda: site.works(since=0), "the recipe works", interval=POLL_S)
+        site.check()
 
 
 def expect_broken_promises(recipes: list[Recipe], folder: Path) -> None:
@@ -89,6 +97,7 @@ def expect_broken_promises(recipes: list[Recipe], folder: Path) -> None:
             site.close()
 
 
+@pytest.mark.slow
 def test_the_harness_notices_mistakes(tmp_path: Path) -> None:
     expect_broken_promises(MISTAKES, tmp_path)
 
