@@ -142,6 +142,7 @@ def test_the_example_waits_again_after_its_lock_was_broken(start: Start, node: E
     assert child.stop() == 0
 
 
+@pytest.mark.slow
 def test_a_waiting_process_stops_at_once_and_leaves_the_queue(start: Start, node: Embedded) -> None:
     with lessor.connect(node.endpoints) as client, client.lock("my-lock"):
         child = start("lock")
@@ -150,6 +151,7 @@ def test_a_waiting_process_stops_at_once_and_leaves_the_queue(start: Start, node
         assert len(client.describe("my-lock")) == 1
 
 
+@pytest.mark.slow
 def test_workers_share_tasks_and_take_over_from_one_that_stops(start: Start, node: Embedded) -> None:
     flags = ("--semaphore-prefix", "job-", "--tasks", 10, "--capacity", 4, "--ttl", TTL_S)
     workers = [start("workers", *flags) for _ in range(3)]

@@ -28,6 +28,7 @@ def test_hosts_take_turns_when_one_stops_and_when_one_is_killed(site: Recipe) ->
     assert last.wait(SOON_S) == 0
 
 
+@pytest.mark.slow
 def test_the_command_succeeds_if_another_host_works_and_fails_if_the_cluster_is_lost_while_it_waits(
     site: Recipe,
 ) -> None:

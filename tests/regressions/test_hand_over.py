@@ -2,6 +2,8 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
+
 import lessor
 from lessor import Loss
 from lessor.actors.embedded import Embedded
@@ -28,6 +30,7 @@ def test_etcd_mutex_cannot_be_resumed_after_a_restart(run: Run, client: lessor.C
     assert lease.release()
 
 
+@pytest.mark.slow
 def test_consul_and_kazoo_cannot_resume_a_lock_after_a_restart(run: Run, node: Embedded, namespace: str) -> None:
     """Consul's users asked for this. kazoo names its node with a prefix that is lost with the process."""
     acquire = "lease = client.acquire('x', ttl=None)"

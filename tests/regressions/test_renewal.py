@@ -159,6 +159,7 @@ threading.Event().wait(60)
 """
 
 
+@pytest.mark.slow
 def test_kubernetes_pod_continues_after_losing_its_leadership(run: Run) -> None:
     """There the election's `run` returns, but the worker thread keeps the process alive."""
     assert run(TERMINATED).returncode == -signal.SIGTERM

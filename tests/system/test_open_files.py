@@ -53,7 +53,7 @@ def run(tmp_path):
 
 
 def mostly_deep(names):
-    return [name if name == "threads" else pytest.param(name, marks=pytest.mark.deep) for name in names]
+    return [pytest.param(name, marks=pytest.mark.slow if name == "threads" else pytest.mark.deep) for name in names]
 
 
 @pytest.mark.parametrize("name", mostly_deep(ENTRY_POINTS))
@@ -71,6 +71,7 @@ def test_a_low_hard_limit_is_named(run, name):
     assert "lessor" not in arguments or "Traceback" not in output
 
 
+@pytest.mark.slow
 def test_an_embedded_node_names_the_soft_limit_instead_of_raising_it(run):
     status, output = run(f"-Sn {TOO_LOW}", ["-c", EMBEDDED])
     assert status != 0
@@ -87,6 +88,7 @@ def test_the_limit_that_the_error_asks_for_is_enough(run, arguments):
     assert "descriptors" not in output
 
 
+@pytest.mark.slow
 def test_a_command_under_a_lock_keeps_the_users_limit(run):
     with lessor.embedded() as node:
         arguments = ["-m", "lessor", "lock", "x", "--endpoints", node.endpoints, "--", "sh", "-c", "ulimit -Sn"]
