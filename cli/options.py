@@ -247,9 +247,8 @@ def recommend_here(
     options: argparse.Namespace, command: str, *arguments: str | tuple[str, ...], **settings: str
 ) -> str:
     """Like `recommend`, and also in the same namespace."""
-    is_implied = options.namespace == DEFAULT_NAMESPACE and {"namespace", "endpoints"}.isdisjoint(
-        options.on_command_line
-    )
+    is_chosen = "namespace" in options.on_command_line or getattr(options.endpoints, "namespace", None)
+    is_implied = options.namespace == DEFAULT_NAMESPACE and not is_chosen
     return recommend(options, command, *arguments, **settings, namespace="" if is_implied else options.namespace)
 
 

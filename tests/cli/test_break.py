@@ -70,7 +70,7 @@ def test_break_does_not_end_a_lease_on_a_path_below(service: str, client: lessor
         assert result.code == exit_codes.FAILED
         assert "nobody holds 'top' in namespace 'default' itself; select an overlapping lease" in result.err
         assert f"--token {lease.token} " in result.err
-        assert "on '/top/part'" in result.err
+        assert "on --path '/top/part'" in result.err
 
 
 def test_break_of_a_free_name_or_an_old_token_fails(service: str, client: lessor.Client, run: Run) -> None:

@@ -162,7 +162,7 @@ def test_an_outage_is_not_mistaken_for_a_skipped_run() -> None:
         (("x", "--min-hold", "8d"), "--min-hold must be 0 or between"),
         (("--path", "/"), "--min-hold cannot be used with the path /"),
         (("x", "x.started"), "its marker 'x.started' overlaps 'x.started'"),
-        (("--path", "a", "a/b"), "its marker '/a/b.started' overlaps 'a'"),
+        (("--path", "a", "a/b"), "its marker --path '/a/b.started' overlaps 'a'"),
     ],
 )
 def test_unusable_options_are_rejected(options: tuple[str, ...], message: str, run: Run) -> None:
@@ -178,7 +178,7 @@ def test_a_skip_due_to_the_marker_of_another_job_is_always_reported(
     client.singleton(("jobs", "backup"), min_hold="1h")(lambda: None)()
     result = run(*job(service, "--path", "/jobs", "-E", "0", "--timeout", "0", "--min-hold", min_hold))
     assert (result.code, result.out) == (0, "")
-    assert "'jobs' is not free: '/jobs/backup.started' records the start of another job" in result.err
+    assert "'jobs' is not free: --path '/jobs/backup.started' records the start of another job" in result.err
 
 
 def test_only_a_lease_on_the_job_itself_causes_a_quiet_skip(service: str, client: lessor.Client, run: Run) -> None:
@@ -199,7 +199,7 @@ def test_commands_point_to_the_marker_and_to_a_way_to_rerun(service: str, client
     ):
         message = run(*arguments).err
         assert "'backup.started'" in message
-        assert message.endswith(f"lessor {remedy}\n")
+        assert message.endswith(f"lessor {remedy} --endpoints {service}\n")
     assert run(*remedy.split(), "--yes", "--endpoints", service).code == 0
     assert run_process(*job(service, "backup")) == RAN
 

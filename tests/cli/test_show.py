@@ -94,7 +94,7 @@ def test_a_semaphore_is_shown_with_its_units(
     ("held", "path", "expected"),
     [
         (("users",), "users/42", "above:       'users' is held by other (write, token"),
-        (("users", "42"), "users", "below:       '/users/42' is held by other (write, token"),
+        (("users", "42"), "users", "below:       --path '/users/42' is held by other (write, token"),
         ((), "users", "above:       the whole namespace is held by other (write, token"),
     ],
 )

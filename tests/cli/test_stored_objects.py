@@ -75,7 +75,7 @@ def test_forced_deletion_of_a_semaphore_needs_a_confirmation(client: lessor.Clie
 
 def test_commands_on_a_missing_semaphore_report_what_to_do(cli: Run) -> None:
     check_refused(cli("semaphore", "show", "none"), "semaphore 'none' was not created")
-    check_refused(cli("semaphore", "delete", "none"), "no semaphore 'none'", "`lessor semaphore create` creates one")
+    check_refused(cli("semaphore", "delete", "none"), "no semaphore 'none'", "`lessor semaphore create none --limit N")
     check_refused(cli("semaphore", "update", "none", "--data", "x"), "no semaphore 'none'")
 
 
@@ -84,7 +84,7 @@ def test_commands_on_a_missing_semaphore_report_what_to_do(cli: Run) -> None:
 
 @pytest.mark.own_node
 def test_a_name_is_pinned_and_unpinned(cli: Run) -> None:
-    assert cli("pin", "--path", "users/42", "ops").out == "pinned: '/users/42' in namespace 'default' by ops\n"
+    assert cli("pin", "--path", "users/42", "ops").out == "pinned: --path '/users/42' in namespace 'default' by ops\n"
     assert cli("pin", "--path", "users/42", "ops", "--json").json["changed"] is False
     assert cli("pins", "--json").json == {
         "pins": [{"name": "users/42", "path": ["users", "42"], "namespace": "default", "entities": ["ops"]}]

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.shared_node
 
 
 def assert_escaped(text):
-    assert ESCAPED_NAME in text
+    assert ESCAPED_NAME in text.replace(r"\u00a0", r"\xa0")  # a message uses the shell's escape, and a listing Python's
     assert text.replace("\n", "").isprintable()
 
 
