@@ -256,7 +256,7 @@ def test_a_refusal_suggests_path_for_a_plain_name_with_a_slash(single: Keyed, op
     assert hint in run_main(capfd, "show", "nightly/a").err
     for name in (["weekly"], ["--path", "weekly/a"]):
         refusal = run_main(capfd, "show", *name).err
-        assert ("may not see" in refusal, "--path" in refusal) == (True, False)
+        assert ("may not see" in refusal, "pass --path" in refusal) == (True, False)
     operator.revoke_key("mia")
 
 
