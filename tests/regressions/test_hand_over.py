@@ -19,6 +19,7 @@ os._exit(9)
 """
 
 
+@pytest.mark.slow
 def test_etcd_mutex_cannot_be_resumed_after_a_restart(run: Run, client: lessor.Client) -> None:
     """etcd's Election can be resumed, but not its Mutex: a restarted client waits behind its own old lock."""
     acquire = "lease = client.acquire('x', ttl=600, detached=True)"

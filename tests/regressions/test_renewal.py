@@ -103,6 +103,7 @@ def test_prefect_flow_crashes_during_a_short_outage() -> None:
     assert client.holds(lease)
 
 
+@pytest.mark.slow
 def test_python_redis_lock_stops_renewing_after_one_error() -> None:
     """python-redis-lock's thread ends after one ConnectionError. Here renewal continues after many errors."""
     world = World()
