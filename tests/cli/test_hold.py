@@ -116,7 +116,7 @@ def test_wrong_arguments_of_hold_are_refused(arguments: tuple[str, ...], expecte
 def test_names_that_start_with_a_dash_can_be_held(service: str, client: lessor.Client) -> None:
     process = lessor_process("hold", "--endpoints", service, "--", "-x", "-y")
     assert process.stdout is not None
-    assert process.stdout.readline().startswith("holding '-x', '-y' with token ")
+    assert process.stdout.readline().startswith("holding --path '/-x', --path '/-y' with token ")
     assert len(client.describe("-y")) == 1
     process.terminate()
     assert finish(process).code == exit_codes.OK
