@@ -16,6 +16,7 @@ from ..core.effects import Role
 from ..core.endpoints import LOOPBACK, for_role
 from ..core.gateway.host_reports import DeadClient, HostReport
 from ..core.state.restore import max_lease_lifetime_ms
+from ..core.text import format_command
 from ..platforms.file_locks import lock, try_lock
 from ..platforms.files import O_NOFOLLOW, retry_while_open
 from ..platforms.fsync import sync_directory
@@ -94,7 +95,8 @@ class LocalHost:
     def _lock(self) -> int:
         directory, path_lock = self._directory, self._path_lock
         in_use = UnusableDirectory(
-            f"{directory.path} already has a node; stop its clients, which restart it, then run `lessor local stop`"
+            f"{directory.path} already has a node; stop its clients, which restart it, then run "
+            f"`{format_command('local stop', str(directory.path))}`"
         )
         if directory.is_running():
             raise in_use

@@ -12,7 +12,6 @@ from ..core.text import format_name
 from ..core.wire import results
 from ..core.wire.compat import downgrade_to_v1
 from ..core.wire.reasons import format_reason
-from ..core.wire.resources import format_quoted_path
 from ..core.wire.results import ChainLink, Failed, Result
 from .states import Loss
 
@@ -230,25 +229,9 @@ _ERRORS_BY_CODE: Final[dict[str, type[LessorError]]] = {
 }
 
 
-def _explain(outcome: Failed | results.Declined | results.Denied) -> str:
-    """Return the reason for a refusal, with names that can be pasted back.
-
-    `format_reason` joins a path with slashes, and must go on doing so, because state version 1 stores its texts.
-    """
-    if isinstance(outcome, results.Denied):
-        paths = list(outcome.paths)
-    else:  # the name in a refusal for lack of a right starts with its namespace
-        paths = [each.name[1:] if each.kind.startswith("needs_") else each.name for each in outcome.details]
-    text = format_reason(outcome)
-    for path in paths:
-        if len(path) > 1:
-            text = text.replace(format_quoted_path(path), format_name(path), 1)
-    return text
-
-
 def failure_to_error(failed: Failed, *, outcome_unknown: bool = False) -> LessorError:
     """Return the exception for a failed request. If `outcome_unknown`, an earlier attempt may have taken effect."""
-    text = _explain(failed)
+    text = format_reason(failed, format_name)
     if failed.code == results.NOT_COVERED:
         text += "; writing a register requires an exclusive (write) lease on its name or on a path above it"
     elif failed.code == results.LIMIT_DIFFERS:
@@ -275,9 +258,9 @@ def expand_reasons(result: Result) -> Result:
         return result
     match result:
         case results.Denied():
-            return replace(downgrade_to_v1(result), reason=_explain(result))
+            return replace(downgrade_to_v1(result), reason=format_reason(result, format_name))
         case results.Declined():
-            return replace(result, reason=_explain(result))
+            return replace(result, reason=format_reason(result, format_name))
         case results.EventPage(events):
             return replace(result, events=tuple([replace(event, why=format_reason(event)) for event in events]))
         case _:

@@ -1,10 +1,13 @@
 """Confirms with the service that a token belongs to a current, exclusive lease on a name."""
 
+from __future__ import annotations
+
 import inspect
 from collections.abc import Sequence
 from typing import Protocol
 
 from ..core.errors import BadRequest, LessorError
+from ..core.text import format_name
 from ..core.wire.resources import WRITE, Resource, covers
 from .gate import GuardBusy, StaleToken, escape_marker, namespace_prefix
 
@@ -74,7 +77,7 @@ def confirm(client: LeaseValidator, name: Name, token: int, newest: int) -> None
         lease = client.validate(token)
     except LessorError as error:
         # The client's error may be indefinite, but the guarded write definitely has no effect (P9).
-        raise GuardBusy(f"could not confirm token {token} for {to_row_name(name)!r}: {error}") from error
+        raise GuardBusy(f"could not confirm token {token} for {name!r}: {error}") from error
     lock = name.removeprefix(namespace_prefix(client.namespace)) if isinstance(name, str) else name
     if lease is None:
         reason = "is not held: its lease has ended, never existed, or is not visible to the guard's client"
@@ -120,5 +123,4 @@ def _is_exclusive_lock_on(resource: Resource, lock: Name) -> bool:
 
 
 def _describe(resource: Resource) -> str:
-    name = resource.path[0] if len(resource.path) == 1 else resource.path
-    return f"{name!r} ({'exclusive' if resource.mode == WRITE else 'shared'})"
+    return f"{format_name(resource.path)} ({'exclusive' if resource.mode == WRITE else 'shared'})"

@@ -1,5 +1,7 @@
 """Fencing over HTTP: a token header, and WSGI and ASGI middleware that rejects requests with a stale token."""
 
+from __future__ import annotations
+
 import asyncio
 import json
 import re

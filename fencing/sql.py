@@ -1,5 +1,7 @@
 """Fencing for SQL databases: the token is checked in the same transaction as the writes it protects."""
 
+from __future__ import annotations
+
 import re
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
@@ -97,7 +99,7 @@ class SqlGuard:
         table: str = TABLE,
         *,
         confirm_with: LeaseValidator | None = None,
-    ) -> "SqlGuard":
+    ) -> SqlGuard:
         """Return a guard for SQLite 3.24 or newer. The defaults suit the standard library's `sqlite3`.
 
         Start your own transactions with `BEGIN IMMEDIATE`, as the guard does. A deferred one that has read fails with
@@ -112,7 +114,7 @@ class SqlGuard:
         table: str = TABLE,
         *,
         confirm_with: LeaseValidator | None = None,
-    ) -> "SqlGuard":
+    ) -> SqlGuard:
         """Return a guard for PostgreSQL 10 or newer. The defaults suit psycopg.
 
         Under REPEATABLE READ or SERIALIZABLE, a snapshot that predates the newest token causes a serialization error;
@@ -125,7 +127,7 @@ class SqlGuard:
     @classmethod
     def mariadb(
         cls, paramstyle: Paramstyle = "format", table: str = TABLE, *, confirm_with: LeaseValidator | None = None
-    ) -> "SqlGuard":
+    ) -> SqlGuard:
         """Return a guard for MariaDB or MySQL. The defaults suit mysqlclient and PyMySQL.
 
         Never read before `admit`. A snapshot that predates the newest token raises `StaleSnapshot`, but a further

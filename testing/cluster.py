@@ -1,5 +1,7 @@
 """A test cluster: production nodes on real sockets and files, with methods that inject faults."""
 
+from __future__ import annotations
+
 import threading
 from contextlib import ExitStack, closing, suppress
 from types import TracebackType

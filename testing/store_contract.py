@@ -1,5 +1,7 @@
 """Contract tests for implementations of `lessor.store.KeyValueStore`. They need neither pytest nor the server extra."""
 
+from __future__ import annotations
+
 import itertools
 import multiprocessing
 import os
@@ -166,7 +168,7 @@ class StoreContract:
                 box.close()
 
     @contextmanager
-    def _sandbox(self) -> Iterator["_Sandbox"]:
+    def _sandbox(self) -> Iterator[_Sandbox]:
         # `self.store` would turn a function into a bound method.
         spec = resolve_store(vars(self).get("store", getattr(type(self), "store", None)))
         if not isinstance(spec, CustomStore):

@@ -4,6 +4,7 @@ The replicated state stores only codes, because text could differ between releas
 however, stores exactly these strings, and 0.1.0 clients parse causes out of them, so they must never change.
 """
 
+from collections.abc import Callable
 from typing import Final
 
 from . import causes
@@ -26,6 +27,7 @@ from .results import (
 from .validation import format_seconds
 
 _Outcome = Failed | Declined | Denied | ClaimStatus | Tombstone | Event
+_PathFormat = Callable[[tuple[str, ...]], str]
 
 CAUSE_MESSAGES: Final = {
     causes.HELD_TOO_LONG: MAX_HOLD_REASON,
@@ -97,18 +99,23 @@ _TEMPLATES: Final = {
 """The template for each `Details.kind`. `{a}` to `{d}` are the numbers; `{b_s}` is the second one as a duration."""
 
 
-def format_reason(outcome: _Outcome) -> str:
+def format_reason(outcome: _Outcome, format_path: _PathFormat | None = None) -> str:
     """Return why a request failed or a claim ended, or "" if there is nothing to explain.
 
-    Text that is already present, as in a response from a 0.1.0 node, is returned unchanged.
+    Text that is already present, as in a response from a 0.1.0 node, is returned unchanged. Paths are joined with
+    slashes, as in the stored texts. A message for a user should pass `format_path`, so that they can be pasted back.
     """
     match outcome:
         case Failed(code, message, details):
-            return message or _format_details(details) or FAILURE_MESSAGES.get(code, code)
+            return (
+                message
+                or _format_details(details, format_path or format_quoted_path)
+                or FAILURE_MESSAGES.get(code, code)
+            )
         case Declined(_, _, reason, details):
-            return reason or _format_details(details)
+            return reason or _format_details(details, format_path or format_quoted_path)
         case Denied(holder, reason=reason):
-            return reason or ("" if holder else _format_blocker(outcome))
+            return reason or ("" if holder else _format_blocker(outcome, format_path or format_quoted_path))
         case Event(kind=kind, cause=cause, why=reason):
             return reason or ("" if cause == kind else CAUSE_MESSAGES.get(cause, cause))
         case ClaimStatus(taken_over_by=session) if session:
@@ -122,13 +129,13 @@ def format_cause(cause: str, reason: str) -> str:
     return reason or CAUSE_MESSAGES.get(cause, cause)
 
 
-def _format_details(optional_details: tuple[Details, ...]) -> str:
+def _format_details(optional_details: tuple[Details, ...], format_path: _PathFormat) -> str:
     if not optional_details:
         return ""
     (details,) = optional_details
-    values = {"name": format_quoted_path(details.name)}
+    values = {"name": format_path(details.name)}
     if details.name:  # in a refusal, the first segment is the namespace
-        values["location"] = _format_location(details.name[0], details.name[1:])
+        values["location"] = _format_location(details.name[0], details.name[1:], format_path)
     for letter, number in zip("abcd", details.numbers, strict=False):
         values |= {letter: str(number), f"{letter}_s": format_seconds(number)}
     template = _TEMPLATES.get(details.kind) or FAILURE_MESSAGES.get(details.kind, details.kind)
@@ -138,8 +145,8 @@ def _format_details(optional_details: tuple[Details, ...]) -> str:
         return details.kind
 
 
-def _format_blocker(denied: Denied) -> str:
-    locations = " and ".join([_format_location(denied.namespace, path) for path in denied.paths])
+def _format_blocker(denied: Denied, format_path: _PathFormat) -> str:
+    locations = " and ".join([_format_location(denied.namespace, path, format_path) for path in denied.paths])
     if not denied.tombstones:
         return f"something below {locations} is held or waited for" if locations else ""
     (tombstone,) = denied.tombstones
@@ -149,8 +156,8 @@ def _format_blocker(denied: Denied) -> str:
     return f"{locations} stays closed for a while: {reason}"
 
 
-def _format_location(namespace: str, path: tuple[str, ...]) -> str:
+def _format_location(namespace: str, path: tuple[str, ...], format_path: _PathFormat) -> str:
     if namespace == ALL_NAMESPACES:
-        return f"{format_quoted_path(path)} in all namespaces" if path else "all namespaces"
+        return f"{format_path(path)} in all namespaces" if path else "all namespaces"
     scope = f"namespace {format_quoted_path((namespace,))}"
-    return f"{format_quoted_path(path)} in {scope}" if path else f"the whole {scope}"
+    return f"{format_path(path)} in {scope}" if path else f"the whole {scope}"

@@ -118,7 +118,7 @@ def test_events_and_the_log_say_who_broke_a_lease(
     with caplog.at_level(logging.INFO):
         lease = operator.acquire("watched", timeout=0)
         operator.break_lease(lease.token, "it hangs")
-        until(lambda: "alice at 127.0.0.1: broken default/watched" in caplog.text, "the log line")
+        until(lambda: "alice at 127.0.0.1: broken 'watched' in namespace 'default'" in caplog.text, "the log line")
     assert "it hangs" in caplog.text
     events = operator.events("watched", since=since).events
     summary = [(event.kind, event.who, event.address) for event in events]

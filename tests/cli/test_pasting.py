@@ -25,6 +25,7 @@ from lessor.core.text import format_command, format_name, format_shell_name
 from lessor.core.wire import causes
 from lessor.core.wire.commands import Claim
 from lessor.core.wire.results import NOT_ALLOWED, Blocker, Blockers, Details, Failed, Tombstone
+from lessor.transport.security.keys import KeyDirectory
 
 from ..support.names import UNICODE_NAME
 from ..support.sockets import free_port
@@ -202,6 +203,7 @@ def test_the_command_that_ends_a_lock_delay(shell, client, source):
     assert client.try_acquire(path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("source", "command"), [("show", "unpin"), ("show", "break"), ("doctor", "unpin")])
 def test_the_commands_that_end_a_pinned_lease(shell, client, source, command):
     path, name = ODD_PATHS[-1], format_shell_name(ODD_PATHS[-1])
@@ -233,6 +235,19 @@ def test_the_commands_for_a_namespace(shell, client):
     assert client.describe_namespace().ttl_max == 7200
     with client.lock("the-lock"):
         assert "the-lock" in shell.paste(shell.type("namespace drop", name, namespace=False), "ls")
+
+
+@pytest.mark.parametrize("missing", ["the directory", "node-1", "service"])
+def test_the_command_that_creates_a_missing_key_file(run, tmp_path, missing):
+    keys = tmp_path / "my keys"
+    if missing != "the directory":
+        assert run("keys", "new", "service", "node-1", "--keys", str(keys)).code == exit_codes.OK
+        for file in keys.glob("*" if missing == "service" else f"{missing}.*"):
+            file.unlink()
+    with pytest.raises(lessor.BadRequest) as refusal:
+        KeyDirectory(keys, 1)
+    Shell(run, "", "").paste(str(refusal.value), "keys new")
+    KeyDirectory(keys, 1)
 
 
 def test_the_commands_for_keys(run, monkeypatch, tmp_path):

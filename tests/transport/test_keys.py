@@ -75,7 +75,7 @@ def test_invalid_key_name_is_refused(tmp_path: Path, name: str) -> None:
 
 
 def test_a_client_needs_the_key_of_the_service(tmp_path: Path) -> None:
-    with pytest.raises(BadRequest, match="`lessor keys new service`"):
+    with pytest.raises(BadRequest, match="`lessor keys new service --keys "):
         make_key(tmp_path, "alice")
     _, service = make_key(tmp_path / "there", "service")
     private, _ = make_key(tmp_path, "alice", services=[service])
@@ -107,8 +107,8 @@ def test_errors_never_reveal_file_contents(keys: Path) -> None:
 @pytest.mark.parametrize(
     ("missing", "reason"),
     [
-        ("service.key", "no private key 'service'; create it with `lessor keys new service`"),
-        ("node-1.key", "no private key 'node-1'; create it with `lessor keys new node-1`"),
+        ("service.key", "no private key 'service'; create it with `lessor keys new service --keys "),
+        ("node-1.key", "no private key 'node-1'; create it with `lessor keys new node-1 --keys "),
         ("node-1.pub", "no public key for node 1"),
     ],
 )

@@ -27,7 +27,7 @@ from zmq.utils import z85
 
 from ...core import limits
 from ...core.errors import BadRequest
-from ...core.text import KEY_LABEL, decode_file
+from ...core.text import KEY_LABEL, decode_file, format_command
 from ...core.value import frozen
 from ...core.wire.access import AccessRule, Grant
 from ...core.wire.validation import KEY_NAME_PATTERN, check_key_name
@@ -135,8 +135,8 @@ def make_key(directory: Path, name: str, *, services: Sequence[str] = (), replac
         trusted_keys = read_service_keys(directory)[0]
         if not trusted_keys:
             raise BadRequest(
-                f"{directory} has no service key; create it first with `lessor keys new {SERVICE}`, or pass its "
-                "public key with --service"
+                f"{directory} has no service key; create it first with `{_recommend_new_key(directory, SERVICE)}`, or "
+                "pass its public key with --service"
             )
     public, secret = z85_to_hex(credentials.public), z85_to_hex(credentials.secret)
     lines = [f"# The private key of {name}. Anyone who can read this file can act as {name}.", f"name {name}"]
@@ -149,6 +149,10 @@ def make_key(directory: Path, name: str, *, services: Sequence[str] = (), replac
     _write_atomically(private_path, lines, 0o600)
     _write_atomically(public_path, [public, *old_keys], 0o644)
     return private_path, public
+
+
+def _recommend_new_key(directory: Path | str, *names: str) -> str:
+    return format_command("keys new", *names, keys=str(directory))
 
 
 def read_service_keys(directory: Path) -> tuple[list[str], str]:
@@ -318,10 +322,12 @@ class KeyDirectory(Keyring):
         """
         self.path = path
         if not path.is_dir():
-            raise BadRequest(f"{redact(path)} is not a key directory; create one with `lessor keys new {SERVICE}`")
+            command = _recommend_new_key(redact(path), SERVICE, node_key_name(node))
+            raise BadRequest(f"{redact(path)} is not a key directory; create one with `{command}`")
         missing = [name for name in (SERVICE, node_key_name(node)) if not (path / f"{name}{PRIVATE}").exists()]
         if missing:
-            raise BadRequest(f"{path} has no private key {missing[0]!r}; create it with `lessor keys new {missing[0]}`")
+            command = _recommend_new_key(path, *missing)
+            raise BadRequest(f"{path} has no private key {missing[0]!r}; create it with `{command}`")
         service = read_private(path / f"{SERVICE}{PRIVATE}")
         super().__init__(path, service.secret, read_client_credentials(path / f"{node_key_name(node)}{PRIVATE}"), {})
         self._refresh_lock = threading.Lock()  # keeps a stale scan from overwriting a newer one and reviving a key
