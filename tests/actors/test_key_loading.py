@@ -2,15 +2,11 @@
 
 from concurrent.futures import ThreadPoolExecutor
 
-import pytest
-
 from lessor.actors.node import Node, NodeConfig
 
 from ..cli.commands import run_main
 from ..support.keyed import keyed
 from ..support.waiting import until
-
-pytestmark = pytest.mark.system
 
 
 def test_a_handshake_waits_for_the_stored_keys(tmp_path, capfd, monkeypatch):

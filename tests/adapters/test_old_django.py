@@ -10,8 +10,6 @@ import pytest
 
 import lessor
 
-pytestmark = pytest.mark.system
-
 
 @pytest.mark.slow
 @pytest.mark.skipif(sys.version_info >= (3, 12), reason="these versions of Django need modules that Python has removed")

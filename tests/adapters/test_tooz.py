@@ -66,7 +66,6 @@ def start(node: Embedded, request: pytest.FixtureRequest) -> Iterator[Start]:
 
 
 @pytest.mark.deep
-@pytest.mark.system
 @pytest.mark.timeout(900)
 def test_the_upstream_tooz_suite_passes() -> None:
     with Cluster(3) as cluster:
@@ -248,7 +247,6 @@ def test_a_heartbeat_rejoins_with_the_capabilities(start: Start, caplog: pytest.
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_a_member_returns_after_an_outage() -> None:
     with Cluster(1) as cluster:
         coordinator = coordination.get_coordinator(f"{tooz_url(cluster.endpoints)}?membership_timeout=2", b"one")
@@ -331,7 +329,6 @@ def test_stop_releases_every_lock_and_locks_work_after_a_restart(node: Embedded)
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_a_forked_child_uses_groups_and_leaves_those_of_its_parent_alone(node: Embedded) -> None:
     program = read_program(__file__, "tooz_fork.py")
     command = [sys.executable, "-c", program, f"{tooz_url(node.endpoints)}/forked"]

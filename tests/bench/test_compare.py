@@ -27,7 +27,6 @@ def run(*argv: str, path: str) -> subprocess.CompletedProcess[str]:
     )
 
 
-@pytest.mark.system
 def test_services_without_a_program_are_left_out_and_named(tmp_path: Path) -> None:
     done = run(*LITTLE, "--json", path=str(tmp_path))
     assert done.returncode == 0, done.stderr
@@ -47,7 +46,6 @@ def test_services_without_a_program_are_left_out_and_named(tmp_path: Path) -> No
     assert any(rate > 0 for (rate,) in rates.values())  # a stalled machine may complete no pair in so short a time
 
 
-@pytest.mark.system
 @pytest.mark.skipif(not shutil.which("redis-server"), reason="Redis is not installed")
 def test_one_node_can_be_compared_with_redis_alone() -> None:
     pytest.importorskip("redis")

@@ -4,7 +4,7 @@ import pytest
 
 from .conftest import Program
 
-pytestmark = [pytest.mark.system, pytest.mark.deep]
+pytestmark = pytest.mark.deep
 
 
 def test_the_benchmark_reports_every_view_and_both_cases(program: Program, capsys: pytest.CaptureFixture[str]) -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from .conftest import Program
 
-pytestmark = [pytest.mark.system, pytest.mark.deep]
+pytestmark = pytest.mark.deep
 
 
 def run(*argv: str) -> subprocess.CompletedProcess[str]:

@@ -15,7 +15,7 @@ from lessor.testing.local_cluster import LocalCluster
 
 from .conftest import Program
 
-pytestmark = [pytest.mark.system, pytest.mark.deep]
+pytestmark = pytest.mark.deep
 
 
 def run(*argv: str) -> subprocess.CompletedProcess[str]:

@@ -8,7 +8,7 @@ import pytest
 
 from ..support.project import ROOT
 
-pytestmark = [pytest.mark.system, pytest.mark.deep]
+pytestmark = pytest.mark.deep
 
 
 def test_each_kind_is_reported_as_a_multiple_of_filelock() -> None:

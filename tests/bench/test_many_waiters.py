@@ -9,7 +9,7 @@ from .conftest import Program
 SESSION_TIMEOUT_S = 300.0
 """Long enough for a stalled machine: a client that loses its session would lose its positions in the queue."""
 
-pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.deep, pytest.mark.timeout(900)]
 
 
 def test_500_threads_get_one_lock_in_order(program: Program) -> None:

@@ -14,7 +14,6 @@ def test_every_kind_of_query_is_flooded(program: Program) -> None:
     assert {type(query) for query in program("query_flood").make_queries(100).values()} == set(QUERIES)
 
 
-@pytest.mark.system
 @pytest.mark.deep
 def test_each_flood_is_reported(program: Program) -> None:
     options = ["--claims", "300", "--seconds", "0.1", "--rate", "100"]

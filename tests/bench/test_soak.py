@@ -13,7 +13,6 @@ def test_only_growth_beyond_the_tolerance_is_reported(program: Program) -> None:
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_two_nodes_are_measured_and_the_third_catches_up(program: Program, capsys: pytest.CaptureFixture[str]) -> None:
     quarters = program("soak").soak(quarter_s=1, rate=5)
     assert [len(peaks) for peaks in quarters] == [2, 2, 2, 2]

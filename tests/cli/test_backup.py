@@ -28,7 +28,7 @@ from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, Run
 
-pytestmark = [pytest.mark.system, pytest.mark.shared_node]
+pytestmark = pytest.mark.shared_node
 
 SINGLE_NODE = "1=tcp://127.0.0.1:1"
 

@@ -32,8 +32,6 @@ from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, CliResult, Run
 
-pytestmark = pytest.mark.system
-
 OLD, NEW = Ballot(1, 2), Ballot(2, 3)
 
 Save = Callable[..., CliResult]

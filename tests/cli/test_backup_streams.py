@@ -18,7 +18,7 @@ from lessor.core.wire.requests import BackupChunk
 
 from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, run_process
 
-pytestmark = [pytest.mark.system, pytest.mark.shared_node]
+pytestmark = pytest.mark.shared_node
 
 RESTORE_ARGS = ("--cluster", "1=tcp://127.0.0.1:1", "--longest-lease", "0")
 

@@ -27,7 +27,6 @@ def test_the_mean_batch_counts_only_this_run() -> None:
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_bench_starts_and_measures_a_cluster() -> None:
     def measured() -> CliResult | None:
         options = ("--workers", "1,3", "--processes", "2", "--seconds", "0.5", "--json")
@@ -50,7 +49,6 @@ def test_bench_starts_and_measures_a_cluster() -> None:
         assert (run["errors"], run["leader"]) == (0, 1)
 
 
-@pytest.mark.system
 def test_bench_measures_a_running_service(service: str, run: Run) -> None:
     done = run("bench", "--endpoints", service, "--workers", "2", "--seconds", "300ms")
     assert done.code == 0, done.err
@@ -61,7 +59,6 @@ def test_bench_measures_a_running_service(service: str, run: Run) -> None:
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_bench_ignores_the_endpoints_in_the_environment(
     service: str, run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -99,7 +99,6 @@ def test_breaking_by_token_reports_the_lock_delay_of_another_namespace(client, c
     assert client.try_acquire("x") is not None
 
 
-@pytest.mark.system
 @pytest.mark.slow
 def test_ending_the_pause_names_the_namespaces_that_are_still_blocked(client, cli, restore):
     client.acquire("long", 7200)
@@ -178,7 +177,6 @@ def test_a_pin_that_keeps_an_overdue_lease_is_named(
     assert not client.describe(pinned)
 
 
-@pytest.mark.system
 def test_the_holds_and_the_pause_after_a_restore_can_be_ended(
     client: lessor.Client, cli: Run, restore: Restore, endpoint: str
 ) -> None:
@@ -196,7 +194,6 @@ def test_the_holds_and_the_pause_after_a_restore_can_be_ended(
         assert new.try_acquire("longer") is not None
 
 
-@pytest.mark.system
 @pytest.mark.slow
 def test_a_restored_marker_holds_off_its_job_until_it_is_broken(
     client: lessor.Client, cli: Run, restore: Restore, endpoint: str
@@ -212,7 +209,6 @@ def test_a_restored_marker_holds_off_its_job_until_it_is_broken(
         assert mark_start(new, ("job.started",), 60)
 
 
-@pytest.mark.system
 @pytest.mark.deep
 def test_a_restore_does_not_extend_min_hold(cli: Run, restore: Restore, endpoint: str, tmp_path: Path) -> None:
     with lessor.embedded(tmp_path / "old") as node, lessor.connect(node.endpoints, request_timeout=60) as old:

@@ -32,8 +32,6 @@ from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .commands import Run, finish, lessor_process, read_until
 
-pytestmark = pytest.mark.system
-
 
 class Deployment:
     """In-process nodes. The test drives their watchdogs, so it need not wait in real time."""

@@ -197,7 +197,6 @@ def test_only_zero_has_no_bar() -> None:
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_the_demo_keeps_every_promise_and_removes_its_files(tmp_path: Path) -> None:
     """The longer it runs, the longer its lease lasts, which must outlive a stall."""
     process = lessor_process("demo", "--seconds", "20", "--json", env=os.environ | {"TMPDIR": str(tmp_path)})
@@ -213,7 +212,6 @@ def test_the_demo_keeps_every_promise_and_removes_its_files(tmp_path: Path) -> N
 
 
 @pytest.mark.deep
-@pytest.mark.system
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM, signal.SIGKILL])
 def test_a_signal_that_ends_the_demo_ends_all_its_processes(number: signal.Signals, tmp_path: Path) -> None:
     process = lessor_process("demo", "--seconds", "40", env=os.environ | {"TMPDIR": str(tmp_path)})
@@ -231,7 +229,6 @@ def test_a_signal_that_ends_the_demo_ends_all_its_processes(number: signal.Signa
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_an_early_ctrl_c_leaves_no_directory(tmp_path: Path) -> None:
     process = lessor_process("demo", env=os.environ | {"TMPDIR": str(tmp_path)})
     until(lambda: list(tmp_path.iterdir()), "the directory is there", interval=0)
@@ -246,7 +243,6 @@ def test_an_early_ctrl_c_leaves_no_directory(tmp_path: Path) -> None:
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_the_web_demo_serves_a_workload_until_ctrl_c(tmp_path: Path) -> None:
     process = lessor_process("demo", "--web", "--web-port", "0", env=os.environ | {"TMPDIR": str(tmp_path)})
     assert process.stdout is not None

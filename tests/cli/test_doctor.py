@@ -401,7 +401,6 @@ def paused(pid: int) -> Iterator[None]:
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_real_clusters_with_all_nodes_one_down_and_no_majority(doctor: Callable[..., CliResult]) -> None:
     with LocalCluster(3) as cluster, closing(ReservedPorts(1)) as ports:
         cluster.start()

@@ -20,8 +20,6 @@ from ..support.sockets import free_endpoints
 from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 
-pytestmark = pytest.mark.system
-
 
 def start_nodes(stack, endpoints, root, release=current):
     configs = [release.NodeConfig(node, endpoints, root / f"node{node}") for node in endpoints]

@@ -14,7 +14,7 @@ from ..support.progress import without_progress
 from ..support.tiers import mostly_slow
 from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, read_until, run_process
 
-pytestmark = [pytest.mark.system, pytest.mark.shared_node]
+pytestmark = pytest.mark.shared_node
 
 
 def hold(service: str, *args: str) -> tuple[str, ...]:

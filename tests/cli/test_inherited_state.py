@@ -16,8 +16,6 @@ from lessor.cli.process import decode_argument, encode_for_environment
 from ..support.platforms import needs_linux
 from .commands import CliResult, finish, lessor_process, read_until, run_process
 
-pytestmark = pytest.mark.system
-
 ASCII = {"LC_ALL": "C", "PYTHONCOERCECLOCALE": "0", "PYTHONUTF8": "0"}
 """An environment in which Python decodes all text as ASCII."""
 

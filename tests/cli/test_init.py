@@ -23,8 +23,6 @@ from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, lessor_process
 
-pytestmark = pytest.mark.system
-
 
 class Deployment:
     """Three endpoints and the nodes running on them."""

@@ -11,8 +11,6 @@ from ..support.elections import leading_ballot
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, CliResult, Run
 
-pytestmark = pytest.mark.system
-
 
 @pytest.fixture(scope="module")
 def cluster() -> Iterator[Cluster]:

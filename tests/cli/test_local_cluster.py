@@ -17,7 +17,6 @@ from .commands import run_process
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_nodes_can_be_killed_stopped_paused_and_restarted(tmp_path: Path) -> None:
     with LocalCluster(3, tmp_path) as cluster:
         cluster.start()
@@ -40,7 +39,6 @@ def test_nodes_can_be_killed_stopped_paused_and_restarted(tmp_path: Path) -> Non
     assert cluster.log_path(leader).exists()
 
 
-@pytest.mark.system
 @pytest.mark.slow
 def test_a_failed_start_is_reported_with_the_last_log_lines(tmp_path: Path) -> None:
     with LocalCluster(1, tmp_path) as cluster:
@@ -50,7 +48,6 @@ def test_a_failed_start_is_reported_with_the_last_log_lines(tmp_path: Path) -> N
     assert "debug, info, warning, error" in str(failed.value)
 
 
-@pytest.mark.system
 @pytest.mark.slow
 def test_a_machine_without_a_loopback_interface_is_reported(tmp_path: Path) -> None:
     isolated = ("unshare", "--map-root-user", "--net")  # a new network namespace, whose loopback interface is down
@@ -61,7 +58,6 @@ def test_a_machine_without_a_loopback_interface_is_reported(tmp_path: Path) -> N
     assert "cannot reach 127.0.0.1: Network is unreachable. The loopback interface is missing or down" in done.err
 
 
-@pytest.mark.system
 @pytest.mark.slow
 def test_a_secure_cluster_brings_a_key_and_gives_the_old_one_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -27,7 +27,7 @@ from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, read_until, run_process, wait_for_file
 
-pytestmark = [pytest.mark.system, pytest.mark.shared_node]
+pytestmark = pytest.mark.shared_node
 
 # Writes its own and its child's PID to a file. Both ignore SIGTERM and run until they are killed.
 STUBBORN = """

@@ -14,7 +14,7 @@ from lessor.cli import exit_codes
 from ..support.waiting import until
 from .commands import finish, read_until
 
-pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.root]
+pytestmark = [pytest.mark.deep, pytest.mark.root]
 
 
 @pytest.fixture

@@ -74,7 +74,6 @@ def run_job(service: str, grace: str, action: str = "exit 3", *step_arguments: s
                     os.killpg(process.pid, signal.SIGKILL)
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("number", mostly_slow(SIGNALS), ids=lambda number: number.name)
 @pytest.mark.parametrize("target", mostly_slow(["group", "lessor", "command"]))
 def test_a_cleanup_gets_no_second_signal_and_keeps_the_lock(
@@ -93,7 +92,6 @@ def test_a_cleanup_gets_no_second_signal_and_keeps_the_lock(
     assert client.describe("x") == []
 
 
-@pytest.mark.system
 @pytest.mark.slow
 def test_a_cleanup_that_the_groups_sigterm_began_may_outlast_the_grace_period(service: str) -> None:
     with run_job(service, "1") as job:
@@ -104,7 +102,6 @@ def test_a_cleanup_that_the_groups_sigterm_began_may_outlast_the_grace_period(se
         assert finish(job.process).code == 3
 
 
-@pytest.mark.system
 @pytest.mark.parametrize(("number", "arguments"), mostly_slow([(signal.SIGTERM, ["setsid"]), (signal.SIGHUP, [])]))
 def test_a_descendant_that_the_groups_signal_has_missed_or_not_ended_is_stopped(
     number: signal.Signals, arguments: list[str], service: str
@@ -120,7 +117,6 @@ def is_pending(pid: int, number: int) -> bool:
     return bool(int(mask, 16) >> (number - 1) & 1)
 
 
-@pytest.mark.system
 def test_the_command_gets_the_groups_sigterm_once_and_later_ones_too(service: str) -> None:
     require_linux("adopting orphans")
     command = ("lock", "x", "--endpoints", service, "--ttl", "600", "--", sys.executable, "-c", STEP)

@@ -66,7 +66,6 @@ def test_an_unresolvable_host_name_is_reported(command: tuple[str, ...], run: Ru
 
 
 @pytest.mark.deep
-@pytest.mark.system
 @pytest.mark.parametrize("command", [("watch",), ("lock", "x")])
 def test_an_unresolvable_host_name_is_reported_while_waiting(command: tuple[str, ...]) -> None:
     rest = ("--", "true") if command[0] == "lock" else ()
@@ -77,7 +76,6 @@ def test_an_unresolvable_host_name_is_reported_while_waiting(command: tuple[str,
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_a_node_reports_that_its_own_host_name_is_unresolvable(tmp_path: Path) -> None:
     node = ("serve", "--node-id", "1", "--data", str(tmp_path / "data"))
     result = run_process(*node, "--cluster", f"1={UNKNOWN}")
@@ -87,7 +85,6 @@ def test_a_node_reports_that_its_own_host_name_is_unresolvable(tmp_path: Path) -
 
 
 @pytest.mark.deep
-@pytest.mark.system
 @pytest.mark.parametrize("bind", ["", "192.0.2.1"])
 def test_a_node_reports_that_its_address_belongs_to_another_machine(bind: str, tmp_path: Path) -> None:
     """192.0.2.0/24 is reserved for documentation (RFC 5737), so it is never a local address."""
@@ -180,7 +177,6 @@ def test_each_command_is_the_same_when_it_is_loaded_alone() -> None:
     assert {name: help_texts(name)[name] for name in COMMAND_MODULES} == help_texts()
 
 
-@pytest.mark.system
 @pytest.mark.parametrize(
     "loaded", mostly_slow(["lessor.cli.main", "zmq", "lessor.core.wire.commands", "lessor.cli.names"])
 )

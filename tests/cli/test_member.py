@@ -25,8 +25,6 @@ from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, CliResult, Run
 
-pytestmark = pytest.mark.system
-
 
 def fetch_status(endpoint: str) -> StatusResponse:
     return query_status([endpoint], 60).responses[0]

@@ -116,7 +116,6 @@ def test_exhausted_system_resource_is_named(
     assert expected in result.err
 
 
-@pytest.mark.system
 @pytest.mark.deep
 def test_without_a_leader_the_missing_nodes_are_named(run: Run) -> None:
     with LocalCluster(3) as cluster:

@@ -17,7 +17,7 @@ from ..support.progress import without_progress
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, CliResult, Run, finish, lessor_process, run_process
 
-pytestmark = [pytest.mark.system, pytest.mark.shared_node]
+pytestmark = pytest.mark.shared_node
 
 RAN = CliResult(0, "ran\n", "")
 SKIPPED = CliResult(exit_codes.NOT_ACQUIRED, "", "")

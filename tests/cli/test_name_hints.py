@@ -8,7 +8,7 @@ from ..support.progress import without_progress
 from ..support.tiers import mostly_slow
 from .commands import Run, run_process
 
-pytestmark = [pytest.mark.system, pytest.mark.shared_node]
+pytestmark = pytest.mark.shared_node
 
 HINT = "is treated as a plain name; pass --path if you mean the path '/users/42', which is in use"
 

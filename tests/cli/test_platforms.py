@@ -29,9 +29,6 @@ from ..support.project import MACOS, ROOT
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until, run_process, wait_for_file
 
-pytestmark = pytest.mark.system
-
-
 Start = Callable[..., "subprocess.Popen[str]"]
 
 

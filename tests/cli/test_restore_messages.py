@@ -27,7 +27,6 @@ def restore(service: str, endpoint: str, run: Run, tmp_path: Path) -> list[str]:
     return ["restore", backup, "--cluster", f"1={endpoint}", "--into", str(tmp_path), "--longest-lease", "1h"]
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("flags", [(), ("--json",)], ids=["text", "json"])
 @pytest.mark.parametrize(
     ("longest_lease", "clients"), mostly_slow([("1h", ""), ("0", ", and stop all of its clients")])
@@ -40,7 +39,6 @@ def test_restore_warns_what_must_be_stopped_first(
     assert (result.code, result.err) == (exit_codes.OK, f"lessor restore: {warning}\n")
 
 
-@pytest.mark.system
 @pytest.mark.deep
 @pytest.mark.own_node
 def test_lock_says_that_the_cluster_was_restored(restore: list[str], endpoint: str, run: Run, tmp_path: Path) -> None:
@@ -72,7 +70,6 @@ def test_restore_lists_all_missing_options_at_once(run: Run) -> None:
     assert "--into (or LESSOR_INTO), --longest-lease (or LESSOR_LONGEST_LEASE)" in result.err
 
 
-@pytest.mark.system
 @pytest.mark.own_node
 @pytest.mark.slow
 def test_the_pause_is_not_counted_as_a_lapsed_lease(
@@ -87,7 +84,6 @@ def test_the_pause_is_not_counted_as_a_lapsed_lease(
     assert "0 leases lapsed recently" in status.out
 
 
-@pytest.mark.system
 @pytest.mark.deep
 @pytest.mark.own_node
 def test_doctor_names_separate_restores(restore: list[str], run: Run, tmp_path: Path) -> None:

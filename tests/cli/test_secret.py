@@ -291,7 +291,6 @@ def test_a_keeper_gets_the_key_through_a_pipe(line):
 
 
 @pytest.mark.deep
-@pytest.mark.system
 @pytest.mark.timeout(300)
 def test_a_rotation_loses_no_lease(run, monkeypatch):
     old, new, keys = SECRET, SECRET[::-1], []

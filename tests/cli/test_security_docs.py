@@ -20,7 +20,7 @@ from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until
 
-pytestmark = [pytest.mark.system, pytest.mark.deep]
+pytestmark = pytest.mark.deep
 
 SSH_STUBS = r"""
 set -euo pipefail

@@ -27,8 +27,6 @@ from ..support.sockets import free_port
 from ..support.waiting import until
 from .commands import CliResult, finish, lessor_process, read_until, run_process, serving
 
-pytestmark = pytest.mark.system
-
 
 @pytest.mark.deep
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])

@@ -18,8 +18,6 @@ from lessor.transport.ports import reserve_base_port
 
 from .commands import Run, finish, lessor_process, run_process
 
-pytestmark = pytest.mark.system
-
 
 @contextmanager
 def serving(endpoint: str, *options: str) -> Iterator[str]:

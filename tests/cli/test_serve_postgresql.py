@@ -16,7 +16,7 @@ from ..support import postgres
 from ..support.waiting import until
 from .commands import Run, finish, run_process, serving
 
-pytestmark = [pytest.mark.system, pytest.mark.deep]
+pytestmark = pytest.mark.deep
 
 PASSWORD = "hunter2"
 

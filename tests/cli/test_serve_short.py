@@ -21,8 +21,6 @@ from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .commands import UNKNOWN_HOST, Run, finish, lessor_process, read_until, run_process, serving
 
-pytestmark = pytest.mark.system
-
 PATIENT = ("--request-timeout", "60")
 
 

@@ -98,7 +98,6 @@ def test_status_prints_counters_on_request(service: str, run: Run) -> None:
     assert "journal_commits" in result.out
 
 
-@pytest.mark.system
 @pytest.mark.slow
 def test_ping_succeeds_without_a_leader_and_fails_for_an_unresponsive_node(run: Run) -> None:
     """Otherwise an orchestrator would restart healthy nodes, and delay the return of a majority."""
@@ -115,7 +114,6 @@ def test_ping_succeeds_without_a_leader_and_fails_for_an_unresponsive_node(run: 
         )
 
 
-@pytest.mark.system
 def test_a_missing_key_is_not_mistaken_for_a_stopped_node(run: Run) -> None:
     with lessor.embedded(secure=True) as node:
         result = run("status", "--json", "--endpoints", node.endpoints)

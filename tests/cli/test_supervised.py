@@ -19,8 +19,6 @@ from ..support.waiting import until
 from ..web.helpers import run_web_process
 from .commands import finish, lessor_process, read_until
 
-pytestmark = pytest.mark.system
-
 STORE_THAT_NEVER_OPENS = """
 import sys, threading
 

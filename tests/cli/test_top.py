@@ -152,7 +152,6 @@ def top(endpoints: str, directory: Path) -> Iterator[Terminal]:
 
 
 @pytest.mark.deep
-@pytest.mark.system
 @pytest.mark.parametrize(
     ("stop", "code"),
     [
@@ -175,7 +174,6 @@ def test_top_refreshes_until_it_is_stopped(
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_top_continues_after_an_outage(tmp_path: Path) -> None:
     with Cluster(1) as cluster, cluster.client() as client, top(cluster.endpoint_of(1), tmp_path) as terminal:
         client.acquire("nightly", ttl=600, detached=True)

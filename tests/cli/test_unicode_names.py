@@ -72,7 +72,6 @@ def test_top(service, client, run, monkeypatch):
         assert_escaped(until(try_top, "the service responds in time"))
 
 
-@pytest.mark.system
 @pytest.mark.slow
 def test_watch_escapes_the_name_and_a_command_gets_it_exactly(service, run):
     process = lessor_process("watch", UNICODE_NAME, "--endpoints", service)
@@ -96,7 +95,6 @@ def test_the_audit_log_is_escaped(caplog):
     assert_escaped(caplog.text)
 
 
-@pytest.mark.system
 @pytest.mark.own_node
 @pytest.mark.slow
 def test_the_name_survives_a_backup_and_a_restore(service, client, run, tmp_path):

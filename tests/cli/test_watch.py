@@ -24,8 +24,6 @@ from ..support.progress import without_progress
 from ..support.sockets import free_port
 from .commands import DEAD_ENDPOINT, Run, finish, lessor_process, read_until
 
-pytestmark = pytest.mark.system
-
 
 @contextmanager
 def watching(service: str, *arguments: str) -> "Iterator[subprocess.Popen[str]]":

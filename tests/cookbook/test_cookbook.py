@@ -20,8 +20,6 @@ from .promises import (
     uses_only,
 )
 
-pytestmark = pytest.mark.system
-
 SCHEDULED = [never_overlaps, once_per_period(MINUTE_S, min_hold_s=MINUTE_S / 2)]
 ONCE = [never_overlaps, once_per_key]
 

@@ -17,7 +17,6 @@ def test_the_first_example_of_the_readme_needs_no_server():
     assert next(block for block in manual.PAGES["README.md"].examples if block.language == "python") in LOCAL
 
 
-@pytest.mark.system
 @pytest.mark.parametrize("block", LOCAL, ids=lambda block: block.page)
 def test_the_example_runs_as_pasted(block, tmp_path):
     assert '"local:locks"' in block.text, "the test stops only the node of this directory"

@@ -25,7 +25,7 @@ from ..support.sockets import free_ports
 from ..support.waiting import until
 from . import manual
 
-pytestmark = [pytest.mark.system, pytest.mark.deep]
+pytestmark = pytest.mark.deep
 
 HOST = "127.0.0.1"
 STAGES = ("before", "both", "after")

@@ -16,7 +16,7 @@ from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .manual import example
 
-pytestmark = [pytest.mark.system, pytest.mark.deep]
+pytestmark = pytest.mark.deep
 
 END_OF_BLOCK = "--- end of block ---"
 

@@ -57,7 +57,6 @@ def serve_arguments(data: Path) -> tuple[str, ...]:
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_no_grant_is_lost_when_the_leader_and_then_all_nodes_are_killed(cluster: LocalCluster) -> None:
     """P2, P5: the nodes are killed while they commit."""
     granted: dict[str, int] = {}
@@ -99,7 +98,6 @@ def test_no_grant_is_lost_when_the_leader_and_then_all_nodes_are_killed(cluster:
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_operator_commands_work(cluster: LocalCluster, run: Run, tmp_path: Path) -> None:
     endpoints = ("--endpoints", cluster.endpoints)
     with lessor.connect(cluster.endpoints) as client:
@@ -129,7 +127,6 @@ def test_operator_commands_work(cluster: LocalCluster, run: Run, tmp_path: Path)
 
 
 @pytest.mark.deep
-@pytest.mark.system
 @pytest.mark.parametrize(
     ("spec", "code", "message"),
     [

@@ -16,8 +16,6 @@ from ..support.children import default_signal_handling
 from ..support.project import MACOS, ROOT, name_of
 from ..support.tiers import mostly_slow
 
-pytestmark = pytest.mark.system
-
 PROGRAM = Path(__file__).resolve().with_name("programs") / "either_lock.py"
 IMAGE = f"python:{sysconfig.get_python_version()}-slim-bookworm"  # must match this environment's compiled packages
 WAIT_S = 30

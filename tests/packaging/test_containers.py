@@ -12,7 +12,7 @@ from ..support.project import ROOT
 from ..support.waiting import until
 from .guide import SERVERS, SETTINGS, START, THREE_SERVERS, erase
 
-pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(900)]
 
 
 def token(hosts: DockerHosts, variables: str = "") -> int:

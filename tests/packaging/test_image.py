@@ -13,7 +13,7 @@ import pytest
 from ..support.one_server import typed
 from ..support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(600)]
 
 SOON_S = 120
 JOIN = "LESSOR_JOIN=true"

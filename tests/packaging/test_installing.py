@@ -15,7 +15,7 @@ import pytest
 
 from ..support.project import PACKAGES, PYPROJECT, ROOT, is_generated
 
-pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.deep, pytest.mark.timeout(900)]
 
 PROJECT = PYPROJECT["project"]
 NEEDED = (

@@ -11,7 +11,7 @@ from ..support.one_server import CLIENTS, follow_every_procedure, quoted, typed
 from ..support.waiting import until
 from .guide import BUILD_NEXT_RELEASE, SERVERS, SETTINGS, OnHosts
 
-pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(900)]
 
 FETCH_DASHBOARD = """
 import http.client, os

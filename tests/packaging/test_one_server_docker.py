@@ -6,7 +6,7 @@ from ..support.hosts import DockerHosts
 from ..support.one_server import follow_every_procedure, quoted, typed
 from .guide import BUILD_NEXT_RELEASE, SETTINGS, OnHosts
 
-pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(900)]
 
 
 class Docker(OnHosts):

@@ -10,7 +10,7 @@ from ..support.one_server import follow_every_procedure, quoted, typed
 from ..support.waiting import until
 from .guide import OnHosts
 
-pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(900)]
 
 
 class WithoutDocker(OnHosts):

@@ -178,7 +178,6 @@ def install_keys(hosts: list[Host], directory: Path) -> Path:
 
 
 @pytest.mark.deep
-@pytest.mark.system
 @pytest.mark.parametrize("secure", [False, True], ids=["plain", "keys"])
 def test_a_node_that_lost_its_disk_waits_to_be_replaced(
     hosts: list[Host], endpoints: dict[int, str], tmp_path: Path, *, secure: bool
@@ -214,7 +213,6 @@ def test_a_node_that_lost_its_disk_waits_to_be_replaced(
 
 
 @pytest.mark.deep
-@pytest.mark.system
 def test_restored_directories_need_no_init(hosts: list[Host], endpoints: dict[int, str], tmp_path: Path) -> None:
     with Cluster(1) as old, lessor.connect(old.endpoints) as client:
         lease = client.acquire("x", ttl=60)
@@ -233,7 +231,6 @@ def test_restored_directories_need_no_init(hosts: list[Host], endpoints: dict[in
 
 
 @pytest.mark.deep
-@pytest.mark.system
 @pytest.mark.parametrize("secure", [False, True], ids=["plain", "keys"])
 def test_the_last_release_is_upgraded_and_restored_again(
     hosts: list[Host], endpoints: dict[int, str], tmp_path: Path, *, secure: bool

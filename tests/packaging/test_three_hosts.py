@@ -11,7 +11,7 @@ from ..docs.manual import example
 from ..support.hosts import SystemdHosts, missing_for_systemd
 from ..support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(600)]
 
 SERVERS = ("h1", "h2", "h3")
 DOWNLOAD_BACKEND = "/opt/lessor/bin/pip download --dest /srv/wheels setuptools"

@@ -11,7 +11,7 @@ from lessor.cli import exit_codes
 from ..support.hosts import Hosts, missing
 from ..support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.deep, pytest.mark.root]
+pytestmark = [pytest.mark.deep, pytest.mark.root]
 
 
 @pytest.fixture

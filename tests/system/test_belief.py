@@ -27,7 +27,7 @@ from ..support.lease_poller import QUERIES, Probe, now_ns, read_probes, spans
 from ..support.processes import process_state
 from ..support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.deep]
+pytestmark = pytest.mark.deep
 
 TTL: Final = 2.5
 LATE: Final = 20.0

@@ -12,8 +12,6 @@ from lessor.testing.local_cluster import LocalCluster
 
 from ..support.waiting import until
 
-pytestmark = pytest.mark.system
-
 
 class Grants:
     """A worker that acquires detached leases all the time, and records those that were acknowledged."""

@@ -24,7 +24,7 @@ DESCRIPTORS, CLIENTS = 256, 400
 POLLS = 500
 """The shortage is watched at least so often, so that the arrival of all clients at once is a small part of it."""
 
-pytestmark = [pytest.mark.deep, pytest.mark.system, needs_linux("/proc")]
+pytestmark = [pytest.mark.deep, needs_linux("/proc")]
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import lessor
 from lessor.client.runtime.interpreter import build_environment
 from lessor.testing.local_cluster import LocalCluster
 
-pytestmark = [pytest.mark.system, pytest.mark.deep]
+pytestmark = pytest.mark.deep
 
 HANGING_DISK = Path(__file__).parents[1] / "support" / "hanging_disk"
 

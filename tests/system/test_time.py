@@ -12,7 +12,7 @@ from lessor.testing.local_cluster import LocalCluster
 
 from ..support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.deep]
+pytestmark = pytest.mark.deep
 
 
 def libfaketime() -> str | None:

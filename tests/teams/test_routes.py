@@ -17,7 +17,7 @@ from ..support.upgrades import wait_for_upgrade
 from ..support.waiting import until
 from .routes import AT_QUOTA, FORBIDDEN, GRANTED, KEY_REFUSED, LOST, ROUTES, TROUBLE, Caller, Route
 
-pytestmark = [pytest.mark.system, pytest.mark.deep]
+pytestmark = pytest.mark.deep
 
 SHORT_TTL = 10
 """The shortest that the WebSocket API uses."""

@@ -28,8 +28,6 @@ from ..support.sockets import HOST, free_port
 from .conftest import WebClient
 from .helpers import acquire_lock, run_web_process
 
-pytestmark = pytest.mark.system
-
 
 @pytest.mark.parametrize("signum", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.deep

@@ -222,7 +222,6 @@ def test_the_longest_wait_passes_through_a_balancer(proxy: WebClient, balancer: 
         assert json.load(caller.getresponse())["code"] == "busy"
 
 
-@pytest.mark.system
 @pytest.mark.slow
 def test_everything_works_under_a_path_prefix(service: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("LESSOR_ACCESS_TOKEN", TOKEN)

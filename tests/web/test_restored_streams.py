@@ -26,8 +26,6 @@ from ..support.waiting import until
 from ..transport.test_feed_docs import COMPLETE, Service
 from .conftest import run_app
 
-pytestmark = pytest.mark.system
-
 AHEAD = 10**17
 
 

@@ -99,7 +99,6 @@ def test_a_mass_loss_is_summarized(losses):
     assert "'other'" in broken
 
 
-@pytest.mark.system
 def test_a_holder_that_meets_an_empty_server_names_the_likely_cause(tmp_path, caplog, losses):  # P3
     endpoints = free_endpoints(1)
     with lessor.connect(endpoints[1], request_timeout=60, session_timeout=120) as client:
@@ -116,7 +115,6 @@ def test_a_holder_that_meets_an_empty_server_names_the_likely_cause(tmp_path, ca
 
 
 @pytest.mark.slow
-@pytest.mark.system
 def test_a_holder_whose_renewals_fail_says_why(tmp_path, losses):
     endpoints = free_endpoints(1)
     with lessor.connect(endpoints[1], request_timeout=60) as client:

@@ -19,8 +19,6 @@ from ...support.platforms import require_linux
 from ...support.sockets import free_endpoints, free_port
 from ...support.waiting import until
 
-pytestmark = pytest.mark.system
-
 CONFLICT = "belong to different clusters"
 
 

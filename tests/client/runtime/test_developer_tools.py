@@ -19,8 +19,6 @@ from lessor.actors.embedded import Embedded
 from ...support.sockets import HOST, free_port
 from ...support.waiting import until
 
-pytestmark = pytest.mark.system
-
 BOTH_CLIENTS = """
 import asyncio, threading, lessor
 

@@ -12,7 +12,7 @@ import pytest
 import lessor
 from lessor.client.runtime import interpreter
 
-pytestmark = [pytest.mark.system, pytest.mark.deep]
+pytestmark = pytest.mark.deep
 
 KEEP = """
 import os, sys, time
