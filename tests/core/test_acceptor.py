@@ -200,6 +200,17 @@ def test_a_repeated_message_gets_a_response_again_and_writes_nothing(promised: B
 # --- catch-up: serving -----------------------------------------------------------------------------------------------
 
 
+def test_a_large_page_is_not_sent_again_while_it_may_be_on_its_way() -> None:
+    large = vote(1, entry=bytes(2 * limits.SMALL_MESSAGE_BYTES))
+    acceptor = make_acceptor(OLD, (large,), truncated_upto=0, applied_upto=1)
+    first = acceptor.step(Fetch(1, 1))
+    assert [send.message for send in first.sends] == [Fetched(ME, (large,), 0)]
+    acceptor.step(Tick(0))
+    assert acceptor.step(Fetch(1, 1)) == Effects()
+    acceptor.step(Tick(limits.RETRY_MS_MAX + limits.TRANSFER_MS_MAX))
+    assert acceptor.step(Fetch(1, 1)) == first
+
+
 def test_a_fetch_returns_applied_votes_without_a_gap_or_the_truncation_point() -> None:
     """P1: only applied votes, up to the first gap; no response for open slots."""
     for requester, first, applied, truncated in product(NODES, range(9), (0, 3, 4, 5, 7), (0, 3)):

@@ -189,6 +189,18 @@ def test_a_retry_gets_its_cached_response_after_the_right_is_revoked() -> None: 
     assert is_refused(service.execute_as("ann", claim("a", "b"), number=number + 2))
 
 
+def test_a_rule_that_is_too_large_to_store_is_refused_and_changes_nothing() -> None:  # P10
+    service = Service()
+    for number in range(limits.GRANTS_PER_KEY_MAX - 1):
+        rule, revision = service.state.access.rules["ann"], service.state.revision
+        result = service.allow("ann", Right.HOLD, "n", *[f"{number:01000}"] * 4)
+        if result != Done(changed=True):
+            break
+    assert isinstance(result, Failed)
+    assert (service.state.access.rules["ann"], service.state.revision) == (rule, revision)
+    assert len(encode(rule)) > limits.DATA_BYTES_MAX - limits.PATH_BYTES_MAX
+
+
 # --- visibility ------------------------------------------------------------------------------------------------------
 
 

@@ -82,6 +82,16 @@ def test_a_node_contacted_by_an_existing_cluster_does_not_found_another():
         Bootstrapper(policy).bootstrap(0, 0, LONG, WALL_MS)
 
 
+def test_a_node_that_a_cluster_contacts_during_the_bootstrap_does_not_found_another(monkeypatch):
+    """The roles share the policy, and another one may receive a packet after the first check."""
+    policy = PeerPolicy(NodeSettings(1, "test", "0", {1: "tcp://a:1"}, incarnation=11, joined=True))
+    bind = PeerPolicy.bind
+    monkeypatch.setattr(PeerPolicy, "bind", lambda self, cluster: bind(self, 5) and bind(self, cluster))
+    with pytest.raises(BadRequest, match="lessor member replace 1"):
+        Bootstrapper(policy).bootstrap(0, 0, LONG, WALL_MS)
+    assert policy.bound_cluster == 5
+
+
 def test_a_waiting_node_that_has_lost_its_cluster_option_does_not_found_a_cluster_of_one():
     policy = PeerPolicy(NodeSettings(1, "test", "0", {1: ""}, incarnation=11, joined=True))
     with pytest.raises(BadRequest, match="Start every node with --join"):

@@ -92,6 +92,16 @@ def test_the_bound_on_replies_waits_for_its_state_version() -> None:
     assert service.usage > 5 * (QUOTA + RESERVE)
 
 
+def test_opening_sessions_cannot_go_beyond_the_reserve() -> None:
+    service = Service()
+    results = [service.run(OpenSession(b"%16d" % number, 10**6, "d" * 1000)) for number in range(1, 40)]
+    opened = [result for result in results if isinstance(result, SessionOpened)]
+    assert isinstance(results[-1], Failed)
+    assert QUOTA < service.usage <= QUOTA + RESERVE
+    assert service.state.header.last_session == opened[-1].session, "a refusal uses up no number"
+    service.check_replicas()
+
+
 def test_attaching_cannot_grow_sessions_beyond_the_reserve() -> None:
     service = Service()
     sessions = {number: service.open(number) for number in range(50)}

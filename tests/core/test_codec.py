@@ -688,3 +688,15 @@ def test_a_memory_error_is_not_reported_as_malformed(
     monkeypatch.setattr(codec.cbor2, "loads", run_out)
     with pytest.raises(MemoryError):
         codec.loads(b"\x01")
+
+
+@pytest.mark.parametrize("raised", [KeyboardInterrupt, SystemExit])
+def test_an_interruption_of_the_decoder_is_passed_on(
+    monkeypatch: pytest.MonkeyPatch, raised: type[BaseException]
+) -> None:
+    def interrupt(*_: object, **__: object) -> None:
+        raise raised
+
+    monkeypatch.setattr(codec.cbor2, "loads", interrupt)
+    with pytest.raises(raised):
+        codec.loads(b"\x00")

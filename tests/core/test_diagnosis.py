@@ -9,7 +9,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.ballot import Ballot
 from lessor.core.diagnostics.conditions import ConditionKind, find_outage, prevents_readiness
-from lessor.core.diagnostics.diagnosis import Observations, Vitals, diagnose_cluster, diagnose_node
+from lessor.core.diagnostics.diagnosis import Observations, Vitals, diagnose_cluster, diagnose_node, find_empty_replica
 from lessor.core.diagnostics.maintenance import find_stop_blocker
 from lessor.core.effects import Role
 from lessor.core.errors import LessorError
@@ -268,3 +268,14 @@ def test_two_single_servers_are_not_taken_for_restored_nodes() -> None:
     alone = {"members": (MemberStatus(1, "", True, (), 0, 11),), "revision": 18 * 10**14, "epoch": 0}
     (condition,) = diagnose_cluster({f"tcp://h{n}:1": status(identity=n, **alone) for n in (1, 2)})
     assert (condition.name, "restore" in condition.remedy) == ("two_clusters", False)
+
+
+def test_an_empty_server_behind_the_same_name_as_one_with_data_is_a_second_cluster() -> None:
+    single = (MemberStatus(1, "", True, (), 11, 11),)
+    serving, empty = status(members=single), status(members=single, **EMPTY)
+    found = find_empty_replica({"first": empty, "second": serving, "third": None})
+    assert found is not None
+    assert found.name == "two_clusters"
+    assert "to second, which has the data, and to a second, empty server at first" in str(found)
+    assert find_empty_replica({"first": empty, "second": empty}) is None
+    assert find_empty_replica({"first": status(2, **EMPTY), "second": status()}) is None, "it is about to join"

@@ -471,6 +471,25 @@ def test_a_node_queries_new_members_before_it_votes_with_them() -> None:  # P1
     assert one.step(PositionReport(3, one.boot_id, ())).sends
 
 
+def test_a_node_that_is_no_voter_is_not_stopped_by_a_position_report() -> None:
+    """It has no votes to lose."""
+    one = acceptor(JournalPosition(RANDOM_RANGE, 0))
+    one.recover()
+    one.step(membership(1, (2, 0), (3, 0), votes=False))
+    assert one.step(PositionReport(2, one.boot_id, (JournalPosition(99 * RANDOM_RANGE, 9),))) == Effects()
+    assert not one.publishes_position
+
+
+def test_a_node_votes_as_soon_as_the_last_member_that_it_waits_for_is_removed() -> None:
+    one = acceptor(JournalPosition(RANDOM_RANGE, 0))
+    one.recover()
+    one.step(PositionReport(2, one.boot_id, ()))
+    assert not one.step(Prepare(Ballot(EPOCH_STEP + 1, 2), 1)).sends
+    sends = one.step(membership(1, (1, 0), (2, 0))).sends
+    assert [send.message.ballot for send in sends if isinstance(send.message, Promise)] == [Ballot(EPOCH_STEP + 1, 2)]
+    assert one.publishes_position
+
+
 def test_an_unreachable_new_member_delays_the_others_only_briefly() -> None:
     one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     one.recover()

@@ -72,6 +72,17 @@ def test_a_deferral_that_runs_out_is_refused_definitely(harness: GatewayHarness,
     assert harness.submitted == []
 
 
+def test_a_request_that_cannot_be_deferred_is_refused_at_once(
+    harness: GatewayHarness, monkeypatch: pytest.MonkeyPatch
+) -> None:  # P10
+    monkeypatch.setattr(limits, "DEFERRED_REQUESTS_MAX", 1)
+    harness.step(LEADING, summary(0))
+    assert harness.send_requests(request(1), request(2)) == [(ALICE, Busy(2))]
+    harness.step(HostReport((), 500))
+    apply_last(harness)
+    assert [command.number for _, command in harness.submitted[1:]] == [1]
+
+
 def test_a_report_waits_for_the_journal_and_the_upgrade(harness: GatewayHarness) -> None:
     harness.step(summary(1_000, Ballot(4, 2)), HostReport((), 500))
     harness.step(LEADING)

@@ -81,3 +81,14 @@ def test_the_revisions_before_the_start_are_no_gap(last_session: int) -> None:
     read = make_reader([make_event(start + 1, "x")], start_revision=start, last_session=last_session)
     latest, pages = search(read, "x")
     assert (len(latest.events), latest.rest, latest.has_gaps, len(pages)) == (1, 0, False, 3)
+
+
+def test_a_search_ends_if_the_cluster_is_replaced_by_one_with_fewer_events() -> None:
+    old = make_reader([make_event(revision, "x") for revision in range(1, 10)])
+    readers = [old, old, make_reader([make_event(1, "other")]), make_reader([make_event(1, "other")])]
+
+    def read(query: ReadEvents) -> EventPage:
+        assert readers, "it repeats a read that makes no progress"
+        return readers.pop(0)(query)
+
+    assert not search(read, "x")[0].events

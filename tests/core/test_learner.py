@@ -10,8 +10,10 @@ from lessor.core import limits
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.effects import Address, Effects, Role, Send
 from lessor.core.errors import Corrupt
+from lessor.core.paxos.entry_failure import EntryFailed
 from lessor.core.paxos.learner import Learner
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.query_scheduler import QueryScheduler
 from lessor.core.state.records import StateHeader
 from lessor.core.wire.codec import encode
 from lessor.core.wire.commands import Command, OpenSession
@@ -468,3 +470,23 @@ def test_the_gateway_learns_the_term_and_the_state_version() -> None:
     messages = (Leadership("leader", TERM, ME), Chosen(vote(1)), Chosen(vote(2)), Tick(1_000))
     sent = {type(send.message): send.message for message in messages for send in learner.step(message).sends}
     assert (sent[Applied].version, sent[Summary].term) == (4, TERM)
+
+
+@pytest.mark.parametrize("error", [Corrupt("a damaged row"), MemoryError(), KeyError("a bug")], ids=repr)
+@pytest.mark.parametrize("in_query", [False, True])
+def test_only_an_error_without_a_remedy_of_its_own_is_reported_as_a_bug(
+    error: Exception, monkeypatch: pytest.MonkeyPatch, *, in_query: bool
+) -> None:
+    def fail(*_: object, **__: object) -> None:
+        raise error
+
+    learner = Learner(ME, MEMBERS, StateMachine())
+    monkeypatch.setattr(*((QueryScheduler, "tick") if in_query else (StateMachine, "apply")), fail)
+    with pytest.raises(EntryFailed if isinstance(error, KeyError) else type(error)) as caught:
+        learner.step(Tick(0) if in_query else Chosen(vote(1)))
+    assert error in (caught.value, caught.value.__cause__)
+
+
+def test_a_failed_entry_names_the_key_that_sent_its_command() -> None:
+    command = Command(1, 0, 0, 0, OpenSession(bytes(16), 60_000, ""), key_name="shop")
+    assert "OpenSession command of the key shop in slot 7" in EntryFailed(7, command, KeyError()).problem

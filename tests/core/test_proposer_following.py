@@ -7,7 +7,16 @@ import pytest
 from lessor.core.ballot import Ballot
 from lessor.core.effects import Address, Role, Send
 from lessor.core.paxos.proposer import Stage
-from lessor.core.wire.messages import Heartbeat, HeartbeatResponse, LivenessCheck, PeerLost, Progress, Tick, Watermark
+from lessor.core.wire.messages import (
+    Heartbeat,
+    HeartbeatResponse,
+    LivenessCheck,
+    Membership,
+    PeerLost,
+    Progress,
+    Tick,
+    Watermark,
+)
 
 from ..support.proposers import (
     APPLIED,
@@ -15,6 +24,7 @@ from ..support.proposers import (
     NODE,
     START_MS,
     CheckedProposer,
+    announcements,
     follow,
     time_to_election,
     to_proposer,
@@ -47,6 +57,16 @@ def test_a_follower_starts_an_election_after_the_timeout_that_each_heartbeat_res
     assert time_to_election(proposer, random) == 700 + int(random * 700)
     own = Ballot(LEADER_BALLOT.counter + 1, NODE)
     assert (proposer.core.stage, proposer.core.ballot) == (Stage.PRE_CANDIDATE, own)
+
+
+def test_a_node_that_is_no_voter_forgets_a_silent_leader_without_campaigning() -> None:
+    """Otherwise it would keep redirecting clients there."""
+    proposer = CheckedProposer()
+    proposer.run(Membership(0, (1, 2, 3), is_voter=False))
+    follow(proposer)
+    assert proposer.core.leader == LEADER_BALLOT
+    sends = [send for _ in range(50) for send in proposer.tick(100) if not isinstance(send.message, LivenessCheck)]
+    assert sends == announcements("follower")
 
 
 def test_a_heartbeat_that_waited_unread_through_a_pause_still_counts() -> None:

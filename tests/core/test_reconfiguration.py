@@ -175,6 +175,35 @@ def test_a_cached_refusal_is_not_returned_to_a_much_later_request():
     assert isinstance(network.outcome(ADD), Members)
 
 
+@pytest.mark.slow
+def test_a_refusal_that_its_client_never_fetched_is_forgotten():
+    network = Network()
+    network.outcome(ADD, limits.CHANGE_BLOCKED_MS - 500)
+    network.run(1_000)
+    assert network.leader.wake_at_ms is not None
+    network.run(limits.CHANGE_ABANDONED_MS)
+    assert network.leader.wake_at_ms is None
+    network.start(4, 4)
+    assert isinstance(network.outcome(ADD), Members)
+
+
+def test_a_change_waits_until_every_running_member_has_applied_the_last_one():
+    """A node that falls several changes behind might not recognize any of the current members."""
+    network, request = Network(), ChangeMember(1, ChangeKind.REMOVE, 3, "", 0, 1)
+    network.recorded, network.copies = Members(1, network.recorded.voters), False
+    network.copy(network.leader)
+    assert "node 2 has not applied the last change" in network.outcome(request, 1_000)
+    for gateway in network.hosts.values():
+        network.copy(gateway)
+    assert network.outcome(request).epoch == 2
+
+
+def test_a_cluster_cannot_grow_beyond_the_limit():  # P10
+    request = ChangeMember(1, ChangeKind.ADD, 99, at(99), 77, 0)
+    assert f"at most {limits.NODES_MAX} members" in Network(limits.NODES_MAX).send(request).refusal
+    assert not Network(limits.NODES_MAX - 1).send(request).refusal
+
+
 @pytest.mark.parametrize("delay_ms", [0, 1_000, limits.CHANGE_ABANDONED_MS + 500])
 def test_a_blocked_change_does_not_happen_after_its_client_has_given_up(delay_ms):
     network, request = Network(), ChangeMember(1, ChangeKind.REMOVE, 3, "", 0, 0)

@@ -284,6 +284,48 @@ def test_the_log_is_retained_for_a_peer_that_is_installing_its_snapshot() -> Non
 
 
 @pytest.mark.usefixtures("small_slices")
+def test_a_peer_that_was_dropped_as_idle_continues_where_it_stopped_if_its_snapshot_is_retained() -> None:
+    sender = Sender(records=50)
+    sender.fetch(2)
+    sender.fetch(3)
+    first = sender.tick_until_built()[2]
+    sender.fetch(3, first.slot, 100)
+    sender.tick(limits.SNAPSHOT_RETENTION_MS + 1)
+    assert len(sender.sender) == 1
+    (chunk,) = sender.fetch(2, first.slot, 100)
+    assert (chunk.slot, chunk.offset) == (first.slot, 100)
+
+
+@pytest.mark.usefixtures("small_slices")
+def test_a_snapshot_that_was_sent_in_full_makes_room_early_but_its_log_is_retained(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(limits, "SNAPSHOT_LINGER_MS", limits.SNAPSHOT_RETENTION_MS)
+    sender = Sender(records=5)
+    slots = []
+    for node in (2, 3):
+        sender.fetch(node, 0, sender.slot)
+        chunk = sender.tick_until_built()[node]
+        sender.fetch(node, chunk.slot, chunk.total - 1)
+        slots.append(chunk.slot)
+    assert sender.fetch(4, 0, sender.slot) == []
+    sender.tick()
+    sender.tick(READER_IDLE_MS)
+    assert [sender.tick_until_built()[4].slot] == [snapshot.slot for snapshot in sender.sender.retained]
+    assert sender.sender.log_needed_after == slots[0]
+
+
+def test_a_large_chunk_is_not_sent_again_while_it_may_be_on_its_way(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "SMALL_MESSAGE_BYTES", 10)
+    sender = Sender()
+    (first,) = sender.fetch(2)
+    sender.tick()
+    assert sender.fetch(2, first.slot) == []
+    sender.tick(limits.SNAPSHOT_LINGER_MS - 1)
+    assert sender.fetch(2, first.slot) == [first]
+
+
+@pytest.mark.usefixtures("small_slices")
 def test_the_log_is_retained_while_a_snapshot_is_being_built() -> None:
     """Its slot is fixed long before its first chunk is sent, and a busy journal would move past it."""
     sender = Sender(records=50)

@@ -9,8 +9,9 @@ from lessor.core.state import snapshots
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.access import Right
-from lessor.core.wire.codec import encode
+from lessor.core.wire.codec import dumps, encode
 from lessor.core.wire.commands import Break, ReadEvents
+from lessor.core.wire.events import encode_events
 from lessor.core.wire.inspection import Bucket, LeaderChange, ReadActivity, ReadTimeline, Scope
 from lessor.core.wire.resources import Mode, Resource
 
@@ -227,6 +228,22 @@ def test_a_snapshot_includes_the_timeline_only_from_state_version_4() -> None:
     assert (damaged.snapshot(), list(damaged.intervals.rows)) == (original.snapshot(), [])
     original.header.version = versions.INSPECTION - 1
     assert not list(StateMachine.restore(build_snapshot(original)).intervals.rows)
+
+
+@pytest.mark.parametrize(("index", "damage"), [(0, 7), (1, -1), (1, "7"), (2, [7]), (2, [[7]])])
+def test_a_snapshot_with_a_malformed_timeline_restores_everything_else(index: int, damage: Any) -> None:  # P11
+    original = service_with_events().state
+    events = original.history.after(0)
+    parts = [original.intervals.samples_to_primitives(), 0, [], 0, []]  # the samples, and each ring's count and blocks
+
+    def restore() -> StateMachine:
+        return StateMachine.restore(original.snapshot() + encode_events(events) + b"".join(map(dumps, parts)))
+
+    assert restore().intervals.samples
+    parts[index] = damage
+    restored = restore()
+    assert not restored.intervals.samples
+    assert (restored.snapshot(), restored.history.after(0)) == (original.snapshot(), events)
 
 
 def test_a_snapshot_has_only_the_latest_intervals_if_they_are_too_large(monkeypatch: pytest.MonkeyPatch) -> None:  # P10

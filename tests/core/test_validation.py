@@ -7,7 +7,9 @@ from typing import Any, Final
 
 import pytest
 
+from lessor.core import endpoints, limits
 from lessor.core.errors import BadRequest
+from lessor.core.wire.access import Allow, Grant, Right
 from lessor.core.wire.commands import (
     KEEP,
     AlterNamespace,
@@ -125,6 +127,29 @@ def test_only_checks_and_steps_can_be_in_a_transaction(part: Any) -> None:
     for kinds in (Check, Step):
         with pytest.raises(BadRequest, match="cannot be part of a transaction"):
             check_transaction_part(part, kinds)
+
+
+def test_the_paths_of_a_claim_are_limited_in_total() -> None:  # P10
+    count = limits.CLAIM_PATHS_BYTES_MAX // limits.NAME_BYTES_MAX
+    resources = tuple(Resource((str(number).ljust(limits.NAME_BYTES_MAX, "x"),)) for number in range(count))
+    claim = Claim("default", resources, "me", b"", 1_000, 0, detached=False)
+    check_operation(claim)
+    with pytest.raises(BadRequest, match=f"at most {limits.CLAIM_PATHS_BYTES_MAX} bytes in total"):
+        check_operation(replace(claim, resources=(*resources, Resource(("x",)))))
+
+
+def test_the_rights_in_one_request_are_limited() -> None:  # P10
+    grants = tuple(Grant(Right.SEE, f"n{number}", ()) for number in range(limits.GRANTS_PER_KEY_MAX + 1))
+    check_operation(Allow("ann", b"", grants[1:]))
+    with pytest.raises(BadRequest, match=f"at most {limits.GRANTS_PER_KEY_MAX} rights"):
+        check_operation(Allow("ann", b"", grants))
+
+
+def test_an_endpoint_must_fit_in_a_log_entry() -> None:
+    host = "h" * (limits.ENDPOINT_BYTES_MAX - len("tcp://:1"))
+    assert endpoints.parse(f"tcp://{host}:1") == (host, 1)
+    with pytest.raises(BadRequest, match=f"at most {limits.ENDPOINT_BYTES_MAX} characters"):
+        endpoints.parse(f"tcp://{host}:11")
 
 
 @pytest.mark.slow
