@@ -6,7 +6,7 @@ from typing import Any, Final
 
 from ..client.errors import NotAllowed
 from ..core.errors import BadRequest
-from ..core.text import format_name, format_shell_name, join_path
+from ..core.text import format_name, format_shell_name, join_path, quote_text
 from .output import printable
 from .parser import Parser
 
@@ -46,9 +46,7 @@ def suggest_path(error: Exception, options: argparse.Namespace) -> str:
         return ""
     names = options.name if isinstance(options.name, list) else [options.name or ""]
     name = next((name for name in names if "/" in name), None)
-    return (
-        f"; {format_shell_name((name,))} is treated as a plain name, so pass --path if you mean a path" if name else ""
-    )
+    return f"; {quote_text(name)} is treated as a plain name, so pass --path if you mean a path" if name else ""
 
 
 def parse_path(text: str) -> Path:

@@ -239,7 +239,13 @@ def recommend(options: argparse.Namespace, command: str, *arguments: str | tuple
     is_from_file = options.endpoints != [DEFAULT_ENDPOINTS] and not os.environ.get(env_var_for("--endpoints"))
     if "endpoints" in typed or is_from_file:
         settings["endpoints"] = ",".join(options.endpoints)
-    settings |= {name: getattr(options, name) for name in ("key", "config") if name in typed}
+    if "key" in typed and redact(options.key) == options.key:  # it may be a misplaced secret
+        settings["key"] = options.key
+    if "config" in typed:
+        settings["config"] = options.config
+    is_ambiguous = any(isinstance(each, tuple) and len(each) == 1 and {"/", "\\"} & set(each[0]) for each in arguments)
+    if is_ambiguous and (os.environ.get(env_var_for("--path")) or _uses_file(options)):
+        command += " --no-path"
     return format_command(command, *arguments, **settings)
 
 
@@ -248,8 +254,13 @@ def recommend_here(
 ) -> str:
     """Like `recommend`, and also in the same namespace."""
     is_chosen = "namespace" in options.on_command_line or getattr(options.endpoints, "namespace", None)
-    is_implied = options.namespace == DEFAULT_NAMESPACE and not is_chosen
+    is_implied = options.namespace == DEFAULT_NAMESPACE and not is_chosen and not _uses_file(options)
     return recommend(options, command, *arguments, **settings, namespace="" if is_implied else options.namespace)
+
+
+def _uses_file(options: argparse.Namespace) -> bool:
+    """Return whether there is a configuration file, which may give another command different settings."""
+    return bool(options.parser.get_config_path(options))
 
 
 def get_command_name(options: argparse.Namespace) -> str:

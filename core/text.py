@@ -64,7 +64,7 @@ def format_shell_name(path: tuple[str, ...]) -> str:
     """
     if not path:
         return _WHOLE_NAMESPACE
-    return _quote(path[0]) if _is_plain(path) else f"--path {_quote(join_path(path))}"
+    return quote_text(path[0]) if _is_plain(path) else f"--path {quote_text(join_path(path))}"
 
 
 def join_path(path: tuple[str, ...]) -> str:
@@ -99,7 +99,7 @@ def format_command(command: str, *arguments: str | tuple[str, ...], **options: s
 
 def quote_argument(text: str) -> str:
     """Quote text for a shell, unless that is unnecessary."""
-    return text if re.fullmatch(r"[\w@%+:,./-]+", text, re.ASCII) else _quote(text)
+    return text if re.fullmatch(r"[\w@%+:,./-]+", text, re.ASCII) else quote_text(text)
 
 
 def _is_plain(path: tuple[str, ...]) -> bool:
@@ -107,14 +107,16 @@ def _is_plain(path: tuple[str, ...]) -> bool:
     return len(path) == 1 and not path[0].startswith("-")
 
 
-def _quote(text: str) -> str:
+def quote_text(text: str) -> str:
+    """Quote text for a shell. Another user may have chosen it, so no shell may see the quotes end early."""
     if text.isprintable():
-        return "'" + text.replace("'", "'\\''") + "'"
-    # Only the $'...' of bash and zsh can spell an invisible character. In it, \xa0 would be a byte, not a character.
+        # Unlike sh, fish reads a backslash before a quote or another backslash as an escape, even in single quotes.
+        return "'" + re.sub(r"'|\\(?=['\\]|$)", r"'\\\g<0>'", text) + "'"
+    # Only the $'...' of bash and zsh can spell an invisible character. dash reads a dollar sign and ordinary quotes.
     return "$'" + "".join([_escape(char) for char in text]) + "'"
 
 
 def _escape(char: str) -> str:
-    if char.isprintable():
-        return f"\\{char}" if char in "\\'" else char
-    return f"\\u{ord(char):04x}" if ord(char) <= 0xFFFF else f"\\U{ord(char):08x}"
+    if char.isprintable() and char not in "\\'":
+        return char
+    return "".join([f"\\x{byte:02x}" for byte in char.encode(errors="surrogateescape")])  # \u would need a UTF-8 locale

@@ -16,7 +16,9 @@ import pytest
 import lessor
 from lessor.cli import exit_codes
 from lessor.cli.app import build_parser
+from lessor.cli.config import load_config
 from lessor.cli.names import get_path
+from lessor.cli.options import recommend, recommend_here
 from lessor.cli.parser import split_command
 from lessor.client.errors import failure_to_error
 from lessor.client.resources import to_path
@@ -46,7 +48,8 @@ def parse(*words):
     options, unknown = build_parser(arguments[0]).parse_known_args(arguments)
     options.parser.assign_extra_args(options, unknown)
     options.parser.assign_trailing_args(options, rest)
-    options.parser.resolve_options(options)
+    path = options.parser.get_config_path(options)
+    options.parser.resolve_options(options, load_config(path, build_parser()) if path else None)
     return options
 
 
@@ -71,18 +74,13 @@ def test_python_reads_back_every_name():
 
 
 def test_a_shell_and_the_parser_read_back_every_name():
-    probe = "[ $'\\u00e9' = é ] || exit 77"
     paths = PATHS + INVISIBLE
     lines = [f"lessor unpin {format_shell_name(path)} e" for path in paths]
     lines += [format_command("unpin", path, "-e", namespace="-n s") for path in paths]
-    script = "\n".join([probe, "lessor() { printf '%s\\t' \"$@\"; echo; }", *lines])
+    script = "\n".join(["lessor() { printf '%s\\t' \"$@\"; echo; }", *lines])
     if not (bash := shutil.which("bash")):
         pytest.skip("bash is not installed")
-    shell = subprocess.run(
-        [bash, "-c", script], env=os.environ | {"LC_ALL": "C.UTF-8"}, capture_output=True, check=False
-    )
-    if shell.returncode == 77:
-        pytest.skip("this bash has no Unicode escapes")
+    shell = subprocess.run([bash, "-c", script], env=os.environ | {"LC_ALL": "C"}, capture_output=True, check=True)
     parsed = [parse(*line.split("\t")[:-1]) for line in shell.stdout.decode().split("\n")[:-1]]
     assert [get_path(options) for options in parsed] == paths * 2
     assert {(options.entity, options.namespace) for options in parsed[len(paths) :]} == {("-e", "-n s")}
@@ -92,6 +90,18 @@ def fail(function, *arguments, **options):
     with pytest.raises(lessor.LessorError) as raised:
         function(*arguments, **options)
     return str(raised.value)
+
+
+@pytest.mark.parametrize("program", ["dash", "bash", "zsh", "fish"])
+def test_no_shell_runs_a_part_of_a_name(program):
+    if not (shell := shutil.which(program)):
+        pytest.skip(f"{program} is not installed")
+    for start in ["", "\\", "\\\\", "\u00a0", "\u00a0\\"]:
+        name = format_shell_name((f"{start}'; echo second command #",))
+        result = subprocess.run([shell, "-c", f"printf '<%s>' {name}"], capture_output=True, text=True, check=False)
+        if start.isprintable():
+            assert result.stdout == f"<{start}'; echo second command #>"
+        assert re.fullmatch("(<.*#>)?", result.stdout)
 
 
 @each_path
@@ -271,6 +281,20 @@ def test_the_commands_for_keys(run, monkeypatch, tmp_path):
     assert {key["name"]: {right["namespace"] for right in key["rights"]} for key in listed} == {
         "shop": {"shop", "elsewhere"}
     }
+
+
+def test_a_misplaced_secret_is_not_recommended(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    secret = uuid.uuid4().hex
+    assert secret not in recommend(parse("ls", "--endpoints", "local:locks", "--key", secret), "ls")
+
+
+def test_a_command_overrides_the_settings_that_would_select_another_lock(tmp_path):
+    config = tmp_path / "config.toml"
+    config.write_text('namespace = "shop"\npath = true\n[show]\nnamespace = "default"\npath = false\n')
+    command = recommend_here(parse("show", "a/b", "--config", str(config)), "show", ("a/b",))
+    options = parse(*shlex.split(command)[1:])
+    assert (get_path(options), options.namespace) == (("a/b",), "default")
 
 
 @pytest.mark.parametrize("source", ["url", "file", "environment"])

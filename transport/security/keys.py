@@ -322,7 +322,7 @@ class KeyDirectory(Keyring):
         """
         self.path = path
         if not path.is_dir():
-            command = _recommend_new_key(redact(path), SERVICE, node_key_name(node))
+            command = _recommend_new_key("DIR" if redact(path) == HIDDEN else path, SERVICE, node_key_name(node))
             raise BadRequest(f"{redact(path)} is not a key directory; create one with `{command}`")
         missing = [name for name in (SERVICE, node_key_name(node)) if not (path / f"{name}{PRIVATE}").exists()]
         if missing:
