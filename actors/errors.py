@@ -1,11 +1,6 @@
 """Errors about a node as a whole. The base install can import this module, since it does not need Pykka."""
 
 from ..core.errors import LessorError
-from ..transport.ports import AddressInUse
-
-
-class NodePortInUse(AddressInUse):
-    """The port of one of the node's roles cannot be bound, so another base port may help."""
 
 
 class NodeHung(LessorError):

@@ -25,6 +25,9 @@ DEFAULT_EPHEMERAL_RANGE: Final = (32_768, PORT_MAX)
 class AddressInUse(LessorError):
     """One of a node's ports cannot be bound or reached, or no free ports were found. The message names the address."""
 
+    # Whether another base port may help. This is not a subclass, because earlier releases could not unpickle one.
+    _is_role_port = False
+
 
 class AddressNotLocal(AddressInUse, BadRequest):
     """The address to listen on does not belong to this machine: either it is wrong, or its interface is not up yet."""

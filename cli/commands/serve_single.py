@@ -10,12 +10,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
-from ...actors.errors import NodePortInUse
 from ...core import endpoints
 from ...core.endpoints import LOOPBACK
 from ...core.errors import BadRequest, ForeignDatabase, LessorError
 from ...core.listening import check_exposure
-from ...transport.ports import expand_wildcard
+from ...transport.ports import AddressInUse, expand_wildcard
 from ...transport.resolver import resolve_host
 from ...transport.security.secret import GENERATE_COMMAND
 from ..options import port
@@ -128,7 +127,7 @@ def explain_error(error: LessorError, options: argparse.Namespace) -> str:
     """Return the error's message, with the option that a single node may be missing."""
     if options.is_short_form and type(error) is ForeignDatabase:  # on another directory, it would be a second cluster
         return f"{str(error).removesuffix('.')}. If this node is part of a cluster, set --node-id and --cluster instead"
-    if options.port is None or not isinstance(error, NodePortInUse):
+    if options.port is None or not (isinstance(error, AddressInUse) and error._is_role_port):  # noqa: SLF001
         return str(error)
     form = "--dev" if options.dev else "--data DIR"
     return f"{error} Stop it, or choose another port, as in: lessor serve {form} --port {options.port + 10}"

@@ -4,6 +4,8 @@ import pickle
 
 import pytest
 
+import lessor
+
 MODULES = {
     "actors.errors": "NodeHung NodeNotReady",
     "client.errors": "AcquireCancelled AcquireTimeout CannotGrow ClientClosed DeadlockDetected DirectoryUnusable "
@@ -22,6 +24,12 @@ MODULES = {
     "transport.fd_limits": "NoDescriptors",
     "transport.ports": "AddressInUse AddressNotLocal",
 }
+
+
+def test_a_taken_port_raises_the_released_class():
+    with lessor.embedded() as node, pytest.raises(lessor.LessorError) as taken:
+        lessor.embedded(port=int(node.endpoints.rpartition(":")[2]))
+    assert type(taken.value).__name__ == "AddressInUse"
 
 
 @pytest.mark.parametrize("module", MODULES)
