@@ -106,18 +106,22 @@ def to_resources(spec: object) -> tuple[Resource, ...]:
             return normalize(tuple(items))
         if any(isinstance(item, Resource) for item in items):
             raise BadRequest("cannot mix bare names with read(), write() or units(); wrap each name in one of them")
-        path = to_path(tuple(items) if isinstance(spec, tuple) else items)
         if not isinstance(spec, tuple):  # ambiguous: either a path or several names
-            raise BadRequest(_explain_list(path))
-        return (Resource(path, Mode.WRITE),)
+            raise BadRequest(_explain_list(items))
+        return (Resource(to_path(tuple(items)), Mode.WRITE),)
     return (Resource(to_path(spec), Mode.WRITE),)
 
 
-def _explain_list(names: tuple[str, ...]) -> str:
-    """Spell out both meanings of a list of strings, in forms that every call accepts."""
-    shown = names if len(names) <= _EXAMPLE_NAMES_MAX else ("a", "b")
-    several = ", ".join([f"lessor.write({name!r})" for name in shown])
-    return f"a path must be a tuple of strings, as in {shown!r}; to lock multiple names, pass [{several}]"
+def _explain_list(items: list[object]) -> str:
+    """Spell out the meanings of a list, or raise BadRequest if it has none."""
+    paths = [to_path(item if isinstance(item, tuple) else (item,)) for item in items]
+    if len(paths) > _EXAMPLE_NAMES_MAX:
+        paths = [("a",), ("b",)]
+    writes = ", ".join([f"lessor.write({', '.join(map(repr, path))})" for path in paths])
+    advice = f"to lock multiple names, pass [{writes}] to lock()"
+    if any(len(path) != 1 for path in paths):
+        return advice
+    return f"a path must be a tuple of strings, as in {tuple([path[0] for path in paths])!r}; {advice}"
 
 
 def flatten_resources(specs: Iterable[ResourceSpec]) -> list[Resource]:

@@ -479,7 +479,8 @@ class LeaseClient(AdminClient):
         died; on a local directory, only a detached lease survives that. The previous owner is normally notified
         immediately. Otherwise it believes that it holds the lease until its next renewal fails or its deadline passes.
 
-        `max_hold` is measured from the takeover. If the call is interrupted, the lease is released.
+        `max_hold` is measured from the takeover. If the call is interrupted, or its `keeper` cannot start, the lease is
+        released.
 
         A ticket can be used more than once. A release by the previous owner has no effect.
 
@@ -919,7 +920,7 @@ class LeaseClient(AdminClient):
 
         start = with_deadline(partial(LeaseResumer, self._connection.protocol, ticket, terms, adopt=adopt), deadline_ms)
         lease = await self._connection.request_leases(start, convert=to_lease, on_abandon=LeaseResumer.abandon)
-        if keeper:
+        if keeper:  # not shared with `_claim`, because an interruption at the start of a helper would leak the lease
             try:
                 await lease._wait_for_keeper()  # noqa: SLF001 - package-private
             except BaseException:

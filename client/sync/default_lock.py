@@ -108,8 +108,9 @@ def lock(
         timeout: how long to wait for the lock. None waits forever, and 0 does not wait.
         data: stored with the lease and visible to other clients.
         max_hold: the maximum total time to hold the lock.
-        progress_timeout: renew the lock only as long as `lease.progress()` is called at least this often. It cannot be
-            used if the name is a function, because the decorated function then has no access to its lease.
+        progress_timeout: renew the lock only as long as `lease.progress()` is called at least this often. A decorated
+            function gets no lease, so keep the lock in a variable, and call its `lease.progress()`. That is not
+            possible if the name is a function.
         on_lost: a function to call with the lease if it is lost, or "terminate" or "kill" to signal this process.
         keeper: see `Client.acquire`.
 

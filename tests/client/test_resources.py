@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+import lessor
 from lessor.client.errors import BadRequest
 from lessor.client.resources import flatten_resources, read, to_path, to_resources, units, write
 from lessor.core import limits
@@ -102,3 +103,13 @@ def test_lock_all_refuses_a_single_text() -> None:
     with pytest.raises(BadRequest, match="must be a list, got 'ledger'"):
         flatten_resources("ledger")
     assert [one.path for one in flatten_resources(["ledger", ("a", "b")])] == [("ledger",), ("a", "b")]
+
+
+@pytest.mark.parametrize(
+    ("names", "paths"), [(["user", 42], [("user",), ("42",)]), ([("a", "b"), "c"], [("a", "b"), ("c",)])]
+)
+def test_the_advice_for_a_list_locks_each_of_its_items(names, paths):
+    with pytest.raises(BadRequest) as refusal:
+        to_resources(names)
+    advice = str(refusal.value).partition(" pass ")[2].removesuffix(" to lock()")
+    assert [resource.path for resource in to_resources(eval(advice, {"lessor": lessor}))] == paths

@@ -42,6 +42,10 @@ class Leadership:
         """Raise LeaseLost if this candidate is no longer the leader."""
         self.lease.check()
 
+    def progress(self) -> None:
+        """Report that the leader's work is advancing, for a campaign with a `progress_timeout`."""
+        self.lease.progress()
+
     def proclaim(self, value: bytes, *, timeout: Duration | None = None) -> None:
         """Replace the leader's published value.
 

@@ -512,3 +512,13 @@ def test_help_shows_type_aliases_unexpanded_and_tools_can_resolve_them(module):
         assert not re.search(r"lessor\.|datetime\.timedelta|collections\.", str(inspect.signature(function))), name
         if name != "embedded":  # `import lessor` does not load the types that it names
             typing.get_type_hints(function)
+
+
+def test_a_leader_and_a_decorated_function_can_report_progress(client, monkeypatch):
+    reported = []
+    monkeypatch.setattr(lessor.Lease, "progress", lambda lease: reported.append(lease.name))
+    lock = client.lock("job", progress_timeout=60)
+    lock(lambda: lock.lease.progress())()  # noqa: PLW0108 - the lease exists only during the call
+    with client.election("leader").campaign(progress_timeout=60) as leadership:
+        leadership.progress()
+    assert reported == ["job", "leader"]
