@@ -55,6 +55,7 @@ def main() -> int:
                 shared[KEEPER_DEADLINE] = until_ms
                 if now_ms() >= _effective_deadline(until_ms, shared):
                     break
+            record.auto_renew = False  # whatever blocks from here on must not keep the lease alive
         if config["signal"] and not shared[ENDED] and now_ms() >= _effective_deadline(shared[KEEPER_DEADLINE], shared):
             parent.stop(config["signal"], config["fatal_signal"], Path(config["status"]))
     return 0
@@ -88,6 +89,9 @@ class _Parent:
             self._send_signal(signum)
             if must_end:
                 self._send_signal(fatal_signum)
+                # The parent can no longer say why it ended. This comes last, because a full pipe would block it.
+                with suppress(OSError):
+                    os.write(2, f"lessor: the keeper has ended process {self._pid}, which lost a lease\n".encode())
 
     def _send_signal(self, signum: int) -> None:
         """Signal the parent, but never an unrelated process that has reused its PID."""

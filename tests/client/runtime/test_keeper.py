@@ -92,12 +92,13 @@ def test_a_keeper_stops_renewing_when_its_parent_dies(node: Embedded, observer: 
 
 
 @pytest.mark.deep
-def test_a_keeper_kills_its_parent_at_the_deadline_with_on_lost_kill(node: Embedded) -> None:  # P8
+def test_a_keeper_kills_its_parent_at_the_deadline_with_on_lost_kill(node: Embedded, capfd) -> None:  # P8
     process, pid = start(node, "hold_the_gil(90)", 'on_lost="kill"')
     node.stop()
     process.communicate(timeout=80)
     assert process.returncode == -signal.SIGKILL
     until(lambda: has_process_exited(pid), "the keeper has ended")
+    assert f"the keeper has ended process {process.pid}" in capfd.readouterr().err
 
 
 @pytest.mark.deep
