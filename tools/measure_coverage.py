@@ -20,11 +20,11 @@ TIERS: Final = ("test", "slow", "deep")
 
 
 def run_tier(tier: str, arguments: str) -> bool:
-    """Run `make TIER`, and return whether its tests passed."""
+    """Run `make TIER`, and return whether its tests passed. Tracing can make a test take several times as long."""
     shutil.rmtree(OUTPUT / tier, ignore_errors=True)
     (OUTPUT / tier).mkdir(parents=True)
     variables = {"COVERAGE_FILE": str(OUTPUT / tier / "data")}
-    command = ["make", "--no-print-directory", tier, "RUNNER=-m coverage run", f"ARGS={arguments}"]
+    command = ["make", "--no-print-directory", tier, "RUNNER=-m coverage run", f"ARGS=--timeout 1800 {arguments}"]
     return subprocess.run(command, env=os.environ | variables, check=False).returncode == 0  # noqa: S603 - our own
 
 
@@ -62,7 +62,7 @@ def report(tiers: list[str]) -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(prog="make coverage ARGS=...", description=__doc__)
+    parser = argparse.ArgumentParser(usage="make coverage ARGS='[OPTION...] [PATH...]'", description=__doc__)
     parser.add_argument("--tier", action="append", choices=TIERS, help="repeatable (default: test and slow)")
     parser.add_argument("--report", action="store_true", help="run nothing, and report the last measurements")
     parser.add_argument("paths", nargs="*", metavar="PATH", help="run only these tests, such as tests/core")

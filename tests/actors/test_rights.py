@@ -296,10 +296,14 @@ def test_rate_limit_throttles_only_the_offending_client(
     assert operator.allow_key("gil", requests=4)
     with lessor.connect(single.connect_to, key=key, request_timeout=60) as gil:
         before = busy_count(single)
-        for _ in range(6):
-            gil.acquire("slow", timeout=0).release()
-            operator.acquire("fast", timeout=0).release()
-        assert busy_count(single) > before
+
+        def is_throttled() -> bool:  # on a stalled machine, any fixed number of requests may stay within the quota
+            for _ in range(6):
+                gil.acquire("slow", timeout=0).release()
+                operator.acquire("fast", timeout=0).release()
+            return busy_count(single) > before
+
+        until(is_throttled, "a request to be refused")
     conditions = query_status([single.endpoints[1]], 60).conditions
     assert any("key 'gil' has reached its --requests quota" in condition.cause for condition in conditions)
     operator.revoke_key("gil")

@@ -72,7 +72,8 @@ def test_the_import_folder_has_one_link_for_each_package() -> None:
     assert link_problems(ROOT / "src" / "lessor") == []
 
 
-def test_the_base_install_needs_no_server_dependencies() -> None:
+def test_the_base_install_needs_no_server_dependencies(monkeypatch) -> None:
+    monkeypatch.delenv("COVERAGE_PROCESS_CONFIG", raising=False)  # coverage.py imports sqlite3
     result = subprocess.run([sys.executable, "-c", IMPORT_BASE_MODULES], capture_output=True, text=True, check=False)
     assert result.returncode == 0, result.stderr
 
