@@ -5,6 +5,9 @@ from a message to a list of writes and sends. The role's actor here is called it
 files, feeds the core, and carries out what the core returns. Because of this split, the simulator can run the same
 cores without a network or a disk.
 
+The nodes agree on a log, whose numbered positions are called slots. Each slot holds one entry, which is usually a batch
+of the clients' commands.
+
 The five roles
 --------------
 
@@ -23,6 +26,8 @@ Every node runs all five roles, whether or not it is the leader.
 
 The path of one lock
 --------------------
+
+DEALER and ROUTER are ZeroMQ's sockets between processes, and `tell` is Pykka's message between the actors of one node.
 
     client ──DEALER──▶ gateway ──tell──▶ proposer ──tell────▶ own acceptor    (journal, fsync) ─tell───┐
                                               └──DEALER──▶ peers' acceptors   (journal, fsync) ─DEALER─┤
@@ -59,7 +64,7 @@ Read `Shell.on_receive` in `base.py` first, and then the five shells in the orde
 
 Four more modules explain how messages reach a shell, and how the shells become a node:
 
-- `inbox.py` collects a role's messages, from other roles and from its sockets, into one batch for each turn.
+- `inbox.py` collects a role's messages, from other roles and from its sockets, for its next turn.
 - `loop.py` gives the roles their turns on one thread. If a turn blocks, as on a hung disk, the other roles move on to a
   new thread.
 - `links.py` delivers a message to the node and role that a core has addressed: with Pykka's `tell` on the same node,

@@ -5,15 +5,6 @@ read `Gateway._handle_applied`, which carries the result back. The gateway owns 
 and none of those objects refers back to it. Like all of `core/`, this package does no I/O: its shell,
 `actors/gateway.py`, owns the client port. "Load" in docs/protocol.md gives the numbers behind the limits below.
 
-Guarantees:
-- Unless this node fails, every request gets exactly one response: its result, Redirect, Busy or Rejected. A retry
-  of a request that is still pending on the same connection shares that response, so retries cannot pile up (P12).
-  Retries of merged pings, and of claims that a backlog holds back, are answered separately.
-- A submitted request is reported as failed only if it certainly had no effect (P9).
-- A claim is not submitted before an earlier, conflicting claim that was refused on the same connection (P7).
-- With `awaits_host`, no request is submitted until the first `HostReport` has been applied (P3, P4).
-- Requests in flight never exceed the limits (P10), and leave room for renewals and pings, which overtake them.
-
 The checks on a request
 -----------------------
 
@@ -31,9 +22,9 @@ the client to retry, whereas `Rejected` is final. The shell makes the first four
 
 The core makes the next checks. They are in `gateway.py`, and use the module that is named:
 
-5. Host report (`host_reports.py`). The node of a local directory defers the request until its first report has been
-   applied. If that takes too long or the request cannot be buffered, a leader sends `Busy`, and any other node
-   `Redirect`.
+5. Host report (`host_reports.py`). The node of a local directory first logs which clients have died, and for how long
+   no node was running. It defers the request until that report has been applied. If that takes too long or the request
+   cannot be buffered, a leader sends `Busy`, and any other node `Redirect`.
 6. Leadership (`members.py`). A node that is not the leader sends `Redirect`. Just after it has lost its leader, it
    first defers the request for a moment (`deferred.py`), because the election is probably about to end.
 7. Retry. A copy of a pending request gets no response of its own. If it is a claim that step 16 holds back, the copy
@@ -48,8 +39,8 @@ The core makes the next checks. They are in `gateway.py`, and use the module tha
 12. Request quota (`rate_limit.py`). A request gets `Busy` if its key has used up its requests per second.
 13. Arguments (`core/wire/validation.py`). An invalid name, size or duration gets `Rejected`.
 14. State version (`core/wire/traits.py`). An operation that needs a later version than the cluster has gets `Busy`. An
-    inspection gets `Rejected` instead once the leader has caught up, and so does a Unicode name once the upgrade is
-    overdue.
+    operator's query that has an older substitute gets `Rejected` instead once the leader has caught up. So does a
+    Unicode name, once the cluster has had the time to raise its version.
 15. Size and room. A session's ping that names no claims leaves the path here, to be merged with others (`pings.py`),
     and gets `Busy` if too many pings are unanswered. Any other request is encoded as a command. It gets `Rejected` if
     it is too large for a log entry, and then `Busy` if the commands in flight are at their limit in number or bytes.
@@ -63,6 +54,17 @@ The last check is not the gateway's, because only the replicated state can resol
 
 An admitted request can still end without a result. A scan that cannot start in time gets `Busy`. If the leader changes,
 every pending request gets a `Redirect` that marks its outcome as unknown.
+
+Guarantees
+----------
+
+- Unless this node fails, every request from a known key gets exactly one response: its result, Redirect, Busy or
+  Rejected. A retry of a request that is still pending on the same connection shares that response, so retries cannot
+  pile up (P12). Retries of merged pings, and of claims that a backlog holds back, are answered separately.
+- A submitted request is reported as failed only if it certainly had no effect (P9).
+- A claim is not submitted before an earlier, conflicting claim that was refused on the same connection (P7).
+- The node of a local directory submits no request until its first `HostReport` has been applied (P3, P4).
+- Requests in flight never exceed the limits (P10), and leave room for renewals and pings, which overtake them.
 
 Off the path of a request
 -------------------------
