@@ -67,6 +67,7 @@ class AcquireTable:
         self._on_stale = on_stale
         self._pending: dict[int, Acquire] = {}
         self._max_unknown_claim = 0  # the highest reported claim number that was not found in `waiting`
+        self._replacements = 0  # how often the cluster has been replaced
 
     def list_pending(self) -> list[Acquire]:
         return list(self._pending.values())
@@ -216,6 +217,7 @@ class AcquireTable:
 
     def on_cluster_replaced(self) -> None:
         """Handle a switch to a different cluster, in which this client has no claims."""
+        self._replacements += 1
         self._max_unknown_claim = 0
         for acquire in self._pending.values():
             maybe_executed = acquire.call is not None and acquire.call.indefinite
@@ -403,11 +405,12 @@ class AcquireTable:
         def done(result: ResultOrError) -> None:
             self.waiting.pop(claim, None)
             if isinstance(result, Cancelled):
-                if acquire.token and self._requests.session != session:  # the grant may have outlived the session
+                # The grant may have outlived the session. In another cluster, its token may be someone else's (P3).
+                if acquire.token and self._requests.session != session and self._replacements == replacements:
                     self._session.release_in_background(Release(acquire.token))
                 self._finish(acquire, _timeout_error(acquire, indefinite=False))
 
-        session = self._requests.session
+        session, replacements = self._requests.session, self._replacements
         self.waiting.pop(claim, None)
         self._session.cancel_claim(claim, on_done=done)
 

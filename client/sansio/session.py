@@ -170,6 +170,8 @@ class SessionManager:
 
     def _retry_later(self, operation: Operation, *, on_done: ResultCallback) -> None:
         if self.current is None:
+            if not self.closed:
+                self._open(later=True)  # the service may have just refused a session
             self.call(operation, on_done=on_done)  # blocked until a session is open
         elif not self.closed:
             self._requests.begin_later(Call(operation, on_done=on_done))
@@ -245,7 +247,7 @@ class SessionManager:
 
     # --- opening -----------------------------------------------------------------------------------------------------
 
-    def _open(self) -> None:
+    def _open(self, *, later: bool = False) -> None:
         if self._open_call is not None or self._attacher is not None:
             return
         key = self._generate_key()
@@ -256,7 +258,10 @@ class SessionManager:
             return
         operation = OpenSession(key, self.timeout_ms, self._description, self._namespace)
         self._open_call = Call(operation, on_done=lambda result: self._finish_open(result, key))
-        self._requests.begin(self._open_call)
+        if later:
+            self._requests.begin_later(self._open_call)
+        else:
+            self._requests.begin(self._open_call)
 
     def _finish_attach(self, result: "AttachResult | LessorError") -> None:
         assert self._attacher is not None

@@ -4,12 +4,14 @@ from typing import Any
 
 import pytest
 
-from lessor.client.errors import AcquireTimeout
+from lessor.client.errors import AcquireTimeout, BadRequest
 from lessor.core import limits
 from lessor.core.wire import versions
-from lessor.core.wire.commands import Adopt, CreateNamespace, NamespaceConfig, Pin, Renew
-from lessor.core.wire.requests import Request
+from lessor.core.wire.commands import Adopt, Break, CreateNamespace, NamespaceConfig, Pin, Renew
+from lessor.core.wire.requests import Rejected, Request
 
+from ...support.fake_clients import finished
+from ...support.fake_nodes import IDENTITY
 from ...support.fake_service import Hop, World, delivered
 
 TTL_MS = 600_000
@@ -89,6 +91,75 @@ def test_a_waiter_that_gives_up_after_confirming_releases_the_grant_in_its_next_
     queue.waiter.abandon(queue.wait)
     assert queue.outlives_session()
     world.heal()
+    world.until(lambda: not world.claims(), 10_000)
+
+
+def test_a_waiter_whose_grant_is_broken_before_it_confirms_queues_again() -> None:  # P3
+    queue = Queue()
+    world = queue.world
+    queue.waiter.lose_notices()
+    world.delivery = lambda hop: () if is_renewal(hop) else delivered(hop)
+    token = queue.release()
+    world.until(lambda: any(map(is_renewal, world.hops)))
+    world.finish(queue.holder.call(Break(token, "stuck")))
+    world.delivery = lambda hop: () if "Ping(" in str(hop) else delivered(hop)  # only the confirmation can tell
+    world.finish(queue.wait)
+    assert queue.wait.lease.token > token
+
+
+def test_a_refused_confirmation_fails_the_acquire_and_gives_the_grant_back() -> None:  # P9
+    queue = Queue()
+    world = queue.world
+    world.service.reply = lambda _, call: Rejected(call.number, "refused") if type(call.operation) is Renew else None
+    queue.release()
+    world.finish(queue.wait)
+    assert isinstance(queue.wait.value, BadRequest)
+    assert queue.wait.value.indefinite
+    world.until(lambda: not world.claims(), 100)
+
+
+def time_out_after_confirming() -> Queue:
+    """Return a queue whose waiter was cut off just after it confirmed its grant, and has lost its session since."""
+    queue = Queue(timeout_ms=500)
+    queue.release()
+    queue.cut_off_waiter(up=False)
+    queue.world.until(lambda: "renewed" in queue.world.service.kinds)
+    queue.cut_off_waiter()
+    queue.world.finish(queue.wait)
+    assert queue.wait.value.indefinite
+    assert queue.outlives_session()
+    return queue
+
+
+def test_a_waiter_that_timed_out_after_confirming_releases_the_grant_in_its_next_session() -> None:
+    world = time_out_after_confirming().world
+    world.heal()
+    world.until(lambda: not world.claims(), 10_000)
+
+
+def test_a_waiter_that_timed_out_after_confirming_releases_nothing_in_a_replaced_cluster() -> None:  # P3
+    queue = time_out_after_confirming()
+    world, token = queue.world, queue.world.claims()[0].token
+    world.replace(0, IDENTITY + 1)
+    other = world.client()
+    theirs = [finished(world, other.acquire(name)).lease for name in "yz"]
+    assert theirs[-1].token == token, "the same number is another lease's"
+    world.heal()
+    world.run(5_000)
+    assert queue.waiter.protocol._requests.tracker.cluster == IDENTITY + 1
+    assert other.held_leases() == theirs
+
+
+def test_a_release_that_gets_no_session_is_retried_with_pauses(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
+    world = time_out_after_confirming().world
+    with monkeypatch.context() as patch:
+        patch.setattr(limits, "SESSIONS_MAX", 0)
+        world.heal()
+        world.until(lambda: "Failed(" in str(world.hops[-1]))
+        entries = len(world.service.log)
+        world.run(500)
+        assert 2 < len(world.service.log) - entries < 50
+    assert world.claims()
     world.until(lambda: not world.claims(), 10_000)
 
 
