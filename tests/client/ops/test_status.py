@@ -5,11 +5,13 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from unittest.mock import Mock, patch
 
 import zmq
 
 import lessor
-from lessor.client.ops.status import ClusterStatus, NodeStatus, query_status
+from lessor.client.ops.status import ClusterStatus, NodeStatus, dial_node, query_status
+from lessor.client.sansio.cluster import UNKNOWN_KIND
 from lessor.core.ballot import NO_BALLOT, Ballot
 from lessor.core.wire.requests import Rejected, StatusResponse
 from lessor.transport.packets import encode_packet
@@ -24,8 +26,8 @@ def cluster(*responses: StatusResponse | None) -> ClusterStatus:
 
 
 @contextmanager
-def responding_with(frame: bytes) -> Iterator[str]:
-    """Run a ROUTER socket that responds to every message with this frame."""
+def responding_with(*frames: bytes) -> Iterator[str]:
+    """Run a ROUTER socket that responds to every message with each of these frames."""
     context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
     router = context.socket(zmq.ROUTER)
     port = router.bind_to_random_port("tcp://127.0.0.1")
@@ -34,7 +36,9 @@ def responding_with(frame: bytes) -> Iterator[str]:
     def run() -> None:
         while not stop.is_set():
             if router.poll(20):
-                router.send_multipart([router.recv_multipart()[0], frame])
+                peer = router.recv_multipart()[0]
+                for frame in frames:
+                    router.send_multipart([peer, frame])
 
     thread = threading.Thread(target=run)
     thread.start()
@@ -80,6 +84,24 @@ def test_a_response_in_another_protocol_is_reported_as_an_error() -> None:
             node = query_status([endpoint], timeout=60).nodes[0]
         assert node.response is None
         assert message in node.error
+
+
+def test_a_node_that_rejects_only_the_announcement_is_healthy() -> None:
+    """Version 0.1.0 does not know that message."""
+    with responding_with(encode_packet([Rejected(0, UNKNOWN_KIND)]), encode_packet([RESPONSE])) as endpoint:
+        assert query_status([endpoint], timeout=60).responses == [RESPONSE]
+
+
+def test_a_shared_address_is_redialed_until_the_wanted_node_responds() -> None:
+    responses = [NodeStatus("", replace(RESPONSE, node=node)) for node in (1, 3, 2)]
+    queries = [Mock(**{"result.return_value": status}) for status in responses]
+    with (
+        patch("lessor.client.ops.status._Query", side_effect=queries),
+        patch("lessor.client.ops.status._wait"),
+        dial_node("tcp://127.0.0.1:9", 2, timeout=60) as connection,
+    ):
+        assert connection is queries[2]
+        assert [query.close.called for query in queries] == [True, True, False]
 
 
 def test_an_endpoint_given_twice_is_listed_twice() -> None:

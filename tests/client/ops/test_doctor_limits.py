@@ -1,0 +1,38 @@
+"""The doctor says what it could not check, and does not call that a fault of the cluster."""
+
+from dataclasses import replace
+from unittest.mock import Mock
+
+import pytest
+
+from lessor import NotAllowed, Unavailable
+from lessor.client.ops.doctor import probe as probing
+from lessor.client.ops.status import UNREACHABLE_ERROR, NodeStatus
+from lessor.core.diagnostics.conditions import WARNING
+
+from ...cli.test_doctor import ENDPOINTS, expect_problem, probe, problems, status
+
+
+def probe_names(node, monkeypatch, error):
+    monkeypatch.setattr(probing, "_list_names", Mock(side_effect=error))
+    return probe(status(1), status(2), status(3), names=probing._probe_names([node.endpoints], 60))
+
+
+@pytest.mark.parametrize(
+    ("error", "text"), [(Unavailable("no leader", indefinite=False), "no leader"), (TimeoutError(), "in time")]
+)
+def test_a_failure_to_list_the_names_is_a_warning(node, monkeypatch, error, text):
+    expect_problem(probe_names(node, monkeypatch, error), WARNING, "names", text, "--request-timeout")
+
+
+def test_a_key_that_may_not_list_the_names_is_no_problem(node, monkeypatch):
+    assert problems(probe_names(node, monkeypatch, NotAllowed("it may only monitor"))) == []
+
+
+def test_followers_hidden_by_a_load_balancer_are_only_a_warning():
+    balancer, healthy = "tcp://balancer:7411", probe(status(1))
+    hidden = [NodeStatus(ENDPOINTS[number], None, UNREACHABLE_ERROR) for number in (2, 3)]
+    nodes = (replace(healthy.nodes[0], endpoint=balancer), *hidden)
+    found = problems(replace(healthy, user_endpoints=(balancer,), nodes=nodes, feeds=(balancer,)))
+    assert [(finding.level, finding.check) for finding in found] == [(WARNING, "endpoints")] * 2
+    assert all(f"unless {balancer} is a load balancer" in finding.remedy for finding in found)

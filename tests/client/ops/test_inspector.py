@@ -1,0 +1,120 @@
+"""The inspector gives the same results in both APIs, in pages of any size, and on a cluster that cannot search."""
+
+from dataclasses import replace
+from importlib import import_module
+
+import pytest
+
+import lessor
+from lessor.client.sansio.search import ClusterTooOld
+from lessor.core import limits
+from lessor.core.wire import versions
+from lessor.core.wire.codec import INT_MAX
+from lessor.core.wire.commands import Inspection
+from lessor.core.wire.inspection import ReadActivity, Scope, Search
+
+from ...support.waiting import until
+from ..api.test_conformance import api, call, scenario  # noqa: F401 - `api` is a fixture
+from ..recipes.conftest import background  # noqa: F401 - a fixture
+
+# ruff: noqa: F811 - tests take the imported fixtures as arguments
+
+
+def make_inspector(api):
+    return import_module(f"lessor.client.{'aio' if api.name == 'asyncio' else 'sync'}.inspector").Inspector(api.client)
+
+
+def reject_inspections(api, monkeypatch):
+    """Respond as a node does whose release has no inspection queries."""
+    execute = api.client._execute
+
+    def execute_if_known(operation, *arguments):
+        if isinstance(operation, Inspection):
+            raise lessor.BadRequest("unknown operation")
+        return execute(operation, *arguments)
+
+    monkeypatch.setattr(api.client, "_execute", execute_if_known)
+
+
+@pytest.fixture
+def queue(client, background):
+    """Hold "c", "a" and "b", in that order, and wait for "a". Return the waiter's view."""
+    leases = [client.acquire(name) for name in "cab"]
+    waiting = background(client.acquire, "a")
+    yield until(lambda: [view for view in client.describe("a") if view.waiting], "the waiter")[0]
+    leases[1].release()
+    waiting.result(60)
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+@scenario
+async def test_a_search_and_an_overview_span_pages(api, queue, monkeypatch, is_old):
+    monkeypatch.setattr(limits, "LIST_PAGE_MAX", 2)
+    monkeypatch.setattr(limits, "CLAIMS_SEARCH_MAX", 3)
+    if is_old:
+        reject_inspections(api, monkeypatch)
+    inspector, namespace = make_inspector(api), api.client.namespace
+    query = Search("claims", "claim", namespace=namespace, state="held", limit=2)
+
+    async def search(query, count):
+        matches = await call(inspector.search, query, count)
+        return [inspector.to_view(row).name for row in matches.rows], matches.total, matches.last is not None
+
+    assert await search(query, 3) == (["c", "a", "b"], 3, False)
+    assert await search(replace(query, descending=True), 2) == (["b", "a"], 3, True)
+    monkeypatch.setattr(limits, "LIST_PAGE_MAX", 500)
+    overview = await call(inspector.overview, namespace)
+    assert (overview.held, overview.waiting) == (3, 1)
+    assert [(each.path, each.waiting) for each in overview.queues] == [(("a",), 1)]
+
+
+@scenario
+async def test_an_old_cluster_still_lists_its_sessions(api, monkeypatch):
+    api.observer.acquire("x")
+    reject_inspections(api, monkeypatch)
+    (session,) = await call(api.client.sessions)
+    assert session.held == 1
+    matches = await call(make_inspector(api).search, Search("sessions", "session", namespace=api.client.namespace), 10)
+    assert [row.number for row in matches.rows] == [session.number]
+
+
+@scenario
+async def test_a_query_without_a_fallback_says_that_the_cluster_is_too_old(api, monkeypatch):
+    reject_inspections(api, monkeypatch)
+    inspector = make_inspector(api)
+    with pytest.raises(ClusterTooOld):
+        await call(inspector.blockers, 1)
+    monkeypatch.setattr(versions, "UNBLOCKING", versions.LATEST + 1)
+    with pytest.raises(ClusterTooOld):
+        await call(inspector.tombstones, api.client.namespace, ())
+
+
+@scenario
+async def test_a_queue_is_explained_by_its_blockers_and_its_history(api, queue):
+    inspector, namespace = make_inspector(api), api.client.namespace
+    (blocker,) = (await call(inspector.blockers, queue.claim)).blockers
+    assert (blocker.reason, blocker.path) == ("held", ("a",))
+    assert await call(inspector.blockers, queue.claim + 1000) is None
+    activity = await call(inspector.activity, ReadActivity(Scope(namespace, (), 3_600_000), buckets=2))
+    assert sum(bucket.grants for bucket in activity.buckets) == 3
+    latest = await call(inspector.latest_events, namespace, ("b",), 5, INT_MAX)
+    assert [event.kind for event in latest.events] == ["granted"]
+
+
+@scenario
+async def test_unblocking_ends_a_lock_delay_once(api):
+    api.observer.create_namespace(api.observer.namespace, lock_delay=60)
+    api.break_lease(api.observer.acquire("x"))
+    inspector = make_inspector(api)
+    (info,) = await call(inspector.tombstones, api.client.namespace, ("x",))
+    assert api.observer.try_acquire("x") is None
+    assert [await call(inspector.unblock, info.tombstone.claim, "the test") for _ in range(2)] == [True, False]
+    assert api.observer.try_acquire("x")
+
+
+@scenario
+async def test_a_description_includes_the_claims_beyond_its_first_page(api, monkeypatch):
+    tokens = [api.observer.acquire(("x", child)).token for child in "abc"]
+    api.observer.acquire("y")
+    monkeypatch.setattr(limits, "LIST_PAGE_MAX", 2)
+    assert sorted(view.token for view in await call(api.client.describe, "x")) == tokens
