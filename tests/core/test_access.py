@@ -11,6 +11,7 @@ from lessor.core import limits, permissions
 from lessor.core.effects import ClientConnection
 from lessor.core.permissions import Requirement, is_satisfied
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.redaction import HIDDEN_BLOCKER, Redactor
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, KeyPage, ListKeys, Quota, Revoke, Right
 from lessor.core.wire.codec import encode
@@ -46,6 +47,7 @@ from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import (
     ClaimStatus,
+    Denied,
     Done,
     Failed,
     NotHeld,
@@ -202,6 +204,13 @@ def test_a_rule_that_is_too_large_to_store_is_refused_and_changes_nothing() -> N
 
 
 # --- visibility ------------------------------------------------------------------------------------------------------
+
+
+def test_a_cached_denial_does_not_name_a_holder_if_its_number_is_reused_in_an_empty_namespace() -> None:
+    service = Service()
+    denial = Denied("secret holder", 0, 0, "")
+    redactor = Redactor(service.state.claims, service.state.tombstones)
+    assert redactor.redact(denial, claim("a", "b"), lambda namespace, _: namespace == "n") == HIDDEN_BLOCKER
 
 
 def test_listings_show_only_what_the_client_may_see() -> None:

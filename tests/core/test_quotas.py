@@ -243,6 +243,11 @@ def test_a_bulk_renewal_counts_as_a_keepalive() -> None:
     assert not can_overdraw(Transact((), (Renew(1, 0), Pin("n", ("x",), "e"))))
 
 
+def test_a_key_without_a_request_quota_is_never_throttled() -> None:
+    rates, client = RateLimiter(), ClientConnection(b"1", "ann", restricted=True, requests_max=0)
+    assert all(rates.take(client, claim("x"), 0) for _ in range(10))
+
+
 def test_the_number_of_rate_buckets_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:  # P10
     monkeypatch.setattr(limits, "KEY_NAMES_MAX", 3)
     rates = RateLimiter()

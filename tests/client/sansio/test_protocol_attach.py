@@ -19,9 +19,10 @@ from lessor.client.sansio.session import SessionTicket, parse_session_ticket
 from lessor.client.states import LeaseState, Loss
 from lessor.core import limits
 from lessor.core.wire.commands import REQUEST_NUMBERS_PER_ATTACH, Claim, Describe, Release
-from lessor.core.wire.requests import Busy
+from lessor.core.wire.requests import Busy, Rejected
 
-from ...support.fake_service import FakeClient, World
+from ...support.fake_nodes import IDENTITY
+from ...support.fake_service import FakeClient, Outcome, World
 
 
 def acquired(client: FakeClient, name: str = "x", ttl_ms: int = 30_000, **options: Any) -> LeaseRecord:
@@ -141,6 +142,41 @@ def test_claims_beyond_the_first_page_are_fetched(page: int, monkeypatch: pytest
     new_owner = successor(world, ticket)
     assert [lease.path for lease in recover(new_owner)] == [("a",), ("b",), ("c",)]
     assert ("ListClaims" in operations(world, new_owner)) == (page < 3)
+
+
+def start_recovering_two_pages(monkeypatch: pytest.MonkeyPatch) -> tuple[FakeClient, Outcome]:
+    """Return a new owner that has attached the session, and whose request for the second page is on its way."""
+    monkeypatch.setattr(limits, "LIST_PAGE_MAX", 1)
+    world = World()
+    dead = world.client()
+    for name in "ab":
+        acquired(dead, name)
+    ticket = ticket_of(dead)
+    dead.die()
+    client = successor(world, ticket)
+    outcome = client.begin(lambda done: client.protocol.recover(on_done=done, deadline_ms=client.now_ms + 10_000))
+    world.until(lambda: "ListClaims" in operations(world, client))
+    return client, outcome
+
+
+def test_a_recovery_whose_listing_fails_returns_no_lease_and_can_be_repeated(monkeypatch: pytest.MonkeyPatch) -> None:
+    new_owner, outcome = start_recovering_two_pages(monkeypatch)
+    world = new_owner.world
+    world.service.reply = lambda _, request: Rejected(request.number, "no listings today")
+    world.finish(outcome)
+    assert isinstance(outcome.value, BadRequest)
+    assert not new_owner.held_leases()
+    world.heal()
+    assert [lease.path for lease in recover(new_owner)] == [("a",), ("b",)]
+
+
+def test_a_recovery_returns_no_lease_of_a_cluster_that_is_replaced_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+    new_owner, outcome = start_recovering_two_pages(monkeypatch)
+    new_owner.world.replace(0, IDENTITY + 1)
+    new_owner.world.finish(outcome)
+    assert isinstance(outcome.value, Unavailable)
+    assert isinstance(recover(new_owner), SessionExpired)
+    assert not new_owner.held_leases()
 
 
 def test_queued_claims_of_the_dead_client_are_withdrawn() -> None:

@@ -157,3 +157,14 @@ def test_an_older_cluster_reports_nothing() -> None:
     world.run(3 * PING_INTERVAL_MS)
     assert calls == []
     assert holder.holds(lease)
+
+
+def test_a_client_that_never_pings_does_not_accumulate_watched_leases() -> None:  # P10
+    world = World()
+    client = world.client(auto_ping=False)
+    for _ in range(10):
+        taken = client.acquire()
+        world.finish(taken)
+        client.protocol.watch_contention(taken.lease, lambda: None)
+        world.finish(client.release(taken.lease))
+    assert len(client.protocol._pings._watched) <= 3

@@ -4,8 +4,9 @@ from lessor.client.errors import AcquireTimeout, ClientClosed, Unavailable
 from lessor.core import limits
 from lessor.core.wire import versions
 from lessor.core.wire.commands import Break, Claim, CloseSession, Describe, Release
-from lessor.core.wire.requests import Busy, Redirect
-from lessor.core.wire.results import ClaimPage, SessionClosed
+from lessor.core.wire.requests import Busy, Notice, Redirect
+from lessor.core.wire.results import ClaimPage, ClaimPhase, ClaimStatus, SessionClosed
+from lessor.transport.packets import encode_packet
 
 from ...support.fake_clients import disconnect, finished
 from ...support.fake_nodes import IDENTITY
@@ -27,6 +28,19 @@ def test_a_timeout_is_indefinite_while_the_release_of_a_late_grant_is_pending():
     world.finish(late)
     assert isinstance(late.value, AcquireTimeout)
     assert late.value.indefinite
+
+
+def test_a_timeout_is_definite_if_the_claim_is_reported_gone_before_the_timer_fires():  # P9
+    world = World()
+    finished(world, world.client().acquire())
+    client = world.client()
+    waiting = client.acquire(timeout_ms=1_000)
+    world.run(100)
+    (claim,) = world.claims(waiting.tag)
+    gone = Notice(claim.session, 1_000, ClaimStatus(claim.claim, ClaimPhase.GONE, 0, 0, 0))
+    client.protocol.receive(world.service.endpoints[1], encode_packet([gone]), waiting.acquire.deadline_ms)
+    assert isinstance(waiting.value, AcquireTimeout)
+    assert not waiting.value.indefinite
 
 
 def test_a_withdrawal_refused_as_busy_is_retried(monkeypatch):
@@ -61,6 +75,23 @@ def test_a_withdrawal_is_retried_if_it_is_refused_after_a_copy_with_an_unknown_o
         assert world.claims(waiting.tag)
     world.run(500)
     assert not world.claims(waiting.tag)
+
+
+def test_a_late_send_failure_does_not_turn_the_client_away_from_the_new_leader():
+    world = World()
+    client = world.client()
+    finished(world, client.acquire())
+    outcomes = []
+    client.protocol.call(DESCRIBE, on_done=outcomes.append)
+    (unsent,) = client.protocol.take_output()
+    world.elect(2)
+    finished(world, client.call(DESCRIBE))
+    for _ in range(10):
+        client.protocol.handle_send_failure(unsent)
+        assert client.protocol.target == world.service.endpoints[2]
+    client.turn()
+    world.until(lambda: outcomes)
+    assert isinstance(outcomes[0], ClaimPage)
 
 
 def test_a_duplicate_redirect_does_not_hide_that_a_request_is_unanswered():

@@ -7,12 +7,18 @@ from collections.abc import Sequence
 import pytest
 
 from lessor.client.errors import Unavailable
-from lessor.client.sansio.cluster import UNIDENTIFIED_MAX, UNKNOWN_KIND, ClusterTracker, ResponseOrigin
+from lessor.client.sansio.cluster import (
+    UNIDENTIFIED_MAX,
+    UNKNOWN_KIND,
+    ClusterTracker,
+    ResponseOrigin,
+    explain_replacement,
+)
 from lessor.client.states import LeaseState, Loss
 from lessor.core import limits
 from lessor.core.wire.commands import Break, CreateSemaphore, Describe, Release, Renew, Transact, Validate
 from lessor.core.wire.requests import Announce, Notice, Rejected, Response
-from lessor.core.wire.results import ClaimPage, ClaimPhase, ClaimStatus, Done, NotHeld, Released
+from lessor.core.wire.results import ClaimPage, ClaimPhase, ClaimStatus, Done, NotHeld, Released, SessionClosed
 from lessor.transport.packets import decode_packet, encode_packet
 
 from ...support.fake_nodes import IDENTITY
@@ -55,6 +61,39 @@ def test_a_client_starts_over_with_a_replaced_cluster(identity: int, clock_ms: i
     assert other.held_leases() == [theirs.lease]
     world.run(20_000)
     assert other.held_leases() == [theirs.lease], "nobody has ended it by its number"
+
+
+def test_a_close_that_meets_a_replaced_cluster_succeeds() -> None:
+    world = World()
+    client = world.client()
+    world.finish(client.acquire("x", 0))
+    world.replace(0, OTHER, noticed=False)
+    closing = client.close()
+    world.finish(closing)
+    assert closing.value == SessionClosed(0)
+    assert not world.service.state.sessions
+
+
+def test_a_notice_is_not_believed_if_its_packet_shows_a_rollback() -> None:  # P3
+    """The claim's number may belong to another client by now."""
+    world = World()
+    holder, waiter = world.client(), world.client()
+    world.run(40_000)
+    world.finish(holder.acquire())
+    waiting = waiter.acquire()
+    world.run(100)
+    world.delivery = lambda hop: ()
+    waiter.call(Describe("default", ("x",)))
+    (request,) = world.hops[-1].messages
+    (claim,) = world.claims(waiting.tag)
+    grant = Notice(claim.session, 40_000, ClaimStatus(claim.claim, ClaimPhase.HELD, 2, 70_000, 0), IDENTITY)
+    waiter.receive(1, encode_packet([grant, Response(request.number, 1, NotHeld(), IDENTITY)]))
+    assert not waiting.done
+    assert waiter.protocol.session is None
+
+
+def test_the_warning_about_a_local_node_blames_its_directory() -> None:
+    assert "directory was deleted" in explain_replacement(ResponseOrigin.RESTORED, "here", is_local=True)
 
 
 def test_a_cluster_that_gets_an_identity_counts_as_the_same() -> None:

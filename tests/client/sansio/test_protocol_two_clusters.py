@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from lessor.client.errors import Unavailable
+from lessor.client.errors import ClientClosed, Unavailable
 from lessor.client.sansio.endpoint_probes import CONNECT_WAIT_MS, RESPONSE_WAIT_MS, ROUND_MS, EndpointProbes
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sansio.records import LeaseRecord
@@ -160,6 +160,16 @@ def test_a_caller_that_retries_at_once_does_not_spin() -> None:
     network = Network(a=cluster(7, 1), c=cluster(8, 3))
     assert all(is_conflict(network.acquire(), A, C) for _ in range(10))
     assert network.now > 500
+
+
+def test_a_call_ends_once_if_an_earlier_callback_for_the_conflict_has_ended_it() -> None:  # P6
+    network, results = Network(a=cluster(7, 1), c=cluster(8, 3)), []
+    protocol = network.protocol
+    protocol.call(Validate(1), on_done=lambda _: protocol.fail_pending_calls())
+    protocol.call(Validate(2), on_done=results.append)
+    network._send()
+    network.run(1_000)
+    assert [type(result) for result in results] == [ClientClosed]
 
 
 def test_a_node_without_an_identity_conflicts_with_none() -> None:

@@ -1,0 +1,21 @@
+"""Progress reports reach the keeper process."""
+
+import pytest
+
+import lessor
+from lessor.client.runtime.keeper import RENEW_UNTIL
+
+from ...support.waiting import until
+
+
+@pytest.mark.slow
+def test_progress_extends_the_time_for_which_the_keeper_renews(client: lessor.Client) -> None:
+    with client.acquire("x", ttl=600, keeper="process", progress_timeout=600) as lease:
+        shared = lease._keeper._shared
+        before = shared[RENEW_UNTIL]
+
+        def is_extended() -> bool:
+            lease.progress()
+            return shared[RENEW_UNTIL] > before
+
+        until(is_extended, "the keeper may renew for longer")

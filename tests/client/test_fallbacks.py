@@ -1,0 +1,68 @@
+"""The client carries on when a listener, a thread or a setting fails."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from lessor.client.shared import local, settings
+from lessor.client.shared.feed import Feed
+from lessor.client.shared.notify import run_inline
+from lessor.client.shared.presence import Presence
+from lessor.transport import sockets
+from lessor.transport.feed_subscriber import FeedSubscriber
+
+from ..support.fake_service import World
+
+
+def test_a_listener_on_a_closed_loop_does_not_stop_the_others():
+    def wake_on_closed_loop():
+        raise RuntimeError("Event loop is closed")
+
+    called = []
+    for listener in (wake_on_closed_loop, lambda: called.append(True)):
+        run_inline(listener)
+    assert called == [True]
+
+
+def test_a_lookup_that_gets_no_thread_is_tried_again(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise RuntimeError("can't start new thread")
+
+    lookup, started = local.Lookup(tmp_path), []
+    monkeypatch.setattr(local.native, "start_thread", refuse)
+    lookup.start(None)
+    assert not lookup.is_pending
+    monkeypatch.setattr(local.native, "start_thread", lambda *args: started.append(args))
+    lookup.start(None)
+    assert (lookup.is_pending, len(started)) == (True, 1)
+
+
+def test_bad_settings_of_the_default_client_do_not_affect_another_client(monkeypatch):
+    monkeypatch.setattr(settings, "_configured", settings.Settings())
+    monkeypatch.setenv("LESSOR_ENDPOINTS", "lessor://localhost:7411/one")
+    monkeypatch.setenv("LESSOR_NAMESPACE", "another")
+    assert settings._find_default_namespace() == ("", "default")
+
+
+def test_a_client_of_a_local_node_without_a_folder_for_sessions_carries_on_silently(tmp_path, caplog):
+    """A node of release 0.5.0 has none."""
+    world = World()
+    client = world.client()
+    world.finish(client.acquire())
+    protocol = SimpleNamespace(session=client.protocol.session, ends_with_process=True, local_node=None)
+    Presence(tmp_path, protocol).update()
+    assert (list(tmp_path.iterdir()), caplog.records) == ([], [])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("undecodable", [False, True])
+def test_a_watch_polls_if_its_feed_carried_an_event_that_it_cannot_decode(client, monkeypatch, undecodable):
+    polls = []
+    state = SimpleNamespace(namespace="n", path=(), hint=lambda _: None, request_poll=lambda: polls.append(True))
+    monkeypatch.setattr(FeedSubscriber, "drain", lambda _: ([], undecodable))
+    feed = Feed(client._connection, state)
+    try:
+        feed.read(state)
+    finally:
+        sockets.terminate_context(feed.close())
+    assert bool(polls) == undecodable
