@@ -18,7 +18,7 @@ from ..sansio.calls import Callback
 from ..sansio.protocol import Protocol
 from ..sansio.records import AcquireCallback, LeaseTerms
 from ..states import Loss
-from .callbacks import Callbacks, run_callbacks
+from .callbacks import Callbacks
 from .waiting import Wait
 
 CLOSE_TIMEOUT_MS = 2_000
@@ -111,8 +111,7 @@ class BaseConnection:
 
     def post(self, callbacks: Callbacks) -> bool:
         """Schedule user callbacks where they cannot block the client. Return False if that is not possible now."""
-        run_callbacks(callbacks)
-        return True
+        raise NotImplementedError
 
     def make_event(self) -> SettableEvent:
         """Create a threading or asyncio event, whichever suits this client."""
