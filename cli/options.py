@@ -244,7 +244,7 @@ def recommend(options: argparse.Namespace, command: str, *arguments: str | tuple
     if "config" in typed:
         settings["config"] = options.config
     is_ambiguous = any(isinstance(each, tuple) and len(each) == 1 and {"/", "\\"} & set(each[0]) for each in arguments)
-    if is_ambiguous and (os.environ.get(env_var_for("--path")) or _uses_file(options)):
+    if is_ambiguous and (os.environ.get(env_var_for("--path")) or options.config):
         command += " --no-path"
     return format_command(command, *arguments, **settings)
 
@@ -254,13 +254,9 @@ def recommend_here(
 ) -> str:
     """Like `recommend`, and also in the same namespace."""
     is_chosen = "namespace" in options.on_command_line or getattr(options.endpoints, "namespace", None)
-    is_implied = options.namespace == DEFAULT_NAMESPACE and not is_chosen and not _uses_file(options)
+    # A configuration file may give the recommended command another namespace.
+    is_implied = options.namespace == DEFAULT_NAMESPACE and not is_chosen and not options.config
     return recommend(options, command, *arguments, **settings, namespace="" if is_implied else options.namespace)
-
-
-def _uses_file(options: argparse.Namespace) -> bool:
-    """Return whether there is a configuration file, which may give another command different settings."""
-    return bool(options.parser.get_config_path(options))
 
 
 def get_command_name(options: argparse.Namespace) -> str:
