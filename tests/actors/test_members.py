@@ -59,6 +59,7 @@ def change(nodes: Nodes, kind: ChangeKind, node: int, endpoint: str = "", incarn
     return until(try_change, "the change is made") == "made"
 
 
+@pytest.mark.slow
 def test_node_with_an_empty_disk_replaces_a_lost_one(nodes: Callable[[int], Nodes]) -> None:
     cluster = nodes(3)
     cluster.start()

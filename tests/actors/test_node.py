@@ -53,6 +53,7 @@ def settled_slot(cluster: Nodes) -> int:
 # --- one node --------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_node_can_be_restarted_repeatedly_and_its_tokens_grow(nodes: ClusterFactory) -> None:  # P5
     cluster = nodes(1)
     tokens = []

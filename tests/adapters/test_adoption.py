@@ -79,6 +79,7 @@ def test_an_adopted_database_accepts_new_holders_but_not_former_ones(site, obser
     assert site.adopt() == 0
 
 
+@pytest.mark.slow
 def test_a_second_live_cluster_remains_an_error(site):
     site.write("x", FOREIGN)
     site.adopt()

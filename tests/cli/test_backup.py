@@ -25,6 +25,7 @@ from lessor.testing import Cluster
 
 from ..support.keyed import keyed
 from ..support.sockets import free_endpoints
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, Run
 
@@ -131,20 +132,22 @@ def flip_bit(data: bytes, offset: int) -> bytes:
 
 @pytest.mark.parametrize(
     ("change", "message"),
-    [
-        (lambda data: data[:-1], "is truncated: the last 1 bytes are missing"),
-        (lambda data: data[: len(data) // 2], "is truncated"),
-        (lambda data: data[:20], "is corrupt: invalid header"),
-        (lambda _: b"", "is not a lessor backup"),
-        (lambda data: b"#!/bin/sh\n" + data, "is not a lessor backup"),
-        (lambda data: flip_bit(data, len(data) // 2), "is corrupt: checksum mismatch"),
-        (lambda data: flip_bit(data, len(data) - 1), "is corrupt: checksum mismatch"),
-        (lambda data: data + b"x", "is corrupt: checksum mismatch"),
-        (
-            lambda data: data.replace(b"backup 1\n", b"backup 2\n", 1),
-            "has format version 2, but this release only supports version 1",
-        ),
-    ],
+    mostly_slow(
+        [
+            (lambda data: data[:-1], "is truncated: the last 1 bytes are missing"),
+            (lambda data: data[: len(data) // 2], "is truncated"),
+            (lambda data: data[:20], "is corrupt: invalid header"),
+            (lambda _: b"", "is not a lessor backup"),
+            (lambda data: b"#!/bin/sh\n" + data, "is not a lessor backup"),
+            (lambda data: flip_bit(data, len(data) // 2), "is corrupt: checksum mismatch"),
+            (lambda data: flip_bit(data, len(data) - 1), "is corrupt: checksum mismatch"),
+            (lambda data: data + b"x", "is corrupt: checksum mismatch"),
+            (
+                lambda data: data.replace(b"backup 1\n", b"backup 2\n", 1),
+                "has format version 2, but this release only supports version 1",
+            ),
+        ]
+    ),
 )
 def test_a_damaged_file_is_refused_with_the_reason(
     change: Callable[[bytes], bytes], message: str, backup: Path, restore: Callable[..., Any], tmp_path: Path

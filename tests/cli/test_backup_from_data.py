@@ -98,6 +98,7 @@ def stopped_node(original: Path, data: Path) -> Path:
     return shutil.copytree(original, data)
 
 
+@pytest.mark.slow
 def test_the_survivor_of_three_nodes_becomes_a_new_cluster(save: Save, file: Path, run: Run, tmp_path: Path) -> None:
     endpoints = free_endpoints(3)
     nodes = [Node(NodeConfig(node, endpoints, tmp_path / f"n{node}")).start() for node in endpoints]

@@ -95,19 +95,21 @@ def test_the_encoding_of_the_file_does_not_matter(contents: bytes, config: Path,
 
 @pytest.mark.parametrize(
     ("text", "message"),
-    [
-        ("[web]\nport = 99999", "line 2: port: must be between 0 and 65535, got '99999'"),
-        ("request-timeout = 'soon'", "line 1: request-timeout: must be a number of seconds"),
-        ("\nrequest-timeou = 1", "line 2: lessor has no option 'request-timeou'; did you mean `request-timeout`?"),
-        ("port = 1", "line 1: lessor has no option 'port'; it belongs under [serve] or [web]"),
-        ("[serve]\nnode = 1", "line 2: `lessor serve` has no option 'node'; did you mean `node-id`?"),
-        ("[semaphore]\nlimit = 1", "line 2: `lessor semaphore` has no option 'limit'"),
-        ("config = 'other.toml'", "line 1: lessor has no option 'config'"),
-        ("json = 2027-01-31", "line 1: json must be a string, a number, a boolean or a list, got 2027-01-31"),
-        ("Json = true\njson = false", "line 2: json is set twice"),
-        ("json =", "is not valid TOML: Invalid value"),
-        ("json = true\n# caf\udce9", "line 2: not valid UTF-8; save the file as UTF-8"),
-    ],
+    mostly_slow(
+        [
+            ("[web]\nport = 99999", "line 2: port: must be between 0 and 65535, got '99999'"),
+            ("request-timeout = 'soon'", "line 1: request-timeout: must be a number of seconds"),
+            ("\nrequest-timeou = 1", "line 2: lessor has no option 'request-timeou'; did you mean `request-timeout`?"),
+            ("port = 1", "line 1: lessor has no option 'port'; it belongs under [serve] or [web]"),
+            ("[serve]\nnode = 1", "line 2: `lessor serve` has no option 'node'; did you mean `node-id`?"),
+            ("[semaphore]\nlimit = 1", "line 2: `lessor semaphore` has no option 'limit'"),
+            ("config = 'other.toml'", "line 1: lessor has no option 'config'"),
+            ("json = 2027-01-31", "line 1: json must be a string, a number, a boolean or a list, got 2027-01-31"),
+            ("Json = true\njson = false", "line 2: json is set twice"),
+            ("json =", "is not valid TOML: Invalid value"),
+            ("json = true\n# caf\udce9", "line 2: not valid UTF-8; save the file as UTF-8"),
+        ]
+    ),
 )
 def test_an_invalid_option_is_reported_with_its_line(text: str, message: str, config: Path, run: Run) -> None:
     config.write_bytes(text.encode(errors="surrogateescape"))

@@ -66,6 +66,7 @@ def allow_and_fail(self, operation):
     raise KeyError("planted\nbug")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, pytest.param(3, marks=pytest.mark.deep)])
 def test_a_backup_from_the_data_of_a_failed_node_ends_before_the_entry(size, run, tmp_path, monkeypatch):
     monkeypatch.setattr(AccessControl, "allow", allow_and_fail)

@@ -84,6 +84,7 @@ def test_a_backup_is_synced_fully(start: Start, service: str, tmp_path: Path) ->
     assert [line.split()[0] for line in (tmp_path / "syncs").read_text().splitlines()] == ["F_FULLFSYNC"] * 2
 
 
+@pytest.mark.slow
 def test_lock_waits_for_the_lease_and_returns_the_exit_code(start: Start, service: str, client: lessor.Client) -> None:
     with client.lock("x") as first:
         process = start("lock", "x", "--endpoints", service, "--", "sh", "-c", "echo $LESSOR_LOCK_TOKEN; exit 7")

@@ -279,6 +279,7 @@ def test_doctor_does_not_warn_about_its_own_namespace(node, run, caplog):
     assert "selects the namespace" not in caplog.text
 
 
+@pytest.mark.slow
 def test_a_keeper_gets_the_key_through_a_pipe(line):
     require_linux("/proc")
     with lessor.connect(key=line) as client, client.lock("x", keeper="process") as lease:

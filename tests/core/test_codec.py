@@ -362,6 +362,7 @@ def list_with_every_field(cls: type) -> list[Any]:
     return next(items for items in candidates if len(items) > len(shapes(cls)))
 
 
+@pytest.mark.slow
 @EACH
 def test_a_field_of_the_wrong_type_sign_or_size_is_refused(cls: type) -> None:
     good = list_with_every_field(cls)
@@ -395,6 +396,7 @@ def test_a_string_limit_counts_bytes_not_characters() -> None:
             from_list([43, [name], 0, 0, 0])
 
 
+@pytest.mark.slow
 @EACH
 def test_an_extra_or_missing_field_is_refused(cls: type) -> None:
     fields = dataclasses.fields(cls)
@@ -405,6 +407,7 @@ def test_an_extra_or_missing_field_is_refused(cls: type) -> None:
             from_list(items)
 
 
+@pytest.mark.slow
 @EACH
 def test_missing_trailing_fields_have_their_defaults(cls: type) -> None:
     fields = dataclasses.fields(cls)
@@ -418,6 +421,7 @@ def test_missing_trailing_fields_have_their_defaults(cls: type) -> None:
             assert from_list(whole[:count]) == value
 
 
+@pytest.mark.slow
 @EACH
 def test_an_older_release_reads_newer_messages_that_use_no_new_fields(cls: type) -> None:
     """An older release refuses unknown fields."""

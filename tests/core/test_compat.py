@@ -44,6 +44,7 @@ def test_the_status_has_only_the_fields_of_the_first_release() -> None:
         assert len(to_list(downgrade_to_v1(random_instance(rng, StatusResponse)))) - 1 == 21
 
 
+@pytest.mark.slow
 def test_the_random_messages_cover_every_response() -> None:
     rng = Random(1)
     met = {type(random_instance(rng, Response).result) for _ in range(3_000)}

@@ -281,6 +281,7 @@ def test_a_peer_remembers_the_journal_after_its_own_restart(cluster: Cluster) ->
     assert cluster.nodes[other].stopped
 
 
+@pytest.mark.slow
 def test_a_node_waits_for_a_briefly_stalled_peer(cluster: Cluster) -> None:  # P1
     leader, other, _ = restore_older_copy(cluster)
     cluster.partitioned = set()

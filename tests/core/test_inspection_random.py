@@ -18,6 +18,7 @@ from ..support.history_generator import HistoryGenerator
 from ..support.inspections import random_inspection
 from ..support.seeds import quick_and_deep_seeds
 from ..support.snapshots import build_snapshot
+from ..support.tiers import mostly_slow
 
 WALL_CLOCKS_MS = (0, 1, 1_800_000_000_000, 1_800_000_000_300, 2**63 // 1_000_000)
 SMALL_LIMITS = ("BLOCKERS_MAX", "CLAIMS_SEARCH_MAX", "INTERVALS_RETAINED", "LIST_SEARCH_MAX", "PAGE_BYTES")
@@ -52,7 +53,7 @@ def test_any_query_on_any_state_has_a_valid_result(seed: int, monkeypatch: pytes
         check_queries(state, rng)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", mostly_slow(range(4)))
 def test_any_query_on_a_restored_backup_has_a_valid_result(seed: int) -> None:
     generator = HistoryGenerator(seed, versions.LATEST)
     generator.generate(60)

@@ -46,6 +46,7 @@ from ..support.proposers import (
     to_acceptor,
     to_proposer,
 )
+from ..support.tiers import mostly_slow
 
 LOW, HIGH = Ballot(1, 1), Ballot(2, 3)
 FIRST = APPLIED + 1
@@ -212,7 +213,7 @@ def test_progress_messages_are_deferrable_unless_proposals_wait_for_a_free_slot(
     )
 
 
-@pytest.mark.parametrize("commands_max", [1, 2, 5])
+@pytest.mark.parametrize("commands_max", mostly_slow([1, 2, 5]))
 def test_p10_pending_commands_are_packed_in_order_by_count_and_bytes(
     monkeypatch: pytest.MonkeyPatch, commands_max: int
 ) -> None:

@@ -11,6 +11,7 @@ from lessor.core.wire.resources import Mode, Resource, covers, drop_covered
 
 from ..support.naive_queues import Lockstep, NaiveClaim, NaiveQueues, Path, overlap
 from ..support.seeds import quick_and_deep_seeds
+from ..support.tiers import mostly_slow
 
 PATHS: list[Path] = [(), ("a",), ("b",), ("a", "a"), ("a", "b")]
 SINGLES = [
@@ -57,7 +58,7 @@ def test_claims_on_any_two_resources_are_granted_correctly_among_others() -> Non
             assert lockstep.queues.is_empty()
 
 
-@pytest.mark.parametrize("seed", quick_and_deep_seeds(4, 20))
+@pytest.mark.parametrize("seed", mostly_slow(quick_and_deep_seeds(4, 20)))
 def test_random_histories_with_semaphores_and_amended_claims_match_the_model(seed: int) -> None:
     rng = Random(seed)
     for history in range(25):

@@ -31,6 +31,7 @@ def run_page_of(block: Example, names: dict[str, Any]) -> dict[Example, str]:
     return manual.run(runnable(block.page), names, names["endpoints"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page", [page.name for page in manual.MANUAL if runnable(page.name)])
 def test_examples_run_and_release_their_locks(page: str, names: dict[str, Any]) -> None:
     manual.run(runnable(page), names, names["endpoints"])

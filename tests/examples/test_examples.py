@@ -131,6 +131,7 @@ def test_the_next_process_starts_after_the_ttl_when_the_holder_is_killed(start: 
     second.prints(r"working with token \d+")  # more than 2 if the first process stalled for longer than its ttl
 
 
+@pytest.mark.slow
 def test_the_example_waits_again_after_its_lock_was_broken(start: Start, node: Embedded) -> None:
     child = start("lock", "--endpoints", f"{node.endpoints.replace('tcp:', 'lessor:')}/n")
     child.prints("working with token 1")

@@ -1,5 +1,6 @@
 """Runs the documented examples of locked transactions."""
 
+import pytest
 from django.core.management import call_command
 
 from ..support.children import read_program
@@ -62,6 +63,7 @@ def test_the_sqlalchemy_example_loses_no_deposit(recipe):
     assert run(site, "python run.py") == "balance 100\n"
 
 
+@pytest.mark.slow
 def test_the_fastapi_example_commits_before_it_responds(recipe):
     site = recipe("bank_api.py")
     site.write("models.py", SQLALCHEMY_MODELS)

@@ -60,6 +60,7 @@ def test_core_does_not_depend_on_the_order_of_sets() -> None:
     enforce(lambda path, source: set_order_problems(path, source, fields), paths)
 
 
+@pytest.mark.slow
 def test_no_file_has_unfinished_work_markers() -> None:
     enforce(unfinished_problems, (path for path in project_files() if is_text(path)))
 

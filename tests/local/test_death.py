@@ -126,6 +126,7 @@ def test_a_child_that_outlives_its_parent_does_not_keep_the_lock(spawn, client):
     assert client.acquire("job", timeout=60)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "action",
     mostly_slow(

@@ -466,7 +466,7 @@ def test_a_directory_with_node_files_in_a_subdirectory_is_refused(
     assert sorted(tmp_path.iterdir()) == before
 
 
-@pytest.mark.parametrize("name", DATABASES)
+@pytest.mark.parametrize("name", mostly_slow(DATABASES))
 def test_restored_files_next_to_a_stale_log_are_refused(tmp_path: Path, name: str) -> None:
     """As after copying them over the directory of a killed node. SQLite would apply its log to the restored file."""
     members = {node: f"tcp://h{node}:7411" for node in ALICE.members}

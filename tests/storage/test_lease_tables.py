@@ -23,6 +23,7 @@ from lessor.storage.directory import DataDirectory
 
 from ..support.history_generator import HistoryGenerator
 from ..support.lease_tables import load, migrations, replay
+from ..support.tiers import mostly_slow
 from .histories import ALICE, LeaseHistory
 from .processes import crash_copy
 from .stores import on_each_store
@@ -382,18 +383,20 @@ def test_names_in_any_script_are_stored_unchanged(directory: DataDirectory, rng:
 
 @pytest.mark.parametrize(
     "change",
-    [
-        "UPDATE claims SET holder = 'mallory'",
-        "UPDATE claims SET resources = '[[\"y\"]]'",
-        "UPDATE sessions SET expires_at_ms = expires_at_ms + 1",
-        "UPDATE header SET last_token = 0",
-        "DELETE FROM claims",
-        "DELETE FROM header",
-        (
-            "INSERT INTO claims SELECT 9, namespace, resources, holder, data, session, detached, ttl_ms, since_ms, "
-            "token, ends_at_ms, max_hold_ms, hold_until_ms, chain, watermark, checksum FROM claims"
-        ),
-    ],
+    mostly_slow(
+        [
+            "UPDATE claims SET holder = 'mallory'",
+            "UPDATE claims SET resources = '[[\"y\"]]'",
+            "UPDATE sessions SET expires_at_ms = expires_at_ms + 1",
+            "UPDATE header SET last_token = 0",
+            "DELETE FROM claims",
+            "DELETE FROM header",
+            (
+                "INSERT INTO claims SELECT 9, namespace, resources, holder, data, session, detached, ttl_ms, since_ms, "
+                "token, ends_at_ms, max_hold_ms, hold_until_ms, chain, watermark, checksum FROM claims"
+            ),
+        ]
+    ),
 )
 def test_manual_changes_of_the_state_stop_the_node(directory: DataDirectory, change: str) -> None:
     """P1: only the log decides who holds a lease, so an edited row is corruption. Operators use `lessor break`."""

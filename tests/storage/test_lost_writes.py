@@ -172,7 +172,7 @@ def replaced_state(history: LeaseHistory, tables: LeaseTables) -> None:
     tables.replace(history.state)
 
 
-@pytest.mark.parametrize("change", [many_changes, one_renewed_session, replaced_state])
+@pytest.mark.parametrize("change", mostly_slow([many_changes, one_renewed_session, replaced_state]))
 def test_p1_a_lost_page_write_in_the_lease_tables_stops_the_node(
     tmp_path: Path, rng: random.Random, change: Callable[[LeaseHistory, LeaseTables], None]
 ) -> None:

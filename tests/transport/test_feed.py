@@ -209,6 +209,7 @@ def memory_bytes() -> int:
     return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
 
+@pytest.mark.slow
 @needs_linux("/proc")
 def test_a_reader_that_stops_reading_costs_limited_memory_and_does_not_block_others(
     context: Context, endpoint: str, monkeypatch: pytest.MonkeyPatch

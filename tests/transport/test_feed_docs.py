@@ -22,6 +22,7 @@ from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.security.keys import make_key, read_client_credentials, read_service_keys
 
 from ..docs.manual import example, page_with
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
 RESUMING = example("saved = Path(sys.argv[2])", language="python").text
@@ -48,7 +49,7 @@ class Service:
                 process.kill()
 
 
-@pytest.fixture(scope="module", params=["without keys", "with a key file", "with an issued key"])
+@pytest.fixture(scope="module", params=mostly_slow(["without keys", "with a key file", "with an issued key"]))
 def service(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Service]:
     with LocalCluster(1, secure=request.param != "without keys") as cluster:
         cluster.start()

@@ -186,6 +186,7 @@ def test_the_largest_message_is_accepted_even_if_it_arrives_slowly(port: Guarded
         assert port.counts.texts == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", mostly_slow([100, 100_000, 2_000_000]))
 def test_a_connection_with_many_whole_messages_is_not_closed(port: GuardedPort, size: int) -> None:
     """The guard runs after every message, so any bad timing would be hit."""

@@ -473,6 +473,7 @@ def test_a_full_table_loses_all_expired_keys_before_any_other(monkeypatch: pytes
     assert sweep_records([0, *[2 * limits.WEB_IDEMPOTENCY_S] * 3]) == [0]
 
 
+@pytest.mark.slow
 def test_the_users_of_one_key_do_not_keep_waking_each_other() -> None:
     async def check() -> None:
         events = KeyEvents(None)

@@ -155,7 +155,7 @@ def list_forever_waits(api):
 # --- the rules that all classes share ---------------------------------------------------------------------------------
 
 
-@each(KINDS)
+@each(mostly_slow(KINDS))
 @scenario
 async def test_a_block_holds_the_name_until_it_ends_or_fails(api, kind):
     def fail(_):
@@ -171,7 +171,7 @@ async def test_a_block_holds_the_name_until_it_ends_or_fails(api, kind):
         await api.until(lambda: not api.is_taken())
 
 
-@each([*KINDS, "try_lock"])
+@each(mostly_slow([*KINDS, "try_lock"]))
 @scenario
 async def test_a_block_reports_that_its_lease_was_lost(api, kind):
     async def lose(lease):
@@ -533,6 +533,7 @@ DIFFERENCES = {  # Lock, ReentrantLock, Semaphore
 }
 
 
+@pytest.mark.slow
 @each(ONE_OF_EACH)
 @pytest.mark.parametrize("situation", DIFFERENCES)
 @scenario

@@ -15,6 +15,7 @@ import lessor
 from lessor.actors.embedded import Embedded
 from lessor.recipes import SKIPPED
 
+from ...support.tiers import mostly_slow
 from ...support.waiting import until
 from ..loops import Client, run_with_client
 
@@ -50,8 +51,8 @@ DEFERRING = [
 ]
 
 
-@pytest.mark.parametrize("decorator", ["lock", "singleton"])
-@pytest.mark.parametrize("function", DEFERRING)
+@pytest.mark.parametrize("decorator", mostly_slow(["lock", "singleton"]))
+@pytest.mark.parametrize("function", mostly_slow(DEFERRING))
 def test_a_result_that_would_run_after_the_release_is_refused(
     node: Embedded, client: lessor.Client, decorator: str, function: Callable[[], Any]
 ) -> None:

@@ -22,6 +22,7 @@ from lessor.client.sync.connection import BlockingConnection
 from lessor.core import limits
 from lessor.core.wire.commands import Transact
 
+from ...support.tiers import mostly_slow
 from ...support.waiting import until
 
 ENDPOINT = "tcp://127.0.0.1:7411"
@@ -206,7 +207,7 @@ async def scenario(endpoints: str, example: Callable[[Any], Any]) -> None:
         await example(client)
 
 
-@pytest.mark.parametrize("module", EXAMPLES)
+@pytest.mark.parametrize("module", mostly_slow(EXAMPLES))
 def test_the_docstring_examples_run(module: str) -> None:
     with lessor.embedded() as node, lessor.connect(node.endpoints) as client:
 

@@ -16,6 +16,7 @@ from ...support.keyed import keyed
 from ...support.names import ESCAPED_NAME, UNICODE_NAME
 from ...support.releases import import_release
 from ...support.sockets import free_endpoints
+from ...support.tiers import mostly_slow
 from ...support.upgrades import wait_for_upgrade
 
 PATH = ("upload", UNICODE_NAME)
@@ -59,7 +60,7 @@ RECIPES = {
 }
 
 
-@pytest.mark.parametrize("recipe", RECIPES)
+@pytest.mark.parametrize("recipe", mostly_slow(RECIPES))
 def test_recipes(client, recipe):
     with client.watch(PATH, below=True) as watch:
         _kept = RECIPES[recipe](client)

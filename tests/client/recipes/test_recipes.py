@@ -253,6 +253,7 @@ def test_a_barrier_opens_when_all_have_come_and_can_be_reused(
         assert sorted([last, *[one.result(SOON_S) for one in early]]) == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_a_barrier_keeps_fast_parties_in_the_same_round(
     make: Callable[..., lessor.Client], background: Callable[..., "Future[Any]"]
 ) -> None:

@@ -297,6 +297,7 @@ lease = client.acquire("x", ttl=60)
 """
 
 
+@pytest.mark.slow
 def test_a_call_after_interpreter_exit_is_refused_without_hanging(node: Embedded, observer: lessor.Client) -> None:
     program = REQUEST_AT_EXIT + EXTEND_CLOSE_TIMEOUTS + REQUEST_BEFORE_EXIT
     assert run_with_normal_exit(program, node.endpoints, observer.namespace) == "seen"

@@ -17,6 +17,7 @@ from ...support.progress import without_progress
 PROGRAM = Path(__file__).parent / "programs" / "platforms.py"
 
 
+@pytest.mark.slow
 def test_both_clients_work(node: Embedded) -> None:
     endpoints = node.endpoints.replace("127.0.0.1", "localhost")
     done = subprocess.run(

@@ -133,6 +133,7 @@ def test_pickling_a_client_or_lease_is_refused_with_a_remedy(observer: lessor.Cl
 # --- interpreter exit ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_thread_can_connect_after_the_main_thread_has_ended(observer: lessor.Client, tmp_path: Path) -> None:
     program = """
         import os, threading

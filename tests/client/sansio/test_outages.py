@@ -10,6 +10,7 @@ from lessor.core.wire.commands import Claim, Describe, Withdraw
 from lessor.core.wire.requests import Request
 
 from ...support.fake_service import World
+from ...support.tiers import mostly_slow
 
 
 def warm(world, **options):
@@ -115,8 +116,10 @@ def test_abandoned_claims_do_not_outlive_their_session(version):
 
 
 @OUTAGES
-@pytest.mark.parametrize("has_session", [False, True])
-@pytest.mark.parametrize("call", [lambda c: c.acquire(timeout_ms=0), lambda c: c.call(Describe("default", ("x",)))])
+@pytest.mark.parametrize("has_session", mostly_slow([False, True]))
+@pytest.mark.parametrize(
+    "call", mostly_slow([lambda c: c.acquire(timeout_ms=0), lambda c: c.call(Describe("default", ("x",)))])
+)
 def test_calls_that_do_not_wait_fail_quickly_once_an_outage_is_known(call, has_session, begin_outage):
     world = World()
     client = warm(world) if has_session else world.client()

@@ -12,6 +12,8 @@ from lessor.core.wire.results import Pong
 from lessor.transport.packets import encode_packet
 from tests.support.fake_nodes import Service
 
+from ...support.tiers import mostly_slow
+
 ADDRESS = "tcp://balancer:7411"
 LEADER, FOLLOWER, ISOLATED, HUNG = 1, 2, 3, 4
 DURATION_MS = 20_000
@@ -67,11 +69,13 @@ def test_keeps_its_only_connection_to_a_slow_leader(before, other):
 
 @pytest.mark.parametrize(
     ("node", "limit"),
-    [
-        (HUNG, 1 + SPARES_MAX),
-        (ISOLATED, DURATION_MS // REDIAL_INTERVAL_MS),
-        (FOLLOWER, QUICK_REDIALS_MAX + DURATION_MS // REDIAL_INTERVAL_MS),
-    ],
+    mostly_slow(
+        [
+            (HUNG, 1 + SPARES_MAX),
+            (ISOLATED, DURATION_MS // REDIAL_INTERVAL_MS),
+            (FOLLOWER, QUICK_REDIALS_MAX + DURATION_MS // REDIAL_INTERVAL_MS),
+        ]
+    ),
 )
 def test_dials_are_bounded_without_a_leader(node, limit):
     succeeded, dialed = ping(node)
