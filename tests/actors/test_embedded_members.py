@@ -42,6 +42,7 @@ from ..support.http_client import get
 from ..support.nodes import break_commits, lock_once, wait_ports_released
 from ..support.platforms import needs_linux
 from ..support.sockets import HOST, fetch_status, free_endpoints, is_free
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
 ONE = "1=tcp://127.0.0.1:7411"
@@ -97,37 +98,39 @@ async def coroutine_callback(role: str, error: BaseException) -> None: ...
 
 @pytest.mark.parametrize(
     ("arguments", "message"),
-    [
-        ({"data": None, "node_id": 1, "cluster": THREE}, "would forget its promises"),
-        ({"data": None, "node_id": 1, "cluster": ONE, "join": True}, "would forget its promises"),
-        ({"data": None, "store": "postgresql:///lessor"}, "store requires data"),
-        ({"data": ""}, "data directory must be a path"),
-        ({"keys": ""}, "key directory must be a path"),
-        ({"cluster": THREE}, r"node_id must be .* \[1, 2, 3\], got None"),
-        ({"cluster": THREE, "node_id": 4}, "node_id must be .* got 4"),
-        ({"cluster": THREE, "node_id": "2"}, "node_id must be an int .* got '2'"),
-        ({"cluster": THREE, "node_id": True}, "node_id must be an int"),
-        ({"cluster": "", "node_id": 1}, "cluster is invalid: a member must look like"),
-        ({"cluster": {}, "node_id": 1}, "cluster is invalid"),
-        ({"cluster": f"{ONE},2=tcp://127.0.0.1:7412", "node_id": 1}, "nodes 1 and 2 overlap"),
-        ({"cluster": [ONE], "node_id": 1}, "cluster must be a dict or a string"),
-        ({"cluster": ONE, "node_id": 1, "port": 7411}, "port cannot be combined with cluster"),
-        ({"cluster": ONE, "node_id": 1, "bind": "127.0.0.1:7411"}, "bind must be a host name or an IP address"),
-        ({"cluster": ONE, "node_id": 1, "join": "false"}, "join must be a bool"),
-        ({"cluster": THREE, "node_id": 1, "secure": True}, "generates keys for a single node"),
-        ({"keys": "keys", "secure": True}, "generates keys for a single node"),
-        ({"node_id": 2}, "node_id requires cluster"),
-        ({"bind": "127.0.0.1"}, "bind requires cluster"),
-        ({"join": True}, "join requires cluster"),
-        ({"cluster_name": ""}, "cluster name must be 1 to 64 bytes"),
-        ({"http_port": 65_536}, "http_port must be an int between 0 and 65535"),
-        ({"store": "postgresql://user:se@cret@host/database"}, "store must look like postgresql://"),
-        ({"store": "no_such_module:Store"}, "cannot load the store no_such_module:Store"),
-        ({"store": MemoryStore()}, "store must be a string, or a class or function"),
-        ({"on_failure": "exit"}, r"takes \(role, error\)"),
-        ({"on_failure": lambda error: None}, r"takes \(role, error\)"),
-        ({"on_failure": coroutine_callback}, "cannot be a coroutine function"),
-    ],
+    mostly_slow(
+        [
+            ({"data": None, "node_id": 1, "cluster": THREE}, "would forget its promises"),
+            ({"data": None, "node_id": 1, "cluster": ONE, "join": True}, "would forget its promises"),
+            ({"data": None, "store": "postgresql:///lessor"}, "store requires data"),
+            ({"data": ""}, "data directory must be a path"),
+            ({"keys": ""}, "key directory must be a path"),
+            ({"cluster": THREE}, r"node_id must be .* \[1, 2, 3\], got None"),
+            ({"cluster": THREE, "node_id": 4}, "node_id must be .* got 4"),
+            ({"cluster": THREE, "node_id": "2"}, "node_id must be an int .* got '2'"),
+            ({"cluster": THREE, "node_id": True}, "node_id must be an int"),
+            ({"cluster": "", "node_id": 1}, "cluster is invalid: a member must look like"),
+            ({"cluster": {}, "node_id": 1}, "cluster is invalid"),
+            ({"cluster": f"{ONE},2=tcp://127.0.0.1:7412", "node_id": 1}, "nodes 1 and 2 overlap"),
+            ({"cluster": [ONE], "node_id": 1}, "cluster must be a dict or a string"),
+            ({"cluster": ONE, "node_id": 1, "port": 7411}, "port cannot be combined with cluster"),
+            ({"cluster": ONE, "node_id": 1, "bind": "127.0.0.1:7411"}, "bind must be a host name or an IP address"),
+            ({"cluster": ONE, "node_id": 1, "join": "false"}, "join must be a bool"),
+            ({"cluster": THREE, "node_id": 1, "secure": True}, "generates keys for a single node"),
+            ({"keys": "keys", "secure": True}, "generates keys for a single node"),
+            ({"node_id": 2}, "node_id requires cluster"),
+            ({"bind": "127.0.0.1"}, "bind requires cluster"),
+            ({"join": True}, "join requires cluster"),
+            ({"cluster_name": ""}, "cluster name must be 1 to 64 bytes"),
+            ({"http_port": 65_536}, "http_port must be an int between 0 and 65535"),
+            ({"store": "postgresql://user:se@cret@host/database"}, "store must look like postgresql://"),
+            ({"store": "no_such_module:Store"}, "cannot load the store no_such_module:Store"),
+            ({"store": MemoryStore()}, "store must be a string, or a class or function"),
+            ({"on_failure": "exit"}, r"takes \(role, error\)"),
+            ({"on_failure": lambda error: None}, r"takes \(role, error\)"),
+            ({"on_failure": coroutine_callback}, "cannot be a coroutine function"),
+        ]
+    ),
 )
 def test_invalid_arguments_are_refused_before_anything_is_created(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, arguments: dict[str, Any], message: str

@@ -27,6 +27,7 @@ from lessor.transport.security.keys import make_key, read_client_credentials
 from lessor.transport.sockets import close_monitor, connect_monitored_dealer, send
 
 from ..support.keyed import Keyed, context_with, keyed
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
 PORTS = [Role.GATEWAY, Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER]
@@ -49,8 +50,10 @@ def eve(single: Keyed) -> Path:
 
 @pytest.mark.parametrize(
     ("port", "owner"),
-    [(port, owner) for port in PORTS for owner in ("nobody", "unknown", "alice", "node-1")]
-    + [(Role.FEED, owner) for owner in ("nobody", "unknown", "node-1")],
+    mostly_slow(
+        [(port, owner) for port in PORTS for owner in ("nobody", "unknown", "alice", "node-1")]
+        + [(Role.FEED, owner) for owner in ("nobody", "unknown", "node-1")]
+    ),
 )
 def test_a_port_accepts_only_its_own_kind_of_key(single: Keyed, port: Role, owner: str) -> None:
     allowed = owner == {Role.GATEWAY: "alice", Role.FEED: ""}.get(port, "node-1")

@@ -30,6 +30,7 @@ from lessor.fencing import GuardBusy, SqlGuard
 
 from ..support import databases, postgres
 from ..support.children import read_program
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .stacks import add_django_database
 
@@ -182,7 +183,7 @@ PLAIN_LOCKS = {
 }
 
 
-@pytest.mark.parametrize("kind", PLAIN_LOCKS)
+@pytest.mark.parametrize("kind", mostly_slow(PLAIN_LOCKS))
 def test_a_plain_lock_inside_atomic_warns_once(alias, observer, count_warnings, kind):
     PLAIN_LOCKS[kind](observer)
     assert count_warnings() == 0

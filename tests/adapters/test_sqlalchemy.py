@@ -13,6 +13,7 @@ from lessor.adapters.sqlalchemy import lock_transaction, prune
 from lessor.fencing import NoTransaction, SqlGuard, StaleSnapshot, StaleToken
 
 from ..support import databases
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .stacks import Account, Base, make_engine
 
@@ -224,8 +225,8 @@ def test_prune_keeps_the_newest_rows(database, engine):
     assert len(database.run("SELECT * FROM lessor_fencing WHERE name <> '' AND token > 0")) == 1
 
 
-@pytest.mark.parametrize("reads_first", [False, True])
-@pytest.mark.parametrize("other_is", ["unprotected", "locked", "in autocommit mode"])
+@pytest.mark.parametrize("reads_first", mostly_slow([False, True]))
+@pytest.mark.parametrize("other_is", mostly_slow(["unprotected", "locked", "in autocommit mode"]))
 def test_a_write_that_may_commit_after_the_release_warns(request, engine, recwarn, other_is, reads_first):
     other = make_engine(create("sqlite", request), "pysqlite", "AUTOCOMMIT" if "autocommit" in other_is else None)
     with orm.Session(engine, binds={Account: other}) as session:

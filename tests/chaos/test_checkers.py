@@ -35,6 +35,7 @@ from lessor.testing.chaos.history import (
 )
 
 from ..support.platforms import needs_linux
+from ..support.tiers import mostly_slow
 
 DOOR = ClaimedResource(("run", "door"))
 POOL = ClaimedResource(("run", "pool"), UNITS, 1, 1)
@@ -385,7 +386,7 @@ def test_a_good_history_passes(name: str) -> None:
     assert verdict.checked
 
 
-@pytest.mark.parametrize("name", BAD)
+@pytest.mark.parametrize("name", mostly_slow(BAD))
 def test_a_violation_is_found(name: str) -> None:
     check, history, expected = BAD[name]
     found = [violation.message for violation in check(history).violations]

@@ -29,6 +29,7 @@ from ..storage.stores import MemoryStore, postgres_url
 from ..support import postgres
 from ..support.directories import snapshot_directory
 from ..support.sockets import free_endpoints
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, CliResult, Run
 
@@ -124,13 +125,15 @@ def test_the_survivor_of_three_nodes_becomes_a_new_cluster(save: Save, file: Pat
 
 @pytest.mark.parametrize(
     ("members", "joins", "ballots", "watermark", "slot"),
-    [
-        pytest.param((1, 2, 3), False, [NEW, NEW, NEW], 2, 2, id="an accepted vote is not chosen yet"),
-        pytest.param((1, 2, 3), False, [NEW, OLD, NEW], 3, 1, id="another value may have replaced an old vote"),
-        pytest.param((1, 2, 3), False, [NEW, None, NEW], 3, 1, id="a gap ends the replay"),
-        pytest.param((1,), False, [NEW, NEW, NEW], 1, 3, id="the only member is a quorum"),
-        pytest.param((1,), True, [NEW, NEW, NEW], 1, 1, id="a node that joined is not the only member"),
-    ],
+    mostly_slow(
+        [
+            pytest.param((1, 2, 3), False, [NEW, NEW, NEW], 2, 2, id="an accepted vote is not chosen yet"),
+            pytest.param((1, 2, 3), False, [NEW, OLD, NEW], 3, 1, id="another value may have replaced an old vote"),
+            pytest.param((1, 2, 3), False, [NEW, None, NEW], 3, 1, id="a gap ends the replay"),
+            pytest.param((1,), False, [NEW, NEW, NEW], 1, 3, id="the only member is a quorum"),
+            pytest.param((1,), True, [NEW, NEW, NEW], 1, 1, id="a node that joined is not the only member"),
+        ]
+    ),
 )
 def test_only_chosen_entries_of_the_journal_are_applied(
     *, members: tuple[int, ...], joins: bool, ballots: list[Any], watermark: int, slot: int, save: Save, data: Path

@@ -15,6 +15,7 @@ from lessor.platforms.fd_limits import NoDescriptors
 from lessor.testing.local_cluster import LocalCluster
 
 from ..support.parsers import COMMANDS
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, Run
 
@@ -23,32 +24,34 @@ SHORT = ("--request-timeout", "200ms")
 
 @pytest.mark.parametrize(
     ("line", "expected"),
-    [
-        ("lok x", "unknown command 'lok'; did you mean `lessor lock`?"),
-        ("list", "did you mean `lessor ls`?"),
-        ("help", "did you mean `lessor --help`?"),
-        ("zzz", "unknown command 'zzz'\n"),
-        ("namespace list", "did you mean `lessor namespaces`?"),
-        ("semaphore creat x", "unknown command 'creat'; did you mean `lessor semaphore create`?"),
-        ("create namespace x", "did you mean `lessor namespace create` or `lessor semaphore create`?"),
-        ("transfer", "unknown command 'transfer'; did you mean `lessor leader transfer`?"),
-        ("leader transfer 2", "unknown argument 2; did you mean `--to 2`?"),
-        ("leader transfer 2 --to 3", "unknown argument 2\n"),
-        ("semaphore create workers 4", "unknown argument 4; did you mean `--limit 4`?"),
-        ("semaphore resize workers many", "unknown argument many\n"),
-        ("init 3", "unknown argument 3\n"),
-        ("ls --endpoint tcp://h:1", "unknown argument --endpoint; did you mean `--endpoints`?"),
-        ("ls --endpoint=tcp://h:1", "did you mean `--endpoints`?"),
-        ("lock x --no-wait", "unknown argument --no-wait; did you mean `--timeout 0`?"),
-        ("ls --no-color", "unknown argument --no-color\n"),
-        ("version", "did you mean `lessor --version`?"),
-        ("-v", "unknown argument -v; did you mean `lessor --version`?"),
-        ("register --json get x", "options must come after the command, as in: lessor register COMMAND --json"),
-        ("register --endpoints tcp://h:1 get x", "as in: lessor register COMMAND --endpoints"),
-        ("register set x v", "did you mean `lessor register put`?"),
-        ("register read x", "did you mean `lessor register get`?"),
-        ("--endpoints tcp://h:1 ls", "options must come after the command, as in: lessor COMMAND --endpoints"),
-    ],
+    mostly_slow(
+        [
+            ("lok x", "unknown command 'lok'; did you mean `lessor lock`?"),
+            ("list", "did you mean `lessor ls`?"),
+            ("help", "did you mean `lessor --help`?"),
+            ("zzz", "unknown command 'zzz'\n"),
+            ("namespace list", "did you mean `lessor namespaces`?"),
+            ("semaphore creat x", "unknown command 'creat'; did you mean `lessor semaphore create`?"),
+            ("create namespace x", "did you mean `lessor namespace create` or `lessor semaphore create`?"),
+            ("transfer", "unknown command 'transfer'; did you mean `lessor leader transfer`?"),
+            ("leader transfer 2", "unknown argument 2; did you mean `--to 2`?"),
+            ("leader transfer 2 --to 3", "unknown argument 2\n"),
+            ("semaphore create workers 4", "unknown argument 4; did you mean `--limit 4`?"),
+            ("semaphore resize workers many", "unknown argument many\n"),
+            ("init 3", "unknown argument 3\n"),
+            ("ls --endpoint tcp://h:1", "unknown argument --endpoint; did you mean `--endpoints`?"),
+            ("ls --endpoint=tcp://h:1", "did you mean `--endpoints`?"),
+            ("lock x --no-wait", "unknown argument --no-wait; did you mean `--timeout 0`?"),
+            ("ls --no-color", "unknown argument --no-color\n"),
+            ("version", "did you mean `lessor --version`?"),
+            ("-v", "unknown argument -v; did you mean `lessor --version`?"),
+            ("register --json get x", "options must come after the command, as in: lessor register COMMAND --json"),
+            ("register --endpoints tcp://h:1 get x", "as in: lessor register COMMAND --endpoints"),
+            ("register set x v", "did you mean `lessor register put`?"),
+            ("register read x", "did you mean `lessor register get`?"),
+            ("--endpoints tcp://h:1 ls", "options must come after the command, as in: lessor COMMAND --endpoints"),
+        ]
+    ),
 )
 def test_a_mistyped_argument_gets_a_suggestion(line: str, expected: str, run: Run) -> None:
     result = run(*line.split())

@@ -15,6 +15,8 @@ from lessor.core.paxos import entry_failure  # noqa: F401 - its error is listed 
 from lessor.core.wire.commands import Command, Ping
 from lessor.core.wire.results import ChainLink
 
+from ..support.tiers import mostly_slow
+
 
 def all_errors(kind: type[LessorError] = LessorError) -> Iterator[type[LessorError]]:
     yield kind
@@ -62,8 +64,10 @@ def example(kind: type[LessorError]) -> LessorError:
     return kind(*positional, **named) if positional or named else kind("some text")
 
 
-@pytest.mark.parametrize("again", [lambda error: pickle.loads(pickle.dumps(error)), copy.copy, copy.deepcopy])
-@pytest.mark.parametrize("kind", public_errors(), ids=lambda kind: kind.__name__)
+@pytest.mark.parametrize(
+    "again", mostly_slow([lambda error: pickle.loads(pickle.dumps(error)), copy.copy, copy.deepcopy])
+)
+@pytest.mark.parametrize("kind", mostly_slow(public_errors()), ids=lambda kind: kind.__name__)
 def test_errors_survive_pickling_and_copying(
     kind: type[LessorError], again: Callable[[LessorError], LessorError]
 ) -> None:

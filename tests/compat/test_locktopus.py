@@ -11,6 +11,7 @@ from lessor.core.wire.commands import Break, Cancel
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase
 
+from ..support.tiers import mostly_slow
 from .service import ClaimHandle, Service, User
 
 
@@ -24,18 +25,20 @@ def dora(service: Service) -> User:
 
 @pytest.mark.parametrize(
     ("first", "second"),
-    [
-        (("a",), ("a",)),
-        (("a",), ("a", "b")),
-        (("a", "b"), ("a",)),
-        (("a", "b", "c", "d"), ("a", "b")),
-        ((), ("a",)),
-        (("a", "b"), ()),
-        ((), ()),
-    ],
+    mostly_slow(
+        [
+            (("a",), ("a",)),
+            (("a",), ("a", "b")),
+            (("a", "b"), ("a",)),
+            (("a", "b", "c", "d"), ("a", "b")),
+            ((), ("a",)),
+            (("a", "b"), ()),
+            ((), ()),
+        ]
+    ),
     ids=lambda path: "/".join(path) or "the root",
 )
-@pytest.mark.parametrize("modes", ["write write", "write read", "read write", "read read"])
+@pytest.mark.parametrize("modes", mostly_slow(["write write", "write read", "read write", "read read"]))
 def test_a_path_and_its_prefix_conflict_unless_both_are_read(
     anna: User, ben: User, first: tuple[str, ...], second: tuple[str, ...], modes: str
 ) -> None:

@@ -62,6 +62,7 @@ from ..support.access import KEY, OTHER_KEY, Service, claim, is_refused, make_ga
 from ..support.gateways import OWN_BALLOT, request
 from ..support.leases import StateDriver, replay_log, sample_history
 from ..support.operations import ALL_OPERATIONS
+from ..support.tiers import mostly_slow
 
 OWN_SESSION = {"Withdraw", "CloseSession", "Ping", "Cancel", "KeepAlive", "RenewMany"}
 LOOKUPS = {"Validate", "ListBlockers"}
@@ -94,7 +95,7 @@ def test_a_right_covers_a_path_and_everything_below_it() -> None:
     assert outcomes == {True, False}
 
 
-@pytest.mark.parametrize("operation", ALL_OPERATIONS, ids=lambda operation: type(operation).__name__)
+@pytest.mark.parametrize("operation", mostly_slow(ALL_OPERATIONS), ids=lambda operation: type(operation).__name__)
 def test_without_a_right_no_operation_reads_or_changes_anything(operation: Operation) -> None:
     service = Service()
     held = service.execute(service.admin, replace(claim("nightly", namespace="default"), ttl_ms=60_000))

@@ -72,7 +72,7 @@ def test_a_burst_is_spread_over_entries_with_the_same_result(leases, burst):
     run_with_restored_nodes(leases.log, postpones=True)
 
 
-@pytest.mark.parametrize("burst", BURSTS)
+@pytest.mark.parametrize("burst", mostly_slow(BURSTS))
 def test_other_clients_are_served_meanwhile(leases, burst):
     first, second = leases.session(600_000), leases.session(600_000)
     burst(leases)

@@ -439,7 +439,9 @@ def test_anything_but_a_list_with_a_known_code_is_refused(items: Any) -> None:
         from_list(items)
 
 
-@pytest.mark.parametrize("code", [code for code in range(-2, 300) if code not in CLASSES] + [10**9, INT_MAX, 2**64])
+@pytest.mark.parametrize(
+    "code", mostly_slow([code for code in range(-2, 300) if code not in CLASSES] + [10**9, INT_MAX, 2**64])
+)
 def test_an_unknown_code_is_refused(code: int) -> None:
     with pytest.raises(Malformed, match="unknown message code"):
         from_list([code])
@@ -574,7 +576,7 @@ HOSTILE = {
 }
 
 
-@pytest.mark.parametrize("data", HOSTILE.values(), ids=HOSTILE.keys())
+@pytest.mark.parametrize("data", mostly_slow(HOSTILE.values()), ids=HOSTILE.keys())
 def test_hostile_bytes_are_malformed(data: bytes) -> None:  # P11
     with pytest.raises(Malformed):
         decode(data)
@@ -586,8 +588,10 @@ TAGS = (0, 1, 2, 3, 4, 5, 25, 28, 29, 30, 35, 36, 37, 52, 54, 100, 256, 258, 260
 """Every tag that cbor2 decodes, and one that it does not."""
 
 
-@pytest.mark.parametrize("of", TAGS)
-@pytest.mark.parametrize("item", [number(5), octets(b"\x05"), text("5"), array(), array(number(1), number(5))])
+@pytest.mark.parametrize("of", mostly_slow(TAGS))
+@pytest.mark.parametrize(
+    "item", mostly_slow([number(5), octets(b"\x05"), text("5"), array(), array(number(1), number(5))])
+)
 def test_a_cbor_tag_is_refused(of: int, item: bytes) -> None:  # P11: each has its own decoder
     for data in (tag(of, item), array(number(113), tag(of, item)), tag(of, array(number(113), number(5)))):
         with pytest.raises(Malformed):
@@ -613,9 +617,9 @@ def memory_for(data: bytes) -> int:
         tracemalloc.stop()
 
 
-@pytest.mark.parametrize("major", [2, 3, 4, 5])
-@pytest.mark.parametrize("claimed", [2**20, 2**31 - 1, 2**32, 2**40, 2**63 - 1, 2**63, 2**64 - 1])
-@pytest.mark.parametrize("wrap", [b"", b"\x82\x18\x71", b"\x82\x18\x6f" * 5, b"\xc2"])
+@pytest.mark.parametrize("major", mostly_slow([2, 3, 4, 5]))
+@pytest.mark.parametrize("claimed", mostly_slow([2**20, 2**31 - 1, 2**32, 2**40, 2**63 - 1, 2**63, 2**64 - 1]))
+@pytest.mark.parametrize("wrap", mostly_slow([b"", b"\x82\x18\x71", b"\x82\x18\x6f" * 5, b"\xc2"]))
 def test_a_huge_claimed_length_takes_neither_memory_nor_time(major: int, claimed: int, wrap: bytes) -> None:  # P11
     data = wrap + head(major, claimed) + b"x" * 100
     assert seconds_for(data) < 0.5

@@ -19,6 +19,7 @@ from lessor.core.wire.compat import downgrade_to_v1
 from lessor.core.wire.requests import Counter, MemberStatus, StatusResponse
 
 from ..docs.manual import manual_text
+from ..support.tiers import mostly_slow
 
 MIB = 1024 * 1024
 HUNG = Vitals(unresponsive=((Role.ACCEPTOR, 7),))
@@ -82,7 +83,7 @@ NODE_CASES = [
 ]
 
 
-@pytest.mark.parametrize(("changes", "name", "fragment"), NODE_CASES)
+@pytest.mark.parametrize(("changes", "name", "fragment"), mostly_slow(NODE_CASES))
 def test_a_node_reports_exactly_its_condition(changes: dict[str, Any], name: str, fragment: str) -> None:
     reported = status(**changes)
     (condition,) = reported.conditions

@@ -9,6 +9,7 @@ from lessor.core.ballot import quorum
 from lessor.core.wire.messages import Accept, ExpiryDue, HandOver, Progress
 
 from ..support.proposers import NODE, leader
+from ..support.tiers import mostly_slow
 
 DELAY_MS = limits.ACCEPT_DELAY_MS
 
@@ -68,7 +69,7 @@ def test_a_leader_flushes_delayed_slots_before_it_hands_over(busy):
     assert recipients(busy.run(HandOver(1))) == {1: [slot]}
 
 
-@pytest.mark.parametrize("size", [2, 3, 4, 5, 7])
+@pytest.mark.parametrize("size", mostly_slow([2, 3, 4, 5, 7]))
 def test_a_majority_gets_each_slot_immediately_and_every_peer_gets_it_once_in_order_and_on_time(size, rng: Random):
     proposer = leader(tuple(range(1, size + 1)))
     peers, first = proposer.core.peers, proposer.core.term.next_slot

@@ -18,6 +18,8 @@ from lessor.core.paxos.rollback import (
 from lessor.core.wire.entries import Voter
 from lessor.core.wire.messages import JournalPosition, Membership
 
+from ..support.tiers import mostly_slow
+
 A, B, C = 1 * RANDOM_RANGE + 5, 2 * RANDOM_RANGE + 7, 3 * RANDOM_RANGE
 
 
@@ -52,7 +54,7 @@ class Journal:
     commits: tuple[int, ...] = ()
 
 
-@pytest.mark.parametrize("seed", range(30))
+@pytest.mark.parametrize("seed", mostly_slow(range(30)))
 def test_exactly_the_commits_missing_from_a_copy_are_detected(seed: int) -> None:
     """A node commits, restarts, and is copied and restored. A peer sees some of this and is queried at each boot."""
     rng, number = random.Random(seed), 0

@@ -32,6 +32,7 @@ from lessor.core.wire.messages import (
 
 from ..support.learners import ME, MEMBERS, TERM, CheckedLearner, run_until_quiet, snapshot_after, state_after, vote
 from ..support.snapshots import PEER, make_chunk
+from ..support.tiers import mostly_slow
 
 RETRY = limits.FETCH_RETRY_MS
 OF_ME = Ballot(5, ME)
@@ -373,9 +374,9 @@ def test_installing_a_snapshot_applies_later_votes_and_drops_earlier_ones() -> N
 
 
 @pytest.mark.parametrize(
-    "fault", ["none", "lost request", "lost piece", "repeated request", "repeated piece", "moved on"]
+    "fault", mostly_slow(["none", "lost request", "lost piece", "repeated request", "repeated piece", "moved on"])
 )
-@pytest.mark.parametrize("size", [60, 150])
+@pytest.mark.parametrize("size", mostly_slow([60, 150]))
 def test_a_snapshot_transfer_survives_the_loss_or_duplication_of_any_one_message(
     fault: str, size: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

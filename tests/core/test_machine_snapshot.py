@@ -31,6 +31,7 @@ from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPage, ClaimPhase, ClaimStatus, NotHeld, PathInfo, Register
 
 from ..support.leases import StateDriver, check_consistent, claim, replay_log, sample_history
+from ..support.tiers import mostly_slow
 
 HELD, WAITING = ClaimPhase.HELD, ClaimPhase.WAITING
 
@@ -375,7 +376,7 @@ TAMPERED = [
 ]
 
 
-@pytest.mark.parametrize("tamper", TAMPERED)
+@pytest.mark.parametrize("tamper", mostly_slow(TAMPERED))
 def test_inconsistent_records_are_refused(tamper: Callable[[Records], None]) -> None:  # P11
     state = populated_state()
     records = [state.header, *(table.records() for table in state.tables.values())]

@@ -30,6 +30,7 @@ from lessor.core.wire.results import ClaimPhase, ClaimStatus, EventPage, NotHeld
 from lessor.core.wire.traits import QUERIES
 
 from ..support.leases import StateDriver, check_consistent, claim, sample_listing
+from ..support.tiers import mostly_slow
 
 
 class Service(StateDriver):
@@ -108,8 +109,8 @@ def test_a_token_is_valid_while_its_grant_is_held() -> None:  # Chubby's CheckSe
 # --- listings --------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("limit", [1, 2, 100])
-@pytest.mark.parametrize("kind", ["sessions", "semaphores", "pins", "registers", "namespaces"])
+@pytest.mark.parametrize("limit", mostly_slow([1, 2, 100]))
+@pytest.mark.parametrize("kind", mostly_slow(["sessions", "semaphores", "pins", "registers", "namespaces"]))
 def test_a_paginated_listing_shows_every_record_once(kind: str, limit: int) -> None:
     service = sample_listing()
     seen: list[Any] = []

@@ -38,6 +38,7 @@ from lessor.core.wire.results import (
 )
 
 from ..support.leases import StateDriver, check_consistent, claim
+from ..support.tiers import mostly_slow
 
 KEY, OTHER = b"k" * 16, b"o" * 16
 PROOF = derive_proof(KEY)
@@ -144,8 +145,8 @@ STRANGE = {
 ACTS: list[Any] = [CloseSession(), Ping((1,)), claim("y"), Cancel(1), Release(1), Renew(1, 60_000), Adopt(1)]
 
 
-@pytest.mark.parametrize("operation", ACTS, ids=lambda one: type(one).__name__)
-@pytest.mark.parametrize("mode", STRANGE)
+@pytest.mark.parametrize("operation", mostly_slow(ACTS), ids=lambda one: type(one).__name__)
+@pytest.mark.parametrize("mode", mostly_slow(STRANGE))
 def test_requests_without_the_key_of_a_session_are_handled_as_if_it_did_not_exist(mode: str, operation: Any) -> None:
     service = Service()
     service.claim(service.anna, "x", ttl_ms=5_000)

@@ -20,6 +20,7 @@ from lessor.core.wire.resources import Mode, Resource, overlaps
 
 from ..support.fake_service import World
 from ..support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, claim, request, status
+from ..support.tiers import mostly_slow
 
 SLOW_DOWN_MS = limits.SHED_RETRY_MS
 
@@ -199,8 +200,10 @@ def refuse_for_version(leader, monkeypatch):
     report(leader, version=versions.LATEST)
 
 
-@pytest.mark.parametrize("end", ["retried", "withdrawn", "forgotten"])
-@pytest.mark.parametrize("refuse", [refuse_for_overload, refuse_for_quota, refuse_for_capacity, refuse_for_version])
+@pytest.mark.parametrize("end", mostly_slow(["retried", "withdrawn", "forgotten"]))
+@pytest.mark.parametrize(
+    "refuse", mostly_slow([refuse_for_overload, refuse_for_quota, refuse_for_capacity, refuse_for_version])
+)
 def test_a_later_claim_does_not_overtake_a_refused_one(monkeypatch, refuse, end):
     leader = make_leader()
     refuse(leader, monkeypatch)
@@ -263,7 +266,7 @@ def conflict(left, right):
     )
 
 
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", mostly_slow(range(5)))
 def test_exactly_the_claims_that_conflict_wait_for_each_other(seed):
     rng, refused, model = Random(seed), RefusedClaims(), {}
 

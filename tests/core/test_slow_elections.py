@@ -14,6 +14,8 @@ from lessor.core.paxos.proposer import Proposer
 from lessor.core.wire.messages import Tick
 from lessor.core.wire.versions import LATEST
 
+from ..support.tiers import mostly_slow
+
 TICK_MS = 25
 WATCH_MS = 15_000
 
@@ -62,9 +64,9 @@ class Election:
             heappush(self.in_transit, (at_ms + delay_ms, next(self.sequence), send.to, send.message))
 
 
-@pytest.mark.parametrize("round_trip_ms", [0, 1_000])
-@pytest.mark.parametrize("commit_ms", [0, 200, 650, 1_000])
-@pytest.mark.parametrize("size", [3, 5])
+@pytest.mark.parametrize("round_trip_ms", mostly_slow([0, 1_000]))
+@pytest.mark.parametrize("commit_ms", mostly_slow([0, 200, 650, 1_000]))
+@pytest.mark.parametrize("size", mostly_slow([3, 5]))
 def test_p12_the_first_leader_stays_until_a_slot_can_be_chosen(size: int, commit_ms: int, round_trip_ms: int) -> None:
     election = Election((commit_ms,) * size, round_trip_ms)
     election.run_until(election.terms, WATCH_MS)

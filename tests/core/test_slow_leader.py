@@ -12,14 +12,15 @@ from lessor.core.wire.codec import decode
 from lessor.core.wire.messages import Accept, Alive, HeartbeatResponse, Progress, Submit, Tick
 
 from ..support.proposers import leader
+from ..support.tiers import mostly_slow
 
 
 def choose_next_slot(core):
     core.step(Progress(core.applied_upto + 1, 0, core.ballot, voters=core.members))
 
 
-@pytest.mark.parametrize("slot_ms", [100, 500, 1_000])
-@pytest.mark.parametrize("queue_length", [1, 8])
+@pytest.mark.parametrize("slot_ms", mostly_slow([100, 500, 1_000]))
+@pytest.mark.parametrize("queue_length", mostly_slow([1, 8]))
 def test_p13_the_clock_keeps_running_but_ages_no_queued_command_by_much(monkeypatch, slot_ms, queue_length):
     monkeypatch.setattr(limits, "BATCH_COMMANDS_MAX", 1)
     core = leader().core

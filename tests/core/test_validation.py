@@ -45,6 +45,8 @@ from lessor.core.wire.names import has_control_character, is_printable
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.validation import check_operation, check_resource, check_transaction_part
 
+from ..support.tiers import mostly_slow
+
 A: Final = ("default", ("a",))
 
 OPERATIONS: Final[list[Any]] = [
@@ -97,7 +99,7 @@ def assert_refused(operation: Any) -> None:
         check_operation(operation)
 
 
-@pytest.mark.parametrize(("operation", "name"), cases())
+@pytest.mark.parametrize(("operation", "name"), mostly_slow(cases()))
 def test_a_field_of_the_wrong_type_is_refused(operation: Any, name: str) -> None:
     """P11: for any field, the result is a lessor error that states what was expected."""
     assert_refused(operation)  # the unmodified operation is valid

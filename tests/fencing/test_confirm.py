@@ -29,6 +29,7 @@ from lessor.fencing import (
     token_headers,
 )
 
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .sql_drivers import PATTERNS, StyledConnection
 
@@ -170,19 +171,21 @@ def test_autocommit_does_not_record_an_invented_token(db: Database, guard: SqlGu
 
 @pytest.mark.parametrize(
     ("held", "name"),
-    [
-        ("other", "job"),
-        ("jo", "job"),
-        (lessor.read("job"), "job"),
-        (lessor.read(), "job"),
-        (lessor.units("job", limit=2), "job"),
-        ([lessor.read("job"), lessor.write("other")], "job"),
-        (("job", "part"), "job"),
-        ("users", "users/42"),  # does not conflict with a lock on the plain name "users/42"
-        ("users/42", ("users", "42")),
-        (("users", "4"), ("users", "42")),
-        ("default/job", "default/job"),  # this is the resource_of() of "job"
-    ],
+    mostly_slow(
+        [
+            ("other", "job"),
+            ("jo", "job"),
+            (lessor.read("job"), "job"),
+            (lessor.read(), "job"),
+            (lessor.units("job", limit=2), "job"),
+            ([lessor.read("job"), lessor.write("other")], "job"),
+            (("job", "part"), "job"),
+            ("users", "users/42"),  # does not conflict with a lock on the plain name "users/42"
+            ("users/42", ("users", "42")),
+            (("users", "4"), ("users", "42")),
+            ("default/job", "default/job"),  # this is the resource_of() of "job"
+        ]
+    ),
     ids=repr,
 )
 def test_a_lease_that_does_not_cover_the_name_exclusively_is_rejected(
@@ -212,17 +215,19 @@ def test_a_lease_that_was_downgraded_is_rejected(db: Database, guard: SqlGuard, 
 
 @pytest.mark.parametrize(
     ("held", "name", "row"),
-    [
-        ("job", "job", "job"),
-        ("job", "default/job", "default/job"),
-        ("default/job", "default/default/job", "default/default/job"),
-        ("default/job", ("default/job",), "default/job"),
-        (("users", "42"), "users/42", "users/42"),
-        (("users", "42"), ("users", "42"), "users/42"),
-        ("users", ("users", "42"), "users/42"),
-        (lessor.write(), "job", "job"),
-        ([lessor.read("other"), lessor.write("job")], "job", "job"),
-    ],
+    mostly_slow(
+        [
+            ("job", "job", "job"),
+            ("job", "default/job", "default/job"),
+            ("default/job", "default/default/job", "default/default/job"),
+            ("default/job", ("default/job",), "default/job"),
+            (("users", "42"), "users/42", "users/42"),
+            (("users", "42"), ("users", "42"), "users/42"),
+            ("users", ("users", "42"), "users/42"),
+            (lessor.write(), "job", "job"),
+            ([lessor.read("other"), lessor.write("job")], "job", "job"),
+        ]
+    ),
     ids=repr,
 )
 def test_a_lease_that_covers_the_name_can_write_repeatedly(

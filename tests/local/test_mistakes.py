@@ -16,6 +16,7 @@ from lessor.transport.local import directory as directories
 
 from ..cli.commands import run_process
 from ..support.platforms import require_linux
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
 ARGUMENTS = {
@@ -28,8 +29,8 @@ ARGUMENTS = {
 }
 
 
-@pytest.mark.parametrize("exists", [False, True], ids=["missing", "empty"])
-@pytest.mark.parametrize("command", sorted(READ_ONLY_COMMANDS))
+@pytest.mark.parametrize("exists", mostly_slow([False, True]), ids=["missing", "empty"])
+@pytest.mark.parametrize("command", mostly_slow(sorted(READ_ONLY_COMMANDS)))
 def test_a_command_that_only_inspects_creates_nothing(
     directory, endpoint, tmp_path, monkeypatch, capsys, command, exists
 ):

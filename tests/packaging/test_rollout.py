@@ -8,6 +8,7 @@ import pytest
 import yaml
 
 from ..support.project import ROOT
+from ..support.tiers import mostly_slow
 
 KUBECTL = """#!/bin/sh
 case "$*" in
@@ -52,15 +53,21 @@ def test_a_ready_pod_is_evicted_only_if_the_cluster_can_do_without_it(
 
 @pytest.mark.parametrize(
     ("pods", "refusal", "serving", "expected"),
-    [
-        pytest.param("new True,old False,old True", "", "", ("lessor-0", True), id="spare"),
-        pytest.param("old True,old False,new False", UNSAFE, "", ("lessor-0", False), id="it votes while catching up"),
-        pytest.param("old True,old False,new False", OLD_RELEASE, "", ("lessor-0", False), id="on an older release"),
-        pytest.param("old True,old False,old True", OLD_RELEASE, "", ("lessor-2", True), id="spare, older release"),
-        pytest.param("old True,old False,", "", "", ("", False), id="another pod is terminating"),
-        pytest.param("old False,old False,new False", UNSAFE, "lessor-1", ("lessor-1", False), id="a broken probe"),
-        pytest.param("old False,old False,new False", UNSAFE, "", ("", True), id="the cluster is down"),
-    ],
+    mostly_slow(
+        [
+            pytest.param("new True,old False,old True", "", "", ("lessor-0", True), id="spare"),
+            pytest.param(
+                "old True,old False,new False", UNSAFE, "", ("lessor-0", False), id="it votes while catching up"
+            ),
+            pytest.param(
+                "old True,old False,new False", OLD_RELEASE, "", ("lessor-0", False), id="on an older release"
+            ),
+            pytest.param("old True,old False,old True", OLD_RELEASE, "", ("lessor-2", True), id="spare, older release"),
+            pytest.param("old True,old False,", "", "", ("", False), id="another pod is terminating"),
+            pytest.param("old False,old False,new False", UNSAFE, "lessor-1", ("lessor-1", False), id="a broken probe"),
+            pytest.param("old False,old False,new False", UNSAFE, "", ("", True), id="the cluster is down"),
+        ]
+    ),
 )
 def test_an_unready_pod_is_not_evicted_while_a_working_cluster_needs_its_vote(
     tmp_path: Path, pods: str, refusal: str, serving: str, expected: tuple[str, bool]

@@ -13,6 +13,7 @@ from lessor.core.wire.commands import Release, Renew
 from lessor.core.wire.results import Denied, NotHeld, Released
 
 from ..support.fake_service import Hop, World
+from ..support.tiers import mostly_slow
 from .conftest import Make
 from .worlds import TTL_MS, disconnect, has_no_orphans, held, queued, requests, states
 
@@ -33,8 +34,8 @@ def test_etcd_repeated_unlock_deletes_a_newer_lock() -> None:
     assert [claim.token for claim in world.claims()] == [again.token]
 
 
-@pytest.mark.parametrize("taken", [True, False], ids=["denied", "granted"])
-@pytest.mark.parametrize("after_ms", range(6))
+@pytest.mark.parametrize("taken", mostly_slow([True, False]), ids=["denied", "granted"])
+@pytest.mark.parametrize("after_ms", mostly_slow(range(6)))
 def test_kazoo_failed_attempt_leaves_its_node(after_ms: int, *, taken: bool) -> None:
     """kazoo's non-blocking acquire tries to delete its node. If the connection breaks then, the node stays."""
     world = World()

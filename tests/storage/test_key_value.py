@@ -376,13 +376,15 @@ def test_an_interrupted_initialization_is_completed_by_the_next_start(tmp_path: 
 
 @pytest.mark.parametrize(
     ("distort", "message"),
-    [
-        (lambda pairs: pairs[::-1], "returned keys out of order"),
-        (lambda pairs: [*pairs, (b"zz", b"")], "returned a key outside the requested range"),
-        (lambda pairs: [(key.decode(), value) for key, value in pairs], "a pair of str and bytes instead of bytes"),
-        (lambda pairs: None, "cannot read the store .*: TypeError: 'NoneType' object is not iterable;"),
-        (lambda pairs: [], "did not return what was just committed"),
-    ],
+    mostly_slow(
+        [
+            (lambda pairs: pairs[::-1], "returned keys out of order"),
+            (lambda pairs: [*pairs, (b"zz", b"")], "returned a key outside the requested range"),
+            (lambda pairs: [(key.decode(), value) for key, value in pairs], "a pair of str and bytes instead of bytes"),
+            (lambda pairs: None, "cannot read the store .*: TypeError: 'NoneType' object is not iterable;"),
+            (lambda pairs: [], "did not return what was just committed"),
+        ]
+    ),
 )
 def test_a_store_that_reads_incorrectly_is_refused(path: Path, distort: Callable[..., object], message: str) -> None:
     store = MemoryStore()

@@ -212,7 +212,7 @@ def test_a_row_whose_deletion_was_rolled_back_is_deleted_again(directory: DataDi
         assert (state.held, load(directory).snapshot()) == (0, state.snapshot())
 
 
-@pytest.mark.parametrize("operation", ["save", "replace", "load"])
+@pytest.mark.parametrize("operation", mostly_slow(["save", "replace", "load"]))
 @on_each_store
 def test_uncommitted_slices_are_rolled_back_when_the_tables_are_upgraded_replaced_or_loaded(
     directory: DataDirectory, operation: str

@@ -13,6 +13,7 @@ from lessor.storage.failures import StorageFailed
 from lessor.storage.postgresql_url import PostgresqlUrl
 from lessor.storage.store_spec import CustomStore, parse_store, resolve_store
 
+from ..support.tiers import mostly_slow
 from .histories import ALICE
 from .stores import MemoryStore
 
@@ -77,26 +78,28 @@ def test_the_name_of_a_callable_omits_its_arguments() -> None:
 
 @pytest.mark.parametrize(
     ("spec", "message"),
-    [
-        ("", "the store must look like postgresql://.* NAME or module:factory"),
-        ("mysql://me:hunter2@h/db", "must look like"),
-        ("postgresql:/me:hunter2@h/db", "special characters in the password"),
-        ("postgresql:hunter2", "must look like"),
-        ("host=h password=hunter2", "must look like"),
-        ("examples/my_store.py:Store", "not as a file path"),
-        ("my-store?hunter2", r"options as my-store\?key=value"),
-        ("my-store?password=a&hunter2", "escaped as %26"),
-        ("my-store?a=hunter2&a=2", "must not repeat the option 'a'"),
-        ("my-stor?password=hunter2", r"no store named 'my-stor' is installed \(installed: my-store\)"),
-        ("my_store.Store?password=hunter2", "^did you mean my_store:Store, with a colon"),
-        ("my_store.py", "name it as module:factory"),
-        ("sqlite", "omit --store to use SQLite"),
-        ("my_stor:Store?password=hunter2", "No module named 'my_stor'; .* PYTHONPATH"),
-        ("my_store:Stor", "has no attribute 'Stor'"),
-        ("my_store:VERSION", "expected a class or function that opens the store, got int"),
-        ("broken_store:Store", "cannot load the store broken_store:Store: ZeroDivisionError"),
-        (MemoryStore(), "a class or function that opens it, got MemoryStore"),
-    ],
+    mostly_slow(
+        [
+            ("", "the store must look like postgresql://.* NAME or module:factory"),
+            ("mysql://me:hunter2@h/db", "must look like"),
+            ("postgresql:/me:hunter2@h/db", "special characters in the password"),
+            ("postgresql:hunter2", "must look like"),
+            ("host=h password=hunter2", "must look like"),
+            ("examples/my_store.py:Store", "not as a file path"),
+            ("my-store?hunter2", r"options as my-store\?key=value"),
+            ("my-store?password=a&hunter2", "escaped as %26"),
+            ("my-store?a=hunter2&a=2", "must not repeat the option 'a'"),
+            ("my-stor?password=hunter2", r"no store named 'my-stor' is installed \(installed: my-store\)"),
+            ("my_store.Store?password=hunter2", "^did you mean my_store:Store, with a colon"),
+            ("my_store.py", "name it as module:factory"),
+            ("sqlite", "omit --store to use SQLite"),
+            ("my_stor:Store?password=hunter2", "No module named 'my_stor'; .* PYTHONPATH"),
+            ("my_store:Stor", "has no attribute 'Stor'"),
+            ("my_store:VERSION", "expected a class or function that opens the store, got int"),
+            ("broken_store:Store", "cannot load the store broken_store:Store: ZeroDivisionError"),
+            (MemoryStore(), "a class or function that opens it, got MemoryStore"),
+        ]
+    ),
 )
 def test_an_invalid_spec_is_explained_and_creates_nothing(tmp_path: Path, spec: object, message: str) -> None:
     with pytest.raises(BadRequest, match=message) as error:
@@ -113,13 +116,19 @@ def test_an_ambiguous_name_is_refused(site: Path) -> None:
 
 @pytest.mark.parametrize(
     ("spec", "error", "message"),
-    [
-        (lambda config: None, BadRequest, "returned NoneType, which has no method 'read'"),
-        ("my_store:connect", BadRequest, "the factory of the store my_store:connect must not be async"),
-        ("my-store", BadRequest, "the method 'commit' of the store my-store must not be async"),
-        (lambda: None, StorageFailed, "cannot open the store .* takes 0 positional arguments"),
-        (lambda config: 1 / 0, StorageFailed, r"ZeroDivisionError: division by zero \(test_store_spec.py:\d+\); fix"),
-    ],
+    mostly_slow(
+        [
+            (lambda config: None, BadRequest, "returned NoneType, which has no method 'read'"),
+            ("my_store:connect", BadRequest, "the factory of the store my_store:connect must not be async"),
+            ("my-store", BadRequest, "the method 'commit' of the store my-store must not be async"),
+            (lambda: None, StorageFailed, "cannot open the store .* takes 0 positional arguments"),
+            (
+                lambda config: 1 / 0,
+                StorageFailed,
+                r"ZeroDivisionError: division by zero \(test_store_spec.py:\d+\); fix",
+            ),
+        ]
+    ),
 )
 def test_a_faulty_factory_leaves_the_directory_usable(
     tmp_path: Path, spec: object, error: type[Exception], message: str

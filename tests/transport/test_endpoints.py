@@ -8,6 +8,8 @@ from lessor.core.endpoints import for_role, is_valid, normalize, parse, parse_cl
 from lessor.core.errors import BadRequest
 from lessor.core.wire.codec import INT_MAX
 
+from ..support.tiers import mostly_slow
+
 HIGHEST = 65535 - limits.PORTS_PER_NODE + 1
 
 
@@ -31,40 +33,42 @@ def test_an_endpoint_is_a_host_and_a_base_port(endpoint: str, host: str, port: i
 
 @pytest.mark.parametrize(
     ("endpoint", "reason"),
-    [
-        ("", r"must look like tcp://HOST:PORT, got ''"),
-        ("127.0.0.1:7411", r"must look like tcp://HOST:PORT, got '127.0.0.1:7411'"),
-        ("ipc://127.0.0.1:7411", r"must look like tcp://HOST:PORT, got 'ipc:"),
-        ("TCP://127.0.0.1:7411", r"must look like tcp://HOST:PORT, got 'TCP:"),
-        ("tcp://127.0.0.1", r"must look like tcp://HOST:PORT, got 'tcp://127.0.0.1'"),
-        ("tcp://:7411", r"must look like tcp://HOST:PORT, got 'tcp://:7411'"),
-        ("tcp://", r"must look like tcp://HOST:PORT, got 'tcp://'"),
-        ("tcp://h:", rf"port of an endpoint must be between 1 and {HIGHEST} .*, got ''"),
-        ("tcp://h:0", rf"port of an endpoint must be between 1 and {HIGHEST} .*, got '0'"),
-        ("tcp://h:-1", r"port of an endpoint .*, got '-1'"),
-        ("tcp://h:+7", r"port of an endpoint .*, got '\+7'"),
-        ("tcp://h: 7", r"port of an endpoint .*, got ' 7'"),
-        ("tcp://h:7_4", r"port of an endpoint .*, got '7_4'"),
-        ("tcp://h:7.5", r"port of an endpoint .*, got '7.5'"),
-        ("tcp://h:http", r"port of an endpoint .*, got 'http'"),
-        ("tcp://h:*", r"port of an endpoint .*, got '\*'"),
-        ("tcp://h:\u0667", r"port of an endpoint .*, got '\u0667'"),  # a digit, but not an ASCII one
-        ("tcp://h:7411/", r"port of an endpoint .*, got '7411/'"),
-        (
-            f"tcp://h:{HIGHEST + 1}",
-            rf"port of an endpoint must be between 1 and {HIGHEST} \(a node also uses the ports above it\)",
-        ),
-        ("tcp://h:65536", r"port of an endpoint .*, got '65536'"),
-        ("tcp://h:" + "9" * 5000, r"port of an endpoint .*, got '9{80}…'"),
-        ("tcp://*:7411", r"host of an endpoint must be a name or an address, got '\*'"),
-        ("tcp://two words:7411", r"host of an endpoint .*, got 'two words'"),
-        ("tcp://a;b:7411", r"host of an endpoint .*, got 'a;b'"),
-        ("tcp://-h:7411", r"host of an endpoint .*, got '-h'"),
-        ("tcp://h/x:7411", r"host of an endpoint .*, got 'h/x'"),
-        ("tcp://hôte:7411", r"host of an endpoint .*, got 'hôte'"),
-        ("tcp://user@h:7411", r"host of an endpoint .*, got 'user@h'"),
-        ("tcp://" + "h" * 5000 + "!:7411", r"host of an endpoint .*, got 'h{80}…'"),
-    ],
+    mostly_slow(
+        [
+            ("", r"must look like tcp://HOST:PORT, got ''"),
+            ("127.0.0.1:7411", r"must look like tcp://HOST:PORT, got '127.0.0.1:7411'"),
+            ("ipc://127.0.0.1:7411", r"must look like tcp://HOST:PORT, got 'ipc:"),
+            ("TCP://127.0.0.1:7411", r"must look like tcp://HOST:PORT, got 'TCP:"),
+            ("tcp://127.0.0.1", r"must look like tcp://HOST:PORT, got 'tcp://127.0.0.1'"),
+            ("tcp://:7411", r"must look like tcp://HOST:PORT, got 'tcp://:7411'"),
+            ("tcp://", r"must look like tcp://HOST:PORT, got 'tcp://'"),
+            ("tcp://h:", rf"port of an endpoint must be between 1 and {HIGHEST} .*, got ''"),
+            ("tcp://h:0", rf"port of an endpoint must be between 1 and {HIGHEST} .*, got '0'"),
+            ("tcp://h:-1", r"port of an endpoint .*, got '-1'"),
+            ("tcp://h:+7", r"port of an endpoint .*, got '\+7'"),
+            ("tcp://h: 7", r"port of an endpoint .*, got ' 7'"),
+            ("tcp://h:7_4", r"port of an endpoint .*, got '7_4'"),
+            ("tcp://h:7.5", r"port of an endpoint .*, got '7.5'"),
+            ("tcp://h:http", r"port of an endpoint .*, got 'http'"),
+            ("tcp://h:*", r"port of an endpoint .*, got '\*'"),
+            ("tcp://h:\u0667", r"port of an endpoint .*, got '\u0667'"),  # a digit, but not an ASCII one
+            ("tcp://h:7411/", r"port of an endpoint .*, got '7411/'"),
+            (
+                f"tcp://h:{HIGHEST + 1}",
+                rf"port of an endpoint must be between 1 and {HIGHEST} \(a node also uses the ports above it\)",
+            ),
+            ("tcp://h:65536", r"port of an endpoint .*, got '65536'"),
+            ("tcp://h:" + "9" * 5000, r"port of an endpoint .*, got '9{80}…'"),
+            ("tcp://*:7411", r"host of an endpoint must be a name or an address, got '\*'"),
+            ("tcp://two words:7411", r"host of an endpoint .*, got 'two words'"),
+            ("tcp://a;b:7411", r"host of an endpoint .*, got 'a;b'"),
+            ("tcp://-h:7411", r"host of an endpoint .*, got '-h'"),
+            ("tcp://h/x:7411", r"host of an endpoint .*, got 'h/x'"),
+            ("tcp://hôte:7411", r"host of an endpoint .*, got 'hôte'"),
+            ("tcp://user@h:7411", r"host of an endpoint .*, got 'user@h'"),
+            ("tcp://" + "h" * 5000 + "!:7411", r"host of an endpoint .*, got 'h{80}…'"),
+        ]
+    ),
 )
 def test_an_invalid_endpoint_is_refused_with_the_reason(endpoint: str, reason: str) -> None:
     with pytest.raises(BadRequest, match=reason):

@@ -17,6 +17,7 @@ from lessor.web import make_app
 
 from ..support.names import UNICODE_NAME
 from ..support.sockets import HOST
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .conftest import WebClient
 from .helpers import call_api
@@ -202,34 +203,41 @@ def test_a_mode_that_agrees_with_the_resources_is_accepted(web: WebClient, clien
 
 @pytest.mark.parametrize(
     ("method", "path", "body", "message"),
-    [
-        ("POST", "/api/leases", b"{", "the body is not valid JSON"),
-        ("POST", "/api/leases", [], "the body must be a JSON object"),
-        ("POST", "/api/leases", {"ttl": 3}, "specify exactly one of"),
-        ("POST", "/api/leases", {"name": "x", "path": ["x"], "ttl": 3}, "specify exactly one of"),
-        ("POST", "/api/leases", {"name": 1, "ttl": 3}, "'name' must be a string, got 1"),
-        ("POST", "/api/leases", {"name": "x"}, "'ttl' must be a number of seconds or a string like '1m30s', got"),
-        ("POST", "/api/leases", {"name": "x", "ttl": 0}, "ttl must be between"),
-        ("POST", "/api/leases", {"name": "x", "ttl": 3, "timeout": 61}, "timeout must be between 0 and 60 seconds"),
-        ("POST", "/api/leases", {"name": "x", "ttl": 3, "mode": "x"}, 'mode must be "write", "read" or'),
-        ("POST", "/api/leases", {"path": "x", "ttl": 3}, "path must be a list of strings, got 'x'"),
-        ("POST", "/api/leases", {"resources": ["x"], "ttl": 3}, '"resources" must be a list of objects'),
-        ("POST", "/api/leases", {"name": "x", "tll": 3}, "unknown field 'tll'"),
-        ("POST", "/api/leases/1/break", {}, "'reason' must be a string, got None"),
-        ("GET", "/api/leases?limit=0", None, "limit must be between 1 and"),
-        ("GET", "/api/name?name=x&path=y", None, "specify either one name (?name=x) or a path"),
-        ("GET", "/api/events?since=x", None, "since must be a non-negative integer, got 'x'"),
-        ("GET", "/api/events?name=", None, ""),
-        ("GET", "/api/events?namespace=", None, ""),
-        ("GET", "/api/events?name=x&below&below=no", None, "query parameter 'below' has conflicting values"),
-        ("GET", "/api/events?since=1&since=2", None, "query parameter 'since' has conflicting values"),
-        ("GET", "/api/name?name=x&namespace=a&namespace=b", None, "query parameter 'namespace' has conflicting values"),
-        ("POST", "/api/leases", {"resources": [{"path": ["x"]}], "mode": "read", "ttl": 3}, '"mode" conflicts'),
-        ("POST", "/api/leases", {"resources": [{"path": ["x"], "type": "read"}], "ttl": 3}, "unknown field 'type'"),
-        ("POST", "/api/leases", b'{"name": "x", "name": "y", "ttl": 3}', "field 'name' has conflicting values"),
-        ("POST", "/api/leases?namespace=a", {"name": "x", "ttl": 3}, "'namespace' belongs in the JSON body"),
-        ("POST", "/api/leases/1/renew?ttl=600", None, "'ttl' belongs in the JSON body"),
-    ],
+    mostly_slow(
+        [
+            ("POST", "/api/leases", b"{", "the body is not valid JSON"),
+            ("POST", "/api/leases", [], "the body must be a JSON object"),
+            ("POST", "/api/leases", {"ttl": 3}, "specify exactly one of"),
+            ("POST", "/api/leases", {"name": "x", "path": ["x"], "ttl": 3}, "specify exactly one of"),
+            ("POST", "/api/leases", {"name": 1, "ttl": 3}, "'name' must be a string, got 1"),
+            ("POST", "/api/leases", {"name": "x"}, "'ttl' must be a number of seconds or a string like '1m30s', got"),
+            ("POST", "/api/leases", {"name": "x", "ttl": 0}, "ttl must be between"),
+            ("POST", "/api/leases", {"name": "x", "ttl": 3, "timeout": 61}, "timeout must be between 0 and 60 seconds"),
+            ("POST", "/api/leases", {"name": "x", "ttl": 3, "mode": "x"}, 'mode must be "write", "read" or'),
+            ("POST", "/api/leases", {"path": "x", "ttl": 3}, "path must be a list of strings, got 'x'"),
+            ("POST", "/api/leases", {"resources": ["x"], "ttl": 3}, '"resources" must be a list of objects'),
+            ("POST", "/api/leases", {"name": "x", "tll": 3}, "unknown field 'tll'"),
+            ("POST", "/api/leases/1/break", {}, "'reason' must be a string, got None"),
+            ("GET", "/api/leases?limit=0", None, "limit must be between 1 and"),
+            ("GET", "/api/name?name=x&path=y", None, "specify either one name (?name=x) or a path"),
+            ("GET", "/api/events?since=x", None, "since must be a non-negative integer, got 'x'"),
+            ("GET", "/api/events?name=", None, ""),
+            ("GET", "/api/events?namespace=", None, ""),
+            ("GET", "/api/events?name=x&below&below=no", None, "query parameter 'below' has conflicting values"),
+            ("GET", "/api/events?since=1&since=2", None, "query parameter 'since' has conflicting values"),
+            (
+                "GET",
+                "/api/name?name=x&namespace=a&namespace=b",
+                None,
+                "query parameter 'namespace' has conflicting values",
+            ),
+            ("POST", "/api/leases", {"resources": [{"path": ["x"]}], "mode": "read", "ttl": 3}, '"mode" conflicts'),
+            ("POST", "/api/leases", {"resources": [{"path": ["x"], "type": "read"}], "ttl": 3}, "unknown field 'type'"),
+            ("POST", "/api/leases", b'{"name": "x", "name": "y", "ttl": 3}', "field 'name' has conflicting values"),
+            ("POST", "/api/leases?namespace=a", {"name": "x", "ttl": 3}, "'namespace' belongs in the JSON body"),
+            ("POST", "/api/leases/1/renew?ttl=600", None, "'ttl' belongs in the JSON body"),
+        ]
+    ),
 )
 def test_invalid_requests_are_rejected_with_a_reason(
     web: WebClient, method: str, path: str, body: Any, message: str
@@ -297,8 +305,10 @@ def test_a_name_with_invisible_characters_stays_exact(web: WebClient) -> None:
 
 @pytest.mark.parametrize(
     ("query", "is_below"),
-    [(f"below{value}", True) for value in ("", "=", "=true", "=1", "=anything", "=1&below=yes")]
-    + [(f"below={value}", False) for value in ("false", "False", "0", "no", "off")],
+    mostly_slow(
+        [(f"below{value}", True) for value in ("", "=", "=true", "=1", "=anything", "=1&below=yes")]
+        + [(f"below={value}", False) for value in ("false", "False", "0", "no", "off")]
+    ),
 )
 def test_a_flag_is_true_unless_its_value_says_no(web: WebClient, service: str, query: str, *, is_below: bool) -> None:
     with lessor.connect(service) as client:

@@ -76,8 +76,10 @@ def run_cli(command: str, service: str, capfd: pytest.CaptureFixture[str]) -> st
     return json.dumps(json.loads(capfd.readouterr().out))
 
 
-@pytest.mark.parametrize("query", ["", "?namespace=default"])
-@pytest.mark.parametrize("route", ["leases", "overview", "timeline", "sessions", "namespaces", "semaphores", "history"])
+@pytest.mark.parametrize("query", mostly_slow(["", "?namespace=default"]))
+@pytest.mark.parametrize(
+    "route", mostly_slow(["leases", "overview", "timeline", "sessions", "namespaces", "semaphores", "history"])
+)
 def test_no_route_lists_it(web: WebClient, route: str, query: str) -> None:
     assert OWN_NAMES.findall(json.dumps(get(web, route + query))) == []
 

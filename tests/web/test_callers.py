@@ -9,6 +9,7 @@ import pytest
 
 import lessor
 
+from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .conftest import WebClient
 from .helpers import acquire_lock, call_api
@@ -22,13 +23,15 @@ def acquire(web: WebClient, name: str, headers: dict[str, str], **fields: str) -
 
 @pytest.mark.parametrize(
     ("forwarded_for", "holder"),
-    [
-        ("", "HTTP client 127.0.0.1"),
-        ("203.0.113.7", "HTTP client 203.0.113.7"),
-        ("2001:db8::7", "HTTP client 2001:db8::7"),
-        ("<b>\xad</b>", "HTTP client"),
-        pytest.param("a" * 300, "HTTP client", id="long"),
-    ],
+    mostly_slow(
+        [
+            ("", "HTTP client 127.0.0.1"),
+            ("203.0.113.7", "HTTP client 203.0.113.7"),
+            ("2001:db8::7", "HTTP client 2001:db8::7"),
+            ("<b>\xad</b>", "HTTP client"),
+            pytest.param("a" * 300, "HTTP client", id="long"),
+        ]
+    ),
 )
 def test_the_default_holder_is_the_callers_address(web: WebClient, forwarded_for: str, holder: str) -> None:
     headers = {"X-Forwarded-For": forwarded_for} if forwarded_for else {}

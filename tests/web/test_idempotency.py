@@ -116,7 +116,9 @@ def test_an_ended_grant_is_an_error(
 
 
 @pytest.mark.parametrize(
-    "change", [{"name": "y"}, {"ttl": 5}, {"mode": "read"}, {"holder": "b"}, {"data": ""}, {"namespace": "n"}], ids=str
+    "change",
+    mostly_slow([{"name": "y"}, {"ttl": 5}, {"mode": "read"}, {"holder": "b"}, {"data": ""}, {"namespace": "n"}]),
+    ids=str,
 )
 def test_a_key_cannot_be_reused_for_another_request(
     web: WebClient, other: WebClient, key: str, client: lessor.Client, change: dict[str, Any]
@@ -187,8 +189,8 @@ def test_a_grant_that_another_process_has_released_is_not_reported(
     assert [lease.token for lease in client.leases()] == [token] != released
 
 
-@pytest.mark.parametrize("mode", ["write", "read", {"limit": 2}], ids=["write", "read", "units"])
-@pytest.mark.parametrize("is_written", [True, False])
+@pytest.mark.parametrize("mode", mostly_slow(["write", "read", {"limit": 2}]), ids=["write", "read", "units"])
+@pytest.mark.parametrize("is_written", mostly_slow([True, False]))
 def test_a_retry_settles_an_indefinite_register_write(
     web: WebClient, key: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch, mode: Any, *, is_written: bool
 ) -> None:

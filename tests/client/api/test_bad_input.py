@@ -14,6 +14,8 @@ from lessor import BadRequest, recipes
 from lessor.client.aio.connection import AsyncConnection
 from lessor.client.sync.connection import BlockingConnection
 
+from ...support.tiers import mostly_slow
+
 ENDPOINT = "tcp://127.0.0.1:7411"
 
 INVALID: list[tuple[Callable[[Any], Any], str]] = [
@@ -70,8 +72,8 @@ INVALID: list[tuple[Callable[[Any], Any], str]] = [
 ]
 
 
-@pytest.mark.parametrize("api", ["blocking", "asyncio"])
-@pytest.mark.parametrize(("call", "text"), INVALID, ids=[str(number) for number in range(len(INVALID))])
+@pytest.mark.parametrize("api", mostly_slow(["blocking", "asyncio"]))
+@pytest.mark.parametrize(("call", "text"), mostly_slow(INVALID), ids=[str(number) for number in range(len(INVALID))])
 def test_invalid_arguments_are_refused_at_the_call(
     api: str, call: Callable[[Any], Any], text: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

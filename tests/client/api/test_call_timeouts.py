@@ -13,6 +13,7 @@ from lessor.client.sync.connection import BlockingConnection
 from lessor.core import limits
 
 from ...support.sockets import HOST, free_port
+from ...support.tiers import mostly_slow
 
 WEEK = 7 * 86_400
 """A `request_timeout` that makes a test hang if a call falls back on it."""
@@ -46,7 +47,7 @@ def call(subject: Any, name: str, timeout: object, **overrides: object) -> Any:
     return method(**arguments | overrides, timeout=timeout)
 
 
-@pytest.mark.parametrize("cls", CLASSES, ids=lambda cls: cls.__name__)
+@pytest.mark.parametrize("cls", mostly_slow(CLASSES), ids=lambda cls: cls.__name__)
 def test_every_call_has_a_timeout(cls: type) -> None:
     assert [name for name in list_calls(cls) if "timeout" not in inspect.signature(getattr(cls, name)).parameters] == []
 

@@ -14,6 +14,7 @@ from lessor.actors.embedded import Embedded
 from lessor.client.sansio import held_leases
 from lessor.core.wire.commands import EndSession
 
+from ...support.tiers import mostly_slow
 from ...support.waiting import until
 from ..loops import Client, run_with_client
 
@@ -36,7 +37,7 @@ class AsyncCallable:
 
 
 @pytest.mark.parametrize(
-    "callback", [coroutine, functools.partial(coroutine, 1), AsyncCallable(), generator, async_generator]
+    "callback", mostly_slow([coroutine, functools.partial(coroutine, 1), AsyncCallable(), generator, async_generator])
 )
 def test_the_blocking_client_refuses_callbacks_that_it_cannot_run(client: lessor.Client, callback: Any) -> None:
     with client.lock("held") as lease:

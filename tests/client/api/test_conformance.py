@@ -279,7 +279,7 @@ def test_a_blocking_read_in_a_task_waits_behind_a_writer_that_may_give_up(node, 
         assert asyncio.run(main()) == "granted"
 
 
-@each(ACQUIRABLE)
+@each(mostly_slow(ACQUIRABLE))
 @scenario
 async def test_an_attempt_that_does_not_block_accepts_a_timeout_of_none(api, kind):
     lock = ACQUIRABLE[kind](api)
@@ -355,7 +355,7 @@ async def test_a_reentrant_acquire_outlives_the_block_around_it(api):
     assert await call(lock.release)
 
 
-@each(ONE_OF_EACH)
+@each(mostly_slow(ONE_OF_EACH))
 @scenario
 async def test_ended_acquisitions_are_forgotten(api, kind):
     lock = KINDS[kind](api)
@@ -367,7 +367,7 @@ async def test_ended_acquisitions_are_forgotten(api, kind):
     assert await outcome(lock.release) is LockMisused
 
 
-@each(["lock", "reentrant", "cached", "default semaphore"])
+@each(mostly_slow(["lock", "reentrant", "cached", "default semaphore"]))
 @scenario
 async def test_a_copy_holds_nothing(api, kind):
     lock = KINDS[kind](api)
@@ -439,8 +439,8 @@ async def release_if_owned(lock):
         await call(lock.release)
 
 
-@pytest.mark.parametrize("attempt", ["failed", "invalid", "released"])
-@pytest.mark.parametrize("holder", ["acquire", "with"])
+@pytest.mark.parametrize("attempt", mostly_slow(["failed", "invalid", "released"]))
+@pytest.mark.parametrize("holder", mostly_slow(["acquire", "with"]))
 @scenario
 async def test_redis_release_if_owned_leaves_another_callers_lease_alone(api, attempt, holder):
     """The lease may also be granted between the attempt and the `finally`."""
@@ -456,7 +456,7 @@ async def test_redis_release_if_owned_leaves_another_callers_lease_alone(api, at
     await call(lock.release)
 
 
-@each(LOCKS)
+@each(mostly_slow(LOCKS))
 @scenario
 async def test_redis_release_if_owned_releases_only_in_the_caller_that_acquired(api, kind, caplog):
     async def job(work):

@@ -23,6 +23,7 @@ from lessor.client.sync import task_id
 from lessor.recipes import SKIPPED, job_lease, singleton
 from lessor.testing.admin import end_session
 
+from ...support.tiers import mostly_slow
 from ...support.waiting import until
 
 UNUSED = "tcp://127.0.0.1:1"
@@ -170,13 +171,15 @@ def test_a_value_without_a_single_spelling_is_refused(segment):
 
 @pytest.mark.parametrize(
     "name",
-    [
-        lambda day: ("import", day),
-        lambda force, day: ("import", day),
-        lambda day, *args, **kwargs: ("import", day),
-        lambda day=0, /, prefix="import": (prefix, day),
-        lambda *args, **kwargs: ("import", args[1]),
-    ],
+    mostly_slow(
+        [
+            lambda day: ("import", day),
+            lambda force, day: ("import", day),
+            lambda day, *args, **kwargs: ("import", day),
+            lambda day=0, /, prefix="import": (prefix, day),
+            lambda *args, **kwargs: ("import", args[1]),
+        ]
+    ),
 )
 def test_the_name_does_not_depend_on_how_arguments_are_passed(client, name):
     @lessor.lock(name)

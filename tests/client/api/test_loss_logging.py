@@ -13,6 +13,7 @@ from lessor.client.shared import loss_log
 from lessor.client.states import LeaseState, Loss
 
 from ...support.sockets import free_endpoints
+from ...support.tiers import mostly_slow
 from ...support.upgrades import wait_for_upgrade
 from ...support.waiting import until
 
@@ -30,8 +31,8 @@ def lost_record(name, loss, **changes):
     return LeaseRecord("default", (name,), "me", b"", 1, 7, 1_000, 0, session=1, loss=loss, **fields)
 
 
-@pytest.mark.parametrize("loss", Loss)
-@pytest.mark.parametrize("terms", [{}, {"auto_renew": False}, {"detached": True}])
+@pytest.mark.parametrize("loss", mostly_slow(Loss))
+@pytest.mark.parametrize("terms", mostly_slow([{}, {"auto_renew": False}, {"detached": True}]))
 def test_only_a_fork_excuses_the_loss_of_a_lease_that_someone_works_under(loss, terms):
     assert lost_record("x", loss, **terms).is_loss_expected == (loss is Loss.FORK)
 

@@ -10,6 +10,7 @@ import lessor
 from lessor.adapters.django import locked_transaction
 from lessor.client.shared import notify
 
+from ...support.tiers import mostly_slow
 from ...support.waiting import until
 
 
@@ -17,8 +18,8 @@ def job():
     pass
 
 
-@pytest.mark.parametrize("name", ["x", lambda: "x"])
-@pytest.mark.parametrize("decorator", [lessor.lock, lessor.recipes.singleton, locked_transaction])
+@pytest.mark.parametrize("name", mostly_slow(["x", lambda: "x"]))
+@pytest.mark.parametrize("decorator", mostly_slow([lessor.lock, lessor.recipes.singleton, locked_transaction]))
 def test_decorators_in_the_wrong_order(decorator, name):
     with pytest.warns(RuntimeWarning, match="without the lock"):
         decorator(name)(celery.Celery(set_as_current=False).task(job, shared=False))

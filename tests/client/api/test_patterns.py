@@ -10,6 +10,8 @@ import pytest
 
 import lessor
 
+from ...support.tiers import mostly_slow
+
 
 @pytest.fixture(autouse=True)
 def _environment(node, client, monkeypatch):
@@ -80,7 +82,7 @@ def test_the_default_client_shares_the_session_and_cannot_close_it(client):
         assert client.validate(lease.token)
 
 
-@pytest.mark.parametrize("kind", [name for name in dir(lessor.Client) if "lock" in name.split("_")])
+@pytest.mark.parametrize("kind", mostly_slow([name for name in dir(lessor.Client) if "lock" in name.split("_")]))
 def test_locks_of_the_default_client_follow_later_settings(kind):
     lock = getattr(lessor.default_client(), kind)(["x"] if kind == "lock_all" else "x")
     lessor.configure(namespace=kind)

@@ -15,6 +15,8 @@ from lessor.cli.app import main
 from lessor.client.shared import settings
 from lessor.client.shared.client import Options, SessionOptions
 
+from ...support.tiers import mostly_slow
+
 
 def lock(_):
     with lessor.lock("x") as lease:
@@ -192,7 +194,7 @@ URL_READERS = {
 }
 
 
-@pytest.mark.parametrize("read", URL_READERS.values(), ids=URL_READERS)
+@pytest.mark.parametrize("read", mostly_slow(URL_READERS.values()), ids=URL_READERS)
 def test_a_url_that_was_cut_short_warns_once(node, monkeypatch, caplog, read):
     monkeypatch.setattr(settings, "_configured", None)
     for tail, warnings in ((",", 1), ("/", 1), (",/", 1), ("", 0), ("/default", 0), (",/default/", 0)):

@@ -74,7 +74,7 @@ INVALID_ACQUIRES = [
 ]
 
 
-@pytest.mark.parametrize(("arguments", "text"), INVALID_ACQUIRES)
+@pytest.mark.parametrize(("arguments", "text"), mostly_slow(INVALID_ACQUIRES))
 def test_every_way_to_acquire_refuses_invalid_arguments(client: Client, arguments: dict[str, Any], text: str) -> None:
     arguments = {"name": "x", **arguments}
 

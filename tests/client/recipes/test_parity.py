@@ -15,6 +15,7 @@ import lessor.recipes
 from lessor.recipes import aio as names
 
 from ...support.project import ROOT
+from ...support.tiers import mostly_slow
 
 SHARED = {"SKIPPED", "Skipped", "GroupNotEmpty", "Leader", "LeadershipChanged", "Member", "MemberExists", "NoSuchGroup"}
 """The same objects in both."""
@@ -65,7 +66,7 @@ async def scenario(endpoints: str, namespace: str, example: Callable[[Any], Any]
         await example(client)
 
 
-@pytest.mark.parametrize("module", EXAMPLES)
+@pytest.mark.parametrize("module", mostly_slow(EXAMPLES))
 def test_the_docstring_examples_run(module: str, node) -> None:
     with lessor.connect(node.endpoints, module) as client:
 

@@ -18,6 +18,7 @@ import lessor.aio
 from lessor.actors.embedded import Embedded
 from lessor.core.effects import Role
 
+from ...support.tiers import mostly_slow
 from ...support.waiting import until
 
 Job = Callable[[lessor.Client], Iterator[object]]
@@ -78,7 +79,7 @@ def end_in_thread_of(client: lessor.Client, job: Iterator[object]) -> threading.
     return ended
 
 
-@pytest.mark.parametrize("kind", JOBS)
+@pytest.mark.parametrize("kind", mostly_slow(JOBS))
 def test_what_is_collected_in_the_clients_own_thread_is_released(client: lessor.Client, kind: str) -> None:
     job = JOBS[kind](client)
     next(job)

@@ -14,15 +14,16 @@ from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Blocker, Blockers, Tombstone
 
 from ...support.fake_service import World
+from ...support.tiers import mostly_slow
 
 
 def count(world, is_wanted):
     return sum(is_wanted(message) for hop in world.hops if hop.up for message in hop.messages)
 
 
-@pytest.mark.parametrize("timeout_ms", [FOREVER, 500])
-@pytest.mark.parametrize("is_hung", [False, True])
-@pytest.mark.parametrize(("down", "leader", "other"), list(permutations((1, 2, 3))))
+@pytest.mark.parametrize("timeout_ms", mostly_slow([FOREVER, 500]))
+@pytest.mark.parametrize("is_hung", mostly_slow([False, True]))
+@pytest.mark.parametrize(("down", "leader", "other"), mostly_slow(list(permutations((1, 2, 3)))))
 def test_a_rejected_key_is_named_while_a_node_has_long_been_down(down, leader, other, is_hung, timeout_ms):
     world = World(leader=leader)
     world.unresponsive.add(down) if is_hung else world.kill(down)

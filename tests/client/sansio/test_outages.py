@@ -62,8 +62,8 @@ def test_traffic_and_memory_do_not_grow_with_an_outage(begin_outage):
     assert {request.operation.data for request in sent(world, Claim)} == {waiter.tag}
 
 
-@pytest.mark.parametrize("detached", [False, True])
-@pytest.mark.parametrize("fate", ["lost", "executed", "delayed"])
+@pytest.mark.parametrize("detached", mostly_slow([False, True]))
+@pytest.mark.parametrize("fate", mostly_slow(["lost", "executed", "delayed"]))
 def test_abandoned_claims_are_withdrawn_together_and_never_resent(fate, detached):
     world = World()
     client = warm(world)

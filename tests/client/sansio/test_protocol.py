@@ -14,6 +14,7 @@ from lessor.core.wire.requests import Busy, Redirect, Response
 from lessor.core.wire.results import ClaimPage, ClaimStatus, Denied, NotHeld, Released, Renewed
 
 from ...support.fake_service import FakeClient, Hop, Outcome, World
+from ...support.tiers import mostly_slow
 
 
 def held_by(client: FakeClient, name: str = "x", ttl_ms: int = 30_000) -> Outcome:
@@ -474,7 +475,7 @@ def test_a_lease_without_auto_renew_is_lost_at_its_deadline() -> None:  # P8
     assert (outcome.lease.state, outcome.lease.reason) == (LeaseState.LOST, "it expired")
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", mostly_slow(range(8)))
 def test_a_lease_is_lost_no_later_than_its_deadline_on_any_network(seed: int) -> None:  # P8
     rng = random.Random(seed)
     world = World()

@@ -33,8 +33,10 @@ def announcements(world: World) -> list[Hop]:
     return [hop for hop in world.hops if hop.up and any(isinstance(one, Announce) for one in decode_packet(hop.frame))]
 
 
-@pytest.mark.parametrize("noticed", [True, False])
-@pytest.mark.parametrize(("identity", "clock_ms"), [(IDENTITY, 0), *itertools.product([0, OTHER], [0, 39_000, 10**9])])
+@pytest.mark.parametrize("noticed", mostly_slow([True, False]))
+@pytest.mark.parametrize(
+    ("identity", "clock_ms"), mostly_slow([(IDENTITY, 0), *itertools.product([0, OTHER], [0, 39_000, 10**9])])
+)
 def test_a_client_starts_over_with_a_replaced_cluster(identity: int, clock_ms: int, *, noticed: bool) -> None:
     world = World()
     client, other = world.client(session_timeout_ms=60_000), world.client()

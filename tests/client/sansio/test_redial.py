@@ -61,8 +61,8 @@ def test_redials_until_it_reaches_the_leader(first, second):
     assert ping(first, second, LEADER) == (True, [first, second, LEADER])
 
 
-@pytest.mark.parametrize("other", [FOLLOWER, ISOLATED, HUNG])
-@pytest.mark.parametrize("before", [(), (HUNG,)])
+@pytest.mark.parametrize("other", mostly_slow([FOLLOWER, ISOLATED, HUNG]))
+@pytest.mark.parametrize("before", mostly_slow([(), (HUNG,)]))
 def test_keeps_its_only_connection_to_a_slow_leader(before, other):
     assert ping(*before, LEADER, other, leader_delay_ms=3_000)[0]
 

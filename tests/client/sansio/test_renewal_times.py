@@ -7,6 +7,7 @@ from lessor.client.sansio.resume import LeaseResumer
 from lessor.client.ticket import Ticket
 
 from ...support.fake_service import World
+from ...support.tiers import mostly_slow
 
 TTL_MS = 9_000
 
@@ -53,8 +54,8 @@ def granted_late(world, age_ms):
     return client, finish(world, client.acquire("x", TTL_MS))
 
 
-@pytest.mark.parametrize("age_ms", [0, TTL_MS // 2, TTL_MS * 3 // 4, TTL_MS - 300])
-@pytest.mark.parametrize("obtain", [resumed, recovered, granted_late])
+@pytest.mark.parametrize("age_ms", mostly_slow([0, TTL_MS // 2, TTL_MS * 3 // 4, TTL_MS - 300]))
+@pytest.mark.parametrize("obtain", mostly_slow([resumed, recovered, granted_late]))
 def test_a_held_lease_is_renewed(obtain, age_ms):
     world = World()
     client, lease = obtain(world, age_ms)
