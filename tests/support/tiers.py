@@ -14,7 +14,7 @@ def mostly_slow(cases, keep=1):
 
 
 def _mark_slow(case):
-    """A tuple holds several arguments. To pass a tuple as the only argument, wrap it in `pytest.param`."""
+    """A tuple of several items holds several arguments. To pass it as one argument, wrap it in `pytest.param`."""
     if isinstance(case, ParameterSet):
         return pytest.param(*case.values, marks=[*case.marks, pytest.mark.slow], id=case.id)
-    return pytest.param(*(case if type(case) is tuple else [case]), marks=pytest.mark.slow)
+    return pytest.param(*(case if type(case) is tuple and len(case) > 1 else [case]), marks=pytest.mark.slow)
