@@ -179,6 +179,7 @@ class _Job:
             try:
                 async with lock as lease:  # an exit stack would hide from nested locks that this block is executing
                     if not to_milliseconds(self.min_hold) or await mark_start(client, cooldown, self.min_hold):
+                        lease.check()  # setting the marker may have waited out an outage
                         started, previous = True, _job_lease.set(lease)
                         try:
                             return await function()

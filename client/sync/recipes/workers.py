@@ -65,6 +65,7 @@ class Workers:
             self._batch.try_acquire(self._allocator.pop_candidates())
             if self._is_closed():
                 break
+            self._allocator.prune()  # a grant can expire while the batch's other requests wait out an outage
             if self._allocator.won:
                 return self._allocator.won.popleft()
             event = self._watch.next(

@@ -1,6 +1,7 @@
 """Recipes and leases refuse, skip and fail alike in both APIs. `test_conformance.py` explains how these tests run."""
 
 import pickle
+import threading
 import time
 from contextlib import asynccontextmanager
 from importlib import import_module
@@ -8,6 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
+import lessor
 from lessor import AcquireTimeout, BadRequest, LeaseLost, LockMisused, NotHeldError, ServiceBusy, Unavailable
 from lessor.client.sansio.lease_cache import LeaseCache
 from lessor.client.sansio.search import ClusterTooOld
@@ -102,6 +104,22 @@ async def test_workers_raise_if_every_request_fails_and_retry_those_tasks(api, m
 
 
 @pytest.mark.slow
+@scenario
+async def test_workers_do_not_return_a_task_that_was_lost_while_other_requests_were_pending(api, monkeypatch):  # P3
+    async with entered(api, api.client.workers(["task"], capacity=1)) as workers:
+        accept, lost = workers._allocator.accept, []
+
+        def accept_late(leases):
+            if leases and not lost:  # as if the release of a surplus grant had waited out an outage
+                lost.append(Mock(path=leases[0].path, held=False))
+                return [*accept(lost), *leases]
+            return accept(leases)
+
+        monkeypatch.setattr(workers._allocator, "accept", accept_late)
+        lease = await call(workers.take, 60)
+        assert (lease.held, lease is lost[0]) == (True, False)
+
+
 @scenario
 async def test_workers_find_a_free_task_whose_event_they_missed(api, monkeypatch):
     lease = api.observer.acquire("task")
@@ -285,6 +303,22 @@ async def test_a_job_needs_a_name_and_its_lease_needs_a_job(api):
         jobs.singleton(lambda: None)()
     with pytest.raises(LockMisused):
         jobs.job_lease()
+
+
+def test_a_job_does_not_start_if_its_lock_was_lost_while_it_set_the_marker(node, client, monkeypatch):  # P3
+    """In asyncio, the loss cancels the job."""
+    lost, body = threading.Event(), Mock()
+
+    def mark_start(*_):
+        (held,) = client.describe("job")
+        with lessor.connect(node.endpoints, client.namespace) as other:
+            other.release(held.token)
+        return lost.wait(60)
+
+    monkeypatch.setattr("lessor.client.sync.recipes.singleton.mark_start", mark_start)
+    with pytest.raises(LeaseLost):
+        client.singleton("job", min_hold=HOUR, on_lost=lambda _: lost.set())(lambda: body())()  # noqa: PLW0108 - not a function
+    body.assert_not_called()
 
 
 @scenario
