@@ -19,9 +19,12 @@ from .commands import finish, lessor_process, read_until
 
 pytestmark = pytest.mark.shared_node
 
+SHELL_NAME = f"$'{repr(UNICODE_NAME.encode())[2:-1]}'"
+"""A message spells the name's bytes for the shell, whereas a listing uses Python's escapes."""
+
 
 def assert_escaped(text):
-    assert ESCAPED_NAME in text.replace(r"\u00a0", r"\xa0")  # a message uses the shell's escape, and a listing Python's
+    assert ESCAPED_NAME in text or SHELL_NAME in text
     assert text.replace("\n", "").isprintable()
 
 
