@@ -146,7 +146,9 @@ def test_hold_and_watch_run_until_ctrl_c(node, start):
     watch = start(*INTERRUPTIBLE, "watch", "job", "--json", "--since", "0")
     hold = start(*INTERRUPTIBLE, "hold", "job")
     read_until(hold.stdout, "holding")
-    assert press_ctrl_c(hold) == (0, "released 'job'\n")
+    status, output = press_ctrl_c(hold)
+    progress = r"lessor hold: (waiting|acquired) .*\n"  # printed if the machine is slow
+    assert (status, re.sub(progress, "", output)) == (0, "released 'job'\n")
     assert json.loads(read_until(watch.stdout, "released"))["kind"] == "released"
     assert press_ctrl_c(watch)[0] in (0, 130)
 
