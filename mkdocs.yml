@@ -151,3 +151,4 @@ nav:
           - decisions/0016-interpreter-assumptions.md
           - decisions/0017-renewals-name-their-leases.md
           - decisions/0018-an-engine-for-each-api.md
+          - decisions/0019-marks.md
