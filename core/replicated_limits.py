@@ -39,6 +39,9 @@ SESSION_GRACE_MS_MAX: Final = 60_000
 MAX_HOLD_MS_MAX: Final = 366 * 24 * 3600 * 1000
 """Upper bound on the maximum hold time that a claim can request: a year. An unlimited hold uses a sentinel value."""
 
+MARK_MS_MAX: Final = 366 * 24 * 3600 * 1000
+"""Longest mark: a year. Every node keeps it in memory, so a permanent record belongs in the application's database."""
+
 # --- names and data ---------------------------------------------------------------------------------------------------
 
 NAME_BYTES_MAX: Final = 1024
@@ -82,6 +85,10 @@ SESSIONS_MAX: Final = 100_000
 
 CLAIMS_MAX: Final = 1_000_000
 """Granted and waiting claims per cluster. Each costs about a kilobyte on every node."""
+
+MARKS_MAX: Final = 1_000_000
+"""Marks per cluster, each under a kilobyte on every node. They have a limit of their own, so that they cannot use up
+`CLAIMS_MAX`. A claim that has been admitted always gets its mark, even beyond this."""
 
 SEMAPHORES_MAX: Final = 1_000_000
 """Explicitly created semaphores per cluster, as in YDB's coordination service."""
@@ -191,7 +198,13 @@ PURGE_REGISTERS_MAX: Final = 500
 meantime."""
 
 PURGE_SEARCH_MAX: Final = 5_000
-"""Registers scanned by one purge command."""
+"""Registers or marks scanned by one command that purges or clears them."""
+
+CLEAR_MARKS_MAX: Final = 1_000
+"""Marks ended by one `ClearMarks`. Each produces an event, and other commands have to wait in the meantime."""
+
+PERMITS_SCANNED_MAX: Final = 1_000
+"""Permits examined to tell a throttled claim when to retry. If more have to end first, the time may be too late."""
 
 DEADLOCK_SEARCH_MAX: Final = 1_000
 """Claims visited by one deadlock search. A longer cycle goes undetected, and ends when one of its waits times out."""

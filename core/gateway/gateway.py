@@ -62,7 +62,16 @@ from ..wire.results import (
     truncate_detail,
 )
 from ..wire.routing import ToGateway, to_proposer
-from ..wire.traits import AUDITED_OPERATIONS, INSPECTIONS, SCANS, SESSIONLESS, has_unicode_name, required_version
+from ..wire.traits import (
+    AUDITED_OPERATIONS,
+    INSPECTIONS,
+    NEEDS_VERSION_9,
+    SCANS,
+    SESSIONLESS,
+    has_unicode_name,
+    needs_version_9,
+    required_version,
+)
 from ..wire.validation import check_operation
 from .clients import ClientTable, ClientVersions
 from .deferred import DeferredRequests
@@ -373,12 +382,14 @@ class Gateway:
             return
         if version < versions.LATEST and version < required_version(operation, restricted=connection.restricted):
             # Reject an inspection so that the client falls back on older queries, unless this leader may have yet to
-            # apply the upgrade. A name has no fallback, so first give a new cluster time to upgrade. Reject nothing
-            # else: a holder would fall back on a request that does not name it (P3).
+            # apply the upgrade. A name or a mark has no fallback, so first give a new cluster time to upgrade. Reject
+            # nothing else: a holder would fall back on a request that does not name it (P3).
             is_caught_up = self.summary.term == self.leadership.ballot
             is_upgrade_overdue = is_caught_up and self._now_ms - self._term_began_ms >= limits.UPGRADE_WAIT_MS
             if is_caught_up and isinstance(operation, INSPECTIONS):
                 self._reject(connection, number, Refusal.UPGRADE_PENDING, NOT_UPGRADED, effects)
+            elif is_upgrade_overdue and needs_version_9(operation):
+                self._reject(connection, number, Refusal.UPGRADE_PENDING, NEEDS_VERSION_9, effects)
             elif is_upgrade_overdue and version < versions.UNICODE_NAMES and has_unicode_name(operation):
                 self._reject(connection, number, Refusal.UPGRADE_PENDING, NAME_NEEDS_UPGRADE, effects)
             else:

@@ -53,6 +53,8 @@ _BY_KIND: Final = {
     "claims_of_key": Refusal.CLAIMS_QUOTA,
     "bytes_of_key": Refusal.BYTES_QUOTA,
     "claims_in_namespace": Refusal.NAMESPACE_LIMIT,
+    "marks_of_key": Refusal.CLAIMS_QUOTA,
+    "marks_in_namespace": Refusal.NAMESPACE_LIMIT,
     "answers": Refusal.REPLY_LIMIT,
     # A declined transaction has details, but no code.
     "registers": Refusal.STATE_LIMIT,

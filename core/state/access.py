@@ -65,7 +65,7 @@ class _StateLookup(Lookup):
         self._key_name = key_name
 
     def lease(self, token: int, /) -> Iterable[ClaimRecord]:
-        return filter(None, (self._claims.find_grant(token),))
+        return filter(None, (self._claims.find_grant_or_mark(token),))
 
     def claim(self, number: int, /) -> Iterable[ClaimRecord]:
         return self._records((number,))

@@ -160,6 +160,8 @@ class Backlog:
                 else:
                     claims.end(claim, "broken" if claim.token else "cancelled", deletion.cause, notify=True)
             remaining.pop()
+        if sweep.cause == causes.NAMESPACE_DROPPED and not self._end_marks(sweep, can_pause=can_pause):
+            return False
         context.budget -= 1
         if sweep.session:
             session = self._sessions[sweep.session]
@@ -167,6 +169,17 @@ class Backlog:
             kind = "session_expired" if sweep.cause == causes.SESSION_EXPIRED else "session_closed"
             cause = sweep.cause if sweep.cause in (causes.SESSION_ENDED, causes.HOLDER_DIED) else ""
             context.emit(kind, session=sweep.session, namespace=session.record.namespace, cause=cause)
+        return True
+
+    def _end_marks(self, sweep: Sweep, *, can_pause: bool) -> bool:
+        """End the marks of a dropped namespace. Its doomed claims set none, so the spared ones are the newest."""
+        while marks := self._claims.marks.list_oldest(sweep.namespace, limits.ENTRY_WORK_MAX):
+            for mark in marks:
+                if mark.claim > sweep.last_claim:
+                    return True
+                if can_pause and self._context.budget <= 0:
+                    return False
+                self._claims.end_mark(mark, sweep.cause)
         return True
 
     def _review(self, sweep: Sweep, remaining: list[int], *, can_pause: bool) -> bool:

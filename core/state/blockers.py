@@ -14,11 +14,12 @@ from ..wire.resources import WRITE, Resource, overlaps
 from ..wire.results import Blocker, Blockers, ClaimInfo
 from .access import Visibility
 from .claims import Claims
+from .marks import as_lease
 from .paging import claim_bytes
 from .pins import Pins
 from .records import ClaimRecord, TombstoneRecord
 from .sessions import Sessions
-from .tombstones import Tombstones, describe_tombstone
+from .tombstones import ALL_NAMESPACES, Tombstones, describe_tombstone
 from .work import Meter
 
 
@@ -60,9 +61,18 @@ class BlockerSearch:
 
     def _visit(self, claim: ClaimRecord, depth: int) -> Iterator[Blocker]:
         """Yield holders first, then waiters in queue order, so that the search reaches a holder quickly."""
+        if claim.wants_permit:
+            yield self._explain_rate_limit(claim, depth)
+            return
         conflicts = self._find_conflicts(claim)
         self._seen |= dict.fromkeys(record.claim for record, _ in conflicts)
         has_hidden = False
+        mark = self._claims.marks.find_blocker(claim.namespace, claim.resources)
+        if mark is not None and not 0 < claim.watermark < mark.token:
+            has_hidden = not self._is_visible(lease := as_lease(mark))
+            if not has_hidden:
+                claims, pins = (self._describe(lease),), self._find_pins(lease)
+                yield Blocker(depth, claim.claim, "marked", mark.path, claims, pins=pins)
         for record, wanted in sorted(conflicts, key=lambda conflict: (not conflict[0].token, conflict[0].claim)):
             if not self._is_visible(record):
                 has_hidden = True
@@ -72,6 +82,13 @@ class BlockerSearch:
                 yield from self._visit(record, depth + 1)
         if has_hidden:  # a single entry, so that not even the number of hidden claims is revealed
             yield Blocker(depth, claim.claim, "hidden")
+
+    def _explain_rate_limit(self, claim: ClaimRecord, depth: int) -> Blocker:
+        (resource,) = claim.resources
+        if pause := self._tombstones.all_blocked and self._tombstones.find(ALL_NAMESPACES, ()):
+            return Blocker(depth, claim.claim, "lock_delay", tombstones=(pause,))
+        units = self._claims.marks.window(claim.namespace, resource.path).units
+        return Blocker(depth, claim.claim, "rate_limit", resource.path, limit=resource.limit, units=units)
 
     def _find_conflicts(self, claim: ClaimRecord) -> list[tuple[ClaimRecord | TombstoneRecord, Resource]]:
         """Return the unreported records that block a claim, each with the resource on which it does so."""

@@ -7,12 +7,12 @@ which a lost lease's paths stay blocked; a tombstone is the record of that lease
 import heapq
 from collections.abc import Callable, Iterator
 
-LEASE_ENDS, LOCK_DELAY_ENDS, WAIT_ENDS, SESSION_ENDS = range(4)
-"""Deadline kinds, in the order in which they fire within one millisecond. Lease expiries and lock delays are handled
+LEASE_ENDS, LOCK_DELAY_ENDS, MARK_ENDS, WAIT_ENDS, SESSION_ENDS = range(5)
+"""Deadline kinds, in the order in which they fire within one millisecond. Leases, lock delays and marks end
 before wait timeouts, so that a waiter still gets its turn."""
 
 Deadline = tuple[int, int, int]
-"""The time, the kind, and the number of the claim, session or tombstone."""
+"""The time, the kind, and the number of the claim, session or tombstone, or the token of the mark."""
 
 
 class Deadlines:

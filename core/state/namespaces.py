@@ -16,7 +16,7 @@ _DEFAULT_CONFIG = NamespaceConfig()
 
 
 class Namespaces:
-    """The explicitly created namespaces, and the number of claims in every namespace."""
+    """The explicitly created namespaces, and the number of claims and marks in every namespace."""
 
     def __init__(self, context: Context) -> None:
         self.table: Table[NamespaceRecord] = Table(context.size)

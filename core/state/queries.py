@@ -23,6 +23,7 @@ from ..wire.commands import (
     GetRegister,
     Inspection,
     ListClaims,
+    ListMarks,
     ListRecords,
     ListTombstones,
     Query,
@@ -57,6 +58,8 @@ from .blockers import BlockerSearch
 from .claims import Claims
 from .context import Context, Key
 from .history import History, PageBuilder
+from .mark_queries import list_marks
+from .marks import as_lease
 from .namespaces import Namespaces
 from .paging import claim_bytes, limit_by_paths, paginate, paginate_claims, slice_after
 from .pins import Pins
@@ -150,6 +153,8 @@ class Queries:
                 return self._list(query)
             case ListTombstones():
                 return self._list_tombstones(query)
+            case ListMarks():
+                return list_marks(self._claims.marks, query, can_see, self._meter)
             case ReadRegisters():
                 return self._read_registers(query)
             case ReadEvents():
@@ -184,8 +189,12 @@ class Queries:
     def _describe(self, namespace: str, path: tuple[str, ...]) -> ClaimPage:
         queues = self._claims.queues.get(namespace)
         overlapping: Iterator[int] = iter(()) if queues is None else _unique(queues.overlapping(path))
+        # Older clients expect a job's marker to be a lease. To any client, the mark explains why the name is taken.
+        mark = self._claims.marks.find(namespace, path)
+        marks = () if mark is None else (self.claim_info(as_lease(mark)),)
+        count_max = limits.LIST_PAGE_MAX - len(marks)
         page = paginate_claims(
-            overlapping, self._find_claim, "", limits.LIST_PAGE_MAX, self.claim_info, self._meter, is_listing=False
+            overlapping, self._find_claim, "", count_max, self.claim_info, self._meter, is_listing=False
         )
         waiting = 0 if queues is None else queues.count_waiters(path)
         tombstone = self._tombstones.find(namespace, path)
@@ -201,7 +210,7 @@ class Queries:
             pins=self._pins.get_entities(namespace, path),
             tombstones=(tombstone,) if tombstone is not None else (),
         )
-        return ClaimPage(page.claims, waiting, page.cursor, self._context.header.revision, (path_info,))
+        return ClaimPage(marks + page.claims, waiting, page.cursor, self._context.header.revision, (path_info,))
 
     def with_claims(self, response: SessionOpened) -> SessionOpened:
         """Add the first page of the session's claims to an attach response."""
@@ -338,7 +347,7 @@ class Queries:
     def _sort_namespaces(self, keep: Callable[[str], bool]) -> Sliced[list[str]]:
         """Return the sorted names of the namespaces that exist. There can be as many as there are claims."""
         created = [record.name for record in self._namespaces.table.by_key.values()]
-        names = [*created, *self._claims.queues, *self._sessions.count_by_namespace]
+        names = [*created, *self._claims.queues, *self._claims.marks.by_namespace, *self._sessions.count_by_namespace]
         self._meter.work += len(names) // COPIES_PER_UNIT
         runs = []
         for chunk in self._meter.split(names):
@@ -441,7 +450,7 @@ class Queries:
             case "ephemeral_semaphores":
                 return self._find_ephemeral_semaphores(claims), cursor, 0
             case "queues":
-                waiters = [claim for claim in claims if not claim.token and not claim.watermark]
+                waiters = [claim for claim in claims if not (claim.token or claim.watermark or claim.wants_permit)]
                 if query.users_only:
                     listing = Listing(query.namespace, text=query.text)
                     waiters = [claim for claim in waiters if listing.shows_claim(claim.namespace, claim.resources)]
@@ -513,7 +522,7 @@ class Queries:
             (claim.namespace, resource.path): claim.claim
             for claim in reversed(claims)
             for resource in claim.resources
-            if resource.limit
+            if resource.limit and not claim.mark_ms
         }
         rows: list[SemaphoreInfo] = []
         for (namespace, path), number in found.items():

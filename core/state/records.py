@@ -28,7 +28,7 @@ from ..wire.commands import (
     Resources,
 )
 from ..wire.entries import INITIAL_MEMBERS, Members
-from ..wire.resources import Name, Path
+from ..wire.resources import COUNT, Name, Path
 from ..wire.results import Result
 
 
@@ -127,7 +127,7 @@ class SessionRecord:
     owner: KeyName = ""
 
 
-@wire(123, added=4)
+@wire(123, added=5)
 @dataclass(slots=True)
 class ClaimRecord:
     """A request for a lease. Its fencing token is 0 while it is waiting, and nonzero once it has been granted.
@@ -144,6 +144,7 @@ class ClaimRecord:
             version 5.
         last_attach: the attachment number of that session when it ended.
         unconfirmed: whether the grant ends with its session despite its TTL; see `Claim.confirm_above_ms`.
+        mark_ms: the duration of the mark that it is to become, or 0.
     """
 
     claim: int
@@ -165,6 +166,33 @@ class ClaimRecord:
     last_session: int = 0
     last_attach: int = 0
     unconfirmed: bool = False
+    mark_ms: int = 0
+
+    @property
+    def wants_permit(self) -> bool:
+        """Whether the claim waits in a rate limit's queue, rather than in those for leases."""
+        return self.mark_ms > 0 and self.resources[0].mode == COUNT
+
+
+@wire(211)
+@dataclass(slots=True)
+class MarkRecord:
+    """A name, or `units` of it, that stays occupied until `ends_at_ms`. With 0 units, it is the whole name.
+
+    `holder` and `claim` say who set it. `session` can still withdraw that claim, and is 0 if the mark was a lease.
+    """
+
+    token: int
+    namespace: Namespace
+    path: Path
+    units: int
+    since_ms: int
+    ends_at_ms: int
+    holder: Holder
+    data: Data
+    claim: int
+    session: int
+    owner: KeyName
 
 
 @wire(124, added=2)
@@ -248,5 +276,11 @@ RECORD_KINDS: Final[dict[str, type]] = {
     "pins": PinRecord,
     "registers": RegisterRecord,
     "namespaces": NamespaceRecord,
+    "marks": MarkRecord,
 }
 """Every record type except the header, keyed by table name, in snapshot order."""
+
+
+def count_snapshot_tables(version: int) -> int:
+    """Return how many of `RECORD_KINDS` a snapshot has. Older releases would reject a table of marks."""
+    return len(RECORD_KINDS) - (version < versions.MARKS)

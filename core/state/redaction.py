@@ -70,7 +70,7 @@ class Redactor:
         if can_see(ALL_NAMESPACES, ()):
             return True
         if denial.token:
-            return _is_visible(self._claims.find_grant(denial.token), can_see)
+            return _is_visible(self._claims.find_grant_or_mark(denial.token), can_see)
         queues = self._claims.queues.get(operation.namespace)
         if queues is None:
             return False
@@ -86,11 +86,11 @@ class Redactor:
     def _redact_status(self, status: ClaimStatus, can_see: Visibility) -> ClaimStatus:
         """Hide how a claim ended, or that it is contended, if the client may not see that claim.
 
-        A ping may ask about any claim. Live claims are reported only to their own session, but tombstones and
-        contention are reported to every session.
+        A ping may ask about any claim. Live claims and marks are reported only to their own session, but tombstones
+        and contention are reported to every session.
         """
         record = self._claims.record(status.claim) or self._tombstones.for_claim(status.claim)
-        if status.phase != ClaimPhase.GONE or _is_visible(record, can_see):
+        if status.phase != ClaimPhase.GONE or status.cause == causes.MARKED or _is_visible(record, can_see):
             return status
         return ClaimStatus(status.claim, ClaimPhase.GONE, 0, 0, 0)
 

@@ -16,6 +16,7 @@ from ..wire.codec import encode
 from ..wire.results import ClaimStatus, Denied, Done, Failed, NotHeld, Released, Renewed, Result
 from .records import (
     ClaimRecord,
+    MarkRecord,
     NamespaceRecord,
     PinRecord,
     RegisterRecord,
@@ -80,6 +81,10 @@ def record_bytes(record: Any) -> int:
         for resource in record.resources:
             size += FRAME_BYTES + STRING_HEADER_BYTES * len(resource.path)
             text += "".join(resource.path)
+        return size + (len(text) if text.isascii() else len(text.encode()))
+    if kind is MarkRecord:  # less than the claim that it replaces, so no quota can refuse it (P15)
+        text = "".join((record.namespace, record.holder, record.owner, *record.path))
+        size = ROW_BYTES + len(record.data) + STRING_HEADER_BYTES * len(record.path)
         return size + (len(text) if text.isascii() else len(text.encode()))
     if kind is NamespaceRecord:
         return ROW_BYTES + _str_bytes(record.name)

@@ -13,9 +13,10 @@ from typing import IO, Any, Final, cast
 import cbor2
 
 from ..errors import Malformed
+from ..wire import versions
 from ..wire.codec import DECODER_OPTIONS, INT_MAX, from_list
 from ..wire.events import EventOrRun, is_readable
-from .records import RECORD_KINDS
+from .records import StateHeader, count_snapshot_tables
 from .timeline import ClockSample, SavedRing, parse_rows, parse_samples
 
 SavedIntervals = tuple[list[ClockSample], list[SavedRing]]
@@ -66,8 +67,9 @@ def read_snapshot(data: bytes | bytearray) -> tuple[Any, list[list[Any]], list[E
         raise
     except Exception as error:  # noqa: BLE001 - hostile input can make the decoder raise anything (P11)
         raise Malformed(f"invalid CBOR: {type(error).__name__}: {str(error)[:80]}") from None
-    if len(rows) != len(RECORD_KINDS):
-        raise Malformed(f"a snapshot must have a header and {len(RECORD_KINDS)} lists of records")
+    expected = count_snapshot_tables(header.version if isinstance(header, StateHeader) else versions.FIRST)
+    if len(rows) != expected:
+        raise Malformed(f"a snapshot must have a header and {expected} lists of records")
     try:
         events = _read_list(decoder)
     except Exception:  # noqa: BLE001 - as above

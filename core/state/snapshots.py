@@ -24,6 +24,7 @@ from ..wire.messages import BackupRequest, BackupResponse, FetchSnapshot, Snapsh
 from ..wire.requests import BackupChunk
 from ..wire.routing import to_gateway, to_learner
 from .machine import StateMachine
+from .records import count_snapshot_tables
 from .table import ChangeTracker
 from .timeline import SavedRing
 
@@ -134,13 +135,14 @@ def make_snapshot(state: StateMachine) -> SnapshotJob:
         slot, header = state.applied_upto, encode(state.header)
         events = state.history.after(0) if state.header.version >= versions.PERSISTENT_EVENTS else []
         log = state.intervals
+        table_count = count_snapshot_tables(state.header.version)
         has_intervals = state.header.version >= versions.INSPECTION and log.samples
         rings = [(ring.count, list(ring.rows)) for ring in log.rings]
         intervals = _encode_intervals(log.samples_to_primitives(), rings) if has_intervals else None
     finally:
         for encoder in encoders:
             encoder.table.changed = dict(encoder.changes)
-    yield from _pack(slot, header, encoders, events, intervals)
+    yield from _pack(slot, header, encoders[:table_count], events, intervals)
 
 
 def _pack(

@@ -81,16 +81,22 @@ class SpaceChecker:
         self._tombstones.make_room(owner, growth)
         # Claims without data may use a reserve beyond the quota: a client at its quota needs a lease in order to erase
         # its registers.
-        reserve = isinstance(operation, Claim) and not operation.data
+        reserve = isinstance(operation, Claim) and not operation.data and not operation.mark_ms
         return context.check_byte_quota(owner, growth, reserve=reserve)
 
     def _estimate_growth(self, operation: object) -> int:
         """Return an upper bound on the bytes that an operation adds to its key's usage."""
         owner = self._context.owner
         match operation:
+            case Claim(namespace, resources, once=True) if self._claims.marks.find_blocker(namespace, resources):
+                return 0  # a duplicate is recognized even at a full quota
             case Claim(namespace, resources, holder, data):
-                return record_bytes(
-                    ClaimRecord(0, namespace, resources, holder, data, 0, False, 0, 0, 0, 0, owner=owner)
+                records = [(resource,) for resource in resources] if operation.mark_ms else [resources]
+                return sum(
+                    [
+                        record_bytes(ClaimRecord(0, namespace, paths, holder, data, 0, False, 0, 0, 0, 0, owner=owner))
+                        for paths in records
+                    ]
                 )
             case Amend(number, replace_data=True, data=data) if number in self._claims.by_number:
                 return len(data) - len(self._claims.by_number[number].data)

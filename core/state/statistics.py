@@ -15,6 +15,7 @@ from ..wire.events import KINDS
 LOSS_CAUSES: Final = (
     causes.EXPIRED,
     causes.HELD_TOO_LONG,
+    causes.NO_PROGRESS,
     causes.UNPINNED,
     causes.SESSION_EXPIRED,
     causes.SESSION_ENDED,

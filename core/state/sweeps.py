@@ -20,7 +20,8 @@ class Sweeps(dict[Target, Sweep]):
     def find_deletion(self, claim: ClaimRecord) -> Sweep | None:
         """Return the forced deletion that covers a claim, if any."""
         if self:
-            targets: list[Target] = [(claim.namespace, item.path) for item in claim.resources if not claim.watermark]
+            resources = () if claim.watermark or claim.wants_permit else claim.resources  # these use no semaphore
+            targets: list[Target] = [(claim.namespace, item.path) for item in resources]
             for target in (*targets, claim.namespace):
                 if (sweep := self.get(target)) is not None and claim.claim <= sweep.last_claim:
                     return sweep

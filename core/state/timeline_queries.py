@@ -13,11 +13,13 @@ from typing import Final
 
 from .. import limits
 from ..bookkeeping import READY_PATH, Listing
+from ..permissions import find_job
 from ..wire.inspection import Activity, Bucket, Interval, Lane, ReadActivity, ReadTimeline, Scope, Timeline, TimeRange
 from ..wire.resources import Mode, overlaps
 from .access import Visibility, all_visible
 from .claims import Claims
 from .context import Key
+from .marks import as_lease
 from .paging import limit_by_paths
 from .records import ClaimRecord
 from .timeline import CLAIM, END, LOSSES, MODE, NAMESPACE, OUTCOME, PATH, START, TOKEN, IntervalLog, Row
@@ -147,9 +149,13 @@ class TimelineQueries:
         count_max = limits.TIMELINE_INTERVALS_MAX // lane_count
         queues = self._claims.queues.get(namespace)
         numbers, total = ([], 0) if queues is None else queues.first_claims_on(path, count_max)
+        current = self._find(numbers)
+        # A job asks the timeline when its `min_hold` began by the cluster's wall clock.
+        if find_job(path) and (mark := self._claims.marks.find(namespace, path)) is not None:
+            current.insert(0, as_lease(mark))
         rows = [
             row
-            for row in self._to_rows(self._find(numbers), path)
+            for row in self._to_rows(current, path)
             if row[START] <= time_range.end_ms and row[END] >= time_range.start_ms
         ]
         rows += reversed(ended)

@@ -16,6 +16,8 @@ EXPIRED: Final = "expired"
 """Its TTL elapsed."""
 HELD_TOO_LONG: Final = "held_too_long"
 """It reached its maximum hold time."""
+NO_PROGRESS: Final = "no_progress"
+"""Its client stopped renewing it, because its work made no progress."""
 UNPINNED: Final = "unpinned"
 """Its last pin was removed after its deadline had passed."""
 SESSION_EXPIRED: Final = "session_expired"
@@ -31,6 +33,12 @@ TAKEN_OVER: Final = "taken_over"
 RESTORED: Final = "restored"
 """The cluster was restored from a backup. The name stays blocked until the former holder is certain to have stopped."""
 
+REPORTABLE: Final = (EXPIRED, HELD_TOO_LONG, NO_PROGRESS)
+"""The losses that a holder can notice before the service does, since its own deadline is earlier."""
+
+# --- why a mark ended, unless it was released, broken, cancelled or dropped with its namespace ---
+ELAPSED: Final = "elapsed"
+
 # --- why a lease or a wait ended ---
 NAMESPACE_DROPPED: Final = "namespace_dropped"
 SEMAPHORE_DELETED: Final = "semaphore_deleted"
@@ -40,6 +48,10 @@ CANCELLED: Final = "cancelled"
 TIMED_OUT: Final = "timed_out"
 RIGHT_REVOKED: Final = "right_revoked"
 """Its key lost the right to hold one of its paths."""
+MARKED: Final = "marked"
+"""The claim has set its mark."""
+ALREADY_MARKED: Final = "already_marked"
+"""A `once` claim found its name marked."""
 FREE: Final = "free"
 """An observing claim found the path free."""
 HELD: Final = "held"

@@ -24,6 +24,7 @@ from .results import (
     EventPage,
     Failed,
     PathInfo,
+    Picked,
     Pong,
     RecordPage,
     RegisterInfo,
@@ -38,9 +39,15 @@ T = TypeVar("T")
 
 _VERSION_4_FAILURES: Final = ("state_full", "bytes_of_key")
 
+_VERSION_9_FAILURES: Final = ("marks_of_key", "marks_in_namespace", "marks_amended")
+
 
 def downgrade_for_client(message: Any, version: int | None) -> Any:
     """Downgrade a message for a client. `version` is the version that it announced, or None if it has not done so."""
+    if isinstance(message, Response) and (version or 0) < versions.MARKS:
+        match message.result:
+            case Failed(_, "", (details,)) as failed if details.kind in _VERSION_9_FAILURES:
+                message = replace(message, result=replace(failed, message=truncate_detail(format_reason(failed))))
     if isinstance(message, Response) and (version or 0) < versions.START_REVISION:
         match message.result:
             case EventPage(events, cursor, missed_upto, start) if start:
@@ -143,6 +150,7 @@ _CONVERTERS: Final[dict[type, Callable[[Any], Any]]] = {
     EventPage: lambda page: EventPage(_convert_all(page.events), page.cursor, page.missed_upto),
     ClaimStatus: _convert_claim_status,
     Pong: lambda pong: Pong(pong.expires_at_ms, _convert_all(pong.claims)) if pong.claims else pong,
+    Picked: lambda picked: Picked(picked.index, _convert_claim_status(picked.status)),
     Denied: _convert_denied,
     Failed: _convert_failed,
     Declined: _convert_declined,

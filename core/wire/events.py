@@ -45,10 +45,14 @@ KINDS = (
     "key_allowed",
     "key_revoked",
     "members_changed",
+    "marked",
+    "unmarked",
+    "marks_cleared",
 )
 """All event kinds. `cancelled` and `timed_out` end a waiting claim; `released`, `expired` and `broken` end a grant.
 `registers_purged` follows the `erased` events for registers that an operator erased without a lease. `unblocked`
-means that an operator ended a lock delay or a hold from a restore early."""
+means that an operator ended a lock delay or a hold from a restore early. `marked` and `unmarked` begin and end a mark,
+and `marks_cleared` follows the `unmarked` events for marks that an operator cleared by name."""
 
 AUDITED = (
     "broken",
@@ -65,6 +69,7 @@ AUDITED = (
     "key_allowed",
     "key_revoked",
     "members_changed",
+    "marks_cleared",
 )
 """Kinds caused by operations that require the manage or operate right. Nodes log them with the key's name."""
 

@@ -31,6 +31,7 @@ _PathFormat = Callable[[tuple[str, ...]], str]
 
 CAUSE_MESSAGES: Final = {
     causes.HELD_TOO_LONG: MAX_HOLD_REASON,
+    causes.NO_PROGRESS: "its work made no progress",
     causes.UNPINNED: UNPINNED_REASON,
     causes.SESSION_EXPIRED: "its session expired",
     causes.SESSION_ENDED: "an operator ended its session",
@@ -40,6 +41,7 @@ CAUSE_MESSAGES: Final = {
     causes.NAMESPACE_DROPPED: "its namespace was dropped",
     causes.SEMAPHORE_DELETED: "the semaphore was deleted",
     causes.RIGHT_REVOKED: "its key may no longer hold it",
+    causes.ALREADY_MARKED: "it is already marked",
     causes.FREE: FREE_REASON,
     causes.HELD: "it is held",
 }
@@ -56,6 +58,12 @@ _TEMPLATES: Final = {
     "sessions": "{a} sessions are open: no more are allowed",
     "claims": "there are {a} claims: no more are allowed",
     "claims_in_namespace": "there are {a} claims in namespace {name}: no more may be",
+    "marks": "there are {a} marks: no more are allowed; keep them for less time, or clear some with `lessor break`",
+    "marks_in_namespace": "namespace {name} has reached its limit of {a} claims, and {b} of them are marks; "
+    "keep marks for less time, or raise the limit",
+    "marks_of_key": "{name} has as many claims as its quota allows: {a}, and {b} of them are marks; "
+    "keep marks for less time, or raise the quota with `lessor keys allow --claims`",
+    "marks_amended": "a claim that is to become a mark cannot be shared or made smaller",
     "semaphores": "there are {a} semaphores: no more are allowed",
     "registers": "there are {a} registers: no more are allowed",
     "namespaces": "there are {a} namespaces: no more are allowed",

@@ -67,6 +67,7 @@ TRAITS: Final[dict[type, Traits]] = {
     c.Release:               Traits(v.FIRST,                Kind.WRITE,   Resend.BY_TOKEN, _N, _N, _Y, _N, _Y),
     c.Break:                 Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N),
     c.Unblock:               Traits(v.UNBLOCKING,           Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N),
+    c.ClearMarks:            Traits(v.MARKS,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _N, _Y, _N),
     c.Adopt:                 Traits(v.FIRST,                Kind.WRITE,   Resend.BY_TOKEN, _N, _N, _N, _N, _N),
     c.CreateSemaphore:       Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _Y, _N, _N, _Y, _N),
     c.UpdateSemaphore:       Traits(v.FIRST,                Kind.WRITE,   Resend.BY_NAME,  _Y, _N, _N, _Y, _N),
@@ -88,6 +89,7 @@ TRAITS: Final[dict[type, Traits]] = {
     c.ListClaims:            Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
     c.ListRecords:           Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
     c.ListTombstones:        Traits(v.UNBLOCKING,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
+    c.ListMarks:             Traits(v.MARKS,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
     c.ReadRegisters:         Traits(v.REGISTER_READS,       Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
     c.ReadEvents:            Traits(v.FIRST,                Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
     inspection.Search:       Traits(v.INSPECTION,           Kind.SCAN,    Resend.ALWAYS,   _N, _N, _N, _N, _N),
@@ -103,12 +105,13 @@ TRAITS: Final[dict[type, Traits]] = {
 OPTIONAL_FIELDS: Final[dict[type, dict[str, int]]] = {
     c.Claim: {"confirm_above_ms": v.CONFIRMED_GRANTS},
     c.Renew: {"session": v.HOLDER_IDENTITY, "attach": v.HOLDER_IDENTITY},
-    c.Release: {"session": v.HOLDER_IDENTITY, "attach": v.HOLDER_IDENTITY},
+    c.Release: {"session": v.HOLDER_IDENTITY, "attach": v.HOLDER_IDENTITY, "loss": v.REPORTED_LOSSES},
+    c.Cancel: {"loss": v.REPORTED_LOSSES},
     c.Amend: {"session": v.HOLDER_WRITES, "attach": v.HOLDER_WRITES},
     c.PutRegister: {"session": v.HOLDER_WRITES, "attach": v.HOLDER_WRITES},
     c.EraseRegister: {"session": v.HOLDER_WRITES, "attach": v.HOLDER_WRITES},
 }
-"""The fields that a client omits for an older cluster, with their state versions. Each is 0 when it is unused."""
+"""The fields that a client omits for an older cluster, with their state versions. An unused one is 0 or empty."""
 _FIELD_PAIRS: Final = {kind: tuple(fields.items()) for kind, fields in OPTIONAL_FIELDS.items()}  # faster to iterate
 
 
@@ -141,7 +144,8 @@ def downgrade(operation: c.Operation, version: int) -> c.Operation:
     if type(operation) is c.Transact:
         changes = {"steps": tuple([downgrade(step, version) for step in operation.steps])}
     else:
-        changes = {name: 0 for name, since in OPTIONAL_FIELDS.get(type(operation), {}).items() if since > version}
+        newer = [name for name, since in _FIELD_PAIRS.get(type(operation), ()) if since > version]
+        changes = {name: type(getattr(operation, name))() for name in newer}
     return replace(operation, **changes)
 
 
@@ -159,6 +163,16 @@ def has_unicode_name(operation: Any) -> bool:
             return not all(map(is_printable, getattr(operation, "path", ())))
 
 
+NEEDS_VERSION_9: Final = "this needs lessor 0.8.0 on every node; `lessor status` shows what they run"
+
+
+def needs_version_9(operation: c.Operation) -> bool:
+    """Return whether an older cluster rejects an operation, so that its caller learns why before any work runs."""
+    if isinstance(operation, c.Claim):
+        return operation.mark_ms > 0 or operation.any_of
+    return TRAITS[type(operation)].since == v.MARKS
+
+
 def required_version(operation: c.Operation, *, restricted: bool) -> int:
     """Return the lowest state version whose log may contain this operation. `restricted` is as in `Command`."""
     version = max(
@@ -174,6 +188,12 @@ def required_version(operation: c.Operation, *, restricted: bool) -> int:
             return max(version, v.BYTE_QUOTAS)
         case c.Amend() | c.EndSession() | c.DeleteSemaphore(force=True) if restricted:  # may affect others' leases
             return max(version, v.INDIRECT_RIGHTS)
+        case c.Claim(any_of=True):
+            return max(version, v.POOL_CLAIMS)
+        case c.Claim(mark_ms=mark_ms) if mark_ms:
+            return max(version, v.MARKS)
+        case c.Release(done=True):
+            return max(version, v.MARKS)
         case c.Claim(resources=resources) if resources[0].count == ALL_FREE:
             return max(version, v.RESIZABLE_SEMAPHORES)
         case inspection.Search(users_only=True):

@@ -11,6 +11,7 @@ from .. import limits
 from ..errors import BadRequest
 from ..text import hide_keys
 from .access import ALL_NAMESPACES, UNCHANGED, Allow, Grant, ListKeys, Quota, Revoke, Right
+from .causes import REPORTABLE
 from .codec import INT_MAX, encode
 from .commands import (
     ANY_VERSION,
@@ -24,6 +25,7 @@ from .commands import (
     Cancel,
     Check,
     Claim,
+    ClearMarks,
     CloseSession,
     CreateNamespace,
     CreateSemaphore,
@@ -37,6 +39,7 @@ from .commands import (
     HeldBy,
     KeepAlive,
     ListClaims,
+    ListMarks,
     ListRecords,
     ListTombstones,
     NamespaceConfig,
@@ -77,7 +80,11 @@ def check_operation(operation: Operation) -> None:
     match operation:
         case Claim():
             _check_claim(operation)
-        case Release() | Adopt() | Validate():
+        case Release():
+            _check_number("token", operation.token)
+            if operation.loss:
+                _check_choice("loss", operation.loss, REPORTABLE)
+        case Adopt() | Validate():
             _check_number("token", operation.token)
         case Renew():
             _check_number("token", operation.token)
@@ -112,8 +119,10 @@ def check_operation(operation: Operation) -> None:
             _check_range("the number of requests", len(numbers), 1, limits.REQUESTS_PER_WITHDRAWAL_MAX)
             for number in numbers:
                 _check_range("a request number", number, 1, INT_MAX - 1)
-        case Cancel(claim):
+        case Cancel(claim, loss):
             _check_number("claim", claim)
+            if loss:
+                _check_choice("loss", loss, REPORTABLE)
         case Amend(claim, count, _, wait_ms, _, data):
             _check_number("claim", claim)
             if count != KEEP:
@@ -142,6 +151,11 @@ def check_operation(operation: Operation) -> None:
         case ListTombstones(namespace, path, after):
             _check_optional_location(namespace, path)
             _check_number("tombstone", after)
+        case ListMarks(namespace, path, below, after, limit):
+            check_flag("below", below)
+            (_check_optional_location if below else _check_location)(namespace, path)
+            _check_number("token", after)
+            _check_range("page size", limit, 0, limits.LIST_PAGE_MAX)
         case ReadRegisters(namespace, path, with_data, after, numbers):
             _check_optional_location(namespace, path)
             check_flag("data", with_data)
@@ -257,6 +271,10 @@ def _check_operation_on_path(operation: Any) -> None:
             _check_number("register", after)
             if below and version != ANY_VERSION:
                 raise BadRequest("a version can be given only for a single register, not for all under a path")
+        case ClearMarks(_, _, below, reason, upto):
+            check_flag("below", below)
+            _check_text("a reason", reason, limits.DESCRIPTION_BYTES_MAX)
+            _check_number("token", upto)
         case HeldBy(_, _, holder):
             check_holder(holder)
         case RegisterHasVersion(_, _, version):
@@ -296,6 +314,27 @@ def _check_claim(claim: Claim) -> None:
     if claim.max_hold_ms:
         _check_duration("maximum hold", claim.max_hold_ms, limits.TTL_MS_MIN, limits.MAX_HOLD_MS_MAX)
     _check_number("chain", claim.chain)
+    if claim.mark_ms or claim.once:
+        _check_mark(claim)
+    if claim.any_of and (claim.wait_ms or claim.mark_ms or any(item.mode != WRITE for item in claim.resources)):
+        raise BadRequest("a claim for any one of its names must be exclusive, and can neither wait nor leave a mark")
+
+
+def _check_mark(claim: Claim) -> None:
+    _check_duration("the duration of a mark", claim.mark_ms, limits.TTL_MS_MIN, limits.MARK_MS_MAX)
+    first, paths = claim.resources[0], dict.fromkeys(resource.path for resource in claim.resources)
+    if () in paths or len(paths) < len(claim.resources):
+        raise BadRequest("the name of a mark must not be empty or repeated")
+    if claim.once:
+        if len(paths) > 1 or first.mode != WRITE:
+            raise BadRequest("only an exclusive lease on one name can become a mark")
+    elif claim.ttl_ms or claim.max_hold_ms:
+        raise BadRequest("a mark has no TTL and no maximum hold, because nobody holds it")
+    elif first.mode == Mode.COUNT:
+        if len(paths) > 1 or first.count > first.limit:
+            raise BadRequest("a claim for a permit must have one name, a count and a limit")
+    elif claim.wait_ms or any(resource.mode != WRITE for resource in claim.resources):
+        raise BadRequest("a claim that marks whole names must be exclusive, and cannot wait")
 
 
 def check_resource(resource: Resource) -> None:

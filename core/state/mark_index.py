@@ -1,0 +1,108 @@
+"""The marks of one namespace by name, and the claims that wait for permits.
+
+Marks are kept out of the trie in `queues`. They concern only their exact name, and a trie node would double their cost.
+"""
+
+import bisect
+from collections import OrderedDict
+from itertools import islice, takewhile
+from operator import attrgetter
+from typing import Final
+
+from .. import limits
+from ..wire.resources import Resource
+from .records import MarkRecord
+
+_by_end: Final = attrgetter("ends_at_ms", "token")
+
+
+class Window:
+    """The sliding window of a rate limit: the permits on one name, and its queue.
+
+    It stores no limit. Each claim brings its own, so a deploy can change it.
+    """
+
+    __slots__ = ("permits", "units", "waiting", "waiting_units")
+
+    def __init__(self) -> None:
+        self.permits: list[MarkRecord] = []  # in the order in which they end
+        self.units = 0
+        self.waiting: OrderedDict[int, None] = OrderedDict()
+        self.waiting_units = 0
+
+    def is_ready(self, claim: int, resource: Resource) -> bool:
+        """Return whether a claim fits, and no earlier one is waiting (P7, P16). It does not have to be queued."""
+        return next(iter(self.waiting), claim) == claim and self.units + resource.count <= resource.limit
+
+    def count_ahead(self, claim: int, count_max: int) -> int:
+        return len(list(takewhile(claim.__gt__, islice(self.waiting, count_max))))
+
+    def estimate_ready_ms(self, resource: Resource, duration_ms: int, now_ms: int) -> int:
+        """Return when a new claim would fit, on the lease clock.
+
+        That is exact if nobody is waiting, unless more than `PERMITS_SCANNED_MAX` permits have to end first. Waiters
+        are assumed to have the same limit and duration, and to use every unit as soon as it is free.
+        """
+        windows, last_unit = divmod(self.waiting_units + resource.count - 1, resource.limit)
+        excess, ready_ms = self.units + last_unit + 1 - resource.limit, now_ms
+        for permit in islice(self.permits, limits.PERMITS_SCANNED_MAX):
+            if excess <= 0:
+                break
+            excess, ready_ms = excess - permit.units, permit.ends_at_ms
+        if excess > 0:  # each permit has at least one unit, so this is late enough
+            ready_ms = self.permits[min(len(self.permits), limits.PERMITS_SCANNED_MAX + excess) - 1].ends_at_ms
+        return ready_ms + windows * duration_ms
+
+
+class MarkIndex:
+    """A name has at most one mark on the whole of it and, independently of that, any number of permits."""
+
+    def __init__(self, namespace: str) -> None:
+        self.namespace = namespace
+        self.by_token: dict[int, MarkRecord] = {}  # oldest first
+        self.names: dict[tuple[str, ...], MarkRecord] = {}
+        self.windows: dict[tuple[str, ...], Window] = {}
+
+    def is_empty(self) -> bool:
+        return not (self.names or self.windows)
+
+    def add(self, mark: MarkRecord) -> None:
+        self.by_token[mark.token] = mark
+        if mark.units:
+            window = self._ensure_window(mark.path)
+            window.units += mark.units
+            bisect.insort(window.permits, mark, key=_by_end)
+        else:
+            self.names[mark.path] = mark
+
+    def remove(self, mark: MarkRecord) -> None:
+        del self.by_token[mark.token]
+        if mark.units:
+            window = self.windows[mark.path]
+            window.units -= mark.units
+            del window.permits[bisect.bisect_left(window.permits, _by_end(mark), key=_by_end)]
+            self._drop_if_idle(mark.path)
+        else:
+            del self.names[mark.path]
+
+    def enqueue(self, claim: int, resource: Resource) -> None:
+        window = self._ensure_window(resource.path)
+        window.waiting[claim] = None
+        window.waiting_units += resource.count
+
+    def dequeue(self, claim: int, resource: Resource) -> None:
+        window = self.windows[resource.path]
+        del window.waiting[claim]
+        window.waiting_units -= resource.count
+        self._drop_if_idle(resource.path)
+
+    def _ensure_window(self, path: tuple[str, ...]) -> Window:
+        window = self.windows.get(path)
+        if window is None:
+            window = self.windows[path] = Window()
+        return window
+
+    def _drop_if_idle(self, path: tuple[str, ...]) -> None:
+        window = self.windows[path]
+        if not (window.permits or window.waiting):
+            del self.windows[path]

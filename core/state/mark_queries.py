@@ -1,0 +1,67 @@
+"""Lists and counts marks, in pages whose cost is bounded (P10 in docs/guarantees.md)."""
+
+from itertools import islice
+
+from .. import limits
+from ..wire.commands import ListMarks
+from ..wire.results import MarkInfo, MarkPage
+from .access import Visibility, all_visible
+from .marks import Marks
+from .records import MarkRecord
+from .size import record_bytes
+from .work import ROW_COST, Meter
+
+
+def list_marks(marks: Marks, query: ListMarks, can_see: Visibility, meter: Meter) -> MarkPage:
+    if not query.below:
+        page = _describe_name(marks, query)
+    elif (
+        not (query.limit or query.path or query.after) and (count := _look_up_count(marks, query, can_see)) is not None
+    ):
+        page = MarkPage((), count, 0)
+    else:
+        page = _scan(marks, query, can_see, meter)
+    meter.work += ROW_COST * len(page.marks)
+    return page
+
+
+def _describe_name(marks: Marks, query: ListMarks) -> MarkPage:
+    window = marks.window(query.namespace, query.path)
+    count = len(window.permits) + (marks.find(query.namespace, query.path) is not None)
+    rows: list[MarkInfo] = []
+    size = 0
+    for mark in marks.list_on(query.namespace, query.path, query.limit):
+        if size < limits.PAGE_BYTES_FOR_CLIENTS:
+            rows.append(_describe(mark))
+            size += record_bytes(mark)
+    return MarkPage(tuple(rows), count, 0, window.units, len(window.waiting))
+
+
+def _look_up_count(marks: Marks, query: ListMarks, can_see: Visibility) -> int | None:
+    """Return the number of marks in one or all namespaces, unless some may be hidden from the client."""
+    if not query.namespace:
+        return len(marks) if can_see is all_visible else None
+    return marks.count_in(query.namespace) if can_see(query.namespace, ()) else None
+
+
+def _scan(marks: Marks, query: ListMarks, can_see: Visibility, meter: Meter) -> MarkPage:
+    tokens, depth = marks.numbers_after(query.after), len(query.path)
+    rows: list[MarkInfo] = []
+    count = size = token = 0
+    for token in islice(tokens, limits.LIST_SEARCH_MAX):
+        meter.work += 1
+        mark = marks.record(token)
+        if mark is None or query.namespace not in ("", mark.namespace) or mark.path[:depth] != query.path:
+            continue
+        if can_see(mark.namespace, mark.path):
+            count += 1
+            if query.limit:
+                rows.append(_describe(mark))
+                size += record_bytes(mark)
+                if len(rows) >= query.limit or size >= limits.PAGE_BYTES_FOR_CLIENTS:
+                    break
+    return MarkPage(tuple(rows), count, token if next(tokens, 0) else 0)
+
+
+def _describe(mark: MarkRecord) -> MarkInfo:
+    return MarkInfo(mark.token, mark.namespace, mark.path, mark.units, mark.since_ms, mark.ends_at_ms, mark.holder)

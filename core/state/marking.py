@@ -1,0 +1,118 @@
+"""The commands that set and clear marks. See `marks` for the table, and `Claim` for the three ways to ask for one.
+
+Labels such as P15 refer to docs/guarantees.md.
+"""
+
+from .. import limits
+from ..wire import causes
+from ..wire.commands import Claim, ClearMarks
+from ..wire.resources import COUNT
+from ..wire.results import GONE, TOO_MANY, ClaimStatus, Purged, Result, Throttled
+from .claims import Claims, deny_for_mark
+from .context import Context, failed
+from .namespaces import Namespaces
+from .pins import Pins
+from .records import ClaimRecord, MarkRecord
+from .sessions import Session
+from .tombstones import Tombstones
+
+
+class Marking:
+    def __init__(
+        self, context: Context, claims: Claims, namespaces: Namespaces, tombstones: Tombstones, pins: Pins
+    ) -> None:
+        self._context = context
+        self._claims = claims
+        self._marks = claims.marks
+        self._namespaces = namespaces
+        self._tombstones = tombstones
+        self._pins = pins
+
+    def claim(self, operation: Claim, session: Session, *, strict: bool) -> Result:
+        """Handle a claim that asks for a mark. Every limit is checked now, before any work runs (P15)."""
+        if operation.once and (mark := self._marks.find_blocker(operation.namespace, operation.resources)):
+            return ClaimStatus(0, GONE, mark.token, mark.ends_at_ms, 0, cause=causes.ALREADY_MARKED)
+        if len(self._marks) + len(operation.resources) > limits.MARKS_MAX:
+            return failed(TOO_MANY, "marks", limits.MARKS_MAX)
+        if operation.once:
+            return self._claims.claim(operation, session, strict=strict)
+        config = self._namespaces.config(operation.namespace)
+        if (refusal := self._claims.check_claim(operation, config, strict)) is not None:
+            return refusal
+        claim = ClaimRecord(
+            claim=self._context.header.last_claim + 1,
+            namespace=operation.namespace,
+            resources=operation.resources,
+            holder=operation.holder,
+            data=operation.data,
+            session=session.record.session,
+            detached=False,
+            ttl_ms=0,
+            since_ms=self._context.clock_ms,
+            token=0,
+            ends_at_ms=0,
+            owner=self._context.owner,
+            mark_ms=operation.mark_ms,
+        )
+        if operation.resources[0].mode != COUNT:
+            return self._check_names(claim) or self._set(claim)
+        if self._claims.can_have_permit(claim):
+            return self._set(claim)
+        return self._claims.enqueue(claim, operation.wait_ms) if operation.wait_ms else self._throttle(claim)
+
+    def _check_names(self, claim: ClaimRecord) -> Result | None:
+        """Return a refusal if any of these exact names is marked, held or awaited."""
+        if (mark := self._marks.find_blocker(claim.namespace, claim.resources)) is not None:
+            return deny_for_mark(mark)
+        queues = self._claims.queues.get(claim.namespace)
+        for resource in claim.resources:
+            if queues is not None and queues.is_claimed(resource.path):
+                return self._claims.deny(queues, claim.namespace, claim.claim, (resource,))
+        return None
+
+    def _set(self, claim: ClaimRecord) -> ClaimStatus:
+        self._context.header.last_claim = claim.claim
+        first, *_ = [self._marks.add(claim, resource) for resource in claim.resources]
+        return ClaimStatus(claim.claim, GONE, first.token, first.ends_at_ms, 0, cause=causes.MARKED)
+
+    def _throttle(self, claim: ClaimRecord) -> Throttled:
+        (resource,), now_ms = claim.resources, self._context.clock_ms
+        ready_ms = self._marks.window(claim.namespace, resource.path).estimate_ready_ms(resource, claim.mark_ms, now_ms)
+        wait_ms = max(ready_ms, self._tombstones.all_blocked_until_ms) - now_ms
+        return Throttled(min(max(1, wait_ms), limits.MARK_MS_MAX))
+
+    def complete(self, lease: ClaimRecord) -> None:
+        """Mark the name of a lease that is about to be released, so that it is never free in between (P15)."""
+        (resource,) = lease.resources
+        self._marks.add(lease, resource)
+        self._claims.dismiss_duplicates(lease.namespace, resource.path)
+
+    def handle_deadline(self, token: int) -> None:
+        """End a mark whose time is up. A pin keeps a name marked, as it keeps one held."""
+        mark = self._marks.record(token)
+        if mark is not None and (mark.units or not self._pins.get_entities(mark.namespace, mark.path)):
+            self._claims.end_mark(mark, causes.ELAPSED)
+
+    def clear(self, operation: ClearMarks) -> Purged:
+        """Clear the next batch of the marks on a name, or on and below a path."""
+        namespace, path = operation.namespace, operation.path
+        upto = operation.upto or self._context.header.last_token
+        marks, cursor = self._find_to_clear(operation, upto)
+        for mark in marks:
+            self._claims.end_mark(mark, causes.BROKEN, operation.reason)
+        if marks:
+            self._context.emit("marks_cleared", namespace=namespace, path=path)
+        return Purged(len(marks), cursor)
+
+    def _find_to_clear(self, operation: ClearMarks, upto: int) -> tuple[list[MarkRecord], int]:
+        """Search from the newest mark down, so that the search ends however fast new ones are set."""
+        namespace, path = operation.namespace, operation.path
+        if not operation.below and len(self._marks.window(namespace, path).permits) < limits.CLEAR_MARKS_MAX:
+            return [m for m in self._marks.list_on(namespace, path, limits.CLEAR_MARKS_MAX) if m.token <= upto], 0
+        matches: list[MarkRecord] = []
+        for scanned, mark in enumerate(self._marks.records_down_from(upto)):
+            if scanned >= limits.PURGE_SEARCH_MAX or len(matches) >= limits.CLEAR_MARKS_MAX:
+                return matches, mark.token
+            if mark.namespace == namespace and (mark.path[: len(path)] if operation.below else mark.path) == path:
+                matches.append(mark)
+        return matches, 0

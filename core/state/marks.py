@@ -1,0 +1,180 @@
+"""The table of marks. A mark occupies a name, or units of it, until a time, and nobody holds or renews it.
+
+A mark on units is a *permit*. The commands that set and clear marks are in `marking`, and the design is in
+docs/decisions/0019-marks.md. Labels such as P14 refer to docs/guarantees.md.
+"""
+
+import bisect
+from collections import Counter
+from collections.abc import Iterator
+from itertools import islice
+from typing import Final
+
+from .. import limits
+from ..wire.resources import COUNT, Resource
+from .context import Context
+from .deadlines import MARK_ENDS, Deadlines
+from .mark_index import MarkIndex, Window
+from .namespaces import Namespaces
+from .paging import numbers_after
+from .records import ClaimRecord, MarkRecord
+from .sessions import adjust_count
+
+_IDLE: Final = Window()
+
+
+class Marks:
+    """All marks. Each is identified by a token that no lease has had, so a late release cannot clear it (P6)."""
+
+    def __init__(self, context: Context, deadlines: Deadlines, namespaces: Namespaces) -> None:
+        self.changed: dict[int, None] = {}
+        self.by_token: dict[int, MarkRecord] = {}  # oldest first
+        self.by_namespace: dict[str, MarkIndex] = {}
+        self.count_by_owner: Counter[str] = Counter()
+        self._by_claim: dict[int, list[MarkRecord]] = {}  # only those that their session can withdraw
+        self._tokens: list[int] = []  # sorted, for pagination; may include ended marks
+        self._context = context
+        self._deadlines = deadlines
+        self._namespaces = namespaces
+
+    def __len__(self) -> int:
+        return len(self.by_token)
+
+    # --- updates -----------------------------------------------------------------------------------------------------
+
+    def add(self, claim: ClaimRecord, resource: Resource) -> MarkRecord:
+        """Set the mark that a claim has asked for. It takes no more space than the claim."""
+        header, was_lease = self._context.header, claim.token > 0
+        header.last_token += 1
+        mark = MarkRecord(
+            token=header.last_token,
+            namespace=claim.namespace,
+            path=resource.path,
+            units=resource.count,
+            since_ms=header.clock_ms,
+            ends_at_ms=header.clock_ms + claim.mark_ms,
+            holder=claim.holder,
+            data=b"" if was_lease else claim.data,
+            claim=claim.claim,
+            session=0 if was_lease else claim.session,
+            owner=claim.owner,
+        )
+        self.insert(mark)
+        self.changed[mark.token] = None
+        self._context.emit_claim("marked", as_lease(mark), mark.ends_at_ms)
+        return mark
+
+    def insert(self, mark: MarkRecord) -> None:
+        """Add a record. Its token must be higher than all previous ones."""
+        index = self.by_namespace.get(mark.namespace) or self._add_index(mark.namespace)
+        mark.namespace = index.namespace  # share one string
+        index.add(mark)
+        self.by_token[mark.token] = mark
+        self._tokens.append(mark.token)
+        if mark.session:
+            self._by_claim.setdefault(mark.claim, []).append(mark)
+        if mark.owner:
+            adjust_count(self.count_by_owner, mark.owner, 1)
+        self._namespaces.adjust_claim_count(mark.namespace, 1)
+        self._context.size.add(mark)
+        self._deadlines.add(mark.ends_at_ms, MARK_ENDS, mark.token)
+
+    def remove(self, mark: MarkRecord, cause: str, reason: str) -> None:
+        """Delete a mark. That is never a loss, so it leaves no tombstone and no interval (P14)."""
+        self.by_namespace[mark.namespace].remove(mark)
+        self._drop_index_if_empty(mark.namespace)
+        del self.by_token[mark.token]
+        if len(self._tokens) > 2 * len(self.by_token) + limits.STALE_ENTRIES_MIN:
+            self._tokens = list(self.by_token)
+        if mark.session and (others := [other for other in self._by_claim.pop(mark.claim) if other is not mark]):
+            self._by_claim[mark.claim] = others
+        if mark.owner:
+            adjust_count(self.count_by_owner, mark.owner, -1)
+        self._namespaces.adjust_claim_count(mark.namespace, -1)
+        self._context.size.remove(mark)
+        self.changed[mark.token] = None
+        self._context.emit_claim("unmarked", as_lease(mark), 0, cause, reason)
+
+    def enqueue(self, claim: ClaimRecord) -> None:
+        """Queue a claim for a permit."""
+        index = self.by_namespace.get(claim.namespace) or self._add_index(claim.namespace)
+        index.enqueue(claim.claim, claim.resources[0])
+
+    def dequeue(self, claim: ClaimRecord) -> None:
+        self.by_namespace[claim.namespace].dequeue(claim.claim, claim.resources[0])
+        self._drop_index_if_empty(claim.namespace)
+
+    def on_unpinned(self, namespace: str, path: tuple[str, ...]) -> None:
+        """Schedule the end of a mark that only a pin has kept."""
+        if (mark := self.find(namespace, path)) is not None and mark.ends_at_ms <= self._context.clock_ms:
+            self._deadlines.add(mark.ends_at_ms, MARK_ENDS, mark.token)
+
+    def _add_index(self, namespace: str) -> MarkIndex:
+        index = self.by_namespace[namespace] = MarkIndex(namespace)
+        return index
+
+    def _drop_index_if_empty(self, namespace: str) -> None:
+        if self.by_namespace[namespace].is_empty():
+            del self.by_namespace[namespace]
+
+    # --- lookups -----------------------------------------------------------------------------------------------------
+
+    def find(self, namespace: str, path: tuple[str, ...]) -> MarkRecord | None:
+        """Return the mark on the whole of this exact name."""
+        index = self.by_namespace.get(namespace)
+        return None if index is None else index.names.get(path)
+
+    def find_blocker(self, namespace: str, resources: tuple[Resource, ...]) -> MarkRecord | None:
+        """Return the first mark that keeps these resources from being granted."""
+        if (index := self.by_namespace.get(namespace)) is not None:
+            for resource in resources:
+                if resource.path in index.names:
+                    return index.names[resource.path]
+        return None
+
+    def count_in(self, namespace: str) -> int:
+        index = self.by_namespace.get(namespace)
+        return 0 if index is None else len(index.by_token)
+
+    def window(self, namespace: str, path: tuple[str, ...]) -> Window:
+        """Return a name's permits and their queue, which the caller must not change."""
+        index = self.by_namespace.get(namespace)
+        return _IDLE if index is None else index.windows.get(path, _IDLE)
+
+    def list_on(self, namespace: str, path: tuple[str, ...], count_max: int) -> list[MarkRecord]:
+        """Return the mark on this exact name, followed by the permits that end first."""
+        permits = self.window(namespace, path).permits[:count_max]
+        return list(islice(filter(None, (self.find(namespace, path), *permits)), count_max))
+
+    def list_oldest(self, namespace: str, count_max: int) -> list[MarkRecord]:
+        index = self.by_namespace.get(namespace)
+        return [] if index is None else list(islice(index.by_token.values(), count_max))
+
+    def list_set_by(self, claim: int, session: int) -> list[MarkRecord]:
+        """Return the marks that a session's claim has set without ever being a lease."""
+        return [mark for mark in self._by_claim.get(claim, ()) if mark.session == session]
+
+    def numbers_after(self, token: int) -> Iterator[int]:
+        """Yield the tokens above `token` in ascending order. Some may belong to ended marks."""
+        return numbers_after(self._tokens, token)
+
+    def records_down_from(self, token: int) -> Iterator[MarkRecord]:
+        """Yield the marks up to `token`, newest first."""
+        positions = reversed(range(bisect.bisect_right(self._tokens, token)))
+        return filter(None, map(self.by_token.get, map(self._tokens.__getitem__, positions)))
+
+    def record(self, token: int) -> MarkRecord | None:
+        return self.by_token.get(token)
+
+    def records(self) -> list[MarkRecord]:
+        """Return all marks, sorted by token."""
+        return list(self.by_token.values())
+
+
+def as_lease(mark: MarkRecord) -> ClaimRecord:
+    """Return a mark in the shape of a detached lease, which events, rights and clients of every release understand."""
+    resources = (Resource(mark.path, COUNT, mark.units) if mark.units else Resource(mark.path),)
+    timing = mark.ends_at_ms - mark.since_ms, mark.since_ms
+    return ClaimRecord(
+        mark.claim, mark.namespace, resources, mark.holder, mark.data, 0, True, *timing, mark.token, mark.ends_at_ms
+    )
