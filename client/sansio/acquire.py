@@ -17,18 +17,38 @@ from operator import attrgetter
 from ...core import limits
 from ...core.errors import LessorError
 from ...core.text import format_name
-from ...core.wire import versions
+from ...core.wire import causes, versions
 from ...core.wire.commands import FOREVER, Cancel, Claim, Ping, Release
 from ...core.wire.inspection import ListBlockers
-from ...core.wire.reasons import format_reason
+from ...core.wire.reasons import format_cause, format_reason
 from ...core.wire.resources import OBSERVE
-from ...core.wire.results import FREE_REASON, GONE, HELD, Blockers, Cancelled, ClaimStatus, NotHeld, Pong, Renewed
+from ...core.wire.results import (
+    FREE_REASON,
+    GONE,
+    HELD,
+    Blockers,
+    Cancelled,
+    ClaimStatus,
+    NotHeld,
+    Picked,
+    Pong,
+    Renewed,
+)
 from ..errors import AcquireTimeout, ClientClosed, DirectoryUnusable, Unavailable, to_error
 from ..states import LeaseState, Loss
 from .calls import Callback, ResultOrError, ignore_result
 from .causes import QUEUED, describe_blockers
 from .held_leases import HeldLeases
-from .records import Acquire, AcquireCallback, AcquireResult, LeaseRecord, LeaseTerms, Waiting, record_from_grant
+from .records import (
+    Acquire,
+    AcquireCallback,
+    AcquireResult,
+    LeaseRecord,
+    LeaseTerms,
+    Waiting,
+    outlives_close,
+    record_from_grant,
+)
 from .requests import RequestTable
 from .session import CLOSED, RETRYABLE, SessionManager
 
@@ -186,8 +206,7 @@ class AcquireTable:
         for acquire in self.list_pending():
             if acquire.call is not None:
                 self._session.withdraw_request(acquire.call, on_done=lambda: None)
-            if acquire.claim and acquire.operation.detached:
-                # A detached claim that is granted before the session closes would outlive it.
+            if acquire.claim and outlives_close(acquire.operation):
                 self._session.call(Cancel(acquire.claim), on_done=ignore_result, deadline_ms=deadline_ms)
             indefinite = (
                 bool(acquire.claim) or acquire.may_have_orphan or (acquire.call is not None and acquire.call.indefinite)
@@ -247,8 +266,12 @@ class AcquireTable:
             acquire.call.useful_until_ms, acquire.call.give_up = acquire.deadline_ms, lambda: self._time_out(acquire)
 
     def _on_claim_response(self, acquire: Acquire, result: ResultOrError) -> None:
+        if isinstance(result, Picked):
+            acquire.picked, result = result.index, result.status
         if isinstance(result, ClaimStatus):
-            if result.phase == GONE:
+            if result.phase == GONE and acquire.operation.mark_ms:
+                self._on_marked(acquire, result)
+            elif result.phase == GONE:
                 # Only observers get here: either the name is free, or the claim was not allowed to wait.
                 self._finish(acquire, replace(result, reason=format_reason(result)))
             elif acquire.finished or acquire.withdrawing:
@@ -295,6 +318,8 @@ class AcquireTable:
                 # The session is alive and the claim has no timeout, so the name must have become free, even if the
                 # notice that said so was lost.
                 self._finish(acquire, replace(status, reason=FREE_REASON))
+            elif acquire.operation.mark_ms and format_reason(status) == format_cause(_mark_cause(acquire), ""):
+                self._on_marked(acquire, status)
             elif acquire.withdrawing or (
                 acquire.deadline_ms is not None and self._timers.now_ms >= acquire.deadline_ms
             ):
@@ -303,6 +328,13 @@ class AcquireTable:
                 self._enqueue(acquire)  # removed by someone else before its deadline
         else:
             acquire.waiters_ahead = status.waiters_ahead
+
+    def _on_marked(self, acquire: Acquire, status: ClaimStatus) -> None:
+        """Finish a claim that has set its mark or, with `once`, found one."""
+        if (acquire.finished or acquire.withdrawing) and not acquire.operation.once:
+            self._withdraw_claim(acquire, status.claim)
+        else:
+            self._finish(acquire, replace(status, cause=_mark_cause(acquire)))
 
     def _poll_claim(self, claim: int) -> None:
         """Poll one claim now, without waiting for the regular pings to reach it."""
@@ -434,6 +466,11 @@ def _timeout_error(acquire: Acquire, *, indefinite: bool) -> LessorError:
     cause = acquire.blocked_by or (QUEUED if acquire.waiters_ahead else "")
     text = f"{_format_name(acquire)} was not granted in time{outage or (cause and f': {cause}')}"
     return AcquireTimeout(text, indefinite=indefinite)
+
+
+def _mark_cause(acquire: Acquire) -> str:
+    """Return how a claim for a mark succeeds. A node that has missed the client's `Announce` sends only its text."""
+    return causes.ALREADY_MARKED if acquire.operation.once else causes.MARKED
 
 
 _get_due_ms = attrgetter("ask_at_ms")

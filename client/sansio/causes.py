@@ -81,6 +81,11 @@ def describe_blockers(result: Blockers, claim: Claim, endpoints: Sequence[str]) 
             return f"a lock delay blocks {name} since the lease of {tombstone.holder!r} ended", True
         if blocker.reason == "capacity":
             return f"the semaphore {name} has {blocker.units} of its {blocker.limit} units in use", False
+        if blocker.reason == "rate_limit":
+            return f"{blocker.units} of the {blocker.limit} permits of {name} are in use", False
+        if blocker.reason == "marked":
+            show = format_command("show", blocker.path, namespace=claim.namespace, endpoints=",".join(endpoints))
+            return f"{name} has a mark, which {blocker.claims[0].holder!r} set; see `{show}`", True
         for other in blocker.claims:
             if other.token:
                 pins = f", and pinned by {blocker.pins[0]!r}" if blocker.pins else ""

@@ -11,13 +11,14 @@ Invariants:
 """
 
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Final
 
 from ...core import limits
 from ...core.errors import BadRequest
 from ...core.wire import causes, versions
 from ...core.wire.codec import INT_MAX
-from ...core.wire.commands import Cancel, Release, RenewMany, Validate
+from ...core.wire.commands import Cancel, RenewMany, Validate
 from ...core.wire.events import KINDS
 from ...core.wire.reasons import format_reason
 from ...core.wire.results import (
@@ -37,6 +38,7 @@ from .calls import ResultCallback, ResultOrError, ignore_result
 from .records import LeaseRecord
 from .renewal_groups import EARLY_RENEWAL_DIVISOR, group_renewals
 from .requests import RequestTable
+from .resting_leases import RestingLeases, can_rest
 from .session import RETRYABLE, SessionManager
 
 NOT_HELD = "the service reports that it is no longer held"
@@ -44,6 +46,7 @@ NOT_HELD = "the service reports that it is no longer held"
 LOSS_BY_CAUSE: Final = {
     causes.EXPIRED: Loss.EXPIRED,
     causes.HELD_TOO_LONG: Loss.MAX_HOLD,
+    causes.NO_PROGRESS: Loss.NO_PROGRESS,
     causes.UNPINNED: Loss.EXPIRED,
     causes.SESSION_EXPIRED: Loss.EXPIRED,
     causes.SESSION_ENDED: Loss.BROKEN,
@@ -97,6 +100,8 @@ class HeldLeases:
         self._session = session
         self._random = random
         self._in_doubt: dict[int, LeaseRecord] = {}
+        self._active: dict[LeaseRecord, None] = {}  # the leases that a tick visits
+        self._resting = RestingLeases(self.held)
         self._suspended_at_ms = -1
         self._check_at_ms = 0  # ticks before this time can skip the leases
 
@@ -123,7 +128,9 @@ class HeldLeases:
         lease.renewed_ms = lease.progress_at_ms = now_ms
         lease.hold_until_ms = now_ms + max_hold_ms if max_hold_ms else 0
         lease.progress_ms = progress_ms
+        lease.may_rest = not lease.auto_renew
         self.held[lease.token] = lease
+        self._active[lease] = None
         self._plan_renewal([lease])
         self.schedule_wake(lease)
 
@@ -161,6 +168,11 @@ class HeldLeases:
         # Compute the deadline only once: this runs for every lease.
         granted_until_ms = self._granted_until_ms(lease)
         wake_ms = _safe_until_ms(lease, granted_until_ms)
+        if lease.may_rest and not lease.has_ended:
+            if can_rest(lease):
+                self._rest(lease, wake_ms)
+                return
+            self._active[lease] = None
         if lease.in_doubt:
             self._timers.wake_by(wake_ms)
             self._check_at_ms = 0
@@ -176,6 +188,16 @@ class HeldLeases:
         is_routine = is_on_schedule and lease.state is LeaseState.HELD and lease.keeper_deadline is None
         self._check_at_ms = min(self._check_at_ms, wake_ms) if is_routine else 0
 
+    def _rest(self, lease: LeaseRecord, until_ms: int) -> None:
+        if lease in self._active:
+            del self._active[lease]
+            self._resting.add(lease)
+        self._check_by(until_ms)
+
+    def _check_by(self, at_ms: int) -> None:
+        self._check_at_ms = min(self._check_at_ms, at_ms)
+        self._timers.wake_by(at_ms)
+
     def needs_check(self) -> bool:
         """Return whether a tick has to visit the leases. Most ticks are for pings, and need not."""
         return self._timers.now_ms >= self._check_at_ms or self._requests.deadlines_moved
@@ -184,7 +206,9 @@ class HeldLeases:
         """Schedule the next tick for all leases. `checked` says whether this tick has visited them."""
         if checked:
             self._check_at_ms, self._requests.deadlines_moved = INT_MAX, False
-            for lease in self.list_all():
+            if (due_ms := self._resting.next_due_ms(self._requests.anchor)) is not None:
+                self._check_by(due_ms)
+            for lease in list(self._active):
                 self.schedule_wake(lease)
         elif self.held or self._in_doubt:
             self._timers.wake_by(max(self._check_at_ms, self._timers.now_ms))
@@ -193,7 +217,8 @@ class HeldLeases:
 
     def tick(self) -> None:
         """Report the leases that are past their deadline as lost, and update the jeopardy state of the others."""
-        for lease in self.list_all():
+        self._active |= dict.fromkeys(self._resting.take_due(self._requests.anchor, self._timers.now_ms))
+        for lease in list(self._active):
             if self._requests.deadlines_moved:
                 self._plan_renewal([lease], latest_ms=lease.renew_at_ms)
             granted_until_ms = self._granted_until_ms(lease)
@@ -270,6 +295,7 @@ class HeldLeases:
         if lease.has_ended:
             return
         lease.reason, lease.loss = reason, loss
+        self._active.pop(lease, None)
         for table in (self.held, self._in_doubt):
             if table.get(lease.token) is lease:
                 del table[lease.token]
@@ -331,7 +357,7 @@ class HeldLeases:
             return  # the pin reserves the name, and the lease expires on its own once it is unpinned
         if not lease.detached or loss is Loss.MAX_HOLD:
             # If the lease clock was paused, the service still considers the lease held (forever, if it has no TTL).
-            self._release_lost(lease)
+            self._give_up(lease)
 
     def explain_expiry(self, lease: LeaseRecord, now_ms: int) -> tuple[Loss, str]:
         """Explain why a lease that is past its deadline at `now_ms` was not renewed in time."""
@@ -374,36 +400,43 @@ class HeldLeases:
                 self._session.confirm_release(lease.token)
             on_done(NotHeld() if isinstance(result, ClaimStatus) else result)
 
-        release = Release(lease.token) if by_token else lease.make_release()
-        if lease.detached:
-            self._session.expect_release(lease.token)
         self.mark_released(lease, "released")
+        release = replace(lease.make_release(), session=0, attach=0) if by_token else lease.make_release()
+        if lease.detached or release.done or release.loss:
+            self._session.expect_release(lease.token)
         self._session.call(release, on_done=done, deadline_ms=deadline_ms)
 
     def _release_ended(self, lease: LeaseRecord, *, on_done: ResultCallback, deadline_ms: int | None) -> None:
         """Cancel the claim rather than release the token, since another client may have resumed the lease."""
 
         def done(result: ResultOrError) -> None:
-            on_done(NotHeld() if isinstance(result, Cancelled) else result)
+            on_done(NotHeld() if isinstance(result, Cancelled | ClaimStatus) else result)
 
-        if self._session.owns(lease):
-            self._session.call(Cancel(lease.claim), on_done=done, deadline_ms=deadline_ms)
+        if lease.is_done and lease.loss is not Loss.REPLACED:  # a cancellation could overtake the mark (P15)
+            self._session.call(lease.make_release(), on_done=done, deadline_ms=deadline_ms)
+        elif self._session.owns(lease):
+            self._session.call(Cancel(lease.claim, lease.loss_cause), on_done=done, deadline_ms=deadline_ms)
         else:
             on_done(NotHeld())
 
-    def _release_lost(self, lease: LeaseRecord) -> None:
-        """Release a lease that was lost locally, unless another client has taken it over."""
-        if self._session.owns(lease):
-            self._session.cancel_claim(lease.claim)
-        elif lease.loss is Loss.MAX_HOLD:
-            self._session.release_in_background(lease.make_release())
+    def _give_up(self, lease: LeaseRecord) -> None:
+        """Tell the service how a lease has ended here, unless another client has taken it over."""
+        session = self._session
+        if session.owns(lease) and not lease.is_done:
+            session.expect_release(lease.token)
+            session.cancel_claim(lease.claim, lease.loss_cause, on_done=lambda _: session.confirm_release(lease.token))
+        elif lease.loss is Loss.MAX_HOLD or lease.is_done:
+            session.expect_release(lease.token)
+            session.release_in_background(lease.make_release())
 
     def close(self, deadline_ms: int) -> None:
-        """Release all but the detached leases. Only those from an earlier session need a separate request."""
+        """Release all but the detached leases. Closing the session does that for its ordinary ones."""
         for lease in self.list_all():
             if not lease.detached:
                 self.mark_released(lease, "the client was closed")
-                if not self._session.owns(lease):
+                if lease.is_done or (lease.loss and self._session.owns(lease)):
+                    self._give_up(lease)
+                elif not self._session.owns(lease):
                     self._session.call(lease.make_release(), on_done=ignore_result, deadline_ms=deadline_ms)
 
     # --- renewal -----------------------------------------------------------------------------------------------------
@@ -445,8 +478,9 @@ class HeldLeases:
         now_ms = self._timers.now_ms
         leases = [
             lease
-            for lease in self.held.values()
-            if now_ms >= lease.renew_at_ms - lease.ttl_ms // EARLY_RENEWAL_DIVISOR
+            for lease in self._active
+            if not lease.in_doubt
+            and now_ms >= lease.renew_at_ms - lease.ttl_ms // EARLY_RENEWAL_DIVISOR
             and self._should_renew(lease, self._granted_until_ms(lease))
         ]
         size_max = limits.LEASES_PER_RENEWAL_MAX if self._requests.version >= versions.BULK_RENEWALS else 1

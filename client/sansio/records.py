@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from typing import Final, TypeAlias
 
 from ...core.value import value
+from ...core.wire import causes
 from ...core.wire.commands import Claim, Release, Renew
 from ...core.wire.resources import Mode, Resource
 from ...core.wire.results import ClaimInfo, ClaimStatus, Result
@@ -12,6 +13,15 @@ from ..states import LeaseState, Loss
 from .calls import Call, Callback
 
 _ENDED_STATES: Final = (LeaseState.LOST, LeaseState.RELEASED)
+
+_CAUSE_BY_LOSS: Final[dict[Loss | None, str]] = {
+    Loss.EXPIRED: causes.EXPIRED,
+    Loss.UNREACHABLE: causes.EXPIRED,
+    Loss.SUSPENDED: causes.EXPIRED,
+    Loss.MAX_HOLD: causes.HELD_TOO_LONG,
+    Loss.NO_PROGRESS: causes.NO_PROGRESS,
+}
+"""The losses that the client can notice first. It reports them, or the service would record an ordinary release."""
 
 
 @value
@@ -72,6 +82,8 @@ class LeaseRecord:
     reported_gone: bool = False  # the service reported it as not held while it was in doubt
     contended: bool = False  # a conflicting claim has been reported as waiting; never reset
     contention_hooks: tuple[Callable[[], None], ...] = ()
+    is_done: bool = False  # its work has succeeded, so a lease that was claimed with `once` is to leave its mark
+    may_rest: bool = False  # it began without renewals; a keeper switches `auto_renew` without telling the protocol
 
     def mark_contended(self) -> None:
         """Record that a conflicting claim is waiting, and call the hooks the first time."""
@@ -91,7 +103,12 @@ class LeaseRecord:
 
     def make_release(self) -> Release:
         """Return a release that fails if another client has taken the lease over."""
-        return Release(self.token, self.session, self.attach)
+        return Release(self.token, self.session, self.attach, self.is_done, self.loss_cause if self.loss else "")
+
+    @property
+    def loss_cause(self) -> str:
+        """The loss to report when giving up the lease, or "" if there is none."""
+        return _CAUSE_BY_LOSS.get(self.loss, "")
 
     @property
     def is_kept_alive(self) -> bool:
@@ -131,6 +148,7 @@ class Acquire:
     claim: int = 0  # set once the claim is queued
     call: Call | None = None
     on_queued: Callable[[], object] | None = None  # called each time the claim joins a queue
+    picked: int = 0  # for an `any_of` claim, the index of the resource that was granted
     waiters_ahead: int = 0
     ask_at_ms: int = 0  # when to ask what it is waiting for
     blocked_by: str = ""  # the response
@@ -177,9 +195,16 @@ class Waiting:
         return self.waiters_ahead + 1
 
 
+def outlives_close(claim: Claim) -> bool:
+    """Return whether closing the session would leave what a claim has got: a detached lease, or a mark."""
+    return claim.detached or (claim.mark_ms > 0 and not claim.once)
+
+
 def record_from_grant(acquire: Acquire, status: ClaimStatus, session: int, attach: int) -> LeaseRecord:
     """Build the record of a lease that was granted to this client."""
     claim = acquire.operation
+    if claim.any_of:
+        claim = replace(claim, resources=(claim.resources[acquire.picked],))
     lease = LeaseRecord(  # positional arguments are twice as fast
         claim.namespace,
         claim.resources[0].path,

@@ -10,7 +10,7 @@ from ...core.wire.results import SearchPage
 
 
 class ClusterTooOld(LessorError):
-    """The cluster has not been upgraded to a state version that supports this query."""
+    """The cluster has not been upgraded to a state version that supports this request."""
 
 
 @frozen

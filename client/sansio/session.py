@@ -32,7 +32,7 @@ from ...core.wire.traits import SESSIONLESS, TRAITS, Resend
 from ..errors import BadRequest, ClientClosed, LessorError, ServiceBusy, Unavailable, to_error
 from ..ticket import pack, unpack
 from .calls import Call, Callback, ResultCallback, ResultOrError, ignore_result
-from .records import LeaseRecord, record_from_claim
+from .records import LeaseRecord, outlives_close, record_from_claim
 from .requests import RequestTable
 from .withdrawals import Withdrawals
 
@@ -109,7 +109,7 @@ class SessionManager:
         self._open_call: Call | None = None
         self._close_call: Call | None = None
         self._attacher: SessionAttacher | None = None
-        self._unconfirmed_releases: set[int] = set()  # tokens of detached leases
+        self._unconfirmed_releases: set[int] = set()  # tokens; see `expect_release`
 
     def owns(self, lease: LeaseRecord) -> bool:
         return self.current is not None and lease.session == self.current.number
@@ -157,16 +157,16 @@ class SessionManager:
 
         self.call(release, on_done=done)
 
-    def cancel_claim(self, claim: int, *, on_done: ResultCallback = ignore_result) -> None:
-        """Withdraw a claim, retrying while the service is busy or unavailable."""
+    def cancel_claim(self, claim: int, loss: str = "", *, on_done: ResultCallback = ignore_result) -> None:
+        """Withdraw a claim, retrying while the service is busy or unavailable. For `loss`, see `Release`."""
 
         def done(result: ResultOrError) -> None:
             if isinstance(result, RETRYABLE):
-                self._retry_later(Cancel(claim), on_done=done)
+                self._retry_later(Cancel(claim, loss), on_done=done)
             else:
                 on_done(result)
 
-        self._submit(Call(Cancel(claim), on_done=done))
+        self._submit(Call(Cancel(claim, loss), on_done=done))
 
     def _retry_later(self, operation: Operation, *, on_done: ResultCallback) -> None:
         if self.current is None:
@@ -314,7 +314,7 @@ class SessionManager:
             self._submit(call)
 
     def expect_release(self, token: int) -> None:
-        """Defer closing until the release of this detached lease is confirmed."""
+        """Defer closing until a release is confirmed, because closing would not have the same effect."""
         self._unconfirmed_releases.add(token)
 
     def confirm_release(self, token: int) -> None:
@@ -331,7 +331,7 @@ class SessionManager:
     def _must_defer_close(self) -> bool:
         calls = (*self._requests.list_pending(), *self.withdrawals.list_calls())
         claims = (call.operation for call in calls if isinstance(call.operation, Claim))
-        return bool(self._unconfirmed_releases) or any(claim.detached for claim in claims)
+        return bool(self._unconfirmed_releases) or any(outlives_close(claim) for claim in claims)
 
     # --- expiry ------------------------------------------------------------------------------------------------------
 
