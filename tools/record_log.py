@@ -241,6 +241,16 @@ def _draw_operation(rng: Random, log: Log, client: Client) -> Any:
         choices.append(c.Withdraw((client.number, client.number + 2)))
     if VERSION >= 8:
         choices.append(c.Unblock(pick([record.claim for record in log.state.tombstones.records()] or [1]), "safe"))
+    if VERSION >= 9:
+        mark = c.Claim(namespace, (Resource(path),), new_claim.holder, data, 0, 0, False, mark_ms=pick((500, 5_000)))
+        permit = replace(mark, resources=(Resource(path, Mode.COUNT, pick((1, 2)), 2),), wait_ms=new_claim.wait_ms)
+        choices += [
+            *[mark, permit, replace(new_claim, mark_ms=mark.mark_ms, once=True), c.Release(token, done=True)] * 4,
+            replace(new_claim, wait_ms=0, any_of=True),
+            c.Cancel(number, "no_progress"),
+            c.Release(pick(list(log.state.marks.by_token) or [token]), loss="held_too_long"),
+            c.ClearMarks(namespace, path, flag, "a replay"),
+        ]
     return pick(choices)
 
 

@@ -7,7 +7,7 @@ which a lost lease's paths stay blocked; a tombstone is the record of that lease
 import heapq
 from collections.abc import Callable, Iterator
 
-LEASE_ENDS, LOCK_DELAY_ENDS, MARK_ENDS, WAIT_ENDS, SESSION_ENDS = range(5)
+MARK_ENDS, LEASE_ENDS, LOCK_DELAY_ENDS, WAIT_ENDS, SESSION_ENDS = range(-1, 4)
 """Deadline kinds, in the order in which they fire within one millisecond. Leases, lock delays and marks end
 before wait timeouts, so that a waiter still gets its turn."""
 

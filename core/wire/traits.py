@@ -190,7 +190,7 @@ def required_version(operation: c.Operation, *, restricted: bool) -> int:
             return max(version, v.INDIRECT_RIGHTS)
         case c.Claim(any_of=True):
             return max(version, v.POOL_CLAIMS)
-        case c.Claim(mark_ms=mark_ms) if mark_ms:
+        case c.Claim(mark_ms=mark_ms, once=once) if mark_ms or once:
             return max(version, v.MARKS)
         case c.Release(done=True):
             return max(version, v.MARKS)

@@ -91,10 +91,10 @@ PINNED = """
 41 CloseSession
 42 Ping claims
 43 Resource path mode count limit
-44 Claim namespace resources holder data ttl_ms wait_ms detached max_hold_ms chain confirm_above_ms
-45 Cancel claim
+44 Claim namespace resources holder data ttl_ms wait_ms detached max_hold_ms chain confirm_above_ms mark_ms once any_of
+45 Cancel claim loss
 46 Renew token ttl_ms session attach
-47 Release token session attach
+47 Release token session attach done loss
 48 Describe namespace path
 49 ListClaims namespace after limit
 50 Command tag session number acked_below operation strict proof key_name restricted address
@@ -141,7 +141,7 @@ cluster members sweeps grant_from start_revision
 122 SessionRecord session key timeout_ms description expires_at_ms acked_below refused_below replies namespace \
 attach owner
 123 ClaimRecord claim namespace resources holder data session detached ttl_ms since_ms token ends_at_ms max_hold_ms \
-hold_until_ms chain watermark owner last_session last_attach unconfirmed
+hold_until_ms chain watermark owner last_session last_attach unconfirmed mark_ms
 124 TombstoneRecord number claim namespace resources holder token since_ms ended_at_ms closed_until_ms why cause owner
 125 SemaphoreRecord number namespace path limit data owner
 126 PinRecord number namespace path entities owner
@@ -207,6 +207,7 @@ hold_until_ms chain watermark owner last_session last_attach unconfirmed
 200 PurgeRegisters namespace path below version after
 201 Purged count cursor
 210 ReadRegisters namespace path with_data after numbers
+211 MarkRecord token namespace path units since_ms ends_at_ms holder data claim session owner
 215 RenewMany tokens ttl_ms session attach
 216 RenewedMany expires_at_ms skipped
 217 RenewalRun revision count slot clock_ms session expires_at_ms wall_ms who leases
@@ -216,6 +217,12 @@ hold_until_ms chain watermark owner last_session last_attach unconfirmed
 221 Unblock claim reason
 222 ListTombstones namespace path after
 223 TombstoneInfo number namespace resources tombstone
+224 ClearMarks namespace path below reason upto
+225 ListMarks namespace path below after limit
+226 Throttled retry_after_ms
+227 MarkInfo token namespace path units since_ms ends_at_ms holder
+228 MarkPage marks count cursor units waiting
+229 Picked index status
 230 SortKey number words record
 231 Search kind sort descending namespace text holder mode state session after before cursor limit users_only
 232 ListBlockers claim
@@ -292,7 +299,7 @@ def test_trusted_values_are_decoded_like_checked_ones(cls: type) -> None:  # P1
     assert repr(decode_trusted(encoded)) == repr(list(map(decode, encoded)))
 
 
-@pytest.mark.parametrize("items", [7, [], [[]], [60_000], [47], [45, 1, 2], [50, 1, 1, 1, 1, [60_000], False, 0]])
+@pytest.mark.parametrize("items", [7, [], [[]], [60_000], [47], [55, 1, 2], [50, 1, 1, 1, 1, [60_000], False, 0]])
 def test_a_trusted_value_that_this_release_does_not_know_is_refused(items: Any) -> None:
     with pytest.raises(Malformed):
         decode_trusted([dumps(items)])

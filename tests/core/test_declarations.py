@@ -47,7 +47,8 @@ OPERATIONS: list[tuple[Any, Right | None]] = [
         for item in (c.ResizeSemaphore(*AT, 2), c.DeleteSemaphore(*AT, True), c.PurgeRegisters(*AT, True))
     ),
     *((kind("n", c.NamespaceConfig()), MANAGE) for kind in (c.CreateNamespace, c.AlterNamespace)),
-    *((item, MANAGE) for item in (c.DropNamespace("n", True), c.Unblock(1, "r"))),
+    *((item, MANAGE) for item in (c.DropNamespace("n", True), c.Unblock(1, "r"), c.ClearMarks(*AT, True, "r"))),
+    *((c.ListMarks(*AT, below, 0, 9), SEE) for below in (False, True)),
     *((item, OPERATE) for item in (Allow("carl", KEY, ()), Revoke("ann", b"", ()), ListKeys(0, 9))),
 ]
 """Each operation with the right it needs. All are sent in session 2, whose claim 1 holds `AT` under token 1."""

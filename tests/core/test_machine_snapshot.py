@@ -189,7 +189,7 @@ def populated_state() -> StateMachine:
     leases.describe("x")
     leases.advance(600)
     assert (leases.state.sessions, leases.state.held, leases.state.waiting) == (2, 6, 4)
-    assert all(len(table) for table in leases.state.tables.values()), "a record of each kind"
+    assert all(leases.state.to_primitives()), "a record of each kind that this state version has"
     return leases.state
 
 
@@ -379,7 +379,7 @@ TAMPERED = [
 @pytest.mark.parametrize("tamper", mostly_slow(TAMPERED))
 def test_inconsistent_records_are_refused(tamper: Callable[[Records], None]) -> None:  # P11
     state = populated_state()
-    records = [state.header, *(table.records() for table in state.tables.values())]
+    records = [state.header, *(table.records() for table in state.tables.values() if table is not state.marks)]
     assert StateMachine.restore(pack(records)).snapshot() == state.snapshot()
     tamper(records)
     with pytest.raises(Malformed):

@@ -20,6 +20,7 @@ from lessor.core.wire.commands import (
     EndSession,
     NamespaceConfig,
     Pin,
+    Release,
     ReportHost,
     Unpin,
 )
@@ -88,6 +89,7 @@ def test_each_loss_is_counted_by_its_reason() -> None:
     leases.execute(ben, Adopt(taken.token))  # changes nothing
     leases.execute(ben, Break(broken.token, ""))
     leases.execute(ben, EndSession(ended))
+    leases.execute(ben, Release(leases.claim(ben, "hung").token, loss="no_progress"))
     leases.execute(ben, Unpin(NAMESPACE, ("pinned",), "e"))
     leases.execute(ben, DeleteSemaphore(NAMESPACE, ("s",), force=True))
     leases.execute(ben, DropNamespace("other", force=True))

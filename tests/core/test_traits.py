@@ -30,6 +30,7 @@ FORMATS = {
     6: {53: 8, 155: 7, 156: 6, 218: 1},
     7: {219: 2},
     8: {221: 2, 222: 3, 231: 14},
+    9: {44: 13, 45: 2, 47: 5, 224: 5, 225: 5},
 }  # fmt: skip
 """The codes that each state version added or extended, with their field counts. A released version never changes."""
 
@@ -65,6 +66,12 @@ def can_decode(version: int, value: Any) -> bool:
     known = max(FORMATS[earlier].get(code, -1) for earlier in range(versions.FIRST, version + 1))
     parts = [getattr(value, field.name) for field in fields(value)[: len(items)]]
     return len(items) <= known and can_decode(version, tuple(parts))
+
+
+def list_demands(operation: Any) -> list[Any]:
+    """Return the fields that change what an operation means, so that an older cluster must refuse it instead."""
+    parts = getattr(operation, "steps", (operation,))
+    return [getattr(part, name, 0) for part in parts for name in ("mark_ms", "once", "any_of", "done")]
 
 
 def test_every_operation_has_traits_and_an_example() -> None:
@@ -111,6 +118,10 @@ def test_a_downgrade_removes_exactly_what_that_version_cannot_decode(version: in
     for operation in variants():
         if isinstance(operation, (c.Transact, *OPTIONAL_FIELDS)):
             older = downgrade(operation, version)
+            assert list_demands(older) == list_demands(operation)
+            if any(list_demands(operation)) and version < versions.MARKS:
+                assert required_version(older, restricted=False) > version
+                continue
             assert can_decode(version, older)
             assert required_version(older, restricted=False) <= version
             assert (older == operation) == can_decode(version, operation)

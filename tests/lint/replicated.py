@@ -25,6 +25,7 @@ QUERIES_AND_METRICS = frozenset(
 FOR_RESPONSES = {
     "state.access": "KEYS_PAGE_MAX",
     "state.history": "LIST_SEARCH_MAX PAGE_BYTES_FOR_CLIENTS QUERY_WORK_PER_TURN",
+    "state.mark_queries": "LIST_SEARCH_MAX PAGE_BYTES_FOR_CLIENTS",
     "state.paging": "LIST_SEARCH_MAX PAGE_BYTES PAGE_BYTES_FOR_CLIENTS",
     "state.redaction": "LIST_PAGE_MAX",
     "wire.access": "LIST_PAGE_MAX",
@@ -38,7 +39,8 @@ FOR_RESPONSES = {
 """The tunable limits that other modules use only for queries, or for responses that are never cached."""
 
 NOT_PINNED = frozenset(
-    "wire.inspection.NOT_UPGRADED wire.names.NAME_NEEDS_UPGRADE wire.reasons._HOW_TO_ALLOW wire.versions.LATEST".split()
+    "wire.inspection.NOT_UPGRADED wire.names.NAME_NEEDS_UPGRADE wire.reasons._HOW_TO_ALLOW "
+    "wire.traits.NEEDS_VERSION_9 wire.versions.LATEST".split()
 )
 """Texts that are never stored, and the number that a new state version raises."""
 

@@ -13,8 +13,9 @@ from lessor.core.ballot import Ballot
 from lessor.core.errors import Corrupt, InvariantBroken
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import RECORD_KINDS, ClaimRecord, SessionRecord, StateHeader
+from lessor.core.wire import versions
 from lessor.core.wire.codec import encode
-from lessor.core.wire.commands import Claim, Command, OpenSession, Release
+from lessor.core.wire.commands import Claim, Command, OpenSession, Release, Upgrade
 from lessor.core.wire.entries import Batch, Lead, Members, Voter
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus
@@ -23,6 +24,8 @@ from lessor.storage.directory import DataDirectory
 
 from ..support.history_generator import HistoryGenerator
 from ..support.lease_tables import load, migrations, replay
+from ..support.leases import StateDriver
+from ..support.marks import mark, once, permit
 from ..support.tiers import mostly_slow
 from .histories import ALICE, LeaseHistory
 from .processes import crash_copy
@@ -82,6 +85,9 @@ def test_each_migration_waits_for_its_state_version(directory: DataDirectory) ->
         tables.save(state)
         assert tables._database.pending_migration == "m011_start_revision"
         state.header.version, state.header.start_revision = 8, 1
+        tables.save(state)
+        assert tables._database.pending_migration == "m012_marks"
+        state.header.version = 9
         tables.save(state)
         assert tables._database.pending_migration is None
     assert load(directory).snapshot() == state.snapshot()
@@ -159,7 +165,26 @@ def test_every_kind_of_record_is_saved_and_loaded_byte_for_byte(directory: DataD
             kinds.update(name for name, table in state.tables.items() if len(table))
             loaded = tables.load()
             assert loaded.snapshot() == state.snapshot(), f"seed {seed}"
-    assert set(kinds) == set(RECORD_KINDS), "every record type was covered"
+    assert {*kinds, "marks"} == set(RECORD_KINDS), "every record type was covered, here or in the next test"
+
+
+@on_each_store
+def test_marks_and_the_claims_for_them_survive_a_restart(directory: DataDirectory) -> None:  # P14
+    with directory.open_lease_tables() as tables:
+        leases = StateDriver(tables.load())
+        leases.lead()
+        session = leases.session()
+        leases.claim(session, "from before the migration")
+        tables.save(leases.state)
+        leases.batch(Command(0, 0, 0, 0, Upgrade(versions.MARKS, 77)))
+        waiting = permit("api", limit=3, cost=2, wait_ms=5_000)
+        for claim in (mark('é"', "a, \\"), mark("brief", keep_ms=100), once("e"), waiting, waiting):
+            leases.execute(session, claim)
+        tables.save(leases.state)
+        leases.advance(100)
+        tables.save(leases.state)
+    state = load(directory)
+    assert (len(state.marks), state.waiting, state.snapshot()) == (2, 1, leases.state.snapshot())
 
 
 @pytest.mark.slow
@@ -302,8 +327,8 @@ def test_a_save_writes_only_what_changed(directory: DataDirectory, rng: random.R
     [
         (StateHeader, lease_tables._HEADER_COLUMNS | lease_tables._ADDED_COLUMNS["header"]),
         *(
-            (kind, lease_tables._RECORD_COLUMNS[n] | lease_tables._ADDED_COLUMNS.get(n, {}))
-            for n, kind in RECORD_KINDS.items()
+            (kind, codec.table.columns)
+            for kind, codec in zip(RECORD_KINDS.values(), lease_tables._FORMATS[None].records, strict=False)
         ),
     ],
 )

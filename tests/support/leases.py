@@ -6,7 +6,7 @@ from typing import Any
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot
-from lessor.core.state.deadlines import LEASE_ENDS, LOCK_DELAY_ENDS, SESSION_ENDS, WAIT_ENDS
+from lessor.core.state.deadlines import LEASE_ENDS, LOCK_DELAY_ENDS, MARK_ENDS, SESSION_ENDS, WAIT_ENDS
 from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.state.record_checks import check_records
 from lessor.core.wire import versions
@@ -23,6 +23,7 @@ from lessor.core.wire.commands import (
     Break,
     Cancel,
     Claim,
+    ClearMarks,
     CloseSession,
     Command,
     CreateNamespace,
@@ -52,6 +53,8 @@ from lessor.core.wire.events import Event
 from lessor.core.wire.requests import Notice
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimInfo, ClaimPage, ClaimPhase, ClaimStatus, Pong, Result, SessionOpened
+
+from .marks import mark
 
 NAMESPACE = "default"
 
@@ -257,6 +260,9 @@ def _add_other_operations(leases: StateDriver, ben: int) -> None:
     leases.execute(ben, Revoke("ann", b"", ()))
     leases.apply(Members(1, (Voter(1, "tcp://10.0.0.1:7411"),), "ann", "192.0.2.7"))
     leases.advance(700)
+    leases.batch(Command(0, 0, 0, 0, Upgrade(versions.MARKS, 77)))
+    leases.execute(ben, mark("done"))
+    leases.execute(ben, ClearMarks(NAMESPACE, (), True, "a replay"))
 
 
 def sample_listing() -> StateDriver:
@@ -358,6 +364,10 @@ def check_deadlines(state: StateMachine) -> None:
     for tombstone in state.tombstones.records():
         if tombstone.closed_until_ms:
             due[LOCK_DELAY_ENDS, tombstone.number] = tombstone.closed_until_ms
+    for record in state.marks.records():
+        is_pinned = not record.units and state.pins.get_entities(record.namespace, record.path)
+        if record.ends_at_ms > state.clock_ms or not is_pinned or (MARK_ENDS, record.token) in heap:
+            due[MARK_ENDS, record.token] = record.ends_at_ms
     for entry, deadline_ms in due.items():
         assert heap[entry] <= deadline_ms, f"{entry} is due at {deadline_ms} but the heap has a later entry"
     next_ms = state.next_deadline_ms()

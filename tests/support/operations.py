@@ -14,6 +14,7 @@ from lessor.core.wire.commands import (
     Break,
     Cancel,
     Claim,
+    ClearMarks,
     CloseSession,
     CreateNamespace,
     CreateSemaphore,
@@ -26,6 +27,7 @@ from lessor.core.wire.commands import (
     GetRegister,
     HeldBy,
     ListClaims,
+    ListMarks,
     ListRecords,
     ListTombstones,
     NamespaceConfig,
@@ -77,6 +79,7 @@ ALL_OPERATIONS = [
     *(EraseRegister(*LOCATION, 1, ANY_VERSION), CreateNamespace("n", CONFIG), AlterNamespace("n", CONFIG)),
     *(DropNamespace("n", force=False), DescribeNamespace("n"), ListRecords("sessions", "", 0, 10)),
     *(Unblock(1, "its host is off"), ListTombstones(*LOCATION, 7)),
+    *(ClearMarks(*LOCATION, True, "a replay"), ListMarks(*LOCATION, True, 7, 10)),
     ReadEvents(*LOCATION, below=True, after=7, limit=100),
     ReadRegisters(*LOCATION, with_data=True, after=7, numbers=(3,)),
     *(

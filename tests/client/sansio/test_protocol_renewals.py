@@ -61,7 +61,7 @@ def test_lease_that_is_no_longer_renewed_ends_while_the_others_last(terms: dict[
     client = world.client()
     kept, (stopped,) = hold(client, "a", "b"), hold(client, "c", detached=True, **terms)
     world.run(TTL_MS // 2)
-    client.protocol._session.cancel_claim = lambda _: None  # type: ignore[method-assign, assignment]
+    client.protocol._session.cancel_claim = lambda *_, **__: None
     world.run(TTL_MS + 1_000)
     assert (stopped.loss, held_tokens(world)) == (loss, [lease.token for lease in kept])
     assert RenewMany in map(type, list_renewals(world))

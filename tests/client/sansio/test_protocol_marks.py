@@ -1,0 +1,97 @@
+"""Claims for marks under lost messages, and what the client tells the service about the end of a lease."""
+
+import pytest
+
+from lessor.client.errors import AcquireTimeout
+from lessor.client.sansio.search import ClusterTooOld
+from lessor.client.states import Loss
+from lessor.core import limits
+from lessor.core.wire import causes, versions
+from lessor.core.wire.requests import Notice
+
+from ...support.fake_clients import finished
+from ...support.fake_service import World, delivered
+from ...support.marks import mark, once, permit
+
+
+def ask(client, claim, within_ms=20_000):
+    return client.begin(
+        lambda done: client.protocol.acquire(claim, on_done=done, deadline_ms=client.now_ms + within_ms)
+    )
+
+
+def lose_notices(hop):
+    return () if any(isinstance(message, Notice) for message in hop.messages) else delivered(hop)
+
+
+def count_marks(world):
+    return world.service.kinds.count("marked") - world.service.kinds.count("unmarked")
+
+
+def test_a_permit_whose_notice_is_lost_is_not_taken_twice():
+    world = World()
+    client = world.client()
+    finished(world, ask(client, permit("api", limit=1, per_ms=500)))
+    world.delivery = lose_notices
+    outcome = finished(world, ask(client, permit("api", limit=1, per_ms=60_000, wait_ms=20_000)))
+    assert (outcome.value.cause, world.service.kinds.count("marked")) == (causes.MARKED, 2)
+
+
+def test_a_definite_timeout_leaves_no_permit():  # P9
+    world = World()
+    client = world.client()
+    finished(world, ask(client, permit("api", limit=1, per_ms=100)))
+    world.delivery = lose_notices
+    outcome = finished(world, ask(client, permit("api", limit=1, per_ms=60_000, wait_ms=150), 150))
+    assert (type(outcome.value), outcome.value.indefinite) == (AcquireTimeout, False)
+    assert (world.service.kinds.count("marked"), count_marks(world)) == (2, 0)
+
+
+@pytest.mark.parametrize("releases", [True, False])
+def test_closing_does_not_overtake_the_mark_of_finished_work(releases):  # P15
+    world = World()
+    client, other = world.client(), world.client()
+    lease = finished(world, ask(client, once("e"))).lease
+    duplicate = ask(other, once("e", wait_ms=20_000))
+    lease.is_done = True
+    if releases:
+        world.delivery = lambda _: ()
+        client.release(lease)
+        world.run(5)
+    world.delivery = lose_notices
+    world.finish(client.close(), duplicate)
+    assert duplicate.value.cause == causes.ALREADY_MARKED
+
+
+@pytest.mark.parametrize("claim", [once("a"), once("a", wait_ms=9_000, ttl_ms=60_000), mark("a"), permit("a", limit=1)])
+def test_an_older_cluster_says_so(claim):
+    world = World(version=versions.MARKS - 1)
+    error = finished(world, ask(world.client(), claim, limits.UPGRADE_WAIT_MS + 5_000)).value
+    assert (type(error), error.indefinite, world.claims()) == (ClusterTooOld, False, [])
+
+
+@pytest.mark.parametrize("version", [versions.REPORTED_LOSSES - 1, versions.REPORTED_LOSSES])
+@pytest.mark.parametrize("terms", [{"max_hold_ms": 4_000}, {"progress_ms": 500}, {"auto_renew": False}])
+def test_a_loss_that_the_client_notices_first_is_not_recorded_as_a_release(terms, version):
+    world = World(version=version)
+    client = world.client()
+    lease = finished(world, client.acquire("a", 3_000, **terms)).lease
+    world.run(2_500)
+    world.pause_clock(3_000)
+    world.until(lambda: lease.loss)
+    world.finish(client.close())
+    ends = [kind for kind in world.service.kinds if kind in ("expired", "released")]
+    assert ends == ["expired" if version >= versions.REPORTED_LOSSES else "released"]
+
+
+def test_ticks_skip_unrenewed_leases_until_each_expires():  # P8
+    world = World()
+    client = world.client()
+    ttls_ms = (9_000, 3_000, 6_000)
+    leases = [finished(world, client.acquire(str(ms), ms, detached=True, auto_renew=False)).lease for ms in ttls_ms]
+    finished(world, client.renew(leases[1], 12_000))
+    for lease in (leases[2], leases[0], leases[1]):
+        world.run(client.protocol.safe_until_ms(lease) - client.now_ms - 100)
+        assert (lease.loss, client.protocol._leases._active) == (None, {})
+        world.run(client.protocol.safe_until_ms(lease) - client.now_ms + 1)
+        assert lease.loss is Loss.EXPIRED
