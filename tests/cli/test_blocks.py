@@ -15,7 +15,7 @@ from lessor.cli import exit_codes
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.sync.inspector import Inspector
 from lessor.client.sync.recipes import markers
-from lessor.client.sync.recipes.markers import make_marker_data, mark_start
+from lessor.client.sync.recipes.markers import Start, make_marker_data, mark_start
 from lessor.core.wire import versions
 
 from ..support.waiting import until
@@ -63,6 +63,10 @@ def diagnose(cli: Run) -> list[tuple[str, str]]:
 def try_lock(cli: Run, *options: str) -> CliResult:
     """Run `lessor lock` on a name that is expected to be blocked."""
     return cli("lock", *options, "--timeout", "0", "--", "true")
+
+
+def start_job(client: lessor.Client, min_hold: int) -> bool:
+    return mark_start(client, [("job",)], 1000 * min_hold) is Start.ALLOWED
 
 
 def delay(client: lessor.Client, name: str | tuple[str, ...]) -> int:
@@ -123,7 +127,7 @@ def test_a_refusal_to_end_one_block_neither_stops_nor_hides_the_others(client, c
 
 
 def test_the_age_of_a_job_includes_the_time_that_the_lease_clock_left_out(client, cli, monkeypatch):
-    assert mark_start(client, ("job.started",), 20 * 3600)
+    assert start_job(client, 20 * 3600)
     time_ns = time.time_ns
     monkeypatch.setattr(time, "time_ns", lambda: time_ns() + 5 * 3600 * 10**9)
     monkeypatch.setattr(markers, "_host_id", lambda: b"another")
@@ -157,7 +161,7 @@ def test_an_older_cluster_still_shows_a_lock_delay(
 def test_a_lock_delay_on_a_marker_is_explained_for_its_job(client: lessor.Client, cli: Run) -> None:
     delay(client, "job.started")
     follow_hint(cli, cli("show", "job").err)
-    assert mark_start(client, ("job.started",), 60)
+    assert start_job(client, 60)
 
 
 @pytest.mark.parametrize(("name", "pinned"), [("a", ("a", "b")), ("job", ("job.started",))])
@@ -198,25 +202,25 @@ def test_the_holds_and_the_pause_after_a_restore_can_be_ended(
 def test_a_restored_marker_holds_off_its_job_until_it_is_broken(
     client: lessor.Client, cli: Run, restore: Restore, endpoint: str
 ) -> None:
-    assert mark_start(client, ("job.started",), 20 * 3600)
+    assert start_job(client, 20 * 3600)
     client.acquire("x", 60)
     assert "The longest lease in the backup lasts 1m00s, on 'x'" in restore().err
     restore("--longest-lease", "0")
     assert any("1 job that --min-hold may hold off: 'job.started'" in text for _, text in diagnose(cli))
     with lessor.connect(endpoint, request_timeout=60) as new:
-        assert not mark_start(new, ("job.started",), 60)
+        assert not start_job(new, 60)
         follow_hint(cli, cli("show", "job").err)
-        assert mark_start(new, ("job.started",), 60)
+        assert start_job(new, 60)
 
 
 @pytest.mark.deep
 def test_a_restore_does_not_extend_min_hold(cli: Run, restore: Restore, endpoint: str, tmp_path: Path) -> None:
     with lessor.embedded(tmp_path / "old") as node, lessor.connect(node.endpoints, request_timeout=60) as old:
-        assert mark_start(old, ("job.started",), 8)
+        assert start_job(old, 8)
     due = time.monotonic() + 8.5
     assert cli("backup", str(tmp_path / "backup"), "--from-data", str(tmp_path / "old")).code == exit_codes.OK
     until(lambda: time.monotonic() > due, "the interval to pass")
     restore("--longest-lease", "0")
     assert "holds off" not in cli("show", "job").err
     with lessor.connect(endpoint, request_timeout=60) as new:
-        assert [mark_start(new, ("job.started",), 3600) for _ in range(2)] == [True, False]
+        assert [start_job(new, 3600) for _ in range(2)] == [True, False]

@@ -129,7 +129,7 @@ def test_a_shared_lease_also_starts_once(mode: tuple[str, ...], service: str) ->
 def test_a_job_with_several_names_marks_all_or_none(service: str, client: lessor.Client) -> None:
     assert run_process(*job(service, "a", "b")) == RAN
     assert run_process(*job(service, "c", "b")) == SKIPPED
-    assert [view.name for view in client.leases() for _ in view.resources] == ["a.started"] * 2
+    assert [len(client.describe(f"{name}.started")) for name in "abc"] == [1, 1, 0]
 
 
 def test_a_job_does_not_start_if_its_lease_is_lost_first(
@@ -158,8 +158,8 @@ def test_an_outage_is_not_mistaken_for_a_skipped_run() -> None:
     ("options", "message"),
     [
         (("x", "--timeout", "1h"), "--timeout must be shorter than --min-hold (1h00m)"),
-        (("x", "--min-hold", "1ms"), "--min-hold must be 0 or between 100ms and 7d00h, got 1ms"),
-        (("x", "--min-hold", "8d"), "--min-hold must be 0 or between"),
+        (("x", "--min-hold", "1ms"), "--min-hold must be 0 or between 100ms and 366d00h, got 1ms"),
+        (("x", "--min-hold", "367d"), "--min-hold must be 0 or between"),
         (("--path", "/"), "--min-hold cannot be used with the path /"),
         (("x", "x.started"), "its marker 'x.started' overlaps 'x.started'"),
         (("--path", "a", "a/b"), "its marker --path '/a/b.started' overlaps 'a'"),
@@ -175,7 +175,7 @@ def test_unusable_options_are_rejected(options: tuple[str, ...], message: str, r
 def test_a_skip_due_to_the_marker_of_another_job_is_always_reported(
     min_hold: str, service: str, client: lessor.Client, run: Run
 ) -> None:
-    client.singleton(("jobs", "backup"), min_hold="1h")(lambda: None)()
+    client.acquire(("jobs", "backup.started"), "1h", detached=True, auto_renew=False)  # as an older client does
     result = run(*job(service, "--path", "/jobs", "-E", "0", "--timeout", "0", "--min-hold", min_hold))
     assert (result.code, result.out) == (0, "")
     assert "'jobs' is not free: --path '/jobs/backup.started' records the start of another job" in result.err
@@ -211,7 +211,7 @@ def test_an_error_names_the_origin_of_an_option_that_was_not_typed(run: Run, mon
 
 
 def test_the_help_states_the_longest_hold(run: Run) -> None:
-    assert "at most 7 days" in " ".join(run("lock", "--help").out.split())
+    assert "at most 366 days" in " ".join(run("lock", "--help").out.split())
 
 
 @pytest.mark.deep

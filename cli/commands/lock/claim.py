@@ -9,6 +9,7 @@ from typing import Final
 
 from ....client.errors import AcquireTimeout, Refused, Unavailable
 from ....client.resources import units
+from ....client.sansio.search import ClusterTooOld
 from ....client.shared import loss_log, progress_log
 from ....client.sync.client import Lease
 from ....core.errors import LessorError
@@ -81,7 +82,7 @@ def add_claim_options(parser: Parser, *, max_hold_help: str, timeout_default_tex
         "-q", "--quiet", help="print nothing while waiting, or about a skipped run (-E 0); errors are still printed"
     )
     add_client_options(parser)
-    parser.set_defaults(markers=())  # --min-hold sets this to the leases that record the job's last start
+    parser.set_defaults(jobs=(), markers=(), min_hold_ms=0, period=None)  # see `resolve_schedule`
 
 
 def resolve_resources(options: argparse.Namespace) -> None:
@@ -107,7 +108,7 @@ def acquire_and_run(options: argparse.Namespace, callback: LeaseCallback, *, for
     progress_log.log.disabled = loss_log.log.disabled = True  # these commands print their own messages
     try:
         return _acquire_and_run(options, signals, callback, for_children=for_children)
-    except Refused as error:
+    except (Refused, ClusterTooOld) as error:
         # Avoid exit code 1, which could be mistaken for the exit code of the command that `lessor lock` runs.
         print_error(get_command_name(options), explain_error(error, options))
         return exit_codes.USAGE
@@ -127,7 +128,7 @@ def _acquire_and_run(
         outcome = acquisition.outcome
         # An `indefinite` timeout means that the lease may still be granted, so it is an error rather than a conflict.
         if outcome is None or (isinstance(outcome, AcquireTimeout) and not outcome.indefinite):
-            report_not_granted(client, options)
+            report_not_granted(client, options, is_too_late=acquisition.is_too_late)
             return int(options.conflict_exit_code)
         if isinstance(outcome, BaseException):
             raise outcome

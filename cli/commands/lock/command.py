@@ -15,7 +15,7 @@ from ...options import duration
 from ...output import format_duration, print_error
 from ...parser import Commands, Parser
 from .claim import acquire_and_run, add_claim_options, resolve_resources
-from .min_hold import resolve_markers
+from .schedule import resolve_schedule
 from .supervisor import run_under_lease
 
 SUMMARY = "Acquire a lease on NAME, run a command while holding it, and release it when the command exits."
@@ -33,14 +33,15 @@ The command runs with these environment variables:
 Waiting: without --timeout, `lessor lock` waits indefinitely, even while the service is down. After one second it
 reports who holds the lease or why the service is not responding.
 
-Cron: with --min-hold, the command starts at most once per TIME across all hosts. A run is skipped if another one is in
-progress or started less than TIME ago, even if that one failed or was killed. Choose a TIME that is longer than the
-clock skew between the hosts and shorter than the interval between runs. A skipped run exits with the code set by -E,
-and prints nothing with -q. --timeout defaults to 0; if set, it only waits for a run that started more than TIME ago.
-Each start is recorded as the lease NAME.started, which Python's `singleton` also uses. That lease is exclusive even
-with --read or --count. To run the job again early, revoke it with `lessor break`. The lease also blocks the paths above
-it, so name jobs /jobs/all and /jobs/backup rather than /jobs and /jobs/backup. A run that is skipped for any reason
-other than a run of the same job is reported even with -q.
+Cron: with --every, the command starts at most once in each period of TIME across all hosts, and never while another run
+holds the lease. Periods are counted from the Unix epoch on this host's clock, so 1h begins on the hour and 1d at
+midnight UTC. With --min-hold, two starts are at least TIME apart instead; choose a TIME that is longer than the clock
+skew between the hosts and shorter than the interval between runs. With either, a run counts even if it fails or is
+killed, and even with --read or --count. Python's `singleton` with the same name and TIME is the same job.
+
+A skipped run exits with the code set by -E. With -q it prints nothing, provided that the reason is a run of the same
+job. --timeout defaults to 0; if set, it only waits for an earlier run that is still in progress. Each start is recorded
+as a mark. `lessor show NAME` prints the command that clears it, to run the job again early.
 
 Multiple NAMEs are acquired atomically, which prevents deadlocks. Nested `lessor lock` commands can deadlock.
 
@@ -70,7 +71,7 @@ EXAMPLES = """
 lessor lock nightly-report -- ./report.sh --all
 lessor lock deploy --timeout 0 -- make deploy                fail immediately if the lease is taken
 lessor lock backup --timeout 0 -E 0 -- ./backup.sh           for cron: skip this run if another is in progress
-lessor lock backup --min-hold 5m -E 0 -q -- ./backup.sh      for cron on several hosts: run on only one of them
+lessor lock backup --every 1h -E 0 -q -- ./backup.sh         for cron on several hosts: run on only one of them
 lessor lock --timeout 5s -- -odd-name -- ./work              a name that starts with a dash
 lessor lock --path users/42 reports/may -- ./move            lock two paths and everything below them
 lessor lock catalogue --read -- ./export                     share the lease with other readers
@@ -84,11 +85,11 @@ MS_PER_DAY: Final = 86_400_000
 SHORT_SUMMARY = f"""{SUMMARY}
 The lease is renewed meanwhile. If it is lost, the command is stopped and the exit code is 122.
 """
-COMMON_OPTIONS = ("--timeout", "--min-hold", "-E", "-q", "--ttl", "--endpoints", "--key")
+COMMON_OPTIONS = ("--timeout", "--every", "-E", "-q", "--ttl", "--endpoints", "--key")
 SHORT_EXAMPLES = """
 lessor lock nightly-report -- ./report.sh                  wait for the lock, then run
 lessor lock deploy --timeout 0 -- make deploy              fail with 120 if the lock is taken
-lessor lock backup --min-hold 5m -E 0 -q -- ./backup.sh    for cron on several hosts: run on only one of them
+lessor lock backup --every 1h -E 0 -q -- ./backup.sh       for cron on several hosts: run on only one of them
 """
 
 
@@ -106,7 +107,15 @@ def register(commands: "Commands[Parser]") -> None:
     add_claim_options(
         parser,
         max_hold_help="the maximum time to hold the lease; the command is stopped before then",
-        timeout_default_text="no limit, or 0 with --min-hold",
+        timeout_default_text="no limit, or 0 with --every or --min-hold",
+    )
+    parser.option(
+        "--every",
+        metavar="TIME",
+        parse=duration,
+        env_var="",
+        default_text="none",
+        help="start the command at most once in each period of this length, on any host; other runs are skipped",
     )
     parser.option(
         "--min-hold",
@@ -114,7 +123,7 @@ def register(commands: "Commands[Parser]") -> None:
         parse=duration,
         default_text="none",
         help="the minimum time between two starts of the command on any host, at most "
-        f"{limits.TTL_MS_MAX // MS_PER_DAY} days; a run that comes sooner is skipped",
+        f"{limits.MARK_MS_MAX // MS_PER_DAY} days; a run that comes sooner is skipped",
     )
     parser.option(
         "--grace",
@@ -140,7 +149,7 @@ def run(options: argparse.Namespace) -> int:
         grace = f"--grace ({format_duration(options.grace)})"
         options.parser.error(f"--max-hold must be longer than {grace}, got {format_duration(options.max_hold)}")
     resolve_resources(options)
-    resolve_markers(options)  # the leases with which --min-hold records the job's last start
+    resolve_schedule(options)
     error_code = _check_command(options.command_line[0])
     return error_code or acquire_and_run(
         options, lambda lease, signals: run_under_lease(lease, options, signals), for_children=True

@@ -1,5 +1,8 @@
 # Generated from client/aio/recipes/markers.py by tools/make_blocking.py: edit that file, then run `make format`.
-"""Job markers: the leases that keep a job from starting twice within its `min_hold`.
+"""Records the start of a job, for `singleton` and `lessor lock`, which both take the job's lock first.
+
+`every` sets a mark for each period (see `periods`). `min_hold` sets a *marker* on NAME.started: a mark or, on a cluster
+that is too old for marks, a detached lease. Older clients always use the lease. The service describes both alike.
 
 A marker expires by the lease clock, which stops during an outage and between a backup and its restore, so it can
 outlast `min_hold` and block the next run. That run then releases it. Wall clocks can be wrong, so two of them must
@@ -8,21 +11,29 @@ are one clock. The host that made the marker therefore also consults its uptime,
 been an outage.
 """
 
+import enum
 import re
 import socket
 import time
 import zlib
+from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from ....core import limits
+from ....core.wire import versions
+from ....core.wire.commands import Cancel, Claim
 from ....core.wire.inspection import ReadTimeline, Scope
-from ....core.wire.resources import MARKER_DATA_PREFIX
+from ....core.wire.resources import MARKER_DATA_PREFIX, Resource
+from ....core.wire.results import ClaimStatus, Denied
+from ....core.wire.validation import check_operation
 from ...clock import now_ms
-from ...durations import Duration
-from ...errors import Unavailable
+from ...errors import LessorError, Unavailable, expect
+from ...sansio.records import DEFAULT_TERMS, AcquireResult
 from ...sansio.search import ClusterTooOld
-from ...shared.recipes import MARKER_CHECK_INTERVAL_S, Deadline
+from ...shared.periods import Period
+from ...shared.recipes import MARKER_CHECK_INTERVAL_S, Deadline, cooldown_path
 from ...views import LeaseView
 from ..inspector import Inspector
 from ..lease_client import LeaseClient
@@ -33,17 +44,92 @@ _STAMP: Final = re.compile(
 )
 
 
+class Start(enum.Enum):
+    """Whether a run may start, or why not."""
+
+    ALLOWED = enum.auto()
+    WITHIN_MIN_HOLD = enum.auto()
+    PERIOD_HAS_RUN = enum.auto()
+    PERIOD_IS_OVER = enum.auto()
+
+
+def read_wall_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
 def make_marker_data() -> bytes:
     """Return the data for a new marker, which records this host's clocks."""
-    return MARKER_DATA_PREFIX + b"%d host=%s uptime_ms=%d" % (time.time_ns() // 1_000_000, _host_id(), now_ms())
+    return MARKER_DATA_PREFIX + b"%d host=%s uptime_ms=%d" % (read_wall_ms(), _host_id(), now_ms())
 
 
-def mark_start(client: LeaseClient, path: tuple[str, ...], min_hold: Duration) -> bool:
-    """Record that the job is starting. Return False if another run has started too recently."""
-    release_overdue_marker(client, path)
-    # This lease ends only when its TTL expires, so it outlives the job, the client and the process.
-    marker = client.try_acquire(path, min_hold, data=make_marker_data(), detached=True, auto_renew=False)
-    return marker is not None
+def check_cluster(client: LeaseClient, min_hold_ms: int, period: Period | None) -> None:
+    """Raise `ClusterTooOld` if the job could never start, so that no call mistakes that for a skipped run."""
+    if period is not None:
+        Inspector(client).require_marks("`every`")
+    elif min_hold_ms > limits.TTL_MS_MAX:
+        Inspector(client).require_marks("a minimum hold that is longer than the longest TTL")
+
+
+def mark_start(
+    client: LeaseClient, jobs: Sequence[tuple[str, ...]], min_hold_ms: int, period: Period | None = None
+) -> Start:
+    """Record that a job with these names is starting. A run that may not start does not hold off a later one."""
+    if period is not None and period.is_over(read_wall_ms()):
+        return Start.PERIOD_IS_OVER
+    claims: list[int] = []
+    start = None
+    try:
+        start = _set_marks(client, jobs, min_hold_ms, period, claims)
+    finally:
+        for claim in () if start is Start.ALLOWED else claims:
+            with suppress(LessorError):  # if the mark stays, this counts as a run that failed
+                client._execute(Cancel(claim))  # noqa: SLF001 - package-private
+    return start
+
+
+def _set_marks(
+    client: LeaseClient, jobs: Sequence[tuple[str, ...]], min_hold_ms: int, period: Period | None, claims: list[int]
+) -> Start:
+    """Set the marks of a start, and add their claims to `claims`."""
+    if period is not None:
+        if not (claim := _set_mark(client, list(map(period.to_path, jobs)), period.mark_ms(read_wall_ms()))):
+            return Start.PERIOD_HAS_RUN
+        claims.append(claim)
+    if min_hold_ms:
+        if not (claim := _set_marker(client, list(map(cooldown_path, jobs)), min_hold_ms)):
+            return Start.WITHIN_MIN_HOLD
+        claims.append(claim)
+    # After a stall, the mark may have been set only because that of the period's run had already ended.
+    return Start.PERIOD_IS_OVER if period is not None and period.is_over(read_wall_ms()) else Start.ALLOWED
+
+
+def _set_marker(client: LeaseClient, paths: list[tuple[str, ...]], duration_ms: int) -> int:
+    for path in paths:
+        release_overdue_marker(client, path)
+    data = make_marker_data()
+    if Inspector(client).state_version() >= versions.MARKS:
+        return _set_mark(client, paths, duration_ms, data)
+    resources = list(map(Resource, paths))
+    lease = client.try_acquire(resources, duration_ms / 1000, data=data, detached=True, auto_renew=False)
+    return 0 if lease is None else lease._record.claim  # noqa: SLF001 - package-private
+
+
+def _set_mark(client: LeaseClient, paths: list[tuple[str, ...]], duration_ms: int, data: bytes = b"") -> int:
+    """Mark all of these names and return the number of the claim, or return 0 if one of them is taken."""
+
+    def to_number(result: AcquireResult) -> int:
+        return 0 if isinstance(result, Denied) else expect(result, ClaimStatus).claim
+
+    resources = tuple(map(Resource, paths))
+    claim = Claim(client.namespace, resources, client.holder, data, 0, 0, detached=False, mark_ms=duration_ms)
+    check_operation(claim)
+    return client._connection.acquire(claim, DEFAULT_TERMS, convert=to_number)  # noqa: SLF001 - package-private
+
+
+def find_start(client: LeaseClient, path: tuple[str, ...]) -> LeaseView | None:
+    """Return the marker, or the mark of a period, that has exactly this name."""
+    views = [view for view in client.describe(path) if view.token and Resource(path) in view.resources]
+    return views[0] if views else None
 
 
 def wait_for_marker(client: LeaseClient, path: tuple[str, ...], deadline: Deadline) -> None:
@@ -75,7 +161,7 @@ def measure_age(client: LeaseClient, marker: LeaseView, path: tuple[str, ...], a
     if stamp is None or marker.waiting or not marker.detached or path not in [each.path for each in marker.resources]:
         return None
     duration_ms = 1000 * at_least
-    elapsed_ms = time.time_ns() // 1_000_000 - int(stamp["wall"])
+    elapsed_ms = read_wall_ms() - int(stamp["wall"])
     if elapsed_ms < duration_ms:
         return None
     try:

@@ -13,25 +13,30 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Final, Literal, ParamSpec, TypeVar
 
+from ....core import limits
 from ....core.endpoints import DEFAULT_ENDPOINTS
 from ....core.text import format_name
+from ....core.wire.validation import check_path
 from ...durations import Duration, to_milliseconds
-from ...errors import AcquireTimeout, BadRequest, LessorError, LockMisused
+from ...errors import AcquireTimeout, BadRequest, LessorError, LockMisused, Unavailable
 from ...resources import Name
 from ...shared.acquire_options import parse_acquire_options
 from ...shared.client_ref import ClientRef
 from ...shared.functions import check_decorated, ensure_finished, warn_about_placeholders
 from ...shared.name_function import NameFunction
-from ...shared.recipes import SKIPPED, Deadline, Skipped, check_job, cooldown_path, subpath
+from ...shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, Period, find_period
+from ...shared.recipes import SKIPPED, Deadline, Skipped, cooldown_path, subpath
 from ...shared.settings import resolve
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
-from .markers import mark_start, wait_for_marker
+from .markers import Start, check_cluster, find_start, mark_start, read_wall_ms, wait_for_marker
 
 log = logging.getLogger("lessor.client.lock")
 
 DESCRIBE_TIMEOUT_S: Final = 1.0
 """How long a skipped call may take to find out who holds the job, for the log."""
+
+_HAS_RUN: Final = "{holder!r} started this period's run at {since}"
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -64,6 +69,7 @@ def singleton(
     *,
     client: LeaseClient | None = None,
     timeout: Duration | None = 0,
+    every: Duration | None = None,
     min_hold: Duration = 0,
     ttl: Duration = 30.0,
     on_lost: OnLost | None = None,
@@ -78,13 +84,15 @@ def singleton(
     the logger `lessor.client.lock`.
 
     Args:
-        name: the name of the job, and of the lease held while it runs. A second lease, with the suffix ".started",
-            records that the job has started. `lessor lock --min-hold` uses the same two leases. The name may be a
-            function that takes some or all of the job's arguments.
+        name: the name of the job, and of the lease held while it runs. `lessor lock` with this name is the same
+            job. The name may be a function that takes some or all of the job's arguments.
         client: the client to use. By default, all jobs share one connection, with the settings of
             `lessor.configure` and the environment. LESSOR_NAMESPACE is ignored.
         timeout: how long to wait if the job is running elsewhere or has just run. After that, the call is skipped and
             returns SKIPPED. If the service is unreachable, the call raises AcquireTimeout or Unavailable instead.
+        every: start at most one run in each period of this length, even if that run fails. Periods are counted from
+            the Unix epoch, so "1d" begins at midnight UTC. A call belongs to the period in which it is made, by this
+            host's clock, and never waits for the next one.
         min_hold: the minimum time between two starts, even if the job finishes or dies sooner. Choose a value greater
             than the clock skew between hosts and less than the interval between runs.
         ttl: the TTL of the lease, which is renewed while the function runs.
@@ -100,7 +108,7 @@ def singleton(
     >>> print(report(), report())
     done SKIPPED
     """
-    check_job("job" if callable(name) else name, min_hold)  # fail when the job is defined, not when it first runs
+    _plan("job" if callable(name) else name, min_hold, every)  # fail when the job is defined, not when it first runs
     parse_acquire_options(
         "job",
         ttl,
@@ -113,7 +121,7 @@ def singleton(
         allow_async=False,
     )
     job = _Job(
-        ClientRef(LeaseClient, client), timeout, min_hold, ttl, on_lost, max_hold, keeper, progress_timeout, data
+        ClientRef(LeaseClient, client), timeout, min_hold, ttl, on_lost, max_hold, keeper, progress_timeout, data, every
     )
 
     def decorate(
@@ -148,6 +156,7 @@ class _Job:
     keeper: Literal["process"] | None = None
     progress_timeout: Duration | None = None
     data: bytes = b""
+    every: Duration | None = None
 
     def run(self, name: Name, function: Callable[[], R]) -> R | Skipped:
         if self.client.client is not None:
@@ -156,12 +165,18 @@ class _Job:
         return self._run_locked(self.client.get(settings), name, function)
 
     def _run_locked(self, client: LeaseClient, name: Name, function: Callable[[], R]) -> R | Skipped:
-        deadline = Deadline(time.monotonic, self.timeout)
-        cooldown = cooldown_path(name)  # also rejects an empty path, which would lock the whole namespace
+        min_hold_ms, period = _plan(name, self.min_hold, self.every)
+        path, deadline = subpath(name), Deadline(time.monotonic, self.timeout)
+        check_cluster(client, min_hold_ms, period)
+        if period is not None and not deadline.expired:
+            with suppress(Unavailable):  # the lock may outwait an outage, and the mark decides in any case
+                if find_start(client, period.to_path(path)):
+                    return _skip(client, name, period.to_path(path), _HAS_RUN)
+            deadline = Deadline(time.monotonic, period.limit_wait(deadline.remaining(), read_wall_ms()))
         started = False
         while True:
             lock = client.lock(
-                subpath(name),
+                path,
                 self.ttl,
                 timeout=deadline.remaining(),
                 on_lost=self.on_lost,
@@ -172,7 +187,8 @@ class _Job:
             )
             try:
                 with lock as lease:  # an exit stack would hide from nested locks that this block is executing
-                    if not to_milliseconds(self.min_hold) or mark_start(client, cooldown, self.min_hold):
+                    start = mark_start(client, [path], min_hold_ms, period)
+                    if start is Start.ALLOWED:
                         lease.check()  # setting the marker may have waited out an outage
                         started, previous = True, _job_lease.set(lease)
                         try:
@@ -182,11 +198,31 @@ class _Job:
             except AcquireTimeout as error:
                 if started or error.indefinite:  # if the service is unreachable, the job might not be running elsewhere
                     raise
-                return _skip(client, name, subpath(name), "held by {holder!r} since {since}")
+                return _skip(client, name, path, "held by {holder!r} since {since}")
+            if start is Start.PERIOD_IS_OVER:
+                log.warning("skipped the job %s: its period ended before it could start", format_name(path))
+                return SKIPPED
+            if period is not None and start is Start.PERIOD_HAS_RUN:
+                return _skip(client, name, period.to_path(path), _HAS_RUN)
+            cooldown = cooldown_path(path)
             if deadline.expired:
                 return _skip(client, name, cooldown, "within min_hold of the run by {holder!r} at {since}")
             # Waiting under the lock would use up `max_hold`, and deadlock with a waiter for the path above both leases.
             wait_for_marker(client, cooldown, deadline)
+
+
+def _plan(name: Name, min_hold: Duration, every: Duration | None) -> tuple[int, Period | None]:
+    """Return the minimum hold in milliseconds and the current period, or raise BadRequest for an invalid argument."""
+    check_path(subpath(name))
+    cooldown = cooldown_path(name)  # also rejects an empty path, which would lock the whole namespace
+    if min_hold_ms := to_milliseconds(min_hold, "min_hold", 0, limits.MARK_MS_MAX):
+        to_milliseconds(min_hold, "a nonzero min_hold", limits.TTL_MS_MIN, limits.MARK_MS_MAX)
+        check_path(cooldown)
+    if every is None:
+        return min_hold_ms, None
+    period = find_period(to_milliseconds(every, "every", PERIOD_MS_MIN, PERIOD_MS_MAX), read_wall_ms())
+    check_path(period.to_path(subpath(name)))
+    return min_hold_ms, period
 
 
 def _skip(client: LeaseClient, name: Name, blocked: tuple[str, ...], template: str) -> Skipped:

@@ -1,0 +1,113 @@
+"""`--every` and `--min-hold`: validates them, and explains the runs that they skip.
+
+The start itself is recorded by the code of the Python client's `singleton`, so the two exclude each other.
+"""
+
+import argparse
+from contextlib import suppress
+from itertools import product
+
+from ....client.errors import NotAllowed
+from ....client.ops.blocks import is_marker
+from ....client.shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, find_period
+from ....client.shared.recipes import cooldown_path
+from ....client.sync.client import Client
+from ....client.sync.recipes.markers import find_start, read_wall_ms, release_overdue_marker
+from ....core import limits
+from ....core.text import format_shell_name
+from ....core.wire.resources import Mode, Resource, overlaps
+from ....core.wire.validation import check_path
+from ...blocks import find_blocks
+from ...claims import claims_at
+from ...markers import describe_marker, describe_period_run
+from ...output import format_duration
+
+
+def resolve_schedule(options: argparse.Namespace) -> None:
+    """Validate both options, and default to not waiting. Set `options.markers` to the names that record a start."""
+    options.jobs = list(dict.fromkeys(resource.path for resource in options.resources))
+    if options.min_hold:
+        _resolve_min_hold(options)
+    if options.every is not None:
+        _resolve_every(options)
+
+
+def _resolve_every(options: argparse.Namespace) -> None:
+    shortest, longest = PERIOD_MS_MIN / 1000, PERIOD_MS_MAX / 1000
+    if not shortest <= options.every <= longest:
+        bounds = f"{format_duration(shortest)} and {format_duration(longest)}"
+        options.parser.error(f"--every must be between {bounds}, got {format_duration(options.every)}")
+    if () in options.jobs:
+        options.parser.error("--every cannot be used with the path /; give the job a name")
+    options.period = period = find_period(round(1000 * options.every), read_wall_ms())
+    options.timeout = period.limit_wait(options.timeout or 0, read_wall_ms())
+    for path in map(period.to_path, options.jobs):
+        check_path(path)
+        options.markers = [*options.markers, Resource(path, Mode.WRITE)]
+
+
+def _resolve_min_hold(options: argparse.Namespace) -> None:
+    parser, min_hold, paths = options.parser, options.min_hold, options.jobs
+    shortest, longest = limits.TTL_MS_MIN / 1000, limits.MARK_MS_MAX / 1000
+    if not shortest <= min_hold <= longest:
+        bounds = f"{format_duration(shortest)} and {format_duration(longest)}"
+        parser.error(f"--min-hold must be 0 or between {bounds}, got {format_duration(min_hold)}")
+    options.timeout = options.timeout or 0
+    if options.timeout >= min_hold:
+        # If another run starts during the wait, its marker must still be there when the wait ends.
+        parser.error(
+            f"--timeout must be shorter than --min-hold ({format_duration(min_hold)}), or a run that waits could "
+            f"repeat the job; got {format_duration(options.timeout)}"
+        )
+    if () in paths:
+        parser.error("--min-hold cannot be used with the path /; give the job a name")
+    markers = list(map(cooldown_path, paths))
+    for marker, path in product(markers, paths):
+        check_path(marker)
+        if overlaps(marker, path):
+            overlap = f"{format_shell_name(marker)} overlaps {format_shell_name(path)}"
+            parser.error(f"--min-hold cannot be used: its marker {overlap}")
+    options.markers = [Resource(marker, Mode.WRITE) for marker in markers]
+    options.min_hold_ms = round(1000 * min_hold)
+
+
+def has_started_recently(client: Client, options: argparse.Namespace) -> bool:
+    """Return whether the run would be skipped even if the lease were free."""
+    with suppress(NotAllowed):  # the claims that follow report this
+        for job in options.jobs if options.min_hold_ms else ():
+            release_overdue_marker(client, cooldown_path(job))
+        return any(find_start(client, marker.path) for marker in options.markers)
+    return False
+
+
+def describe_recent_start(client: Client, options: argparse.Namespace) -> str:
+    """Describe the run that has started too recently for the job to run again. Return "" if there is none."""
+    for job in options.jobs:
+        if options.period and (mark := find_start(client, options.period.to_path(job))):
+            return describe_period_run(mark, options)
+        if options.min_hold_ms:
+            release_overdue_marker(client, cooldown_path(job))  # it is not the reason, and no run has come to clear it
+            if marker := find_start(client, cooldown_path(job)):
+                return describe_marker(client, marker, job, options)
+    return ""
+
+
+def is_routine_skip(client: Client, options: argparse.Namespace) -> bool:
+    """Return whether `--quiet` may hide this skipped run.
+
+    With a schedule, the cause must be another run of the same job, since otherwise no host has run it. Without one, it
+    can be anything but a marker, which as a lease blocks its parent paths even though nothing is running.
+    A restore is never routine.
+    """
+    paths = [resource.path for resource in (*options.resources, *options.markers)]
+    if any(block.is_from_restore for path in paths for block in find_blocks(client, path)):
+        return False
+    if not options.markers:
+        return not any(is_marker(view) for resource in options.resources for view in client.describe(resource.path))
+    # Check in the order of acquisition. A run that releases its lease in the meantime has left its marker by then.
+    for resource in (*options.resources, *options.markers):
+        path_state = client.about(resource.path)
+        # `closed_for` is the remaining lock delay: the time a path stays blocked after its lease expires or is revoked.
+        if claims_at(resource.path, path_state.leases).holders or path_state.closed_for:
+            return True
+    return False

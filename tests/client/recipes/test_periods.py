@@ -1,0 +1,166 @@
+"""`singleton(every=...)` starts at most one run in each period."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import lessor
+import lessor.recipes.aio
+from lessor.client.aio.recipes import markers as aio_markers
+from lessor.client.shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, SKEW_MS_MAX, describe_period, find_period
+from lessor.client.sync.inspector import Inspector
+from lessor.client.sync.recipes import markers
+from lessor.core import limits
+from lessor.recipes import SKIPPED, singleton
+
+from ...support.upgrades import wait_for_upgrade
+
+HOUR_MS = 3_600_000
+lengths = st.sampled_from([1000, 60_000, HOUR_MS, PERIOD_MS_MAX]) | st.integers(PERIOD_MS_MIN, PERIOD_MS_MAX)
+times = st.integers(0, 2**42)
+
+
+@given(lengths, times, st.integers(-2, 2), st.integers(-1, 1))
+def test_two_calls_share_a_mark_exactly_if_they_share_a_period(length, now, periods, offset):
+    period = find_period(length, now)
+    other = period.start_ms + periods * length + offset
+    path = period.to_path(("job",))
+    assert period.start_ms <= now < period.end_ms
+    assert (path == find_period(length, other).to_path(("job",))) == (now // length == other // length)
+    assert path != find_period(length + 1, now).to_path(("job",))
+    assert describe_period(path)
+
+
+@given(lengths, times)
+def test_a_mark_covers_slow_clocks_and_is_gone_before_the_period_of_a_fast_one(length, now):
+    period, skew = find_period(length, now), min(length, SKEW_MS_MAX)
+    ends = now + period.mark_ms(now)
+    assert find_period(length, ends - skew) != period
+    assert period.is_over(ends - skew // 2), "nor can a slow host's late call start then"
+    assert ends - (length + skew) <= period.start_ms
+
+
+@given(lengths, times, times)
+def test_a_clock_that_is_set_during_a_call_gives_valid_durations(length, called, now):
+    period = find_period(length, called)
+    assert limits.TTL_MS_MIN <= period.mark_ms(now) <= min(2 * length, limits.MARK_MS_MAX)
+    assert 0 < 1000 * period.limit_wait(None, now) <= limits.TTL_MS_MAX
+    assert period.limit_wait(0, now) == 0
+
+
+@pytest.fixture(scope="module")
+def endpoints():
+    with lessor.embedded() as node:
+        wait_for_upgrade([node.endpoints])
+        yield node.endpoints
+
+
+@pytest.fixture
+def client(endpoints, request):
+    with lessor.connect(endpoints, f"n{id(request.node)}", request_timeout=60) as client:
+        yield client
+
+
+@pytest.fixture(autouse=True)
+def wall(monkeypatch):
+    """The wall clock of the jobs, which stands still at the start of an hour."""
+    clock = SimpleNamespace(ms=500_000 * HOUR_MS, time_ns=lambda: clock.ms * 10**6)
+    monkeypatch.setattr(markers, "time", clock)
+    monkeypatch.setattr(aio_markers, "time", clock)
+    return clock
+
+
+def run(client, work=lambda: True, **options):
+    return singleton("job", client=client, every="1h", ttl=600, **options)(work)()
+
+
+def test_unaligned_schedulers_run_once_in_each_period(client, wall):
+    results = []
+    for _ in range(7):
+        results.append(run(client))
+        wall.ms += HOUR_MS // 3
+    assert results == [True, SKIPPED, SKIPPED] * 2 + [True]
+    assert client.leases() == []
+
+
+def test_a_clock_that_is_ahead_does_not_block_the_others(client, wall):
+    wall.ms += 24 * HOUR_MS
+    assert run(client)
+    (mark,) = Inspector(client).marks_below(client.namespace, (), 9).marks
+    assert mark.ends_at_ms - mark.since_ms == HOUR_MS + SKEW_MS_MAX
+    wall.ms -= 24 * HOUR_MS
+    assert run(client)
+
+
+def test_a_run_that_fails_counts(client):
+    with pytest.raises(ZeroDivisionError):
+        run(client, lambda: 1 / 0)
+    assert run(client) is SKIPPED
+
+
+def test_a_long_run_excludes_the_next_without_using_up_its_period(client):
+    lease = client.acquire("job", 600)
+    assert run(client) is SKIPPED
+    lease.release()
+    assert run(client)
+
+
+def test_a_call_waits_neither_for_its_periods_run_nor_beyond_its_period(client, wall):
+    assert run(client)
+    client.acquire("job", 600)
+    assert run(client, timeout=None) is SKIPPED
+    wall.ms += 2 * HOUR_MS - 1
+    assert run(client, timeout=None) is SKIPPED
+
+
+@pytest.mark.parametrize("step", ["lock", "_set_mark"])
+@pytest.mark.parametrize(("late_ms", "result"), [(999, True), (1000, SKIPPED)])
+def test_a_stalled_call_does_not_take_the_next_period(client, wall, monkeypatch, caplog, step, late_ms, result):
+    owner = client if step == "lock" else markers
+    real, late = getattr(owner, step), wall.ms + HOUR_MS + late_ms
+
+    def stall(*arguments, **options):
+        wall.ms = late
+        return real(*arguments, **options)
+
+    monkeypatch.setattr(owner, step, stall)
+    options = {} if result else {"min_hold": "1d"}
+    assert run(client, **options) is result
+    assert ("its period ended" in caplog.text) == (not result)
+    assert run(client, **options)
+
+
+def test_a_call_that_one_option_skips_does_not_use_up_the_other(client, wall):
+    assert run(client, min_hold="30d")
+    wall.ms += HOUR_MS
+    assert run(client, min_hold="30d") is SKIPPED
+    assert run(client)
+    client.release(client.describe("job.started")[0].token)
+    assert run(client, min_hold="30d") is SKIPPED
+    assert client.describe("job.started") == []
+
+
+def test_a_full_quota_is_an_error_and_does_not_use_up_the_period(client):
+    client.create_namespace(client.namespace, claims_max=2)
+    with pytest.raises(lessor.ServiceBusy):
+        run(client, min_hold="1h")
+    assert run(client)
+
+
+def test_both_apis_share_a_period_however_it_is_spelled(client, endpoints):
+    async def main():
+        async with lessor.aio.connect(endpoints, client.namespace, request_timeout=60) as other:
+            job = lessor.recipes.aio.singleton("job", client=other, every=3600)(asyncio.sleep)
+            return await job(0, "ran"), await job(0, "ran")
+
+    assert asyncio.run(main()) == ("ran", SKIPPED)
+    assert run(client) is SKIPPED
+
+
+@pytest.mark.parametrize("every", [0, -1, "60", "366d", True])
+def test_a_bad_period_is_rejected_when_the_job_is_defined(every):
+    with pytest.raises(lessor.BadRequest, match="every"):
+        singleton("job", every=every)
