@@ -479,7 +479,7 @@ class HeldLeases:
         leases = [
             lease
             for lease in self._active
-            if self.held.get(lease.token) is lease
+            if not lease.in_doubt
             and now_ms >= lease.renew_at_ms - lease.ttl_ms // EARLY_RENEWAL_DIVISOR
             and self._should_renew(lease, self._granted_until_ms(lease))
         ]

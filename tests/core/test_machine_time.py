@@ -298,6 +298,9 @@ def test_every_change_causes_an_event_in_order() -> None:
         "2600 key_allowed 0",
         "2600 key_revoked 0",
         "2600 members_changed 0",
+        "3300 marked 9",
+        "3300 unmarked 9",
+        "3300 marks_cleared 0",
     ]
     assert {event.kind for event in history.events} == set(KINDS)
 

@@ -1,5 +1,7 @@
 """Claims for marks under lost messages, and what the client tells the service about the end of a lease."""
 
+from dataclasses import replace
+
 import pytest
 
 from lessor.client.errors import AcquireTimeout
@@ -66,6 +68,8 @@ def test_closing_does_not_overtake_the_mark_of_finished_work(releases):  # P15
 @pytest.mark.parametrize("claim", [once("a"), once("a", wait_ms=9_000, ttl_ms=60_000), mark("a"), permit("a", limit=1)])
 def test_an_older_cluster_says_so(claim):
     world = World(version=versions.MARKS - 1)
+    leader = world.service.gateways[1]
+    leader.summary = replace(leader.summary, term=world.service.ballot)  # it has applied the whole log
     error = finished(world, ask(world.client(), claim, limits.UPGRADE_WAIT_MS + 5_000)).value
     assert (type(error), error.indefinite, world.claims()) == (ClusterTooOld, False, [])
 

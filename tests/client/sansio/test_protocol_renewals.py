@@ -71,7 +71,7 @@ def test_grant_that_the_client_never_saw_is_not_renewed() -> None:
     world = World()
     client = world.client()
     kept, (forgotten,) = hold(client, "a", "b"), hold(client, "c")
-    del client.protocol.leases[forgotten.token]
+    del client.protocol.leases[forgotten.token], client.protocol._leases._active[forgotten]
     world.acquires.pop()
     world.run(TTL_MS + 100)
     assert held_tokens(world) == [lease.token for lease in kept]
