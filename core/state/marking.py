@@ -87,10 +87,13 @@ class Marking:
         self._marks.add(lease, resource)
         self._claims.dismiss_duplicates(lease.namespace, resource.path)
 
-    def handle_deadline(self, token: int) -> None:
+    def handle_deadline(self, token: int, deadline_ms: int) -> None:
         """End a mark whose time is up. A pin keeps a name marked, as it keeps one held."""
-        mark = self._marks.record(token)
-        if mark is not None and (mark.units or not self._pins.get_entities(mark.namespace, mark.path)):
+        if (mark := self._marks.record(token)) is None:
+            return
+        if mark.ends_at_ms > deadline_ms:
+            self._marks.schedule_end(token, mark.ends_at_ms)
+        elif mark.units or not self._pins.get_entities(mark.namespace, mark.path):
             self._claims.end_mark(mark, causes.ELAPSED)
 
     def clear(self, operation: ClearMarks) -> Purged:

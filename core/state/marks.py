@@ -11,6 +11,7 @@ from itertools import islice
 from typing import Final
 
 from .. import limits
+from ..permissions import find_job
 from ..wire.resources import COUNT, Resource
 from .context import Context
 from .deadlines import MARK_ENDS, Deadlines
@@ -79,6 +80,18 @@ class Marks:
         self._context.size.add(mark)
         self._deadlines.add(mark.ends_at_ms, MARK_ENDS, mark.token)
 
+    def extend(self, mark: MarkRecord, ends_at_ms: int) -> None:
+        """Postpone the end of a mark on a whole name. It is never brought forward (P14)."""
+        if ends_at_ms > mark.ends_at_ms:
+            if mark.ends_at_ms <= self._context.clock_ms:  # otherwise it has a deadline, which is moved when it fires
+                self.schedule_end(mark.token, ends_at_ms)
+            mark.ends_at_ms = ends_at_ms
+            self.changed[mark.token] = None
+            self._context.emit_claim("marked", as_lease(mark), ends_at_ms)
+
+    def schedule_end(self, token: int, at_ms: int) -> None:
+        self._deadlines.add(at_ms, MARK_ENDS, token)
+
     def remove(self, mark: MarkRecord, cause: str, reason: str) -> None:
         """Delete a mark. That is never a loss, so it leaves no tombstone and no interval (P14)."""
         self.by_namespace[mark.namespace].remove(mark)
@@ -107,7 +120,7 @@ class Marks:
     def on_unpinned(self, namespace: str, path: tuple[str, ...]) -> None:
         """Schedule the end of a mark that only a pin has kept."""
         if (mark := self.find(namespace, path)) is not None and mark.ends_at_ms <= self._context.clock_ms:
-            self._deadlines.add(mark.ends_at_ms, MARK_ENDS, mark.token)
+            self.schedule_end(mark.token, mark.ends_at_ms)
 
     def _add_index(self, namespace: str) -> MarkIndex:
         index = self.by_namespace[namespace] = MarkIndex(namespace)
@@ -123,6 +136,11 @@ class Marks:
         """Return the mark on the whole of this exact name."""
         index = self.by_namespace.get(namespace)
         return None if index is None else index.names.get(path)
+
+    def find_job_marker(self, token: int) -> MarkRecord | None:
+        """Return the mark with this token if it stands for `min_hold`. Programs may validate and extend those."""
+        mark = self.by_token.get(token)
+        return mark if mark is not None and not mark.units and find_job(mark.path) is not None else None
 
     def find_blocker(self, namespace: str, resources: tuple[Resource, ...]) -> MarkRecord | None:
         """Return the first mark that keeps these resources from being granted."""

@@ -139,7 +139,8 @@ class Queries:
                 numbers = self._claims.numbers_after(after)
                 return paginate_claims(numbers, self._find_claim, namespace, limit, self.claim_info, self._meter)
             case Validate(token):
-                claim = self._claims.find_grant(token)
+                mark = self._claims.marks.find_job_marker(token)
+                claim = self._claims.find_grant(token) if mark is None else as_lease(mark)
                 return (
                     Valid(self.claim_info(claim)) if claim is not None and self._is_claim_visible(claim) else NotHeld()
                 )

@@ -89,6 +89,25 @@ def test_an_older_client_can_see_await_and_release_a_mark_as_a_lease(service):
     assert service.pop_ended(causes.FREE) == [observer.claim]
 
 
+@pytest.mark.parametrize("overdue", [False, True])
+def test_the_marker_of_a_job_can_be_validated_and_extended_but_not_shortened(service, overdue):
+    service.run(c.Pin("default", ("job.started",), "operator"))
+    token = service.run(mark("job.started", keep_ms=100)).token
+    service.advance(200 if overdue else 50)
+    assert service.run(c.Renew(token, 1_000)) == service.run(c.Renew(token, 200))
+    service.run(c.Unpin("default", ("job.started",), "operator"))
+    service.advance(999)
+    assert service.run(c.Validate(token)) != NotHeld()
+    service.advance(1)
+    assert service.run(c.Validate(token)) == NotHeld()
+
+
+@pytest.mark.parametrize("operation", [mark("a"), permit("job.started", limit=1)])
+def test_the_token_of_any_other_mark_is_not_a_lease(service, operation):
+    token = service.run(operation).token
+    assert service.run(c.Renew(token, 1_000)) == service.run(c.Validate(token)) == NotHeld()
+
+
 def test_a_pin_keeps_a_mark(service):
     service.run(c.Pin("default", ("a",), "operator"))
     service.run(mark("a", keep_ms=100))
