@@ -61,6 +61,10 @@ def ttl_to_milliseconds(ttl: Duration, name: str = "ttl") -> int:
     return to_milliseconds(ttl, name, limits.TTL_MS_MIN, limits.TTL_MS_MAX)
 
 
+def mark_to_milliseconds(duration: Duration, name: str) -> int:
+    return to_milliseconds(duration, name, limits.TTL_MS_MIN, limits.MARK_MS_MAX)
+
+
 def validate_gap(gap: Duration) -> dt.timedelta:
     """Return a safety gap, or raise BadRequest. A negative gap would move the deadline in the unsafe direction."""
     if isinstance(gap, dt.timedelta) and gap >= dt.timedelta(0):

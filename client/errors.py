@@ -38,10 +38,15 @@ class AcquireTimeout(LessorError, TimeoutError):
     If `indefinite` is False, the claim was withdrawn and the lease is definitely not held. If it is True, the service
     could not be reached to withdraw the claim. The client then keeps retrying in the background, and the claim expires
     on its own once its timeout and then its TTL have elapsed.
+
+    After a refusal by a rate limit, `retry_after` is the number of seconds until it has room. Otherwise it is None.
     """
 
-    def __init__(self, text: str, *, indefinite: bool = False) -> None:
+    retry_after: float | None = None  # pickles from earlier releases lack it
+
+    def __init__(self, text: str, *, indefinite: bool = False, retry_after: float | None = None) -> None:
         super().__init__(text)
+        self.retry_after = retry_after
         self.indefinite = indefinite
 
 

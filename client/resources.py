@@ -112,6 +112,15 @@ def to_resources(spec: object) -> tuple[Resource, ...]:
     return (Resource(to_path(spec), Mode.WRITE),)
 
 
+def to_exact_resource(name: object) -> Resource:
+    """Validate the name of a mark. A list could be meant as several names, so it is refused as in `to_resources`."""
+    if not isinstance(name, str | tuple) or not name:
+        raise BadRequest(f'the name must be a nonempty string or a tuple, such as ("orders", 42), got {name!r:.80}')
+    resource = Resource(to_path(name))
+    check_resource(resource)
+    return resource
+
+
 def _explain_list(items: list[object]) -> str:
     """Spell out the meanings of a list, or raise BadRequest if it has none."""
     paths = [to_path(item if isinstance(item, tuple) else (item,)) for item in items]

@@ -12,6 +12,9 @@ from ..shared.recipes import Skipped
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
 from .lock import Lock
+from .lock_any import lock_any
+from .once import once
+from .rate_limit import RateLimit, rate_limit
 from .recipes.barrier import Barrier, DoubleBarrier
 from .recipes.cached_lock import CachedLock
 from .recipes.election import Election
@@ -32,6 +35,81 @@ R = TypeVar("R")
 
 class Client(LeaseClient):
     """A client of the lock service. A single instance can be shared by all tasks of an event loop."""
+
+    def once(
+        self,
+        name: Name | Callable[..., Name],
+        *,
+        keep: Duration,
+        timeout: Duration | None = None,
+        ttl: Duration | None = 30.0,
+        data: bytes = b"",
+        max_hold: Duration | None = None,
+        on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
+        cancel_on_loss: bool = False,  # asyncio only
+    ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R | Skipped]]]:
+        """Decorate a function so that it succeeds once for each name.
+
+        Prefer `lessor.aio.once`, which needs no client and describes the arguments.
+        """
+        return once(
+            name,
+            keep=keep,
+            timeout=timeout,
+            ttl=ttl,
+            data=data,
+            max_hold=max_hold,
+            on_lost=on_lost,
+            keeper=keeper,
+            cancel_on_loss=cancel_on_loss,  # asyncio only
+            client=self,
+        )
+
+    def rate_limit(
+        self,
+        name: Name | Callable[..., Name],
+        limit: int,
+        *,
+        per: Duration,
+        cost: int = 1,
+        timeout: Duration | None = None,
+    ) -> RateLimit:
+        """Let at most `limit` blocks or calls start in any period of length `per`.
+
+        Prefer `lessor.aio.rate_limit`, which needs no client and describes the arguments.
+        """
+        return rate_limit(name, limit, per=per, cost=cost, timeout=timeout, client=self)
+
+    def lock_any(
+        self,
+        names: Iterable[Name],
+        ttl: Duration | None = 30.0,
+        *,
+        timeout: Duration | None = None,
+        data: bytes = b"",
+        max_hold: Duration | None = None,
+        progress_timeout: Duration | None = None,
+        on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
+        cancel_on_loss: bool = False,  # asyncio only
+    ) -> Lock:
+        """Return a lock that holds exactly one of the names.
+
+        Prefer `lessor.aio.lock_any`, which needs no client and describes the arguments.
+        """
+        return lock_any(
+            names,
+            ttl,
+            timeout=timeout,
+            data=data,
+            max_hold=max_hold,
+            progress_timeout=progress_timeout,
+            on_lost=on_lost,
+            keeper=keeper,
+            cancel_on_loss=cancel_on_loss,  # asyncio only
+            client=self,
+        )
 
     def semaphore(self, name: Name, limit: int | None = None, *, ttl: Duration | None = 30.0) -> Semaphore:
         """Return a counting semaphore. See `lessor.recipes.Semaphore`.
@@ -123,6 +201,7 @@ class Client(LeaseClient):
         name: Name | Callable[..., Name],
         *,
         timeout: Duration | None = 0,
+        every: Duration | None = None,
         min_hold: Duration = 0,
         ttl: Duration = 30.0,
         on_lost: OnLost | None = None,
@@ -139,6 +218,7 @@ class Client(LeaseClient):
             name,
             client=self,
             timeout=timeout,
+            every=every,
             min_hold=min_hold,
             ttl=ttl,
             on_lost=on_lost,

@@ -19,6 +19,10 @@ from .notify import LossAction, check_on_lost
 L = TypeVar("L")
 
 
+class AlreadyMarked(Exception):
+    """A claim of `once` has found that its work is done. The decorator turns this into SKIPPED."""
+
+
 @value
 class AcquireOptions(Generic[L]):
     """What to acquire, and how to hold it. `L` is the class of the lease that `on_lost` receives."""

@@ -92,7 +92,7 @@ def warn_about_placeholders(function: Callable[..., object], paths: Iterable[tup
             parts = ", ".join([f"f{part!r}" if re.search(_PLACEHOLDER, part) else repr(part) for part in path])
             warnings.warn(
                 f"the braces in {format_name(path)} are not filled in, so all calls of {_get_name(function)} share one "
-                "lock; give lessor.lock, singleton or locked_transaction a function as the name: "
+                "lock; give lessor.lock, once, rate_limit, singleton or locked_transaction a function as the name: "
                 f"lambda {', '.join(parameters)}: {parts if len(path) == 1 else f'({parts})'}",
                 RuntimeWarning,
                 stacklevel=3,

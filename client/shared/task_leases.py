@@ -106,6 +106,14 @@ class EnclosingLeases:
         if held := _find_conflict(self._list_held(protocol), resources, {}):
             raise self._make_error(resources, held)
 
+    def check_any(self, protocol: Protocol, resources: Sequence[Resource]) -> None:
+        """Like `check`, for a caller that needs only one of the resources."""
+        own = self._list_held(protocol)
+        for resource in resources:
+            if not _find_conflict(own, [resource], {}):
+                return
+        self.check(protocol, resources[:1])
+
     def find_deadlock(self, protocol: Protocol, queue: Blockers) -> LockMisused | None:
         """Return the error for a queued claim if it, or a waiter ahead of it, needs one of these leases to end."""
         limits = {blocker.path: blocker.limit for blocker in queue.blockers if blocker.reason == "capacity"}

@@ -9,6 +9,9 @@ Most programs need only one of these calls:
     A scheduled job              @lessor.recipes.singleton(name, min_hold=60)
     A leader                     with lessor.lock(name, on_lost="kill"):
     A limit on concurrency       with lessor.lock(lessor.units(name, 1, limit=4)):
+    A limit on the rate          with lessor.rate_limit(name, 100, per="1m"):
+    One name out of a pool       with lessor.lock_any(names) as lease:
+    Once for each event          @lessor.once(lambda event_id: ("event", event_id), keep="3d")
 
 None of them needs a client. Name the nodes and the namespace in the environment, or pass the URL to `configure`:
 
@@ -79,15 +82,19 @@ if TYPE_CHECKING:
     from .client.operations import Events, Namespace, Pinned, Register, RegisterView, Semaphore, Session, Transaction
     from .client.resources import read, units, write
     from .client.sansio.records import Waiting
+    from .client.sansio.search import ClusterTooOld
     from .client.sansio.watch import Missed
     from .client.shared.configuration import configure
-    from .client.shared.recipes import Leader, Member, Skipped
+    from .client.shared.recipes import SKIPPED, Leader, Member, Skipped
     from .client.states import LeaseState, Loss
     from .client.sync.client import Client, connect
     from .client.sync.default_client import default_client
     from .client.sync.default_lock import lock, try_lock
     from .client.sync.lease import Lease
     from .client.sync.lock import Lock
+    from .client.sync.lock_any import lock_any
+    from .client.sync.once import once
+    from .client.sync.rate_limit import rate_limit
     from .client.sync.watch import Watch
     from .client.views import Description, Lapse, LeaseView
     from .core.errors import Corrupt, ForeignDatabase
@@ -101,6 +108,7 @@ __all__ = [
     "DATA_CHANGED",
     "DELETED",
     "OWNERS_CHANGED",
+    "SKIPPED",
     "AcquireCancelled",
     "AcquireTimeout",
     "AddressInUse",
@@ -109,6 +117,7 @@ __all__ = [
     "ClaimDenied",
     "Client",
     "ClientClosed",
+    "ClusterTooOld",
     "Corrupt",
     "DeadlockDetected",
     "Description",
@@ -173,6 +182,9 @@ __all__ = [
     "default_client",
     "embedded",
     "lock",
+    "lock_any",
+    "once",
+    "rate_limit",
     "read",
     "recipes",
     "try_lock",
@@ -197,8 +209,9 @@ _LAZY_IMPORTS = {
         "SessionExpired SessionStolen TransactionDeclined Unavailable VersionConflict WrongKey"
     ),
     "client.holders": "ClaimDenied",
-    "client.shared.recipes": "Leader Member Skipped",
+    "client.shared.recipes": "SKIPPED Leader Member Skipped",
     "client.sansio.records": "Waiting",
+    "client.sansio.search": "ClusterTooOld",
     "client.sansio.watch": "Missed",
     "client.states": "LeaseState Loss",
     "client.resources": "read units write",
@@ -207,6 +220,9 @@ _LAZY_IMPORTS = {
     "client.sync.default_lock": "lock try_lock",
     "client.sync.lease": "Lease",
     "client.sync.lock": "Lock",
+    "client.sync.lock_any": "lock_any",
+    "client.sync.once": "once",
+    "client.sync.rate_limit": "rate_limit",
     "client.shared.configuration": "configure",
     "client.sync.watch": "Watch",
     "core.errors": "Corrupt ForeignDatabase",

@@ -3,6 +3,23 @@
 from .client.aio.client import Client, Lease, Lock, connect
 from .client.aio.default_client import default_client
 from .client.aio.default_lock import lock, try_lock
+from .client.aio.lock_any import lock_any
+from .client.aio.once import once
+from .client.aio.rate_limit import rate_limit
 from .client.aio.watch import Watch
+from .client.shared.recipes import SKIPPED
 
-__all__ = ["Client", "Lease", "Lock", "Watch", "connect", "default_client", "lock", "try_lock"]
+__all__ = [
+    "SKIPPED",
+    "Client",
+    "Lease",
+    "Lock",
+    "Watch",
+    "connect",
+    "default_client",
+    "lock",
+    "lock_any",
+    "once",
+    "rate_limit",
+    "try_lock",
+]

@@ -1,0 +1,122 @@
+"""A pool of interchangeable names, and the order in which a caller tries them. There is no I/O here."""
+
+import math
+import os
+import random
+from collections import OrderedDict
+from collections.abc import Iterable, Sequence
+from functools import lru_cache
+from itertools import islice
+from typing import Final
+
+from ...core import limits
+from ...core.bookkeeping import make_pool_queue
+from ...core.wire.events import Event
+from ...core.wire.resources import Resource
+from ...core.wire.validation import check_path
+from ..errors import BadRequest
+from ..resources import Name, format_resources, to_list, to_path
+from ..sansio.watch import WatchEvent
+
+Path = tuple[str, ...]
+
+FIRST_BATCHES: Final = (4, 16, limits.RESOURCES_PER_CLAIM_MAX)
+"""How many names a caller's first requests offer. Few are usually enough, and each one adds to the log."""
+
+_FREEING_KINDS: Final = ("released", "expired", "broken", "unblocked", "unmarked")
+
+
+class Pool:
+    """Validated names, which never change. Programs that list them in any order derive the same `queue`."""
+
+    def __init__(self, names: Iterable[Name]) -> None:
+        self.paths = sorted({to_path(name) for name in names})
+        if not self.paths:
+            raise BadRequest("at least one name is required")
+        for path in self.paths:
+            check_path(path)
+        self.resources = tuple([Resource(path) for path in self.paths])
+        self.members = frozenset(self.paths)
+        self.ancestors = frozenset([path[:depth] for path in self.paths for depth in range(len(path))])
+        self.parent: Path = tuple(os.path.commonprefix([path[:-1] for path in self.paths]))  # noqa: RUF071 - by segment
+        self.queue = make_pool_queue(self.parent, self.paths)
+        longest = max([len("".join(path).encode()) for path in self.paths])
+        self.batch_max = min(limits.RESOURCES_PER_CLAIM_MAX, limits.CLAIM_PATHS_BYTES_MAX // max(1, longest))
+
+    def __str__(self) -> str:
+        others = len(self.paths) - 2
+        return format_resources(self.resources[:2]) + (f" and {others} more" if others > 0 else "")
+
+    def may_free_name(self, event: Event) -> bool:
+        """Return whether an event ends something on, above or below one of the names."""
+        paths = (event.path, *event.others)
+        return event.kind in _FREEING_KINDS and bool(self.list_covering(paths) or self.ancestors.intersection(paths))
+
+    def list_covering(self, paths: Iterable[Path]) -> list[Path]:
+        """Return the names that are on or above these paths."""
+        return [path[:depth] for path in paths for depth in range(len(path) + 1) if path[:depth] in self.members]
+
+
+_parse_cached: Final = lru_cache(16)(Pool)
+
+
+def parse_pool(names: Iterable[Name]) -> Pool:
+    """Return the pool of these names. Validating a large one again for each caller would cost more than its lock."""
+    items = tuple(to_list(names))
+    try:
+        return _parse_cached(items)
+    except TypeError:  # a path may be a list, which has no hash
+        return Pool(items)
+
+
+class Candidates:
+    """The names that may be free: the rest of a sweep over the pool, and then those that were freed since.
+
+    A sweep has a random start and stride, so that callers rarely collide, and nobody pays for a shuffle.
+    """
+
+    def __init__(self, pool: Pool, rng: random.Random | None = None) -> None:
+        rng, size = rng or random.SystemRandom(), len(pool.paths)  # forked workers must not share a seed
+        self._pool = pool
+        self._position = rng.randrange(size)
+        self._stride = rng.randint(1, size)
+        while math.gcd(self._stride, size) != 1:
+            self._stride += 1
+        self._unswept = size
+        self._freed: OrderedDict[Path, None] = OrderedDict()
+
+    def __bool__(self) -> bool:
+        return bool(self._unswept or self._freed)
+
+    def peek(self, count: int) -> list[Path]:
+        """Return the next names to try. They stay candidates until `drop`, in case the request fails."""
+        paths, count = self._pool.paths, min(count, self._pool.batch_max)
+        steps = range(self._position, self._position + min(count, self._unswept))
+        return [paths[step * self._stride % len(paths)] for step in steps] or list(islice(self._freed, count))
+
+    def drop(self, tried: Sequence[Path]) -> None:
+        """Forget the first names from `peek`, which are now taken."""
+        if self._unswept:
+            self._position, self._unswept = self._position + len(tried), self._unswept - len(tried)
+        for path in tried:
+            self._freed.pop(path, None)
+
+    def add(self, path: Path) -> None:
+        self._freed[path] = None
+
+    def add_all(self) -> None:
+        """Sweep the whole pool, beginning with the names that were tried longest ago."""
+        self._unswept = len(self._pool.paths)
+
+    def handle_event(self, event: WatchEvent) -> None:
+        if not isinstance(event, Event):
+            self.add_all()
+            return
+        paths = (event.path, *event.others)
+        if event.kind == "granted":
+            for path in paths:
+                self._freed.pop(path, None)
+        elif event.kind in _FREEING_KINDS:
+            self._freed.update(dict.fromkeys(self._pool.list_covering(paths)))
+            if self._pool.ancestors.intersection(paths):
+                self.add_all()
