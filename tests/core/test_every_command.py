@@ -5,11 +5,11 @@ from typing import get_args
 
 import pytest
 
-from lessor.core.wire import versions
+from lessor.core.wire import causes, versions
 from lessor.core.wire.commands import Check, Command, Step, Transact
 from lessor.core.wire.results import Result
 
-from ..support.command_runs import run_commands, run_every_version
+from ..support.command_runs import run_commands, run_every_version, run_marks
 from ..support.seeds import derive_seed
 from ..support.wire_values import shapes
 
@@ -21,9 +21,12 @@ def test_every_command_succeeds_and_none_raises() -> None:
     missing = {*shapes(Command)["operation"].kind, *product([Transact], get_args(Check | Step)), *get_args(Result)}
     seed = derive_seed("every command")
     missing -= run_every_version(seed).keys()
+    missing -= run_marks(seed).keys()
     for extra in range(1, EXTRA_RUNS_MAX):  # so that the verdict on a rare success does not depend on the seed
         if missing:
-            missing -= run_commands(seed - extra, versions.LATEST, has_keys=False, steps=400).keys()
+            missing -= run_commands(
+                seed - extra, versions.LATEST, has_keys=False, steps=400, mark_share=extra % 2 / 2
+            ).keys()
     assert not missing, "teach `odd_operations` the arguments with which these commands succeed, or these results occur"
 
 
@@ -32,3 +35,13 @@ def test_every_command_succeeds_and_none_raises() -> None:
 @pytest.mark.parametrize("version", [versions.FIRST, versions.LATEST - 1, versions.LATEST])
 def test_no_command_raises_in_a_long_run(version: int, *, has_keys: bool) -> None:
     run_commands(derive_seed("long runs of every command"), version, has_keys=has_keys, steps=2_000)
+
+
+@pytest.mark.parametrize("runs", [pytest.param(2, marks=pytest.mark.slow), pytest.param(12, marks=pytest.mark.deep)])
+def test_marks_keep_their_promises(runs: int) -> None:
+    missing = {("cancelled", causes.MARKED), ("cancelled", causes.ALREADY_MARKED), ("extended", "")}
+    missing |= {("unmarked", cause) for cause in (causes.ELAPSED, causes.BROKEN, causes.RELEASED)}
+    for run in range(EXTRA_RUNS_MAX):
+        if run < runs or missing:
+            missing -= run_marks(derive_seed(f"{runs} runs with marks") + run).keys()
+    assert not missing, "teach `mark_operations` to cause these events"

@@ -2,9 +2,11 @@
 
 from collections.abc import Callable
 from typing import Any
+from unittest import mock
 
 import pytest
 
+from lessor.core import permissions
 from lessor.core.errors import InvariantBroken, Malformed
 from lessor.core.paxos.entry_failure import EntryFailed
 from lessor.core.state import transactions
@@ -14,8 +16,10 @@ from lessor.core.state.pins import Pins
 from lessor.core.state.timeline_queries import TimelineQueries
 from lessor.core.wire import compat
 from lessor.core.wire.access import RULES_NAMESPACE
+from lessor.core.wire.commands import Claim, ClearMarks
 
-from ..support.command_runs import run_every_version
+from ..sim.swarm import MUTANTS as SIMULATOR_MUTANTS
+from ..support.command_runs import run_every_version, run_marks
 from ..support.seeds import derive_seed
 
 pytestmark = pytest.mark.mutants
@@ -74,3 +78,52 @@ def test_a_mutant_is_caught(
     with pytest.raises((EntryFailed, error)) as caught:
         run_every_version(derive_seed("every command"))
     assert error in (caught.type, type(caught.value.__cause__))
+
+
+def assert_breaks_rule(rule: str) -> None:
+    with pytest.raises(AssertionError, match=f"^{rule}: "):
+        list(map(run_marks, range(100)))
+
+
+@pytest.mark.parametrize(
+    ("name", "rule"),
+    [
+        ("mark_lost", "check_lasting"),
+        ("mark_too_short", "check_lasting"),
+        ("restore_drops_marks", "check_restore"),
+        ("mark_is_longest_lease", "check_restore"),
+        ("loss_report_ignored", "check_losses"),
+        ("marked_in_two_steps", "check_once"),
+        ("duplicate_waits", "check_once"),
+        ("permit_cost_ignored", "check_windows"),
+        ("permit_out_of_turn", "check_windows"),
+        ("whole_pool_taken", "check_pools"),
+    ],
+)
+def test_a_simulator_mutant_of_marks_is_caught(name: str, rule: str) -> None:
+    with SIMULATOR_MUTANTS[name].patched():
+        assert_breaks_rule(rule)
+
+
+@pytest.mark.parametrize("quota", ["marks_in_namespace", "marks_of_key"])
+def test_marks_beyond_a_quota_are_caught(quota: str) -> None:
+    def check_quotas(*args: Any) -> Any:
+        refusal = original(*args)
+        return None if refusal and refusal.details[0].kind == quota else refusal
+
+    original = Claims._check_quotas
+    with mock.patch.object(Claims, "_check_quotas", check_quotas):
+        assert_breaks_rule("check_quotas")
+
+
+def test_marking_without_the_right_is_caught() -> None:
+    original = permissions.DECLARATIONS[Claim]
+    with mock.patch.dict(
+        permissions.DECLARATIONS, {Claim: lambda op, lookup: () if op.mark_ms else original(op, lookup)}
+    ):
+        assert_breaks_rule("check_rights")
+
+
+def test_clearing_without_the_right_is_caught() -> None:
+    with mock.patch.dict(permissions.DECLARATIONS, {ClearMarks: lambda *_: ()}):
+        assert_breaks_rule("check_rights")

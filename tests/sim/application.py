@@ -140,6 +140,7 @@ class Application:
         elif claim.detached and world.random() < 0.4:
             # another application has the ticket now, and this one forgets the lease
             self.client.protocol.leases.pop(outcome.token, None)
+            self.client.protocol._leases._active.pop(outcome, None)
             world.tickets.append((op.name, op.token, op.ttl_ms))
             world.mark("a ticket handed over")
         else:

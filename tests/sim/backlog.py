@@ -13,6 +13,7 @@ from lessor.core.wire.events import Event
 
 ENDINGS: Final = ("released", "expired", "broken", "cancelled", "timed_out")
 SESSION_ENDINGS: Final = ("session_closed", "session_expired")
+WAITS_FULFILLED: Final = (causes.FREE, causes.MARKED, causes.ALREADY_MARKED)
 
 
 def has_backlog(state: StateMachine) -> bool:
@@ -66,6 +67,9 @@ def list_due(state: StateMachine, clock_ms: int) -> list[tuple[int, str, int]]:
         for tombstone in state.tombstones.records()
         if 0 < tombstone.closed_until_ms <= clock_ms
     ]
+    due += [  # no world pins a mark
+        (mark.ends_at_ms, "mark", mark.token) for mark in state.marks.records() if mark.ends_at_ms <= clock_ms
+    ]
     return due
 
 
@@ -93,7 +97,7 @@ class Backlog:
         self._postponed_before, self._postponed = self._postponed, {}
         self._waiting |= {event.claim: None for event in events if event.kind == "queued"}
         served = [event for event in events if event.kind == "granted" and event.claim in self._waiting]
-        self._must_serve = is_batch and not served and not any(event.cause == causes.FREE for event in events)
+        self._must_serve = is_batch and not served and not any(event.cause in WAITS_FULFILLED for event in events)
         claims = state.claims.by_number
         delays = {record.number: None for record in state.tombstones.records() if record.closed_until_ms}
         self.doomed = {
@@ -105,7 +109,7 @@ class Backlog:
         if is_batch:
             self.work = (
                 len(served)
-                + sum(event.kind in ENDINGS or event.kind in SESSION_ENDINGS for event in events)
+                + sum(event.kind in (*ENDINGS, *SESSION_ENDINGS, "unmarked") for event in events)
                 + self._count_detached(state, events)
                 + self._count_deletions(events)
                 + len(self._delays.keys() - delays.keys())

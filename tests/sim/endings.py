@@ -67,7 +67,7 @@ def _phase(kind: Any) -> Callable[["World"], None]:
 
 
 PLAIN: Final = "wide older_copy members"
-TIMED: Final = "wide members cached siblings limits uneven hurried entry_work command_work burst"
+TIMED: Final = "wide members cached marks siblings limits uneven hurried entry_work command_work burst"
 """Endings that measure how long something takes need the real limits and timeouts."""
 HEALTHY: Final = f"{TIMED} older_copy bandwidth_kbit"
 
@@ -103,7 +103,7 @@ ENDINGS: Final = {
 
 NO_ENDING: Final = dict.fromkeys(ENDINGS, 0)
 
-INCOMPATIBLE: Final = (("damage", "members"), ("cached", "wide"))
+INCOMPATIBLE: Final = (("damage", "members"), ("cached", "wide"), ("marks", "wide"), ("marks", "cached"))
 """Other options that exclude each other. If both are drawn, the first gives way."""
 
 
@@ -129,6 +129,7 @@ def draw_options(seed: int, changes: dict[str, Any] | None = None) -> Options:
     required = next((name for name in ENDINGS if changes.get(name)), "careless" if changes.get("founding") else "")
     name = required or drawn
     options = Options.draw(random.Random(f"options {seed}"))
+    options = options.replace(marks=random.Random(f"marks {seed}").choice((0, 0, 1, 1, 3)))
     if name:
         options = ENDINGS[name].prepare(options).replace(**{name: rng.choice(ENDINGS[name].kinds)})
     if options.members or options.careless:
@@ -140,6 +141,9 @@ def draw_options(seed: int, changes: dict[str, Any] | None = None) -> Options:
         options = ENDINGS[name].prepare(options)
     elif name and ENDINGS[name].prepare(options) != options:
         options = options.replace(**NO_ENDING)
+    if options.marks and options.replaced not in (0, replacement.RESTORED):  # only a restore keeps marks
+        gives_way = changes.get("marks") and "replaced" not in changes
+        options = options.replace(replaced=replacement.RESTORED) if gives_way else options.replace(marks=0)
     if not options.careless:
         options = options.replace(founding=0)
     for option, value in changes.items():

@@ -20,7 +20,7 @@ class Op:
 
     number: int
     client: int
-    kind: str  # acquire, release, renew, close
+    kind: str  # acquire, release, renew, close, mark
     name: str
     start_us: int
     holder: str = ""
@@ -33,6 +33,7 @@ class Op:
     abandoned: bool = False
     from_former_cluster: bool = False  # names a lease of a replaced cluster
     lost_us: int = 0  # when its client reported the loss; afterwards it may release the lease by itself
+    succeeded_us: int = 0  # when the work under its `once` lease succeeded, or the run of its period started
 
     def __str__(self) -> str:
         call = f"{self.kind} {self.name} token={self.token} holder={self.holder} ttl={self.ttl_ms} wait={self.wait_ms}"

@@ -4,9 +4,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lessor.core.state.machine import Outcome
-from lessor.core.wire.commands import Command
+from lessor.core.wire.commands import Cancel, Command, Release
 from lessor.core.wire.entries import Batch, Entry
 from lessor.core.wire.events import Event
+from lessor.core.wire.results import HELD, Cancelled, Released
 
 from .backlog import ENDINGS, Backlog
 from .checkers.base import Checker
@@ -27,7 +28,7 @@ class ClaimHistory:
     token: int = 0
     granted_us: int = 0
     ended_us: int | None = None
-    ending: str = ""
+    ending: str = ""  # the kind of its last event, or "given up" if its client reported the loss
     taken_over: bool = False  # with its ticket, or with its session
 
 
@@ -41,21 +42,35 @@ class Ledger(Checker):
         self.by_holder: dict[str, list[ClaimHistory]] = {}
         self.live: dict[str, dict[int, ClaimHistory]] = {}  # by name and token; more than one only if P3 is broken
         self.commands: list[Command] = []  # of the current slot, if it has an effect
+        self._reports: list[Release | Cancel] = []  # those of its commands that ended a lease as lost
         self.backlog = Backlog()
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         state, events = self.world.referee.state, outcome.events
         batch = entry if isinstance(entry, Batch) and entry.term == state.header.term else None
         self.commands = [] if batch is None else [decode_cached(data) for data in batch.commands]
+        self._reports = [
+            command.operation
+            for command, (_, result) in zip(self.commands, outcome.responses, strict=False)
+            if getattr(command.operation, "loss", "") and result in (Released(), Cancelled(HELD))
+        ]
         for event in events:
             self._record(event)
         self.backlog.record(state, events, is_batch=batch is not None)
+
+    def is_report(self, event: Event) -> bool:
+        """Return whether an event of the current slot is a loss that a client reported, and not the work of a timer."""
+        return event.kind == "expired" and any(
+            report.loss == event.cause
+            and (report.token == event.token if isinstance(report, Release) else report.claim == event.claim)
+            for report in self._reports
+        )
 
     def _record(self, event: Event) -> None:
         if event.kind == "session_attached":
             for other in self.claims.values():
                 other.taken_over |= other.session == event.session
-        if not event.claim:
+        if not event.claim or event.kind in ("marked", "unmarked"):
             return
         claim = self.claims.get(event.claim)
         if claim is None:
@@ -69,6 +84,6 @@ class Ledger(Checker):
         elif event.kind == "adopted":
             claim.taken_over = True
         elif event.kind in ENDINGS:
-            claim.ended_us, claim.ending = self.world.now_us, event.kind
+            claim.ended_us, claim.ending = self.world.now_us, "given up" if self.is_report(event) else event.kind
             if claim.token:
                 self.live[claim.name].pop(claim.token, None)

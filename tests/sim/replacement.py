@@ -68,6 +68,7 @@ class Replacement:
     def __init__(self, world: "World") -> None:
         self.world = world
         self.since_us = 0
+        self.backup = b""  # that the cluster was restored from
         self.closed_until_ms = 0  # after a restore: when names can be granted, on the lease clock
         self.former_leases: dict[tuple[int, int], FormerLease] = {}
 
@@ -111,6 +112,7 @@ class Replacement:
         world.run_until(world.now_us + world.rng.choice(DOWN_MS) * MS)
         world.count_fault(FAULT_NAMES[kind])
         self._record_former_leases()
+        self.backup = backup if kind == RESTORED else b""
         former_checkers = world.checkers
         world.set_checkers(checkers or [type(checker)(world) for checker in world.checkers])
         if kind in (ANOTHER, RESTORED):

@@ -17,6 +17,7 @@ from .backlog import has_backlog, list_due
 from .checkers.base import Checker
 from .decoding import decode_cached
 from .full_model.sometimes import FULL_MODEL_SOMETIMES
+from .marks.sometimes import MARK_SOMETIMES
 
 if TYPE_CHECKING:
     from .client import SimClient
@@ -103,8 +104,8 @@ COMMON: Final = (
 SMALL_SWARM: Final = 100
 """Enough worlds to reach every common state, so that a small swarm can fail, too."""
 
-ALL_STATES: Final = (*SOMETIMES, *FULL_MODEL_SOMETIMES)
-"""All required states, including those of full-model worlds."""
+ALL_STATES: Final = (*SOMETIMES, *FULL_MODEL_SOMETIMES, *MARK_SOMETIMES)
+"""All required states, including those of full-model worlds and of worlds with marks."""
 
 RARE: Final = (
     "a lease whose session an operator has ended",

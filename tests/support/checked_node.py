@@ -15,11 +15,12 @@ from lessor.core.gateway import Gateway
 from lessor.core.gateway.host_reports import HostReport
 from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.peer_policy import NodeSettings
+from lessor.core.state.access import all_visible
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.snapshots import SnapshotJob, make_snapshot
 from lessor.core.wire import versions
 from lessor.core.wire.codec import decode, encode
-from lessor.core.wire.commands import Command, Transact
+from lessor.core.wire.commands import Command, ListMarks, Transact
 from lessor.core.wire.compat import downgrade_for_client
 from lessor.core.wire.entries import Batch, Entry, Lead
 from lessor.core.wire.events import EventOrRun, expand_runs
@@ -35,6 +36,7 @@ from lessor.core.wire.results import (
     NotHeld,
     Purged,
     RenewedMany,
+    Throttled,
     VersionMismatch,
 )
 from lessor.storage.directory import DataDirectory
@@ -42,6 +44,8 @@ from lessor.transport.feed import encode_event
 
 from .first_release import check_first_release_fields
 from .leases import check_consistent
+from .mark_rules import RULES, check_restore
+from .mark_steps import Moment, apply_in_steps, list_marks
 from .snapshots import to_bytes
 from .timelines import EPOCH_MS
 
@@ -51,7 +55,7 @@ CLIENT_VERSIONS = (None, *range(versions.FIRST + 1, versions.LATEST + 1))
 
 def has_succeeded(operation: Any, result: Any) -> bool:
     match result:
-        case Failed() | Declined() | Denied() | DeadlockDetected() | NotHeld() | VersionMismatch():
+        case Failed() | Declined() | Denied() | DeadlockDetected() | NotHeld() | Throttled() | VersionMismatch():
             return False
         case Done(outcome) | Cancelled(outcome) | Purged(outcome):
             return bool(outcome)
@@ -73,12 +77,27 @@ def check_readable(message: Any) -> None:
             check_first_release_fields(sent)
 
 
+def check_mark_listings(state: StateMachine) -> None:
+    """Check that the pages of `ListMarks` add up to the records."""
+    marks = list_marks(state)
+    for namespace, path in {mark.name for mark in marks.values()}:
+        units = [mark.units for mark in marks.values() if mark.name == (namespace, path)]
+        page = state.queries.evaluate(ListMarks(namespace, path, False, 0, 1), all_visible)
+        assert (page.count, page.units) == (len(units), sum(units))
+        pages = [state.queries.evaluate(ListMarks(namespace, path[:1], True, 0, 2), all_visible)]
+        while cursor := pages[-1].cursor:
+            pages.append(state.queries.evaluate(ListMarks(namespace, path[:1], True, cursor, 2), all_visible))
+        below = [token for token, mark in marks.items() if (mark.name[0], mark.name[1][0]) == (namespace, path[0])]
+        assert [mark.token for page in pages for mark in page.marks] == below
+
+
 class CheckedNode:
     def __init__(
         self, directory: DataDirectory, deliver: Callable[[ClientConnection, Any], None], *, strict: bool
     ) -> None:
         self.seen: Counter[Any] = Counter()
-        """Counts results and successful commands by type, and a transaction's parts as `(Transact, type)`."""
+        """Counts results and successful commands by type, a transaction's parts as `(Transact, type)`, and events as
+        `(kind, cause)`."""
         self.queue: deque[bytes] = deque()
         """The commands that await a slot."""
         self.now_ms, self.wall_offset_ms = 0, EPOCH_MS
@@ -125,7 +144,7 @@ class CheckedNode:
         slot = self.state.applied_upto + 1
         self._log[slot] = entry
         self._to_learner(Chosen(Vote(slot, self.term, encode(entry))))
-        self._follower_events += self._follower.apply(slot, entry, responding=False).emitted
+        self._follower_events += self._apply_on_follower(slot, entry)
         assert self._follower.header == self.state.header, "a follower agrees with the leader (P1)"
         self._to_learner(Tick(self.now_ms))
         if self._snapshot_job is not None:
@@ -159,6 +178,17 @@ class CheckedNode:
                 self.to_gateway(send.message)
 
     # --- checks ------------------------------------------------------------------------------------------------------
+
+    def _apply_on_follower(self, slot: int, entry: Entry) -> list[EventOrRun]:
+        if self._follower.header.version < versions.MARKS:
+            return self._follower.apply(slot, entry, responding=False).emitted
+        outcome, steps = apply_in_steps(self._follower, slot, entry, responding=False)
+        for step in steps:
+            self.seen.update((event.kind, event.cause) for event in step.events)
+            for rule in RULES:
+                for violation in rule(step):
+                    raise AssertionError(f"{rule.__name__}: {violation}, in slot {slot} at {step.command}")
+        return outcome.emitted
 
     def _check_applied(self, applied: Applied) -> None:
         for notice in applied.notices:
@@ -199,6 +229,7 @@ class CheckedNode:
 
     def _check_state(self, copy: StateMachine) -> None:
         check_consistent(self.state)
+        check_mark_listings(self._follower)
         assert copy.snapshot() == self._follower.snapshot() == self.state.snapshot()
         assert copy.access.rules == self.state.access.rules
         assert copy.context.size == self._follower.context.size == self.state.context.size
@@ -215,6 +246,8 @@ class CheckedNode:
         self._boot(loaded, report)
 
     def replace_state(self, state: StateMachine) -> None:
+        for violation in check_restore(self.state.snapshot(), Moment(state)):
+            raise AssertionError(f"check_restore: {violation}")
         self._tables.replace(state)
         self._follower = StateMachine.restore(state.snapshot())
         self._boot(state)

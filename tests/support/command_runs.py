@@ -46,6 +46,7 @@ from lessor.core.wire.traits import downgrade
 from lessor.storage.directory import DataDirectory, Identity
 
 from .checked_node import CLIENT_VERSIONS, CheckedNode
+from .mark_operations import draw_mark_operation
 from .odd_operations import KEY_NAMES, OPERATIONS, PATHS, RESOURCE_KINDS, OddOperations
 
 SMALL_LIMITS = {
@@ -59,7 +60,7 @@ SMALL_LIMITS = {
     "REGISTERS_MAX": 2, "REPLIES_BYTES_PER_SESSION_MAX": 1_500, "REPLIES_PER_SESSION_MAX": 8,
     "REPLIES_WHEN_FULL_MAX": 2, "SAVE_SLICE_RECORDS": 2, "SEMAPHORES_MAX": 2, "SESSIONS_MAX": 5,
     "SNAPSHOT_CHUNK_BYTES": 1_000, "SNAPSHOT_SLICE_RECORDS": 2, "STATE_BYTES_MAX": 20_000, "SWEEPS_MAX": 1,
-    "STALE_ENTRIES_MIN": 0,
+    "STALE_ENTRIES_MIN": 0, "MARKS_MAX": 6, "CLEAR_MARKS_MAX": 2, "PERMITS_SCANNED_MAX": 1,
     "TIMELINE_CLAIMS_MAX": 2, "TIMELINE_INTERVALS_MAX": 4, "TIMELINE_MARKERS_MAX": 1, "TIMELINE_SIBLING_LANES_MAX": 1,
     "TOMBSTONES_MAX": 2, "TOMBSTONE_RETENTION_MS": 2_000, "WAITERS_COUNTED_MAX": 2,
 }  # fmt: skip
@@ -90,8 +91,11 @@ class Client:
     sent: deque[Request] = field(default_factory=lambda: deque(maxlen=20))
 
 
-def run_commands(seed: int, version: int, *, has_keys: bool, steps: int) -> Counter[Any]:
-    """Start at a state version, and raise at the first fault. Return `CheckedNode.seen`."""
+def run_commands(seed: int, version: int, *, has_keys: bool, steps: int, mark_share: float = 0) -> Counter[Any]:
+    """Start at a state version, and raise at the first fault. Return `CheckedNode.seen`.
+
+    `mark_share` of the operations concern the marks of a few names.
+    """
     rng = Random(f"{seed} {version} {has_keys}")
     share = rng.choice((0, 0.15, 0.4))
     patched = {name: value for name, value in SMALL_LIMITS.items() if rng.random() < share}
@@ -101,12 +105,13 @@ def run_commands(seed: int, version: int, *, has_keys: bool, steps: int) -> Coun
     with ExitStack() as stack:
         stack.enter_context(mock.patch.multiple(limits, **patched))
         path = Path(stack.enter_context(TemporaryDirectory()))
-        run = _Run(rng, stack.enter_context(DataDirectory(path, Identity("test", 1, (1,)))), has_keys=has_keys)
+        directory = stack.enter_context(DataDirectory(path, Identity("test", 1, (1,))))
+        run = _Run(rng, directory, mark_share, has_keys=has_keys)
         stack.enter_context(closing(run.node))
         try:
             run.run(version, steps)
         except Exception as error:
-            error.add_note(f"in run_commands({seed}, {version}, has_keys={has_keys}, steps={steps}), with {patched}")
+            error.add_note(f"in run_commands({seed}, {version}, {has_keys=}, {steps=}, {mark_share=}), with {patched}")
             error.add_note("\n".join(["the last requests:", *(f"{request!r:.500}" for request in run.recent)]))
             raise
     return run.node.seen
@@ -122,10 +127,16 @@ def run_every_version(seed: int) -> Counter[Any]:
     return seen
 
 
+def run_marks(seed: int) -> Counter[Any]:
+    """Run briefly with mostly operations on marks, and with keys if the seed is odd."""
+    return run_commands(seed, versions.LATEST, has_keys=seed % 2 == 1, steps=400, mark_share=0.7)
+
+
 class _Run:
-    def __init__(self, rng: Random, directory: DataDirectory, *, has_keys: bool) -> None:
+    def __init__(self, rng: Random, directory: DataDirectory, mark_share: float, *, has_keys: bool) -> None:
         self.recent: deque[Request] = deque(maxlen=5)
         self._rng = rng
+        self._mark_share = mark_share
         self._operations = OddOperations(rng)
         self._pending: dict[tuple[bytes, int], tuple[Client, Request]] = {}
         key_names = ("admin", *KEY_NAMES, KEY_NAMES[0]) if has_keys else ("",) * CLIENT_COUNT
@@ -175,6 +186,8 @@ class _Run:
             self._send(client, rng.choice(self.recent).operation)
         elif client.sent and rng.random() < 0.06:
             self._send(client, rng.choice(client.sent).operation)
+        elif rng.random() < self._mark_share:
+            self._send(client, draw_mark_operation(rng, state))
         else:
             (kind,) = rng.choices(OPERATIONS, self._weights)
             operation = self._operations.build(kind, state, client.session)

@@ -16,6 +16,7 @@ from lessor.core.errors import BadRequest
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import ClaimRecord
 from lessor.core.wire.access import Allow, Grant, Revoke, Right
+from lessor.core.wire.causes import REPORTABLE
 from lessor.core.wire.codec import INT_MAX
 from lessor.core.wire.commands import (
     ANY_VERSION,
@@ -62,6 +63,10 @@ PLAUSIBLE: dict[Any, tuple[Any, ...]] = {
     "state": CLAIM_STATES,
     "mode": tuple(mode.name.lower() for mode in Mode),
     "right": tuple(map(int, Right)),
+    "loss": ("", "", *REPORTABLE),
+    "mark_ms": (0, 0, 0, 300, 60_000),
+    "once": (False, False, True),
+    "any_of": (False, False, True),
     "version": (0, ANY_VERSION),
     "ttl_ms": (0, 300, 3_000, 60_000, 60_000),
     "wait_ms": (0, 500, 5_000, FOREVER, FOREVER),

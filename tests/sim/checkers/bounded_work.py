@@ -16,7 +16,7 @@ from .base import Checker
 if TYPE_CHECKING:
     from ..world import World
 
-USES: Final = ("granted", "renewed", "adopted", "amended", "written", "erased")
+USES: Final = ("granted", "renewed", "adopted", "amended", "written", "erased", "marked")
 NEVER_MS: Final = 2**62
 
 

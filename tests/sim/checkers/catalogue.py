@@ -11,6 +11,18 @@ from ..full_model.checkers.p5_registers import FencedRegisters
 from ..full_model.checkers.p6_effects import AtomicTransactions, SessionTakeover, TargetedEffects
 from ..full_model.checkers.p7_fairness import DeadlockDetection, FullModelFairness
 from ..full_model.checkers.p10_bounds import FullModelBounds
+from ..marks.checkers import (
+    CountedLosses,
+    DefiniteMarks,
+    DoneOnce,
+    ExactWindows,
+    LastingMarks,
+    MarkQuotas,
+    NothingKeptForMarks,
+    OncePerPeriod,
+    OneOfAPool,
+    WaitersBehindMarks,
+)
 from .availability import Availability
 from .base import Checker
 from .bounded_work import BoundedWork
@@ -59,6 +71,20 @@ FULL_MODEL: tuple[type[Checker], ...] = (
 )
 """Checkers for worlds whose applications use the full lease model."""
 
+MARKS: tuple[type[Checker], ...] = (
+    WaitersBehindMarks,
+    DefiniteMarks,
+    MarkQuotas,
+    NothingKeptForMarks,
+    LastingMarks,
+    DoneOnce,
+    ExactWindows,
+    OncePerPeriod,
+    OneOfAPool,
+    CountedLosses,
+)
+"""Checkers for worlds whose applications use marks."""
+
 ALL: tuple[type[Checker], ...] = (
     Agreement,
     RollbackSafety,
@@ -89,6 +115,7 @@ ALL: tuple[type[Checker], ...] = (
     NothingRefused,
     OperatorSafety,
     *FULL_MODEL,
+    *MARKS,
 )
 """Ordered by guarantee. The world itself checks liveness."""
 

@@ -124,6 +124,7 @@ class ResourceBounds(Checker):
                 "queues": state.claims.queues,
                 "keys": state.open_sessions._by_key,
                 "tokens": state.claims.by_token,
+                "indexes of marks": state.marks.by_namespace or state.marks._by_claim,
             }
             for label, table in leftovers.items():
                 if table:

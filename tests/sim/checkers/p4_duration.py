@@ -2,6 +2,8 @@
 
 from typing import TYPE_CHECKING
 
+from lessor.client.sansio.records import LeaseRecord
+from lessor.client.states import LeaseState
 from lessor.core import limits
 from lessor.core.state.machine import Outcome
 from lessor.core.wire.entries import Batch, Entry, Lead
@@ -32,6 +34,7 @@ class MinimumDuration(Checker):
         super().__init__(world)
         self.ahead_ms = 0.0  # the least that the lease clock was ahead of true time after any slot
         self.safe_until_us: dict[int, int] = {}  # by token, in true time
+        self.leases: dict[tuple[str, int], LeaseRecord] = {}  # by holder and token
 
     def applied(self, node: "Node", slot: int, entry: bytes) -> None:
         """No node's lease clock may be ahead of true time."""
@@ -57,12 +60,18 @@ class MinimumDuration(Checker):
                 self.ahead_ms = min(self.ahead_ms, ahead_ms)
         for event in outcome.events:
             until_us = self.safe_until_us.get(event.token, 0)
-            if event.kind == "expired" and event.token and world.now_us <= until_us - ROUNDING_MS * MS:
+            if world.ledger.is_report(event):
+                lease = self.leases.get((event.holder, event.token))
+                if lease and lease.state is not LeaseState.LOST and not world.ledger.grants[event.token].taken_over:
+                    raise self.fail(f"token {event.token} was reported as lost, but is {lease.state} for its holder")
+            elif event.kind == "expired" and event.token and world.now_us <= until_us - ROUNDING_MS * MS:
                 early_ms = (until_us - world.now_us) / MS
                 raise self.fail(f"token {event.token} expired {early_ms:.3f} ms before its time")
 
     def call_ended(self, op: "Op") -> None:
         """Record the earliest expiry that a successful call permits."""
+        if isinstance(op.result, LeaseRecord):
+            self.leases[op.result.holder, op.token] = op.result
         if (op.kind == "acquire" and op.verdict is Verdict.DONE and op.ttl_ms) or (
             op.kind == "renew" and isinstance(op.result, Renewed)
         ):

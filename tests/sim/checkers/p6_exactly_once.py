@@ -18,7 +18,7 @@ from lessor.core.wire.commands import (
 )
 from lessor.core.wire.entries import Entry
 from lessor.core.wire.messages import Applied
-from lessor.core.wire.results import ClaimStatus, Failed, Result
+from lessor.core.wire.results import ClaimStatus, Failed, Picked, Result
 from lessor.core.wire.traits import IDEMPOTENT
 
 from .base import Checker
@@ -52,13 +52,13 @@ class ExactlyOnce(Checker):
         if started > claimed:
             raise self.fail(f"slot {slot} began {started} claims for {claimed} requests")
         withdrawn = [
-            getattr(self.first_results.get((command.session, number)), "claim", 0)
+            _get_claim(self.first_results.get((command.session, number)))
             for command in commands
             if isinstance(command.operation, Withdraw)
             for number in command.operation.numbers
         ]
         for event in outcome.events:
-            if event.kind == "released" and not (
+            if (event.kind == "released" or self.world.ledger.is_report(event)) and not (
                 event.claim in withdrawn
                 or self.world.ledger.backlog.was_closed(event.session)
                 or any(_releases(command, event) for command in commands)
@@ -92,11 +92,15 @@ class ExactlyOnce(Checker):
         first = self.first_results.get(key)
         if first is None:
             self.first_results[key] = result
-            return int(isinstance(command.operation, Claim) and isinstance(result, ClaimStatus))
+            return int(isinstance(command.operation, Claim) and isinstance(result, ClaimStatus | Picked))
         self.world.mark("a retry that found its stored response")
         if first != result:
             raise self.fail(f"{command} returned {first}, and later {result}")
         return 0
+
+
+def _get_claim(result: Result | None) -> int:
+    return getattr(result.status if isinstance(result, Picked) else result, "claim", 0)
 
 
 def _steps(command: Command) -> tuple[Any, ...]:

@@ -6,6 +6,7 @@ from lessor.core.state.machine import Outcome
 from lessor.core.wire.entries import Entry
 
 from ..backlog import ENDINGS
+from ..marks.application import NAMESPACE as MARKS
 from .base import Checker
 
 if TYPE_CHECKING:
@@ -27,7 +28,7 @@ class Fairness(Checker):
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         touched, self.postponed = self.postponed, {}
         for event in outcome.events:
-            if not event.claim:
+            if not event.claim or event.namespace == MARKS:  # see `WaitersBehindMarks`
                 continue
             name = "/".join(event.path)
             touched[name] = None

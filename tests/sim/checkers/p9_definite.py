@@ -53,7 +53,8 @@ class DefiniteOutcomes(Checker):
         for event in outcome.events:
             if event.kind == "granted" and event.holder in self.denied:
                 raise self.fail(f"token {event.token} is granted to {self.denied[event.holder]}")
-            if event.kind == "released" and event.token in self.refused and not self.world.options.is_full_model:
+            is_release = event.kind == "released" or self.world.ledger.is_report(event)
+            if is_release and event.token in self.refused and not self.world.options.is_full_model:
                 # in a full-model world, a transaction or a session takeover may also have ended it
                 self._check_released_otherwise(event.token)
 

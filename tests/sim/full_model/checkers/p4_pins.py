@@ -50,7 +50,8 @@ class PinnedLeases(Checker):
                     self.world.mark("an overdue pinned lease that changed hands")
 
     def _check_expiries(self, outcome: Outcome, before: View) -> None:
-        """Replay the events in order: a lease must not expire while it is pinned."""
+        """Replay the events in order: a lease must not expire while it is pinned, though its holder may give it up."""
+        ledger = self.world.ledger
         pins = {key: dict.fromkeys(entities) for key, entities in before.pins.items()}
         for event in outcome.events:
             key, claim = (event.namespace, event.path), before.claims.get(event.claim)
@@ -60,7 +61,7 @@ class PinnedLeases(Checker):
                 pins.get(key, {}).pop(event.holder, None)
             elif event.kind == "namespace_dropped":
                 pins = {pinned: entities for pinned, entities in pins.items() if pinned[0] != event.namespace}
-            elif event.kind == "expired" and claim is not None and claim.token:
+            elif event.kind == "expired" and claim is not None and claim.token and not ledger.is_report(event):
                 for resource in claim.resources:
                     if pins.get((claim.namespace, resource.path)):
                         raise self.fail(f"claim {claim.claim} expired although {resource.path} is pinned")

@@ -97,7 +97,9 @@ class AtomicTransactions(Checker):
         actual = Counter((event.kind, event.namespace, event.path) for event in events if event not in by_purge)
         if expected != actual:
             raise self.fail(f"in slot {slot} the responses say {dict(expected)}, but the events are {dict(actual)}")
-        ended = [event.token for event in outcome.events if event.kind == "released"]
+        ended = [
+            event.token for event in outcome.events if event.kind == "released" or self.world.ledger.is_report(event)
+        ]
         if any(token not in ended for token in released):
             raise self.fail(f"in slot {slot} tokens {released} were reported as released, but {ended} were released")
 

@@ -1,0 +1,162 @@
+"""A workload that uses marks and pools besides the basic one, at its own pace and on its own names."""
+
+from dataclasses import replace
+from typing import TYPE_CHECKING, Any, Final
+
+from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseTerms
+from lessor.client.shared.periods import Period, find_period
+from lessor.client.states import LeaseState
+from lessor.core.wire import causes
+from lessor.core.wire.commands import FOREVER, Claim, ClearMarks, ListMarks
+from lessor.core.wire.resources import Mode, Resource
+from lessor.core.wire.results import ClaimStatus, Denied, Throttled
+
+from ..application import Application
+from ..clock import MS
+from ..history import Op, Verdict
+
+if TYPE_CHECKING:
+    from ..client import SimClient
+
+NAMESPACE: Final = "marks"
+EVENTS: Final = ("event1", "event2")
+JOBS: Final = ("job1", "job2")
+PERIOD_MS: Final = 600
+SKEWS_MS: Final = (0, 150, 400)
+"""How far the clients' wall clocks are ahead. They must differ by less than a period."""
+POOL: Final = ("gpu1", "gpu2", EVENTS[0])
+LIMITED: Final = ("api", "api", EVENTS[0])
+MARKS_MS: Final = (100, 400, 400, 1500, 3000)
+PENDING_MAX: Final = 4
+
+WEIGHTS: Final = {
+    "once": 6,
+    "permit": 6,
+    "period": 3,
+    "names": 2,
+    "pool": 2,
+    "lock": 1,
+    "abandon": 1,
+    "clear": 0.4,
+    "list": 0.4,
+}
+
+
+class MarkApplication(Application):
+    def __init__(self, client: "SimClient") -> None:
+        super().__init__(client)
+        self.marking: dict[Op, Acquire] = {}
+        self._schedule_marking()
+
+    def restart(self) -> None:
+        super().restart()
+        self.marking = {}
+        self._schedule_marking()
+
+    @property
+    def _wall_ms(self) -> int:
+        return self.world.now_us // MS + SKEWS_MS[self.client.number % len(SKEWS_MS)]
+
+    def _schedule_marking(self) -> None:
+        self._later(self.world.options.think_ms * (0.05 + 0.9 * self.world.random()), self._use_marks)
+
+    def _later(self, after_ms: float, action: Any, *args: Any) -> None:
+        """Run an action in this process, once it is not stalled."""
+
+        def run() -> None:
+            if not client.alive or generation != client.generation or self.closed:
+                return
+            if world.now_us < client.paused_until_us:
+                world.call_at(client.paused_until_us + 1, run)
+                return
+            client.protocol.now_ms = client.now_ms
+            action(*args)
+            client.wake()
+
+        client, world, generation = self.client, self.world, self.client.generation
+        world.call_at(world.now_us + int(after_ms * MS), run)
+
+    def _use_marks(self) -> None:
+        if self.draining:
+            return
+        rng, protocol = self.world.rng, self.client.protocol
+        (action,) = rng.choices(list(WEIGHTS), list(WEIGHTS.values()))
+        if action in ("clear", "list"):
+            op, path = self._begin(action, ""), rng.choice(((), EVENTS[:1], LIMITED[:1]))
+            request = (
+                ClearMarks(NAMESPACE, path, not path, "why")
+                if action == "clear"
+                else ListMarks(NAMESPACE, path, not path, 0, 1)
+            )
+            protocol.dispatch(request, on_done=lambda outcome: self._end(op, outcome), deadline_ms=self._deadline())
+        elif action == "abandon":
+            if self.marking:
+                op = rng.choice(list(self.marking))
+                self.acquiring[op.number] = op, self.marking.pop(op)
+                self._cancel(op.number)
+        elif len(self.marking) < PENDING_MAX:
+            self._start(self._draw_claim(action), find_period(PERIOD_MS, self._wall_ms) if action == "period" else None)
+        self._schedule_marking()
+
+    def _draw_claim(self, action: str) -> Claim:
+        options, rng = self.world.options, self.world.rng
+        wait_ms = 0 if rng.random() < options.try_share else rng.choice(options.waits_ms)
+        wait_ms, mark_ms = FOREVER if wait_ms < 0 else wait_ms, rng.choice(MARKS_MS)
+        claim = Claim(NAMESPACE, _to_resources([rng.choice(EVENTS)]), "", b"", 0, wait_ms, detached=False)
+        if action == "permit":
+            units = Resource((rng.choice(LIMITED),), Mode.COUNT, rng.choice((1, 1, 2)), rng.choice((2, 3, 3)))
+            return replace(claim, resources=(units,), mark_ms=min(mark_ms, 800))  # so that a queue drains in time
+        if action == "period":
+            period = find_period(PERIOD_MS, self._wall_ms)
+            resources = (Resource(period.to_path(("report",))),)
+            return replace(claim, resources=resources, wait_ms=0, mark_ms=period.mark_ms(self._wall_ms))
+        if action == "names":
+            names = rng.sample((*JOBS, EVENTS[0]), rng.randint(1, 2))
+            return replace(claim, resources=_to_resources(names), wait_ms=0, mark_ms=mark_ms)
+        claim = replace(claim, ttl_ms=rng.choice(options.ttls_ms), max_hold_ms=rng.choice((0, 0, 0, 200)))
+        if action == "pool":
+            return replace(claim, resources=_to_resources(rng.sample(POOL, len(POOL))), wait_ms=0, any_of=True)
+        return replace(claim, mark_ms=mark_ms, once=True) if action == "once" else claim
+
+    def _start(self, claim: Claim, period: Period | None) -> None:
+        client, world, rng = self.client, self.world, self.world.rng
+        kind = "mark" if claim.mark_ms and not claim.once else "acquire"
+        promised_ms = 0 if claim.max_hold_ms else claim.ttl_ms
+        op = self._begin(kind, claim.resources[0].path[-1], ttl_ms=promised_ms, wait_ms=claim.wait_ms)
+        op.holder = f"c{client.number}#{op.number}"
+        world.history.acquires[op.holder] = op
+        claim = replace(claim, holder=op.holder)
+        timeout_ms = claim.wait_ms or world.options.request_timeout_ms
+        acquire = client.protocol.acquire(
+            claim,
+            on_done=lambda outcome: self._on_result(op, claim, period, outcome),
+            deadline_ms=None if claim.wait_ms == FOREVER else client.now_ms + timeout_ms,
+            terms=LeaseTerms(rng.random() < 0.7, claim.max_hold_ms, rng.choice((0, 0, 20))),
+        )
+        if op.verdict is Verdict.PENDING:
+            self.marking[op] = acquire
+
+    def _on_result(self, op: Op, claim: Claim, period: Period | None, outcome: Any) -> None:
+        self.marking.pop(op, None)
+        if isinstance(outcome, LeaseRecord):
+            op.name = outcome.path[0]
+            self._on_acquired(op, claim, outcome)
+            if claim.once and self.world.random() < 0.8:
+                self._later(self.world.options.hold_ms * self.world.random(), self._succeed, op, outcome)
+        else:
+            if period and isinstance(outcome, ClaimStatus) and not period.is_over(self._wall_ms):
+                op.succeeded_us = self.world.now_us
+            is_skipped = isinstance(outcome, ClaimStatus) and outcome.cause == causes.ALREADY_MARKED
+            self._end(op, outcome, Verdict.NOT_DONE if is_skipped or isinstance(outcome, Denied | Throttled) else None)
+
+    def _succeed(self, op: Op, lease: LeaseRecord) -> None:
+        """Finish the work of a `once` lease. Its release comes later, so that a loss or a close can come first."""
+        if lease.state is LeaseState.RELEASED:
+            return  # the work has failed
+        op.succeeded_us, lease.is_done = self.world.now_us, True
+        if lease.has_ended:
+            self.client.protocol.release(lease, on_done=lambda _: None, deadline_ms=self._deadline())
+
+
+def _to_resources(names: list[str]) -> tuple[Resource, ...]:
+    return tuple(Resource((name,)) for name in names)

@@ -1,0 +1,274 @@
+"""The promises about marks and pools, as naive checks of one step. Each yields the violations that it finds.
+
+The simulator and the generated commands share them. Labels such as P14 refer to docs/guarantees.md.
+"""
+
+from collections.abc import Iterator
+from functools import reduce
+from typing import Any
+
+from lessor.core import limits
+from lessor.core.state import restore
+from lessor.core.state.machine import StateMachine
+from lessor.core.state.records import ClaimRecord, Sweep
+from lessor.core.wire import causes
+from lessor.core.wire.access import Right
+from lessor.core.wire.commands import Break, Cancel, Claim, ClearMarks, DropNamespace, Release, Withdraw
+from lessor.core.wire.events import Event
+from lessor.core.wire.resources import MARKER_SUFFIX, Mode
+from lessor.core.wire.results import HELD, TOO_MANY, Cancelled, ClaimStatus, Denied, Failed, Picked, Purged, Throttled
+
+from .mark_steps import Mark, Moment, Name, Step, count_units, is_marked, list_marks, list_names
+
+
+def check_lasting(step: Step) -> Iterator[str]:
+    """P14: a mark excludes leases and other marks, ends neither early nor late, and is no loss."""
+    before, after = step.before, step.after
+    for event, marks in step.replay():
+        if event.kind == "granted" or (event.kind == "marked" and not _wants_permit(step.find_request(event))):
+            if any(is_marked(marks, (event.namespace, path)) for path in (event.path, *event.others)):
+                yield f"{event.path} is {event.kind} for claim {event.claim} although it has a mark"
+        elif event.kind == "unmarked" and not _may_end(step, event, marks[event.token]):
+            yield f"{marks[event.token]} ended at {event.clock_ms} ms ({event.cause})"
+    if (expected := reduce(step.follow, step.events, before.marks)) != after.marks:
+        yield f"these marks are missing or unexpected: {sorted(expected.items() ^ after.marks.items())}"
+    for claim in after.claims.values() if after.marks else ():
+        if claim.token and any(is_marked(after.marks, name) for name in list_names(claim)):
+            yield f"token {claim.token} holds a marked name"
+    for token, mark in after.marks.items():
+        if _must_have_ended(step, token, mark):
+            yield f"{mark} is left at {after.clock_ms} ms"
+    lost = [event for event in step.events if event.kind in ("expired", "broken", "adopted")]
+    if after.losses - before.losses > len(lost) or any(event.token in before.marks for event in lost):
+        yield "a loss was counted although no lease was lost"
+
+
+def check_restore(backup: bytes, restored: Moment) -> Iterator[str]:
+    """P14: a restore keeps the marks, and waits no longer than it would without them."""
+    state = StateMachine.restore(backup)
+    kept = {token: mark for token, mark in list_marks(state).items() if not is_dropped(state.header.sweeps, mark)}
+    if (kept, state.clock_ms) != (restored.marks, restored.clock_ms):
+        yield f"the backup has {kept}, but the restored cluster has {restored.marks}"
+    longest = restore.find_longest_lease(state), restore.max_lease_lifetime_ms(state)
+    for mark in state.marks.records():
+        state.marks.remove(mark, causes.BROKEN, "")
+    if longest != (restore.find_longest_lease(state), restore.max_lease_lifetime_ms(state)):
+        yield f"a mark counts toward the longest lease: {longest}"
+
+
+def check_losses(step: Step) -> Iterator[str]:
+    """A lease whose holder reports a loss is recorded and counted as lost, with that cause."""
+    reports = {release.token: release.loss for release in step.list_releases()}
+    if step.result == Cancelled(HELD):
+        reports[step.before.claims[step.operation.claim].token] = step.operation.loss
+    lost = {token: loss for token, loss in reports.items() if loss and token not in step.before.marks}
+    recorded = {event.token: event.cause for event in step.events if event.kind == "expired"}
+    if lost.items() - recorded.items() or step.after.losses - step.before.losses < len(lost):
+        yield f"{lost} were reported as lost, but not all were recorded and counted"
+
+
+def _is_due(moment: Moment, mark: Mark) -> bool:
+    return mark.ends_at_ms <= moment.clock_ms and (mark.units > 0 or mark.name not in moment.pins)
+
+
+def is_dropped(sweeps: tuple[Sweep, ...], mark: Mark) -> bool:
+    """Return whether an unfinished sweep of a namespace will end a mark."""
+    drops = [sweep for sweep in sweeps if sweep.cause == causes.NAMESPACE_DROPPED]
+    return any(sweep.namespace == mark.name[0] and mark.claim <= sweep.last_claim for sweep in drops)
+
+
+def _may_end(step: Step, event: Event, mark: Mark) -> bool:
+    match event.cause, step.operation:
+        case causes.ELAPSED, _:
+            return _is_due(step.after, mark)
+        case causes.NAMESPACE_DROPPED, operation:
+            return operation == DropNamespace(mark.name[0], force=True) or is_dropped(step.before.sweeps, mark)
+        case (causes.RELEASED, Release(token)) | (causes.BROKEN, Break(token)):
+            return token == event.token
+        case causes.BROKEN, ClearMarks() as clear:
+            return _selects(clear, event.token, mark)
+        case causes.CANCELLED, Cancel(claim):
+            return (mark.claim, mark.session) == (claim, step.command.session)
+        case causes.CANCELLED, Withdraw():
+            return mark.session == step.command.session
+    return False
+
+
+def _selects(clear: ClearMarks, token: int, mark: Mark) -> bool:
+    name = clear.namespace, clear.path
+    return (_covers(name, mark.name) if clear.below else name == mark.name) and token <= (clear.upto or token)
+
+
+def _must_have_ended(step: Step, token: int, mark: Mark) -> bool:
+    before, after = step.before, step.after
+    if token not in before.marks:
+        return False
+    if isinstance(step.operation, ClearMarks) and isinstance(step.result, Purged):
+        return _selects(step.operation, token, mark) and token > step.result.cursor
+    drops = [event.namespace for event in step.events if event.kind == "namespace_dropped"]
+    if mark.name[0] in drops or is_dropped(before.sweeps, mark):
+        return not is_dropped(after.sweeps, mark)
+    if not (step.is_tick and _is_due(after, mark)):
+        return False
+    detached = [n for n, claim in after.claims.items() if claim.session != before.claims[n].session]
+    unblocked = [block for block in before.blocks if not any(block is other for other in after.blocks)]
+    return len(step.events) + len(detached) + len(unblocked) < limits.ENTRY_WORK_MAX
+
+
+def check_once(step: Step) -> Iterator[str]:
+    """P15: exactly the leases that are released as done become marks, and exactly their duplicates are skipped."""
+    before, operation = step.before, step.operation
+    leases = {number: claim for number, claim in before.claims.items() if claim.token}
+    done = [release.token for release in step.list_releases() if release.done]
+    expected = [number for number, lease in leases.items() if lease.mark_ms and lease.token in done]
+    marked = sorted(event.claim for event in step.events if event.kind == "marked" and event.claim in leases)
+    if marked != expected:
+        yield f"claims {expected} were released as done, but claims {marked} left marks"
+    if isinstance(operation, Release) and operation.done and _is_over_limit(step.result):
+        yield f"finished work was refused its mark: {step.result}"
+    for event, marks in step.replay():
+        needs_mark = event.cause == causes.ALREADY_MARKED or (event.claim in expected and event.kind != "marked")
+        if needs_mark and event.cause and not is_marked(marks, (event.namespace, event.path)):
+            yield f"claim {event.claim} ended ({event.cause}) while its name had no mark"
+    if isinstance(operation, Claim) and operation.once:
+        is_duplicate = is_marked(before.marks, *list_names(operation))
+        is_skipped = isinstance(step.result, ClaimStatus) and step.result.cause == causes.ALREADY_MARKED
+        if is_duplicate != is_skipped and (_is_over_limit(step.result) or not isinstance(step.result, Failed)):
+            yield f"a claim that is {'a' if is_duplicate else 'no'} duplicate got {step.result}"
+    for claim in _list_settled_waiters(step.after):
+        if claim.mark_ms and not _wants_permit(claim) and is_marked(step.after.marks, *list_names(claim)):
+            yield f"claim {claim.claim} is a duplicate, but still waits"
+
+
+def _is_over_limit(result: Any) -> bool:
+    """Return whether a request was refused for good. The client retries if it only has too many stored responses."""
+    return isinstance(result, Failed) and result.code == TOO_MANY and result.details[0].kind != "answers"
+
+
+def check_windows(step: Step) -> Iterator[str]:
+    """P16: a permit is given exactly when it fits and its turn has come."""
+    before, after, operation = step.before, step.after, step.operation
+    waiting = {number: claim for number, claim in before.claims.items() if _wants_permit(claim)}
+    for event, marks in step.replay():
+        waiting.pop(event.claim, None)
+        if event.kind == "marked" and _wants_permit(request := step.find_request(event)):
+            if not _fits(marks, request) or after.is_paused:
+                yield f"claim {event.claim} got a permit for {request.resources}, which does not fit"
+            if any(number < event.claim for number in _list_queue(waiting, request)):
+                yield f"claim {event.claim} got a permit out of turn"
+    if after.is_paused:
+        return
+    for claim in filter(_wants_permit, _list_settled_waiters(after)):
+        if _list_queue(after.claims, claim)[0] == claim.claim and _fits(after.marks, claim):
+            yield f"claim {claim.claim} waits for a permit that fits"
+    if isinstance(step.result, Throttled) and not _list_queue(before.claims, operation):
+        retry_ms = before.clock_ms + step.result.retry_after_ms
+        is_exact = step.result.retry_after_ms > 1 and len(before.marks) <= limits.PERMITS_SCANNED_MAX
+        if _fits(before.marks, operation):
+            yield f"{operation.resources} was refused although it fits"
+        elif not _fits(before.marks, operation, retry_ms) or (
+            is_exact and _fits(before.marks, operation, retry_ms - 1)
+        ):
+            yield f"{retry_ms} ms is not the first time at which {operation.resources} fits"
+
+
+def _wants_permit(claim: Any) -> bool:
+    return claim.mark_ms > 0 and claim.resources[0].mode == Mode.COUNT
+
+
+def _fits(marks: dict[int, Mark], claim: Any, at_ms: int = 0) -> bool:
+    (resource,), left = claim.resources, {token: mark for token, mark in marks.items() if mark.ends_at_ms > at_ms}
+    return count_units(left, *list_names(claim)) + resource.count <= resource.limit
+
+
+def _list_queue(claims: dict[int, ClaimRecord], like: Any) -> list[int]:
+    return [n for n, claim in claims.items() if _wants_permit(claim) and list_names(claim) == list_names(like)]
+
+
+def _list_settled_waiters(moment: Moment) -> list[ClaimRecord]:
+    """Return the waiters that no unfinished work will visit."""
+    return [
+        claim
+        for number, claim in moment.claims.items()
+        if not (claim.token or number in moment.doomed or 0 < moment.grant_from <= number)
+    ]
+
+
+def check_waiters(step: Step) -> Iterator[str]:
+    """P7: marks neither change the order of the waiters for leases, nor leave one behind."""
+    after = step.after
+    for claim in _list_settled_waiters(after):
+        if not _wants_permit(claim) and all(_is_free(after, name, claim.claim) for name in list_names(claim)):
+            yield f"claim {claim.claim} waits although its names are free"
+    for event in step.events:
+        for claim in _list_lease_claims(after) if event.kind == "granted" else ():
+            if not claim.token and claim.claim < event.claim and _overlaps(claim, (event.namespace, event.path)):
+                yield f"claim {event.claim} is granted before claim {claim.claim}"
+
+
+def check_pools(step: Step) -> Iterator[str]:
+    """An `any_of` claim gets the first of its names that is free and no other, or is denied if there is none."""
+    operation, result = step.operation, step.result
+    if not (isinstance(operation, Claim) and operation.any_of) or isinstance(result, Failed):
+        return
+    names = list_names(operation)
+    free = [name for name in names if _is_free(step.before, name)]
+    taken = [
+        name for n, claim in step.after.claims.items() if n not in step.before.claims for name in list_names(claim)
+    ]
+    reported = [names[result.index]] if isinstance(result, Picked) and result.status.token else []
+    if not free[:1] == taken == reported or not isinstance(result, Picked | Denied):
+        yield f"{free} were free, but a claim for any one took {taken} and got {result}"
+
+
+def _covers(outer: Name, inner: Name) -> bool:
+    return outer[0] in ("", inner[0]) and inner[1][: len(outer[1])] == outer[1]
+
+
+def _overlaps(claim: Any, name: Name) -> bool:
+    return any(_covers(other, name) or _covers(name, other) for other in list_names(claim))
+
+
+def _list_lease_claims(moment: Moment) -> list[ClaimRecord]:
+    return [c for c in moment.claims.values() if c.resources[0].mode != Mode.OBSERVE and not _wants_permit(c)]
+
+
+def _is_free(moment: Moment, name: Name, waiter: int = 0) -> bool:
+    """Return whether a waiter, or else a new claim, could have a name to itself."""
+    ahead = [claim for claim in _list_lease_claims(moment) if claim.token or not 0 < waiter <= claim.claim]
+    return not (is_marked(moment.marks, name) or any(_overlaps(other, name) for other in (*ahead, *moment.blocks)))
+
+
+def check_quotas(step: Step) -> Iterator[str]:
+    """Marks count against the limits of the cluster, their namespace and their key."""
+    before, after, operation = step.before, step.after, step.operation
+    if not isinstance(operation, Claim) or not any(e.kind in ("queued", "granted", "marked") for e in step.events):
+        return
+    if operation.mark_ms and len(before.marks) + len(operation.resources) > limits.MARKS_MAX:
+        yield f"a claim was admitted beyond the limit of {limits.MARKS_MAX} marks"
+    records = [(claim.namespace, claim.owner) for claim in after.claims.values()]
+    namespaces, owners = zip(*records, *((mark.name[0], mark.owner) for mark in after.marks.values()), strict=True)
+    if 0 < after.claims_max.get(operation.namespace, 0) < namespaces.count(operation.namespace):
+        yield f"namespace {operation.namespace!r} has exceeded its quota"
+    if step.owner and 0 < after.rules[step.owner].quota.claims < owners.count(step.owner):
+        yield f"key {step.owner!r} has exceeded its quota"
+
+
+def check_rights(step: Step) -> Iterator[str]:
+    """A restricted key sets and clears marks only where it could hold and break leases."""
+    for event in step.events:
+        if event.kind in ("marked", "extended"):
+            claim = step.before.claims.get(event.claim)
+            owner, right = step.owner if claim is None or claim.token else claim.owner, Right.HOLD
+        elif event.kind == "unmarked" and event.cause in (causes.RELEASED, causes.BROKEN):
+            owner, right = step.owner, Right.MANAGE if event.cause == causes.BROKEN else Right.HOLD
+        else:
+            continue
+        grants = step.after.rules[owner].grants if owner in step.after.rules else ()
+        names = [(grant.namespace, grant.path) for grant in grants if grant.right >= right]
+        paths = event.path, (*event.path[:-1], event.path[-1].removesuffix(MARKER_SUFFIX))  # a job's right covers both
+        if owner and not any(_covers(name, (event.namespace, path)) for name in names for path in paths):
+            yield f"key {owner!r} has {event.kind} {event.path} without the right to"
+
+
+RULES = (check_lasting, check_losses, check_once, check_windows, check_waiters, check_pools, check_quotas, check_rights)

@@ -1,0 +1,155 @@
+"""Cuts a log entry into steps, each with the records before and after it, for the checks in `mark_rules`.
+
+A step is one command, or the work that an entry does before or after its commands. Only records are copied, so the
+checks do not depend on the indexes of the code that they judge.
+"""
+
+from collections.abc import Iterator
+from copy import copy
+from dataclasses import dataclass, replace
+from typing import Any, NamedTuple
+
+from lessor.core.state.machine import Outcome, StateMachine
+from lessor.core.state.records import ClaimRecord
+from lessor.core.wire.commands import Claim, Command, Release
+from lessor.core.wire.entries import Batch, Entry
+from lessor.core.wire.events import Event, expand_runs
+from lessor.core.wire.results import Released, Transacted
+
+Name = tuple[str, tuple[str, ...]]
+"""A namespace and a path."""
+
+
+class Mark(NamedTuple):
+    name: Name
+    units: int
+    ends_at_ms: int
+    claim: int
+    session: int  # that may withdraw it
+    owner: str
+
+
+def list_marks(state: StateMachine) -> dict[int, Mark]:
+    return {
+        mark.token: Mark((mark.namespace, mark.path), mark.units, mark.ends_at_ms, mark.claim, mark.session, mark.owner)
+        for mark in state.tables["marks"].records()
+    }
+
+
+def is_marked(marks: dict[int, Mark], name: Name) -> bool:
+    return any(mark.name == name and not mark.units for mark in marks.values())
+
+
+def count_units(marks: dict[int, Mark], name: Name) -> int:
+    return sum(mark.units for mark in marks.values() if mark.name == name)
+
+
+def list_names(claim: Any) -> list[Name]:
+    return [(claim.namespace, resource.path) for resource in claim.resources]
+
+
+class Moment:
+    """A copy of the records that concern marks."""
+
+    def __init__(self, state: StateMachine) -> None:
+        tables, header = state.tables, state.header
+        self.clock_ms, self.revision, self.grant_from = header.clock_ms, header.revision, header.grant_from
+        self.sweeps = header.sweeps
+        self.marks = list_marks(state)
+        self.claims: dict[int, ClaimRecord] = {claim.claim: copy(claim) for claim in tables["claims"].records()}
+        self.doomed = {number for number, claim in self.claims.items() if self.sweeps and state.claims.is_doomed(claim)}
+        self.blocks = [tombstone for tombstone in tables["lapses"].records() if tombstone.closed_until_ms]
+        self.is_paused = any(not block.namespace for block in self.blocks)  # after a restore
+        self.pins = {(pin.namespace, pin.path) for pin in tables["pins"].records()}
+        self.claims_max = {record.name: record.config.claims_max for record in tables["namespaces"].records()}
+        self.rules = dict(state.access.rules)
+        self.losses = sum(state.context.stats.losses.values())
+
+
+@dataclass
+class Step:
+    before: Moment
+    after: Moment
+    command: Command | None = None
+    result: Any = None
+    is_tick: bool = False  # the start of a batch, where deadlines fire
+    events: tuple[Event, ...] = ()  # a repeated "marked" is called "extended" here
+
+    @property
+    def operation(self) -> Any:
+        return self.command and self.command.operation
+
+    @property
+    def owner(self) -> str:
+        """The restricted key that sent the command, if any."""
+        return self.command.key_name if self.command and self.command.restricted else ""
+
+    def list_releases(self) -> list[Release]:
+        """Return the successful releases, including those in a transaction."""
+        if isinstance(self.result, Transacted):
+            return [part for part in self.operation.steps if isinstance(part, Release)]
+        return [self.operation] if isinstance(self.operation, Release) and self.result == Released() else []
+
+    def find_request(self, event: Event) -> ClaimRecord | Claim:
+        """Return the claim that an event belongs to."""
+        return self.before.claims.get(event.claim) or self.operation
+
+    def replay(self) -> Iterator[tuple[Event, dict[int, Mark]]]:
+        """Yield each event with the marks that should exist just before it."""
+        marks = self.before.marks
+        for event in self.events:
+            yield event, marks
+            marks = self.follow(marks, event)
+
+    def follow(self, marks: dict[int, Mark], event: Event) -> dict[int, Mark]:
+        """Return the marks that should exist after an event, going by what their claims asked for."""
+        if event.kind == "unmarked":
+            return {token: mark for token, mark in marks.items() if token != event.token}
+        if event.kind == "extended":
+            mark = marks[event.token]
+            ends_at_ms = max(mark.ends_at_ms, event.clock_ms + self.operation.ttl_ms)
+            return marks | {event.token: mark._replace(ends_at_ms=ends_at_ms)}
+        if event.kind != "marked":
+            return marks
+        request = self.find_request(event)
+        if isinstance(request, ClaimRecord):
+            session, owner = 0 if request.token else request.session, request.owner
+        else:
+            session, owner = self.command.session, self.owner
+        name, ends_at_ms = (event.namespace, event.path), event.clock_ms + request.mark_ms
+        return marks | {event.token: Mark(name, request.resources[0].count, ends_at_ms, event.claim, session, owner)}
+
+
+def apply_in_steps(state: StateMachine, slot: int, entry: Entry, **options: bool) -> tuple[Outcome, list[Step]]:
+    """Apply an entry. A retry that only gets its stored response is a step without a command."""
+    start, execute = Moment(state), state._execute
+    is_tick = isinstance(entry, Batch) and entry.term == state.header.term
+    steps: list[Step] = []
+
+    def observe(command: Command, responding: bool) -> Any:  # noqa: FBT001
+        if not steps:
+            steps.append(Step(start, Moment(state), is_tick=is_tick))
+        session = state.open_sessions.get(command.session)
+        was_answered = session is not None and command.number in session.replies
+        is_retry = was_answered and type(command.operation) in state._handlers
+        result = execute(command, responding)
+        steps.append(Step(steps[-1].after, Moment(state), *(() if is_retry else (command, result))))
+        return result
+
+    state._execute = observe
+    try:
+        outcome = state.apply(slot, entry, **options)
+    finally:
+        del state._execute
+    if not steps:
+        steps.append(Step(start, Moment(state), is_tick=is_tick))
+    elif steps[-1].after.revision != state.revision:
+        steps.append(Step(steps[-1].after, Moment(state)))
+    events = list(expand_runs(outcome.emitted))
+    for step in steps:
+        step.events = tuple(
+            replace(event, kind="extended") if event.kind == "marked" and event.token in step.before.marks else event
+            for event in events
+            if step.before.revision < event.revision <= step.after.revision
+        )
+    return outcome, steps
