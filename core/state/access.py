@@ -230,7 +230,8 @@ class AccessControl:
     def key_info(self, name: str, number: int = 0) -> KeyInfo:
         """Return a rule together with its effective byte quota and current usage."""
         usage = self._context.size.bytes_by_owner.get(name, 0)
-        return KeyInfo(number, name, self.rules[name], self._context.bytes_max(name), usage)
+        claims = self._claims.count_by_owner[name] + self._claims.marks.count_by_owner[name]
+        return KeyInfo(number, name, self.rules[name], self._context.bytes_max(name), usage, claims)
 
 
 def _byte_quota(rule: AccessRule) -> int:

@@ -156,6 +156,7 @@ class Context:
         holder: str = "",
         expires_at_ms: int = 0,
         cause: str = "",
+        reason: str = "",
     ) -> None:
         """Publish an event that is not about a claim."""
         self._append(
@@ -171,6 +172,7 @@ class Context:
                 session=session,
                 holder=holder,
                 expires_at_ms=expires_at_ms,
+                why=reason,
                 wall_ms=self.wall_ms,
                 cause=cause,
                 who=self.key_name,

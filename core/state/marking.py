@@ -104,7 +104,7 @@ class Marking:
         for mark in marks:
             self._claims.end_mark(mark, causes.BROKEN, operation.reason)
         if marks:
-            self._context.emit("marks_cleared", namespace=namespace, path=path)
+            self._context.emit("marks_cleared", namespace=namespace, path=path, reason=operation.reason)
         return Purged(len(marks), cursor)
 
     def _find_to_clear(self, operation: ClearMarks, upto: int) -> tuple[list[MarkRecord], int]:

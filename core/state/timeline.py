@@ -124,7 +124,9 @@ class IntervalLog:
             start_ms = claim.since_ms + self._offset_ms
         else:
             start_ms = self.start_ms(claim, is_hold=claim.token > 0 and outcome != "granted")
-        ring = self.notable if end_ms - start_ms >= limits.LONG_INTERVAL_MS or outcome in LOSSES else self.routine
+        # Long waits are normal under a rate limit, and must not push losses out of the notable ring.
+        is_long = end_ms - start_ms >= limits.LONG_INTERVAL_MS and not claim.wants_permit
+        ring = self.notable if is_long or outcome in LOSSES else self.routine
         for resource in claim.resources:
             ring.count += 1
             ring.rows.append(

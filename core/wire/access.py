@@ -117,7 +117,7 @@ class ListKeys:
     limit: int
 
 
-@wire(195, added=2)
+@wire(195, added=3)
 @value
 class KeyInfo:
     """A name's access rule, its effective byte quota (0 means unlimited), and its current usage."""
@@ -127,6 +127,7 @@ class KeyInfo:
     rule: AccessRule
     bytes_max: int = 0
     bytes_used: int = 0
+    claims_used: int = 0  # including marks
 
 
 @wire(196)

@@ -46,6 +46,8 @@ def downgrade_for_client(message: Any, version: int | None) -> Any:
     """Downgrade a message for a client. `version` is the version that it announced, or None if it has not done so."""
     if isinstance(message, Response) and (version or 0) < versions.MARKS:
         match message.result:
+            case KeyPage(keys, cursor):
+                message = replace(message, result=KeyPage(tuple(replace(key, claims_used=0) for key in keys), cursor))
             case Failed(_, "", (details,)) as failed if details.kind in _VERSION_9_FAILURES:
                 message = replace(message, result=replace(failed, message=truncate_detail(format_reason(failed))))
     if isinstance(message, Response) and (version or 0) < versions.START_REVISION:

@@ -52,7 +52,7 @@ KINDS = (
 """All event kinds. `cancelled` and `timed_out` end a waiting claim; `released`, `expired` and `broken` end a grant.
 `registers_purged` follows the `erased` events for registers that an operator erased without a lease. `unblocked`
 means that an operator ended a lock delay or a hold from a restore early. `marked` and `unmarked` begin and end a mark,
-and `marks_cleared` follows the `unmarked` events for marks that an operator cleared by name."""
+and `marks_cleared` follows the `unmarked` events for marks that an operator cleared."""
 
 AUDITED = (
     "broken",
