@@ -1,8 +1,10 @@
 """Runs recipes of the cookbook in three processes each, against a real server with a secret.
 
-The text of a recipe is changed in one way: `speed_up` divides its durations by `SPEED`.
+Only the durations of a recipe are changed. `speed_up` divides them by `SPEED`, after those of the web recipes have been
+raised to `WEB_DURATIONS`.
 """
 
+import http.client
 import json
 import os
 import secrets
@@ -14,7 +16,9 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
+from unittest.mock import patch
 
+import lessor
 from lessor.transport.ports import ReservedPorts
 
 from ..docs.manual import PAGES
@@ -31,7 +35,18 @@ WORKERS = 3
 POLL_S = 0.25
 HOST = "127.0.0.1"
 
-EXPECTED_ERRORS = {"AcquireTimeout", "CalledProcessError", "LeaseLost", "Unavailable", "WorkFailed"}
+WEB_DURATIONS = ("ttl=10, timeout=20", "ttl=30, timeout=40")
+"""A busy machine would lose most leases of half a second, and the promises say nothing about those."""
+
+EXPECTED_ERRORS = {
+    "Retry",
+    "ServiceBusy",
+    "AcquireTimeout",
+    "CalledProcessError",
+    "LeaseLost",
+    "Unavailable",
+    "WorkFailed",
+}
 
 APPLICATION = {
     "worker.py": read_program(__file__, "worker.py"),
@@ -61,15 +76,25 @@ class Recipe:
 class Service:
     """One server, which keeps its data and its port when it is restarted."""
 
-    def __init__(self, folder: Path, port: int) -> None:
-        self.folder, self.port = folder, port
+    def __init__(self, folder: Path, port: int, http_port: int) -> None:
+        self.folder, self.port, self._http_port = folder, port, http_port
+        self._data = folder / "data"
+        self._address = ["--port", str(port)]
         excluded = ("PYTEST_", "PYTHONDONTWRITEBYTECODE")  # compiling would take half of each process's time
         self.environment = {name: text for name, text in os.environ.items() if not name.startswith(excluded)}
         self.environment["LESSOR_SECRET"] = secrets.token_hex(32)
         self.start()
 
     def start(self) -> None:
-        options = ["--data", str(self.folder / "data"), "--port", str(self.port), "--parent", str(os.getpid())]
+        options = [
+            "--data",
+            str(self._data),
+            *self._address,
+            "--http-port",
+            str(self._http_port),
+            "--parent",
+            str(os.getpid()),
+        ]
         with (self.folder / "server.log").open("a") as log:
             command = [sys.executable, "-m", "lessor", "serve", *options]
             self._process = subprocess.Popen(command, env=self.environment, stdout=log, stderr=log)
@@ -78,6 +103,30 @@ class Service:
         self._process.kill()
         self._process.wait(SOON_S)
 
+    def restore(self) -> None:
+        """Replace the killed server with a new cluster, made from a backup of all that it had stored."""
+        self._address = ["--cluster", f"1=tcp://{HOST}:{self.port}"]
+        for arguments in (
+            ["backup", "last.lessor", "--from-data", str(self._data)],
+            ["restore", "last.lessor", *self._address, "--into", "new", "--longest-lease", str(MINUTE_S / 2)],
+        ):
+            command = [sys.executable, "-m", "lessor", *arguments]
+            subprocess.run(command, cwd=self.folder, env=self.environment, timeout=SOON_S, check=True)
+        self._data = self.folder / "new/node1"
+        self._address += ["--node-id", "1"]
+
+    def connect(self) -> lessor.Client:
+        with patch.dict(os.environ, self.environment):
+            return lessor.connect(f"{HOST}:{self.port}", request_timeout=SOON_S)
+
+    def count_losses(self) -> float:
+        with closing(http.client.HTTPConnection(HOST, self._http_port, timeout=SOON_S)) as connection:
+            connection.request("GET", "/metrics")
+            lines = connection.getresponse().read().decode().splitlines()
+        counts = [float(line.split()[-1]) for line in lines if line.startswith("lessor_losses_total")]
+        assert counts
+        return sum(counts)
+
 
 class Site:
     """The files and the workers of one recipe."""
@@ -85,6 +134,7 @@ class Site:
     def __init__(self, recipe: Recipe, service: Service, name: str) -> None:
         self.recipe, self._service, self._folder = recipe, service, service.folder / name
         self._workers: list[subprocess.Popen[bytes]] = []
+        self.namespace = name
         self._commands: list[str] = []
         files = dict(APPLICATION)
         for block in PAGES[COOKBOOK].examples:
@@ -92,7 +142,7 @@ class Site:
                 if block.file_name or block.language == "crontab":
                     text = block.text.replace(*recipe.edit) if recipe.edit else block.text
                     assert not recipe.edit or text != block.text, "the mistake no longer fits the recipe"
-                    files[block.file_name or "crontab"] = speed_up(text, SPEED)
+                    files[block.file_name or "crontab"] = speed_up(text.replace(*WEB_DURATIONS), SPEED)
                 else:
                     self._commands += block.text.splitlines()
         for file_name, text in files.items():
@@ -195,8 +245,8 @@ class Site:
 def running(recipes: Sequence[Recipe], folder: Path) -> Iterator[tuple[Service, list[Site]]]:
     """Start a server, and the workers of each recipe in a namespace of its own."""
     with ExitStack() as stack:
-        ports = stack.enter_context(closing(ReservedPorts(1, HOST)))
-        service = Service(folder, ports.bases[0])
+        ports = stack.enter_context(closing(ReservedPorts(2, HOST)))
+        service = Service(folder, *ports.bases)
         stack.callback(service.kill)
         until(lambda: "leader" in (folder / "server.log").read_text(), "the server is ready")
         sites = [
@@ -227,7 +277,14 @@ def go_through_failures(recipes: Sequence[Recipe], folder: Path) -> None:
             end = time.monotonic() + MINUTE_S
             until(lambda: time.monotonic() > end, "a minute of the recipes has passed")
 
+        def has_healthy_minute() -> bool:
+            """A stall can cost a lease, but a recipe that leaves leases to expire loses one every minute."""
+            before = service.count_losses()
+            let_a_minute_pass()
+            return service.count_losses() == before
+
         expect_work("at first")
+        until(has_healthy_minute, "a minute passes without a loss")
 
         for site in sites:
             site.set("die")
@@ -246,8 +303,25 @@ def go_through_failures(recipes: Sequence[Recipe], folder: Path) -> None:
             site.clear("raise")
         expect_work("after the work raised")
 
+        with service.connect() as admin:
+            for site in sites:  # room for one more claim, so that a recipe can meet the limit halfway through
+                admin.create_namespace(site.namespace, claims_max=admin.describe_namespace(site.namespace).claims + 1)
+            let_a_minute_pass()
+            for site in sites:
+                admin.alter_namespace(site.namespace, claims_max=1)
+            let_a_minute_pass()
+            for site in sites:
+                admin.alter_namespace(site.namespace, claims_max=0)
+        expect_work("after its quota was full")
+
         service.kill()
         let_a_minute_pass()
         wait_ports_released(f"tcp://{HOST}:{service.port}")
         service.start()
         expect_work("after the outage")
+
+        service.kill()
+        service.restore()
+        wait_ports_released(f"tcp://{HOST}:{service.port}")
+        service.start()
+        expect_work("after the restore")

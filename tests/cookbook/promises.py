@@ -5,10 +5,11 @@ it is left out, but only if that worker's client reported the loss.
 """
 
 import math
+import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass
-from itertools import combinations, pairwise
+from dataclasses import dataclass, replace
+from itertools import combinations
 from typing import Any
 
 Note = dict[str, Any]
@@ -86,22 +87,54 @@ def never_overlaps(log: Log) -> None:
         _at_most(1, (run for run in log.guarded if run.key == key))
 
 
-def once_per_key(log: Log) -> None:
-    """The work succeeds once for each key, and a caller gets only the complete result of that run."""
+def succeeds_once(log: Log) -> None:
     counts = Counter(run.key for run in log.guarded if run.done)
     require(max(counts.values(), default=0) <= 1, f"done more than once: {counts.most_common(1)}")
+
+
+def once_per_key(log: Log) -> None:
+    """The work succeeds once for each key, and a caller gets only the complete result of that run."""
+    succeeds_once(log)
     for answer in log.of("returned"):
         results = [run.id for run in log.runs if run.done and run.key == answer["key"] and run.ended <= answer["at"]]
         require(results and answer["result"] in (None, *results), f"answered without the work's result: {answer}")
 
 
-def once_per_period(period_s: float, min_hold_s: float) -> Promise:
-    """Each period has one run, apart from those of workers that are late by more than `min_hold`."""
+def one_job_per_key(log: Log) -> None:
+    """No job starts between the first and the last attempt of another with the same key."""
+    jobs: dict[str | None, Run] = {}
+    for run in log.guarded:
+        jobs[run.call] = replace(jobs.get(run.call, run), ended=run.ended)
+    for key in {job.key for job in jobs.values()}:
+        _at_most(1, (job for job in jobs.values() if job.key == key))
+
+
+def debounced(log: Log) -> None:
+    """A task gives way to a later one that is still queued, and the last change is always followed by a run."""
+    returned, ran = {note["call"] for note in log.of("returned")}, {run.call for run in log.runs}
+    for key in {note["key"] for note in log.of("changed")}:
+        changes, queued, delivered = (
+            [note for note in log.of(kind) if note["key"] == key] for kind in ("changed", "queued", "delivered")
+        )
+        if not {change["call"] for change in changes} <= returned:
+            continue
+        last_at = max(change["at"] for change in changes)
+        require(any(run.key == key and run.done and run.began > last_at for run in log.runs), f"{key} is stale")
+        for task in (task for task in delivered if task["call"] in ran):
+            began = min(run.began for run in log.runs if run.call == task["call"])
+            is_superseded = any(other["token"] > task["token"] and other["at"] < task["at"] for other in queued)
+            was_overtaken = any(other["token"] > task["token"] and other["at"] < began for other in delivered)
+            require(was_overtaken or not is_superseded, f"a superseded task ran: {task}")
+
+
+def once_per_period(period_s: float) -> Promise:
+    """Each period of the wall clock has one run. One that was due in an earlier period may belong to either."""
 
     def check(log: Log) -> None:
-        punctual = sorted(run.due for run in log.runs if run.began - run.due < min_hold_s)
-        for earlier, later in pairwise(punctual):
-            require(later - earlier > 0.9 * period_s, f"two runs were due {later - earlier:.2f} s apart")
+        offset_s = time.time() - time.monotonic() + 0.001  # a run is due at the very start of its period
+        periods = [((run.due + offset_s) // period_s, (run.began + offset_s) // period_s) for run in log.runs]
+        counts = Counter(due for due, began in periods if due == began)
+        require(max(counts.values(), default=0) <= 1, f"several runs in one period: {counts.most_common(1)}")
 
     return check
 

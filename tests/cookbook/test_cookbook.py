@@ -1,4 +1,4 @@
-"""Every recipe of the cookbook keeps its promise when workers die, the work raises and the service is down."""
+"""Every recipe of the cookbook keeps its promise through crashes, errors, a full quota, an outage and a restore."""
 
 from dataclasses import replace
 from pathlib import Path
@@ -11,21 +11,26 @@ from ..support.waiting import until
 from .harness import MINUTE_S, POLL_S, Recipe, Site, go_through_failures, running
 from .promises import (
     BrokenPromise,
+    debounced,
     limited,
     never_overlaps,
     once_per_key,
     once_per_period,
+    one_job_per_key,
     rate_limited,
     serves_only_after_migrating,
+    succeeds_once,
     uses_only,
 )
 
-SCHEDULED = [never_overlaps, once_per_period(MINUTE_S, min_hold_s=MINUTE_S / 2)]
+SCHEDULED = [never_overlaps, once_per_period(MINUTE_S)]
 ONCE = [never_overlaps, once_per_key]
 
 AREAS = {
     "jobs": [
         Recipe("A Celery task that must not overlap", "celery", [never_overlaps], threads=2),
+        Recipe("A job that is unique from enqueue to finish", "unique", [one_job_per_key]),
+        Recipe("A debounce that never misses the last event", "debounce", [never_overlaps, debounced], 1.0),
         Recipe("A scheduler in every gunicorn worker", "scheduler", SCHEDULED, MINUTE_S),
         Recipe("Cron on several hosts", "cron", SCHEDULED, MINUTE_S),
         Recipe("One background loop among the workers", "loop", [never_overlaps]),
@@ -43,6 +48,7 @@ AREAS = {
     ],
     "resources": [
         Recipe("One download for all workers", "download", ONCE),
+        Recipe("A folder whose files are each processed once", "folder", [never_overlaps, succeeds_once]),
         Recipe("N calls at a time", "semaphore", [limited(before=4, after=2)], threads=2),
         Recipe("A rate limit", "rate", [rate_limited(10, MINUTE_S)], threads=2),
         Recipe("A free GPU for each job", "gpu", [never_overlaps, uses_only("cuda:0", "cuda:1")]),
@@ -52,12 +58,12 @@ AREAS = {
 RECIPES = {recipe.driver: recipe for area in AREAS.values() for recipe in area}
 
 MISTAKES = [
-    replace(RECIPES["flask"], edit=('with lessor.lock(("cart", cart_id), ttl=30, timeout=40):', "if True:")),
-    replace(RECIPES["scheduler"], edit=('"cron", minute="*"', '"interval", minutes=1')),
+    replace(RECIPES["flask"], edit=('with lessor.lock(("cart", cart_id), ttl=10, timeout=20):', "if True:")),
+    replace(RECIPES["scheduler"], edit=('every="1m"', "timeout=40")),
     replace(RECIPES["oauth"], edit=("token = shop.load_token(account)  # another", "# another")),
-    replace(RECIPES["webhook"], edit=("ttl=3 * 86400", "ttl=2")),
+    replace(RECIPES["webhook"], edit=('keep="3d"', "keep=0.1")),
 ]
-"""No lock, an interval trigger, no second check, and a mark that expires too soon."""
+"""No lock, no period, no second check, and a mark that expires too soon."""
 
 
 def test_the_table_has_every_recipe() -> None:

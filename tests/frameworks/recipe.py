@@ -26,9 +26,10 @@ SOON_S = 60.0
 
 def speed_up(text: str, factor: int) -> str:
     """Divide every duration in an example by `factor`, including the period of a job that runs every minute."""
-    duration = r"(\b(?:ttl|timeout|min_hold)=|--ttl |--min-hold |sleep\()(\d+)"
+    duration = r"(\b(?:ttl|timeout|countdown|default_retry_delay)=|--ttl |sleep\()(\d+)"
     text = re.sub(duration, lambda match: f"{match[1]}{int(match[2]) / factor:g}", text)
-    return text.replace('minute="*"', f'second="*/{60 // factor}"').replace("minutes=1", f"seconds={60 // factor}")
+    text = re.sub(r"\b1m\b", f"{60 // factor}s", text)
+    return text.replace('minute="*"', f'second="*/{60 // factor}"')
 
 
 class Note(NamedTuple):

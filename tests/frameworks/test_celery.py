@@ -1,16 +1,14 @@
 """Runs the documented Celery recipe."""
 
-import json
 import os
 import signal
 from collections.abc import Callable
-from pathlib import Path
 
 import pytest
 
 from ..docs.manual import example
 from ..support.waiting import until
-from .recipe import Recipe
+from .recipe import Recipe, speed_up
 
 pytestmark = pytest.mark.deep
 
@@ -47,23 +45,24 @@ def test_a_task_sent_twice_runs_once_although_workers_stop_or_are_killed(recipe:
     assert site.end_reasons() == ["released", "expired"]
     site.finish_work()
     site.start(CALL)
-    until(lambda: any("'done before'" in site.read_output(worker) for worker in workers), "it is not done again")
+    until(lambda: any("SKIPPED" in site.read_output(worker) for worker in workers), "it is not done again")
     assert len(site.notes("began")) == 3
 
 
-def test_a_duplicate_is_skipped_and_recorded_as_a_success(recipe: Callable[[str], Recipe]) -> None:
+def test_a_duplicate_goes_back_to_the_queue_and_runs_later(recipe: Callable[[str], Recipe]) -> None:
     site = recipe("tasks.py")
-    site.write("jobs.py", example("# jobs.py\n").text)
-    results = 'result_backend = f"file://{folder}/results"\nimports = ["jobs"]\nworker_concurrency = 2\n'
-    site.write("celeryconfig.py", SETTINGS + results)
-    (site.folder / "broker/results").mkdir(parents=True)
+    site.write("jobs.py", speed_up(example("# jobs.py\n").text, 6))
+    site.write("celeryconfig.py", SETTINGS + 'imports = ["jobs"]\nworker_concurrency = 2\n')
+    (site.folder / "broker").mkdir()
     site.commands.append("""celery -A tasks call jobs.refresh --args '["north"]'""")
-    site.start(WORKER)
+    worker = site.start(WORKER)
     site.start(site.commands[-1])
     site.wait_for_start(1)
     site.start(site.commands[-1])
-    [stored] = until(lambda: list(filter(None, map(Path.read_text, site.folder.glob("broker/results/*")))), "it ends")
-    assert (json.loads(stored)["status"], json.loads(stored)["result"]) == ("SUCCESS", "SKIPPED")
+    until(lambda: "Retry in" in site.read_output(worker), "the duplicate is postponed")
+    assert len(site.notes("began")) == 1
+    site.finish_work()
+    site.wait_for_start(2)
 
 
 def test_one_of_several_schedulers_runs_at_a_time(recipe: Callable[[str], Recipe]) -> None:

@@ -57,7 +57,19 @@ def work(key=None):
     return run
 
 
-import_orders = handle_event = render = call_api = work
+import_orders = handle_event = render = call_api = reindex = work
+
+
+def export_orders(store):
+    """Fail the first attempt of each call, so that Celery retries it."""
+    work(store)
+    if getattr(current, "retried", None) != current.call:
+        current.retried = current.call
+        raise ConnectionError
+
+
+def import_file(path):
+    work(int(path.stem))
 
 
 def train(device):

@@ -13,6 +13,7 @@ import threading
 import time
 import traceback
 import uuid
+from contextlib import suppress
 from pathlib import Path
 
 import shop
@@ -26,6 +27,31 @@ def celery():
     from jobs import refresh
 
     return lambda _: refresh.apply([threading.current_thread().name], throw=True).result  # a store for each thread
+
+
+def unique():
+    from exports import export, request_export
+
+    export.delay = lambda *args, **kwargs: export.apply(args, kwargs)
+    return request_export
+
+
+def debounce():
+    """Each worker is its own broker, and runs the task that it has queued."""
+    from search import changed, reindex
+
+    def call(key):
+        queued = []
+        reindex.apply_async = lambda args, countdown: queued.append((args, countdown))
+        shop.note("changed", key=key)
+        changed(key)
+        [(args, countdown)] = queued
+        shop.note("queued", key=key, token=args[1])
+        threading.Event().wait(countdown)
+        shop.note("delivered", key=key, token=args[1])
+        reindex.apply(args, throw=True)
+
+    return call
 
 
 def scheduler():
@@ -140,7 +166,15 @@ def flask():
 def webhook():
     from webhooks import handle
 
-    return handle
+    keys = []
+
+    def call(key):
+        """Deliver the first event again each time, so that it has a duplicate after every failure."""
+        keys.append(key)
+        handle(keys[0])
+        handle(key)
+
+    return call
 
 
 def oauth():
@@ -159,6 +193,18 @@ def download():
     from models import fetch
 
     return lambda key: fetch(str(key), Path(f"model-{key}")).read_text()
+
+
+def folder():
+    from inbox import scan
+
+    def call(key):
+        with suppress(FileExistsError):
+            Path(f"sent-{key}").touch(exist_ok=False)
+            Path(f"{key}.csv").touch()
+        scan(Path(), Path("bin"))
+
+    return call
 
 
 def semaphore():
@@ -202,22 +248,31 @@ def check_status(status):
 def note_lost_leases():
     """Log each lock that this process loses, including those for which the recipe handles the error."""
     from lessor.client.sansio import held_leases
+    from lessor.core.wire.results import Released
 
     def set_state(lease, state, original=held_leases._set_state):
         if state is held_leases.LeaseState.LOST and not lease.detached:
             shop.note("lost")
         original(lease, state)
 
-    held_leases._set_state = set_state
+    def release(leases, lease, *, on_done, original=held_leases.HeldLeases.release, **options):
+        def done(result):
+            if lease.is_done and not isinstance(result, Released):  # the service failed just after the work
+                shop.note("lost")
+            on_done(result)
+
+        original(leases, lease, on_done=done, **options)
+
+    held_leases._set_state, held_leases.HeldLeases.release = set_state, release
 
 
 def call_repeatedly(call, key):
     while True:
-        number = int(time.monotonic() / PERIOD_S) + 1
-        threading.Event().wait(number * PERIOD_S - time.monotonic())
+        number = int(time.time() / PERIOD_S) + 1
+        threading.Event().wait(number * PERIOD_S - time.time())
         key = number // 2 if key is None else key
         shop.current.call = uuid.uuid4().hex
-        shop.note("due", due=number * PERIOD_S, key=key)
+        shop.note("due", due=time.monotonic(), key=key)
         try:
             result = call(key)
         except Exception as error:  # noqa: BLE001 - the harness decides which errors are expected
