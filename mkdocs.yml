@@ -75,6 +75,7 @@ nav:
   - Applications:
       - Common tasks:
           - transactions.md
+          - jobs.md
           - operations/shell.md
           - outages.md
           - testing.md
