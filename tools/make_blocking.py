@@ -33,7 +33,6 @@ HANDWRITTEN = {
     "watch_io.py",
     "recipes/__init__.py",
     "recipes/monitor.py",
-    "recipes/task_batch.py",
 }
 """Modules that cannot be converted mechanically, because threads wait, get interrupted and watch events differently."""
 

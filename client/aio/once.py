@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import replace
-from typing import Any, Literal, NoReturn, ParamSpec, Protocol, TypeVar
+from typing import Any, Literal, NoReturn, ParamSpec, TypeVar
 
 from ...core.wire.validation import check_flag
 from ..durations import Duration, mark_to_milliseconds
@@ -13,9 +13,9 @@ from ..errors import BadRequest
 from ..resources import Name, to_exact_resource
 from ..shared.acquire_options import AcquireOptions, AlreadyMarked, parse_acquire_options
 from ..shared.client_ref import ClientRef
-from ..shared.functions import check_decorated, ensure_finished, warn_about_placeholders
+from ..shared.functions import check_decorated, warn_about_placeholders
 from ..shared.name_function import NameFunction
-from ..shared.once import OnceOptions, release_as_done
+from ..shared.once import OnceOptions, ensure_done, release_as_done
 from ..shared.recipes import SKIPPED, Skipped
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
@@ -25,15 +25,8 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 
-class EnclosingTransaction(Protocol):
-    """A database transaction that may still undo the work after the function has returned."""
-
-    async def run(self, client: LeaseClient, options: OnceOptions[Lease], work: Callable[[], Awaitable[R]]) -> R:
-        """Do the work under a lease that ends with the transaction, or raise AlreadyMarked."""
-
-
-find_transaction: Callable[[], Awaitable[EnclosingTransaction | None]] | None = None
-"""Lets the Django app take over a call, or refuse it."""
+check_no_transaction: Callable[[], Awaitable[None]] | None = None
+"""Lets the Django app refuse a call whose work could be rolled back after it has returned."""
 
 
 def once(
@@ -55,8 +48,8 @@ def once(
     waits, and runs the function only if the first call raises or dies. A crash just after the work, before the mark is
     set, therefore repeats the work.
 
-    With lessor's Django app, a blocking call inside `atomic` keeps its lock until the transaction ends, and sets the
-    mark only if that commits. Any other transaction must begin and end inside the function.
+    A database transaction must begin and end inside the function, or a rollback could undo work that is marked as
+    done. lessor's Django app checks that.
 
     Args:
         name: a name, a path, or a function that computes one from some or all of the decorated function's arguments.
@@ -74,7 +67,8 @@ def once(
         LeaseLost: the function has succeeded, but lost its lock, so a duplicate may have run too. The client still
             tries to set the mark.
         Unavailable, ServiceBusy, ClusterTooOld: the function has not run.
-        BadRequest: an argument is invalid.
+        LockMisused: a Django transaction is open. The function has not run.
+        BadRequest: an argument is invalid, or the function returned unfinished work, such as a generator or a future.
 
     >>> async def example(client):
     ...     @lessor.aio.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=20, client=client)
@@ -124,7 +118,7 @@ class _Once:
         @functools.wraps(function)
         async def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
             async def work() -> R:
-                return ensure_finished(function, await function(*args, **kwargs))
+                return ensure_done(function, await function(*args, **kwargs))
 
             options = self._options
             if name_of is not None:
@@ -146,8 +140,8 @@ class _Once:
     __aenter__ = __aexit__ = _refuse  # asyncio only
 
     async def _run(self, options: OnceOptions[Lease], work: Callable[[], Awaitable[R]]) -> R:
-        if find_transaction is not None and (transaction := await find_transaction()) is not None:
-            return await transaction.run(self._client.get(), options, work)
+        if check_no_transaction is not None:
+            await check_no_transaction()
         lock = Lock(
             self._client,
             options,
@@ -156,17 +150,25 @@ class _Once:
         async with lock as lease:
             result = await work()
             lease._raw_record.is_done = True  # noqa: SLF001 - before any call, which a signal handler could interrupt
-            await mark_done(lease, options.keep_ms)
+            await _mark_done(lease, options.keep_ms)
             return result
 
 
-async def mark_done(lease: Lease, keep_ms: int) -> None:
+async def _mark_done(lease: Lease, keep_ms: int) -> None:
     """Replace a lease by its mark. Wait as long as the end of a block would, and leave the rest to the background."""
     record, connection = lease._raw_record, lease._connection  # noqa: SLF001 - package-private
-    record.is_done = True
     if lease._is_inherited():  # noqa: SLF001 - only the parent knows how its own call ends
         return
-    _, timeout = lease._prepare_release("its work ended")  # noqa: SLF001 - package-private
+    lost, timeout = lease._prepare_release("its work ended")  # noqa: SLF001 - package-private
     latch = connection.make_latch()
-    connection.run_soon(functools.partial(release_as_done, connection.protocol, record, keep_ms, on_done=latch.open))
-    await latch.wait_open(timeout or connection.request_timeout_ms / 1000)
+    report = None if lease._span is None else lease._span.stop(lease.loss)  # noqa: SLF001 - as in `Lease.release`
+    try:
+        connection.run_soon(
+            functools.partial(release_as_done, connection.protocol, record, keep_ms, on_done=latch.open)
+        )
+        await latch.wait_open(timeout or connection.request_timeout_ms / 1000)
+    finally:
+        if report is not None:
+            report()
+    if lost is not None:  # the end of the block would miss a deadline that had passed unnoticed
+        raise lost

@@ -3,14 +3,14 @@
 import logging
 import threading
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 from typing import Generic, TypeVar
 
 from ...core.wire.commands import Claim
 from ...platforms import native
 from ...transport.internal_threads import is_internal_thread
-from ..errors import ClientClosed, LessorError, Unavailable
+from ..errors import ClientClosed, Unavailable
 from ..runtime import green
 from ..runtime.process import check_fork, finalize, retain_for_parent
 from ..runtime.process_exit import SHUTDOWN_TIMEOUT_MS, register_worker_finalizer
@@ -123,34 +123,12 @@ class BlockingConnection(BaseConnection):
         self, claim: Claim, terms: LeaseTerms, *, convert: Callable[[AcquireResult], T], wait: Wait | None = None
     ) -> T:
         """Send a claim and return the converted result. If this raises, the claim is withdrawn or released."""
-        return self._run(self._acquire_job(claim, terms, wait or Wait()), convert=convert)
-
-    def acquire_each(
-        self, claims: Sequence[Claim], terms: LeaseTerms, *, convert: Callable[[list[AcquireResult | LessorError]], T]
-    ) -> T:
-        """Send all claims concurrently, and pass the result or error of each to `convert`."""
-        jobs = [self._acquire_job(claim, terms, Wait()) for claim in claims]
-        engine = self._ensure_engine()
-        try:
-            for job in jobs:
-                engine.submit(job)
-            return convert([self._result_or_error(job) for job in jobs])
-        except BaseException:
-            for job in jobs:
-                job.abandoned = True
-                engine.submit(job)
-            raise
-
-    def _acquire_job(self, claim: Claim, terms: LeaseTerms, wait: Wait) -> RequestJob[AcquireResult, Wait]:
+        wait = wait or Wait()
         if running_loop_id() is not None:
             wait.on_queued = warn_about_event_loop
-        return RequestJob(self, partial(self._start_acquire, claim, terms, wait), on_abandon=Wait.abandon)
-
-    def _result_or_error(self, pending: PendingResult[R]) -> R | LessorError:
-        try:
-            return self.wait(pending)
-        except LessorError as error:
-            return error
+        job: RequestJob[AcquireResult, Wait]
+        job = RequestJob(self, partial(self._start_acquire, claim, terms, wait), on_abandon=Wait.abandon)
+        return self._run(job, convert=convert)
 
     def _run(self, job: RequestJob[R, H], *, convert: Callable[[R], T]) -> T:
         engine = self._ensure_engine()

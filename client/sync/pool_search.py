@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from dataclasses import replace
@@ -64,14 +65,14 @@ class PoolSearch:
         watch._state.is_wanted = self._pool.may_free_name  # noqa: SLF001 - package-private
         return watch
 
-    def follow(self, watch: Watch, deadline: Deadline, sweep_interval_s: float = SWEEP_INTERVAL_S) -> None:
+    def follow(self, watch: Watch, deadline: Deadline, sweep_interval_s: float = math.inf) -> None:
         """Wait until there may be new candidates. The first call only starts the watch, and a sweep to go with it."""
         state = watch._state  # noqa: SLF001 - package-private
         if not state.has_started:
             self._sweep()
             watch.__enter__()
             return
-        sweep_at = self._swept_at + sweep_interval_s
+        sweep_at = self._swept_at + min(sweep_interval_s, SWEEP_INTERVAL_S)
         event = watch.next(deadline.remaining_at_most(max(0.0, sweep_at - time.monotonic())))
         while event is not None:  # the rest of the page may show that a freed name has been taken again
             self.candidates.handle_event(event)

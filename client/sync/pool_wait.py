@@ -31,7 +31,7 @@ from ..shared.recipes import Deadline
 from ..shared.waiting import Wait
 from .lease import Lease
 from .lease_client import LeaseClient
-from .pool_search import SWEEP_INTERVAL_S, PoolSearch
+from .pool_search import PoolSearch
 from .watch import Watch
 
 TURN_TTL_MS: Final = 5_000
@@ -122,7 +122,7 @@ class PoolWait(Wait):
         self._check_not_cancelled()
         # There is only one first waiter, so it can afford a request a second.
         batches = math.ceil(len(self._pool.paths) / self._pool.batch_max)
-        interval_s = SWEEP_INTERVAL_S if self._turn is None else min(SWEEP_INTERVAL_S, batches)
+        interval_s = math.inf if self._turn is None else batches
         try:
             self._search.follow(watch, self._deadline, interval_s)
         except KeyRefused:

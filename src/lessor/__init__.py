@@ -94,7 +94,7 @@ if TYPE_CHECKING:
     from .client.sync.lock import Lock
     from .client.sync.lock_any import lock_any
     from .client.sync.once import once
-    from .client.sync.rate_limit import rate_limit
+    from .client.sync.rate_limit import RateLimit, rate_limit
     from .client.sync.watch import Watch
     from .client.views import Description, Lapse, LeaseView
     from .core.errors import Corrupt, ForeignDatabase
@@ -156,6 +156,7 @@ __all__ = [
     "NotHeldError",
     "OutOfSequence",
     "Pinned",
+    "RateLimit",
     "Refused",
     "Register",
     "RegisterView",
@@ -222,7 +223,7 @@ _LAZY_IMPORTS = {
     "client.sync.lock": "Lock",
     "client.sync.lock_any": "lock_any",
     "client.sync.once": "once",
-    "client.sync.rate_limit": "rate_limit",
+    "client.sync.rate_limit": "RateLimit rate_limit",
     "client.shared.configuration": "configure",
     "client.sync.watch": "Watch",
     "core.errors": "Corrupt ForeignDatabase",

@@ -39,6 +39,7 @@ SAMPLES: dict[str, Any] = {
     "float": 1.5,
     "Exception": KeyError("x"),
     "command": Command(1, 0, 0, 0, Ping(())),
+    "retry_after": 1.5,
     "loss": lessor.Loss.BROKEN,
     "circle": (ChainLink("h", "default", ("x",), 1),),
 }

@@ -17,7 +17,7 @@ import pytest
 
 import lessor
 from lessor.actors.embedded import Embedded
-from lessor.client.sync.recipes import task_batch
+from lessor.client.sync.pool_search import PoolSearch
 
 from ..support.children import default_signal_handling
 from ..support.project import ROOT
@@ -180,15 +180,19 @@ def test_no_task_has_two_workers_after_an_outage(node: Embedded, monkeypatch: py
     example = runpy.run_path(str(ROOT / "examples" / "workers.py"))
     outage = threading.Event()
     with lessor.connect(node.endpoints) as client, lessor.connect(node.endpoints) as other:
-        original = task_batch._try_each
+        original = PoolSearch.try_next
+        other.acquire("job-2", 600)
 
-        def flaky(client: lessor.Client, names: list[str], *args: Any, **kwargs: Any) -> list[Any]:
-            first = "job-2" in names and not outage.is_set()
-            found = original(client, ["job-1"], *args, **kwargs) if "job-1" in names else []
-            outage.set()
-            return [*found, lessor.Unavailable("no node responds", indefinite=False)] if first else found
+        def flaky(*args: Any, **kwargs: Any) -> Any:
+            if working():
+                outage.set()
+            if client.describe("job-1"):
+                raise lessor.Unavailable("no node responds", indefinite=False)
+            lease = original(*args, **kwargs)
+            args[0].candidates.add_all()
+            return lease
 
-        monkeypatch.setattr(task_batch, "_try_each", flaky)
+        monkeypatch.setattr(PoolSearch, "try_next", flaky)
 
         def take() -> None:
             with suppress(lessor.ClientClosed):

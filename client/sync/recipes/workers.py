@@ -4,26 +4,31 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable
+from collections import deque
+from collections.abc import Callable, Iterable
+from functools import partial
 from types import TracebackType
 from typing import Self
 
 from ...durations import Duration
+from ...errors import LessorError, NotAllowed
 from ...resources import Name
-from ...shared.recipes import TASK_RETRY_INTERVAL_S, Deadline, TaskAllocator, check_ttl
+from ...sansio.search import ClusterTooOld
+from ...shared.acquire_options import parse_acquire_options
+from ...shared.pool import FIRST_BATCHES, parse_pool
+from ...shared.recipes import Deadline, check_count
+from ...shared.waiting import Wait
 from ..lease import Lease
 from ..lease_client import LeaseClient
-from .task_batch import TaskBatch
-from .watching import wake_only_for
+from ..pool_search import PoolSearch
 
 
 class Workers:
     """Takes up to `capacity` of the named tasks, and leaves the rest to other workers that use the same names.
 
-    The worker concurrently tries to acquire all tasks that might be free, and immediately releases any grants beyond
-    its capacity. Iterating yields the lease of each task it wins. Iteration blocks while the worker is at
-    capacity, and resumes when this or another worker releases or loses a lease. Only one caller at a time should
-    take tasks from a worker.
+    The worker tries the tasks in random order, and never locks more than its capacity. Iterating yields the lease of
+    each task it wins. Iteration blocks while the worker is at capacity, and resumes when this or another worker
+    releases or loses a lease. Only one caller at a time should take tasks from a worker.
 
     Based on an example from YDB.
 
@@ -38,16 +43,20 @@ class Workers:
     def __init__(
         self, client: LeaseClient, names: Iterable[Name], capacity: int, *, ttl: Duration | None = 30.0
     ) -> None:
-        check_ttl(ttl)
-        self._allocator: TaskAllocator[Lease] = TaskAllocator(names, capacity)
-        self._batch = TaskBatch(client, self._allocator, ttl)
-        self._watch = wake_only_for(client.watch((), below=True), is_wanted=self._allocator.may_free_task)
-        self._started = False
+        self._capacity = check_count("capacity", capacity)
+        pool = parse_pool(names)
+        self._connection = client._connection  # noqa: SLF001 - package-private
+        self._search = PoolSearch(client, pool, parse_acquire_options(pool.resources[0], ttl, 0, allow_async=False))
+        self._watch = self._search.make_watch()
+        self._tasks: list[_Task] = []
+        self._won: deque[Lease] = deque()  # not yet returned to the caller
+        self._can_offer_several = True
+        self._is_in_block = self._started = False
 
     @property
     def held(self) -> list[Lease]:
         """The leases of the tasks that this worker currently holds."""
-        return [lease for lease in self._allocator.held if lease.held]
+        return [task.lease for task in list(self._tasks) if task.lease.held]
 
     def take(self, timeout: Duration | None = None) -> Lease | None:
         """Return the lease of the next task this worker wins, or None on timeout or after `close`.
@@ -56,30 +65,75 @@ class Workers:
             Unavailable, ServiceBusy: see `Client.acquire`. The call can be retried.
         """
         deadline = Deadline(time.monotonic, timeout)
-        if not self._started:
-            self._watch.__enter__()
-            self._started = True
-        rescan = Deadline(time.monotonic, TASK_RETRY_INTERVAL_S)
+        if not self._started and self._is_closed():
+            self._watch.__enter__()  # raises if it was the client that closed
+        self._started, is_last_try = True, False
         while not self._is_closed():
-            self._allocator.prune()
-            self._batch.try_acquire(self._allocator.pop_candidates())
+            earlier = len(self._won)
+            try:
+                self._fill()
+            except LessorError:
+                if True not in [lease.held for lease in self._won]:
+                    raise
+            except BaseException:  # the caller may never come back for the new tasks
+                while len(self._won) > earlier:
+                    self._won.pop()._release_in_background()  # noqa: SLF001 - package-private
+                raise
             if self._is_closed():
                 break
-            self._allocator.prune()  # a grant can expire while the batch's other requests wait out an outage
-            if self._allocator.won:
-                return self._allocator.won.popleft()
-            event = self._watch.next(
-                timeout=deadline.remaining_at_most(rescan.remaining_at_most(TASK_RETRY_INTERVAL_S))
-            )
-            if event is not None:
-                self._allocator.handle_event(event)
-            elif deadline.expired:
+            while self._won:
+                if (lease := self._won.popleft()).held:  # it can expire while a later request waits out an outage
+                    return lease
+            if is_last_try:
                 return None
-            if rescan.expired:
-                self._allocator.handle_event(None)
-                rescan = Deadline(time.monotonic, TASK_RETRY_INTERVAL_S)
-        self._batch.release_all()  # including grants that arrived after `close`
+            self._search.follow(self._watch, deadline)
+            is_last_try = deadline.expired
+        self._release_all()  # including grants that arrived after `close`
         return None
+
+    def _fill(self) -> None:
+        """Take tasks until the worker is at capacity, or has tried all that may be free."""
+        candidates, misses, refusal = self._search.candidates, 0, None
+        for task in [task for task in self._tasks if not task.lease.held]:
+            candidates.add(task.lease.path)
+            self._tasks.remove(task)
+        while candidates and len(self._tasks) < self._capacity and not self._is_closed():
+            count = FIRST_BATCHES[min(misses, len(FIRST_BATCHES) - 1)]
+            try:
+                if not self._search.try_next(count, Wait(), on_acquired=self._keep, any_of=self._can_offer_several):
+                    misses += 1
+            except (ClusterTooOld, NotAllowed) as error:  # the key may have a right to only some of the tasks
+                if not self._can_offer_several:
+                    candidates.drop(candidates.peek(1))
+                    refusal = error
+                self._can_offer_several = False
+        if refusal is not None:
+            candidates.add_all()
+            raise refusal
+
+    def _keep(self, lease: Lease) -> None:
+        task = _Task(lease)
+        if self._is_in_block:  # an interruption can skip the block's exit
+            self._connection.release_on_collect(task, lease._record)  # noqa: SLF001 - package-private
+        self._tasks.append(task)
+        self._won.append(lease)
+
+    def _release_all(self) -> None:
+        """Start all releases before waiting for any, so that an interruption cannot skip one."""
+        leases, connection = [task.lease for task in list(self._tasks)], self._connection
+        try:
+            latches = [connection.make_latch() for _ in leases]
+            for lease, latch in zip(leases, latches, strict=True):
+                lease._begin_release(on_done=partial(_ignoring_result, latch.open))  # noqa: SLF001 - package-private
+            # If there is no response, the client keeps retrying in the background, or else the leases expire.
+            timeout_s = connection.request_timeout_ms / 1000
+            deadline = Deadline(time.monotonic, timeout_s)
+            for latch in latches if connection.can_wait() else ():
+                latch.wait_open(deadline.remaining_at_most(timeout_s))
+        except BaseException:
+            for lease in leases:
+                lease._release_in_background()  # noqa: SLF001 - package-private
+            raise
 
     def _is_closed(self) -> bool:
         return self._watch.closed
@@ -89,7 +143,7 @@ class Workers:
         try:
             self._watch.close()
         finally:
-            self._batch.release_all()
+            self._release_all()
 
     def __iter__(self) -> Self:
         return self
@@ -102,10 +156,21 @@ class Workers:
         return lease
 
     def __enter__(self) -> Self:
-        self._batch.guard_exit()
+        self._is_in_block = True
         return self
 
     def __exit__(
         self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self.close()
+
+
+class _Task:
+    """A lease's entry in its worker. Unlike the lease, which the caller may keep, it is collected with the worker."""
+
+    def __init__(self, lease: Lease) -> None:
+        self.lease = lease
+
+
+def _ignoring_result(callback: Callable[[], None], _result: object) -> None:
+    callback()

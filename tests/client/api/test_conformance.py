@@ -126,6 +126,7 @@ LOCKS = {
     "default lock": lambda api: api.module.lock("x"),
     "write_lock": lambda api: api.client.write_lock("x"),
     "lock_all": lambda api: api.client.lock_all(["x", "y"]),
+    "lock_any": lambda api: api.client.lock_any(["x"]),
 }
 ACQUIRABLE = LOCKS | {
     "reentrant": lambda api: api.client.reentrant_lock("x"),

@@ -20,6 +20,7 @@ import pytest
 import lessor
 from lessor import AcquireTimeout, BadRequest, LeaseLost, LockMisused, Loss, Unavailable
 from lessor.client.shared import client_ref, settings
+from lessor.client.shared.pool import Pool
 from lessor.transport.ports import ReservedPorts
 
 from ...support import databases
@@ -42,6 +43,10 @@ Client.try_lock                     +   +    +    +   +    +    +    +    +    +
 Client.read_lock                    +   +    +    +   +    +    +    A    A    A    A    +
 Client.write_lock                   +   +    +    +   +    +    +    A    A    A    A    +
 Client.lock_all                     +   +    +    +   +    +    +    A    A    A    A    +
+lock_any                            +   +    +    +   +    +    +    A    A    A    A    +
+Client.lock_any                     +   +    +    +   +    +    +    A    A    A    A    +
+@once                               +   +    +    +   F    +    +    A    A    A    A    +
+@Client.once                        +   +    +    +   F    +    +    A    A    A    A    +
 Client.acquire                      +   +    +    +   +    +    +    +    +    +    B    B
 Client.try_acquire                  +   ~    +    +   +    +    +    +    +    +    B    B
 Client.resume                       G   ~    G    +   +    +    +    G    G    +    B    B
@@ -86,7 +91,7 @@ TRANSACTIONS = {
 """The adapter of each call, and its stack in the adapters' tests."""
 
 OTHER_ARGUMENTS = (
-    "self name path wants ticket client limit count blocking value idle tenure min_hold "
+    "self name path wants ticket client limit count blocking value idle tenure min_hold every names keep "
     "session bind using savepoint durable"
 ).split()
 """The arguments that say what to lock, or that make sense for only one kind of call."""
@@ -147,8 +152,12 @@ class Api:
             return function(self.client.semaphore(name, 1, ttl=options.pop("ttl")), **options)
         if row.startswith("recipes.Election"):
             return function(self.client.election(name, ttl=options.pop("ttl")), **options)
+        if row.endswith("once"):
+            options |= {"keep": 600}
+        if row.endswith(("lock_all", "lock_any")):
+            name = [name]
         if "Client." in row:
-            return function(self.client, [name] if row == "Client.lock_all" else name, **options)
+            return function(self.client, name, **options)
         return function(name, **options)
 
     def hold(self, row, body, ttl=600, **options):
@@ -284,7 +293,8 @@ def check_timeout(api, row):
     assert api.hold(row, lambda: "ran", timeout=0.05) is TAKEN
     with ThreadPoolExecutor(1) as pool:
         waiter = pool.submit(api.hold, row, lambda: "ran", timeout=60)
-        until(lambda: waiter.done() or len(api.observer.describe(row)) > 1, "the call to join the queue")
+        queue, others = (Pool([row]).queue, 0) if row.endswith("lock_any") else (row, 1)
+        until(lambda: waiter.done() or len(api.observer.describe(queue)) > others, "the call to join the queue")
         holder.release()
         assert waiter.result() == "ran"
 
@@ -493,7 +503,9 @@ def test_every_argument_has_a_column_and_every_gap_a_reason(module, rows):
     for row in rows:
         cells = ROWS[row]
         assert set(cells.values()) <= {"+", "~", *GAPS}, row
-        expected = {option for option, cell in cells.items() if cell in "+~F"}  # F is rejected when it is used
+        expected = {option for option, cell in cells.items() if cell in "+~"}
+        if row == "@lock(function)":
+            expected.add("progress_timeout")  # it is rejected when it is used
         actual = list_options(resolve(module, row))
         if (recipe := row.rpartition(".")[0]) in CONSTRUCTORS:
             actual |= list_options(resolve(module, recipe))

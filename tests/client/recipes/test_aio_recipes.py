@@ -11,7 +11,6 @@ from lessor import AcquireTimeout, BadRequest, LeaseLost, Unavailable
 from lessor.actors.embedded import Embedded
 from lessor.client.aio.recipes import barrier
 from lessor.client.shared import recipes
-from lessor.client.shared.recipes import TaskAllocator
 from lessor.recipes import SKIPPED, LeadershipChanged, aio
 
 from ...support.tiers import mostly_slow
@@ -377,25 +376,12 @@ def test_a_cancelled_take_holds_only_what_the_worker_lists(run: Callable[[Body],
     run(body)
 
 
-def test_closing_a_worker_during_take_releases_its_late_grants(
-    run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_closing_a_worker_during_take_releases_its_late_grants(run: Callable[[Body], None]) -> None:
     async def body(client: Client) -> None:
-        granted, may_respond = asyncio.Event(), asyncio.Event()
-        original = client.try_acquire
-
-        async def slow(*arguments: Any) -> Any:
-            lease = await original(*arguments)
-            granted.set()
-            await may_respond.wait()
-            return lease
-
-        monkeypatch.setattr(client, "try_acquire", slow)
         worker = client.workers(["a", "b"], 2, ttl=600)
         taken = asyncio.create_task(worker.take())
-        await soon(granted.wait())
+        await asyncio.sleep(0)  # its first claim is on its way
         await worker.close()
-        may_respond.set()
         assert await soon(taken) is None
         assert worker.held == []
         await until(lambda: no_leases(client), "all are released")
@@ -403,18 +389,18 @@ def test_closing_a_worker_during_take_releases_its_late_grants(
     run(body)
 
 
-def test_a_cancelled_worker_releases_grants_beyond_its_capacity(
+def test_a_cancelled_worker_releases_its_tasks_and_its_pending_claim(
     run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def body(client: Client) -> None:
-        original = TaskAllocator.accept
+        original = aio.Workers._keep
 
-        def cancelled(share: TaskAllocator, leases: Any) -> Any:
-            taken.cancel()  # while it waits for the first release
-            return original(share, leases)
+        def cancelled(worker: Any, lease: Any) -> None:
+            taken.cancel()  # while it waits for the second task
+            original(worker, lease)
 
-        monkeypatch.setattr(TaskAllocator, "accept", cancelled)
-        async with client.workers(["a", "b", "c", "d"], 1, ttl=600) as worker:
+        monkeypatch.setattr(aio.Workers, "_keep", cancelled)
+        async with client.workers(["a", "b", "c", "d"], 2, ttl=600) as worker:
             taken = asyncio.create_task(worker.take())
             with pytest.raises(asyncio.CancelledError):
                 await soon(taken)
@@ -431,17 +417,16 @@ def test_a_cancelled_take_releases_its_first_grants(
     run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def body(client: Client) -> None:
-        attempt, granted = client.try_acquire, asyncio.Event()
-
-        async def slow(name: Any, *arguments: Any) -> Any:
-            if name == "b":
-                await asyncio.Event().wait()
-            found = await attempt(name, *arguments)
-            granted.set()
-            return found
-
-        monkeypatch.setattr(client, "try_acquire", slow)
         worker = client.workers(["a", "b"], 2)
+        attempt, granted = worker._search.try_next, asyncio.Event()
+
+        async def slow(*arguments: Any, **options: Any) -> Any:
+            if worker.held:
+                granted.set()
+                await asyncio.Event().wait()
+            return await attempt(*arguments, **options)
+
+        monkeypatch.setattr(worker._search, "try_next", slow)
         taking = asyncio.create_task(worker.take())
         await soon(granted.wait())
         taking.cancel()

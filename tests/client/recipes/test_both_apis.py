@@ -107,15 +107,15 @@ async def test_workers_raise_if_every_request_fails_and_retry_those_tasks(api, m
 @scenario
 async def test_workers_do_not_return_a_task_that_was_lost_while_other_requests_were_pending(api, monkeypatch):  # P3
     async with entered(api, api.client.workers(["task"], capacity=1)) as workers:
-        accept, lost = workers._allocator.accept, []
+        keep, lost = workers._keep, []
 
-        def accept_late(leases):
-            if leases and not lost:  # as if the release of a surplus grant had waited out an outage
-                lost.append(Mock(path=leases[0].path, held=False))
-                return [*accept(lost), *leases]
-            return accept(leases)
+        def keep_late(lease):
+            if not lost:  # as if the next request had waited out an outage
+                lease._release_in_background()
+                lost.append(lease := Mock(path=lease.path, held=False, _record=lease._record))
+            keep(lease)
 
-        monkeypatch.setattr(workers._allocator, "accept", accept_late)
+        monkeypatch.setattr(workers, "_keep", keep_late)
         lease = await call(workers.take, 60)
         assert (lease.held, lease is lost[0]) == (True, False)
 
@@ -126,7 +126,7 @@ async def test_workers_find_a_free_task_whose_event_they_missed(api, monkeypatch
     async with entered(api, api.client.workers(["task"], capacity=1)) as workers:
         assert await call(workers.take, 0) is None
         monkeypatch.setattr(workers._watch, "next", returning(api, lambda: None))
-        monkeypatch.setattr(recipe(api, "workers"), "TASK_RETRY_INTERVAL_S", 0)
+        monkeypatch.setattr(f"{type(workers._search).__module__}.SWEEP_INTERVAL_S", 0)
         lease.release()
         assert (await call(workers.take, 60)).name == "task"
 

@@ -50,6 +50,9 @@ def test_clients_offer_each_recipe() -> None:
         "group",
         "workers",
         "singleton",
+        "once",
+        "rate_limit",
+        "lock_any",
     }
     assert all(callable(getattr(api, name)) for name in offered for api in (lessor.Client, lessor.aio.Client))
 

@@ -1,6 +1,5 @@
 """The blocking recipes with a real node: semaphores, elections, barriers, parties, workers."""
 
-import itertools
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
@@ -11,7 +10,7 @@ import pytest
 import lessor
 from lessor import AcquireTimeout, BadRequest, LeaseLost, NotHeldError, Unavailable
 from lessor.client.shared import recipes
-from lessor.client.sync.recipes import barrier, task_batch
+from lessor.client.sync.recipes import barrier
 from lessor.recipes import LeadershipChanged
 from lessor.testing import Cluster
 
@@ -489,18 +488,15 @@ def test_closing_a_worker_during_take_releases_its_late_grants(
 ) -> None:
     """Grants that arrive after `close` belong to nobody."""
     granted, may_respond = threading.Event(), threading.Event()
-    original = task_batch._try_each
-
-    def slow(client: Any, names: Any, ttl: Any, *, on_results: Callable[[Any], object]) -> Any:
-        def delayed(found: Any) -> None:
-            granted.set()
-            may_respond.wait(SOON_S)
-            on_results(found)
-
-        return original(client, names, ttl, on_results=delayed)
-
-    monkeypatch.setattr(task_batch, "_try_each", slow)
     worker = one.workers(["a", "b"], 2, ttl=600)
+    keep = worker._keep
+
+    def keep_late(lease: lessor.Lease) -> None:
+        granted.set()
+        may_respond.wait(SOON_S)
+        keep(lease)
+
+    monkeypatch.setattr(worker, "_keep", keep_late)
     taken = background(worker.take)
     assert granted.wait(SOON_S)
     worker.close()
@@ -510,19 +506,15 @@ def test_closing_a_worker_during_take_releases_its_late_grants(
     until(lambda: other.leases() == [], "all are released")
 
 
-def test_an_interrupted_worker_releases_grants_beyond_its_capacity(
+def test_an_interrupted_worker_releases_a_grant_that_it_has_not_recorded(
     one: lessor.Client, other: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    original, response_count = one._connection._result_or_error, itertools.count(1)
-
-    def interrupted(job: Any) -> Any:
-        if next(response_count) == 3:
-            raise KeyboardInterrupt
-        return original(job)
+    def interrupted(_lease: lessor.Lease) -> None:
+        raise KeyboardInterrupt
 
     worker = one.workers(["a", "b", "c", "d"], 1, ttl=600)
     with monkeypatch.context() as during:
-        during.setattr(one._connection, "_result_or_error", interrupted)
+        during.setattr(worker, "_keep", interrupted)
         with pytest.raises(KeyboardInterrupt):
             worker.take()
     worker.close()

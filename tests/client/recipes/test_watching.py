@@ -46,7 +46,7 @@ def test_a_periodic_poll_ends_where_the_feed_is(state, feed_works):
     [
         (lambda client: next(client.party("x").observe()), "granted", ("queued", "x")),
         (lambda client: next(client.election("x").observe()), "amended", ("queued", "x")),
-        (lambda client: client.workers(["x"], 1).take(), "released", ("released", "y")),
+        (lambda client: client.acquire("x") and client.workers(["x"], 1).take(), "released", ("released", "y")),
         (lambda client: client.gate("x").shut() and client.gate("x").wait(), "semaphore_deleted", ("granted", "x")),
     ],
     ids=["party", "election", "workers", "gate"],

@@ -1,6 +1,7 @@
 """An exception from a signal handler, such as a time limit, leaks no lease wherever it interrupts the client."""
 
 import dis
+import gc
 import itertools
 import os
 import subprocess
@@ -22,6 +23,8 @@ from ...support.progress import without_progress
 from ...support.waiting import until
 
 pytestmark = pytest.mark.deep
+
+leaves_sockets_to_the_collector = pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 
 
 class TimeLimit(Exception):
@@ -127,8 +130,56 @@ def cached_lock_twice(client: lessor.Client) -> Callable[[], object]:
     return use
 
 
+def one_of_a_pool(client: lessor.Client) -> Callable[[], object]:
+    def use() -> None:
+        with client.lock_any([("x", 1), ("x", 2)], ttl=600, timeout=60):
+            pass
+
+    return use
+
+
+def wait_for_a_full_pool(client: lessor.Client) -> Callable[[], object]:
+    client.once(("x", 1), keep=3600)(lambda: None)()  # unlike a lease, its mark is not listed under "x"
+    return lambda: client.lock_any([("x", 1)], ttl=600).acquire(timeout=0.03)
+
+
+def once_for_a_new_event(client: lessor.Client) -> Callable[[], object]:
+    events = itertools.count()
+    return client.once(lambda: ("x", next(events)), keep=600, ttl=600, timeout=60)(lambda: None)
+
+
+def permit_in_with(client: lessor.Client) -> Callable[[], object]:
+    limit = client.rate_limit("x", 10_000, per=600, timeout=60)
+
+    def use() -> None:
+        with limit, limit:
+            pass
+
+    return use
+
+
+def workers_in_with(client: lessor.Client) -> Callable[[], object]:
+    def use() -> None:
+        with client.workers([("x", 1), ("x", 2)], 2, ttl=600) as workers:
+            workers.take(60)
+
+    return use
+
+
 @pytest.mark.parametrize(
-    "use_of", [lock_in_with, lease_in_with, semaphore_in_with, reentrant_lock_twice, cached_lock_twice]
+    "use_of",
+    [
+        lock_in_with,
+        one_of_a_pool,
+        pytest.param(wait_for_a_full_pool, marks=leaves_sockets_to_the_collector),
+        once_for_a_new_event,
+        permit_in_with,
+        workers_in_with,
+        lease_in_with,
+        semaphore_in_with,
+        reentrant_lock_twice,
+        cached_lock_twice,
+    ],
 )
 def test_an_exception_at_any_point_leaves_nothing_held(
     client: lessor.Client, use_of: Callable[[lessor.Client], Callable[[], object]]
@@ -145,6 +196,7 @@ def test_an_exception_at_any_point_leaves_nothing_held(
         if not interruption.where:
             break  # the call ended before this point
         until(lambda: client.describe("x") == [], f"it is free after an exception in {interruption.where}")
+    gc.collect()  # or another test would get the warnings
     assert at > 50, "it was interrupted at many points"
 
 
@@ -169,11 +221,13 @@ def test_an_exception_at_any_point_leaves_a_cached_lock_usable(client: lessor.Cl
     assert at > 30, "it was interrupted at many points"
 
 
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # sockets that the collector closes
+@leaves_sockets_to_the_collector
 def test_an_exception_at_any_point_of_their_end_leaves_workers_no_task(client: lessor.Client) -> None:
     def take_and_end(interruption: Interruption) -> None:
         workers = client.workers(["x", "y"], 2, ttl=600).__enter__()
         assert workers.take(timeout=60)
+        while workers.take(timeout=0):  # until it has had to start its watch
+            pass
         with suppress(TimeLimit), interruption:
             workers.__exit__(None, None, None)
 

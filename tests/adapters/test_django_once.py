@@ -1,0 +1,90 @@
+"""`once` never marks work that a Django transaction could still roll back."""
+
+import asyncio
+
+import pytest
+from asgiref.sync import ThreadSensitiveContext, async_to_sync, sync_to_async
+from django.db import connections, transaction
+
+import lessor
+
+from ..support import databases
+from .stacks import add_django_database
+
+pytestmark = pytest.mark.usefixtures("observer")
+
+
+@lessor.once("event", keep="1h")
+def handle():
+    return "ran"
+
+
+@lessor.aio.once("event", keep="1h")
+async def handle_async():
+    return "ran"
+
+
+each_api = pytest.mark.parametrize("call", [handle, lambda: async_to_sync(handle_async)()], ids=["blocking", "asyncio"])  # noqa: PLW0108 - a wrapper remembers its loop
+
+
+@pytest.fixture
+def alias(request):
+    return add_django_database(databases.create("sqlite", request))
+
+
+@each_api
+def test_it_is_refused_inside_atomic_and_works_after_the_commit(alias, call):
+    results = []
+    with transaction.atomic(alias):
+        with pytest.raises(lessor.LockMisused, match="non_atomic_requests"):
+            call()
+        transaction.on_commit(lambda: results.append(call()), alias)
+    assert [*results, call()] == ["ran", lessor.SKIPPED]
+
+
+@each_api
+def test_it_is_refused_without_autocommit_even_before_the_first_query(request, call):
+    alias = add_django_database(databases.create("sqlite", request), AUTOCOMMIT=False)
+    for _ in range(2):
+        with pytest.raises(lessor.LockMisused):
+            call()
+        connections[alias].ensure_connection()
+
+
+@each_api
+def test_the_transaction_of_a_test_case_does_not_count(alias, call):
+    block = transaction.atomic(alias)
+    block._from_testcase = True
+    with block:
+        assert call() == "ran"
+
+
+def test_a_transaction_inside_the_function_is_marked_only_if_it_commits(alias):
+    divide = lessor.once("event", keep="1h")(transaction.atomic(alias)(lambda number: 1 / number))
+    with pytest.raises(ZeroDivisionError):
+        divide(0)
+    assert [divide(1), divide(1)] == [1, lessor.SKIPPED]
+
+
+def test_it_is_refused_in_a_transaction_that_a_coroutine_has_opened(alias):
+    async def main():
+        async with ThreadSensitiveContext():
+            await sync_to_async(transaction.set_autocommit)(False, alias)
+            with pytest.raises(lessor.LockMisused):
+                await handle_async()
+            await sync_to_async(connections.close_all)()
+
+    asyncio.run(main())
+
+
+@pytest.mark.usefixtures("alias")
+def test_a_blocking_view_under_asgi_that_waits_for_the_coroutine_does_not_hang(monkeypatch):
+    async def main():
+        loop = asyncio.get_running_loop()
+        async with ThreadSensitiveContext():
+            with pytest.raises(lessor.LockMisused, match="async_to_sync"):
+                await sync_to_async(lambda: asyncio.run_coroutine_threadsafe(handle_async(), loop).result(60))()
+            assert await sync_to_async(lambda: asyncio.run(handle_async()))() == "ran"
+
+    monkeypatch.setattr("lessor.adapters.django.once.THREAD_TIMEOUT_S", 0.05)
+    asyncio.run(main())

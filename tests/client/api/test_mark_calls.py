@@ -1,0 +1,252 @@
+"""`once`, `rate_limit` and `lock_any` in both APIs. `test_conformance.py` explains how these tests run."""
+
+import asyncio
+import pickle
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import asynccontextmanager, contextmanager
+from unittest.mock import Mock
+
+import pytest
+
+import lessor
+from lessor import SKIPPED, AcquireTimeout, BadRequest, ClusterTooOld, LeaseLost, LockMisused, NotAllowed
+from lessor.client.sansio.protocol import Protocol
+from lessor.client.shared.pool import Pool
+
+from ...support.waiting import until
+from .test_conformance import api, call, outcome, scenario  # noqa: F401 - `api` is a fixture
+
+# ruff: noqa: F811 - tests take the imported fixture as an argument
+
+NAMES = [("gpu", number) for number in range(200)]
+
+
+@pytest.fixture
+def sent(monkeypatch):
+    """The claims that any client makes, and the leases that it releases."""
+
+    def record(real):
+        return lambda self, subject, *rest, **options: (log.append(subject), real(self, subject, *rest, **options))[1]
+
+    log = []
+    for name in ("acquire", "release"):
+        monkeypatch.setattr(Protocol, name, record(getattr(Protocol, name)))
+    return log
+
+
+def refuse_claims(monkeypatch, error, condition):
+    def acquire(self, claim, *rest, on_done, **options):
+        return on_done(error) if condition(claim) else real(self, claim, *rest, on_done=on_done, **options)
+
+    real = Protocol.acquire
+    monkeypatch.setattr(Protocol, "acquire", acquire)
+
+
+def run_once(api, body=lambda _: "ran", **options):
+    return api.decorated(api.client.once("x", keep="1h", **options), body)
+
+
+# --- once ------------------------------------------------------------------------------------------------------------
+
+
+@scenario
+async def test_a_new_event_takes_two_requests_and_a_duplicate_one(api, sent):
+    assert (await run_once(api), len(sent)) == ("ran", 2)
+    assert (await run_once(api), len(sent)) == (SKIPPED, 3)
+
+
+@pytest.mark.parametrize("fails", [False, True])
+@scenario
+async def test_a_duplicate_waits_and_runs_only_if_the_first_call_fails(api, fails):  # P15
+    async def work(_):
+        duplicates.append(pool.submit(api.observer.once("x", keep="1h", timeout=60)(lambda: "ran")))
+        await api.until(lambda: len(api.observer.describe("x")) == 2)
+        if fails:
+            raise TypeError
+
+    duplicates = []
+    with ThreadPoolExecutor(1) as pool:
+        assert await outcome(run_once, api, work) is (TypeError if fails else None)
+    assert duplicates[0].result() == ("ran" if fails else SKIPPED)
+
+
+@pytest.mark.parametrize("has_successor", [False, True])
+@scenario
+async def test_work_that_succeeds_without_its_lease_is_still_marked(api, has_successor):
+    async def work(_):
+        api.break_lease(api.observer.describe("x")[0])
+        await api.until(lambda: lost)
+        if has_successor:
+            successors.append(api.observer.acquire("x"))
+
+    lost, successors = [], []
+    with pytest.raises(LeaseLost):
+        await run_once(api, work, on_lost=lost.append)
+    await api.until(lambda: len(api.observer.describe("x")) == 1 + has_successor)
+    for successor in successors:
+        successor.release()  # its own attempt has failed
+    assert await run_once(api) is SKIPPED
+
+
+def test_work_that_blocks_the_loop_past_its_ttl_is_marked_and_reports_the_loss(node, client):
+    async def work():
+        client.wait_free("x", timeout=60)
+
+    async def main():
+        async with lessor.aio.connect(node.endpoints, client.namespace) as own:
+            with pytest.raises(LeaseLost):
+                await own.once("x", keep="1h", ttl=0.3)(work)()
+            await asyncio.to_thread(until, lambda: client.describe("x"), "the mark")
+
+    asyncio.run(main())
+    assert client.once("x", keep="1h")(lambda: "ran")() is SKIPPED
+
+
+@scenario
+async def test_work_that_happens_after_the_return_is_refused_and_not_marked(api):
+    def generate():
+        yield
+
+    async def stream():
+        yield
+
+    for function in (generate, stream, call if api.name == "blocking" else print):
+        with pytest.raises(BadRequest):
+            api.client.once("x", keep="1h")(function)
+    for make in (generate, stream, contextmanager(generate), asynccontextmanager(stream), Future, lambda: map(str, "")):
+        assert await outcome(run_once, api, lambda _, make=make: make()) is BadRequest
+    assert await run_once(api) == "ran"
+
+
+@scenario
+async def test_once_is_only_a_decorator(api):
+    for use in (api.inside, bool):
+        assert await outcome(use, api.module.once("x", keep="1h")) is BadRequest
+
+
+# --- rate_limit ------------------------------------------------------------------------------------------------------
+
+
+@scenario
+async def test_a_permit_is_one_request_and_leaves_nothing_in_the_client(api, sent):
+    limit = api.client.rate_limit("x", 5, per="1h", cost=2, timeout=0)
+    await api.inside(limit)
+    assert await api.decorated(limit, lambda _: "ran") == "ran"
+    assert await outcome(api.inside, limit) is AcquireTimeout
+    assert len(sent) == 3
+    assert not api.client._connection.protocol._leases.held
+
+
+@pytest.mark.parametrize("wait", [0, 0.05])
+@scenario
+async def test_a_refusal_says_when_to_retry(api, wait):
+    await api.inside(api.module.rate_limit("x", 1, per="1h"))
+    while True:
+        with pytest.raises(AcquireTimeout) as raised:
+            await api.inside(api.module.rate_limit("x", 1, per="1h", timeout=wait))
+        if not raised.value.indefinite:  # otherwise the machine has stalled
+            break
+    assert 3000 < pickle.loads(pickle.dumps(raised.value)).retry_after == raised.value.retry_after < 3610
+
+
+@scenario
+async def test_a_caller_waits_for_its_permit(api):
+    limit = pickle.loads(pickle.dumps(api.module.rate_limit("x", 1, per=0.1)))
+    assert [await api.inside(limit, lambda _: "ran") for _ in range(2)] == ["ran", "ran"]
+
+
+@scenario
+async def test_a_rate_limit_that_could_not_work_is_reported(api):
+    assert await outcome(api.module.rate_limit, "x", 1, per=1, cost=2) is BadRequest
+    assert await outcome(api.inside, api.module.rate_limit(lambda: "x", 1, per=1)) is BadRequest
+    assert await outcome(bool, api.module.rate_limit("x", 1, per=1)) is LockMisused
+    with pytest.warns(RuntimeWarning, match="never used"):
+        api.module.rate_limit("x", 1, per=1)
+
+
+# --- lock_any and workers --------------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("wait", [0, None])
+@scenario
+async def test_the_last_free_name_of_a_large_pool_is_found(api, wait):
+    for start in range(1, len(NAMES), 20):
+        api.observer.lock_all(NAMES[start : start + 20]).acquire()
+    lock = api.client.lock_any(NAMES, timeout=wait)
+    assert await call(lock.acquire)
+    assert [resource.path for resource in lock.lease.resources] == [("gpu", "0")]
+    assert not await call(lock.acquire, False)
+
+
+def test_a_full_pool_serves_its_waiters_in_order_without_a_herd(node, client, sent):
+    async def use(own, number):
+        async with own.lock_any(NAMES[:2]):
+            served.append(number)
+
+    async def main():
+        async with lessor.aio.connect(node.endpoints, client.namespace) as own, asyncio.TaskGroup() as tasks:
+            for number in range(30):
+                tasks.create_task(use(own, number))
+                while len(await own.describe(Pool(NAMES[:2]).queue)) <= number:
+                    pass
+            sent.clear()
+            leases[0].release()
+
+    served, leases = [], [client.acquire(name) for name in NAMES[:2]]
+    asyncio.run(asyncio.wait_for(main(), 120))
+    assert served == list(range(30))
+    assert len(sent) < 30 * 7  # a herd would make 30 * 15 claims
+
+
+def test_a_wait_for_a_pool_can_be_cancelled_and_leaves_its_queue(client):
+    lock, queue = client.lock_any(["x"], timeout=60), Pool(["x"]).queue
+    with client.lock("x"), ThreadPoolExecutor(2) as pool:
+        waiters = [pool.submit(lock.acquire) for _ in range(2)]
+        until(lambda: len(client.describe(queue)) == 2, "both wait")
+        assert lock.cancel()
+        assert [type(waiter.exception()) for waiter in waiters] == [lessor.AcquireCancelled] * 2
+        until(lambda: not client.describe(queue), "both have left")
+
+
+@scenario
+async def test_a_worker_locks_no_more_than_its_capacity(api, sent):
+    workers = api.client.workers(NAMES, 2)
+    assert await call(workers.take, 0)
+    assert (len(workers.held), len(sent)) == (2, 2)
+    await call(workers.close)
+    assert api.observer.leases() == []
+
+
+@scenario
+async def test_a_worker_takes_the_tasks_that_its_key_allows(api, monkeypatch):
+    refuse_claims(
+        monkeypatch, NotAllowed("no right"), lambda claim: [each.path for each in claim.resources] != [("b",)]
+    )
+    workers = api.client.workers(["a", "b", "c"], 2)
+    assert (await call(workers.take, 0)).name == "b"
+    assert await outcome(workers.take, 0) is NotAllowed
+
+
+# --- all of them -----------------------------------------------------------------------------------------------------
+
+
+def list_decorators(client):
+    return client.once("a", keep="1h"), client.rate_limit("b", 1, per="1h"), client.lock_any(["c", "d"])
+
+
+@scenario
+async def test_on_old_nodes_no_work_runs_but_workers_get_their_tasks(api, monkeypatch):
+    refuse_claims(monkeypatch, ClusterTooOld("upgrade"), lambda claim: claim.mark_ms or claim.any_of)
+    work = Mock()
+    for decorator in list_decorators(api.client):
+        assert await outcome(api.decorated, decorator, work) is ClusterTooOld
+    work.assert_not_called()
+    assert await call(api.client.workers(NAMES, 2).take, 0)
+    assert len(api.observer.leases()) == 2
+
+
+@pytest.mark.slow
+def test_they_work_in_a_local_directory(tmp_path):
+    with lessor.connect(f"local:{tmp_path}", request_timeout=60) as client:
+        functions = [decorator(lambda: "ran") for decorator in list_decorators(client)]
+        assert [function() for function in (*functions, functions[0])] == ["ran", "ran", "ran", SKIPPED]
