@@ -73,13 +73,14 @@ def print_list(
     *,
     numeric_columns: Iterable[str] = (),
     empty_message: str,
+    totals: dict[str, int] | None = None,
 ) -> int:
     """Print `rows` as a table or, if `--json` is set, print `objects` under `key`. Return the exit code.
 
-    A leading NAMESPACE column is omitted unless `--all` is set.
+    A leading NAMESPACE column is omitted unless `--all` is set. `totals` are further keys for the JSON.
     """
     if options.json:
-        print_json({key: list(objects)})
+        print_json({key: list(objects), **(totals or {})})
         return exit_codes.OK
     start = 1 if header[0] == "NAMESPACE" and not getattr(options, "all", True) else 0
     visible_rows = [row[start:] for row in rows]

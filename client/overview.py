@@ -30,6 +30,7 @@ class Overview:
     waiting: int
     oldest: tuple[LeaseView, ...]
     queues: tuple[Queue, ...]
+    marks: int = 0
 
 
 def build_overview(leases: Iterable[LeaseView], namespace: str = "") -> Overview:

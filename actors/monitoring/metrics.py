@@ -27,6 +27,7 @@ GAUGES: Final = {
     "disk_free_bytes": ("disk_free_bytes", "Free space on the node's data disk."),
     "connections_open": ("connections", "Open connections from clients and other nodes."),
     "state_bytes": ("state_bytes", "Size of all sessions, leases and other records."),
+    "marks": ("marks", "Marks, including the permits of rate limits."),
 }
 """Node counters that can decrease, mapped to their metric name and help text."""
 

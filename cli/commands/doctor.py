@@ -24,7 +24,7 @@ clocks, disks, file descriptors, and that --strict-namespaces matches. Members m
 at their --cluster addresses.
 
 It also lists what blocks names without a running holder: leases from before a restore, lock delays, the markers of
-jobs, and pins. Only the first kind is a warning.
+jobs, and pins. Only the first kind is a warning. So is a namespace or a key that has used most of a quota.
 
 Each line gives a finding, its cause and the fix, followed by the condition's name if it has one:
 

@@ -3,16 +3,18 @@
 import argparse
 from typing import Any
 
+from ...client.ops.marks import serialize_mark
 from ...client.sync.inspector import Inspector
 from ...client.views import LeaseView
 from ...core import limits
 from ...core.bookkeeping import Listing
 from ...core.wire.inspection import Search
+from ...core.wire.results import MarkInfo
 from ..claims import PathClaims, claims_by_path, claims_to_json, format_mode, resource_at
 from ..connection import connect_client
 from ..names import format_path
 from ..options import add_all_namespaces, describe_scope, non_empty_str, positive_int, setup_client_command
-from ..output import format_duration, print_error, print_list, printable
+from ..output import format_duration, pluralize, print_error, print_list, printable
 from ..parser import Commands, Parser
 
 SUMMARY = "List the leases in a namespace with their holders, modes, expiry times and number of waiters."
@@ -22,6 +24,8 @@ There is one line per holder of each path. Multi-segment paths are printed in --
 The nodes apply the filters and the limit, which is much faster than listing everything if there are many leases. Only
 held leases are matched, but each name is still shown with its whole queue.
 
+Marks, which `once`, rate limits and scheduled jobs leave behind, are only counted. --marks lists them, oldest first.
+
 lessor's own locks, such as .ready, /.idempotency/N and the records in the namespace lessor-web, are listed only if
 --search or --namespace names them.
 """
@@ -29,11 +33,13 @@ EXAMPLES = """
 lessor ls
 lessor ls --all                                        all namespaces
 lessor ls --search report --limit 20                   the first 20 matches, by name
+lessor ls --marks --limit 20                           the 20 oldest marks
 lessor ls --json | jq '.leases[] | select(.waiting != [])'
 """
 
 HEADER = "NAMESPACE NAME HOLDER TOKEN MODE HELD EXPIRES WAITING".split()
 NUMERIC_COLUMNS = "TOKEN HELD EXPIRES WAITING".split()
+MARK_HEADER = "NAMESPACE NAME HOLDER TOKEN UNITS AGE ENDS".split()
 
 
 def register(commands: "Commands[Parser]") -> None:
@@ -50,19 +56,23 @@ def register(commands: "Commands[Parser]") -> None:
     )
     parser.option("--held-by", metavar="HOLDER", parse=non_empty_str, env_var="", help="only the leases of this holder")
     parser.option("--limit", metavar="N", parse=positive_int, env_var="", help="show only the first N leases, by name")
+    parser.switch("--marks", env_var="", help="list marks instead of leases")
     setup_client_command(parser, run)
 
 
 def run(options: argparse.Namespace) -> int:
+    if options.marks:
+        return _list_marks(options)
     is_filtered = bool(options.search or options.held_by or options.limit)
     with connect_client(options) as client:
         if is_filtered:
             entries = _search(Inspector(client), options)
         else:
             entries = claims_by_path(client.leases(all_namespaces=options.all))
+        mark_count = Inspector(client).count_marks("" if options.all else options.namespace)
     listing = Listing("" if options.all else options.namespace, text=options.search or "")
     entries = [(namespace, claims) for namespace, claims in entries if _is_listed(listing, namespace, claims)]
-    return print_list(
+    code = print_list(
         options,
         "leases",
         [claims_to_json(namespace, claims) for namespace, claims in entries],
@@ -70,7 +80,49 @@ def run(options: argparse.Namespace) -> int:
         [[namespace, *row] for namespace, claims in entries for row in _build_rows(claims)],
         numeric_columns=NUMERIC_COLUMNS,
         empty_message=f"no {'matching ' if options.search or options.held_by else ''}leases {describe_scope(options)}",
+        totals={"mark_count": mark_count},
     )
+    if mark_count and not options.json:
+        print_error("ls", f"{pluralize(mark_count, 'mark')} {describe_scope(options)}; to list marks, add --marks")
+    return code
+
+
+def _list_marks(options: argparse.Namespace) -> int:
+    with connect_client(options) as client:
+        inspector = Inspector(client)
+        marks = [serialize_mark(mark, inspector.clock_ms) for mark in _search_marks(inspector, options)]
+    return print_list(
+        options,
+        "marks",
+        marks,
+        MARK_HEADER,
+        map(_build_mark_row, marks),
+        numeric_columns=MARK_HEADER[3:],
+        empty_message=f"no {'matching ' if options.search or options.held_by else ''}marks {describe_scope(options)}",
+    )
+
+
+def _search_marks(inspector: Inspector, options: argparse.Namespace) -> list[MarkInfo]:
+    found: list[MarkInfo] = []
+    text, after = (options.search or "").casefold(), 0
+    while True:
+        page = inspector.marks_below("" if options.all else options.namespace, (), limits.LIST_PAGE_MAX, after)
+        found += [
+            mark
+            for mark in page.marks
+            if options.held_by in (None, mark.holder) and text in f"/{'/'.join(mark.path)}\n{mark.holder}".casefold()
+        ]
+        if options.limit and len(found) > options.limit:
+            print_error("ls", f"showing the oldest {pluralize(options.limit, 'mark')}; raise --limit for more")
+            return found[: options.limit]
+        if not (after := page.cursor):
+            return found
+
+
+def _build_mark_row(mark: dict[str, Any]) -> list[Any]:
+    name, holder = format_path(tuple(mark["path"])), printable(mark["holder"])
+    times = format_duration(mark["set_ago"]), f"in {format_duration(mark['ends_in'])}"
+    return [mark["namespace"], name, holder, mark["token"], mark["units"] or "-", *times]
 
 
 def _is_listed(listing: Listing, namespace: str, claims: PathClaims) -> bool:

@@ -103,7 +103,10 @@ def _add_settings(parser: Parser) -> None:
     for name, text in DURATION_SETTINGS.items():
         parser.option(f"--{name.replace('_', '-')}", metavar="TIME", parse=duration, help=text)
     parser.option(
-        "--claims-max", metavar="N", parse=non_negative_int, help="the maximum number of claims, held or waiting"
+        "--claims-max",
+        metavar="N",
+        parse=non_negative_int,
+        help="the maximum number of claims, held or waiting, and marks",
     )
 
 

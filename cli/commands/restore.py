@@ -148,6 +148,7 @@ def run(options: argparse.Namespace) -> int:
                 "cluster_id": state.header.cluster,
                 "directories": {str(node): str(directory) for node, directory in directories.items()},
                 "tokens_above": state.header.last_token,
+                "marks": len(state.tables["marks"]),
                 "closed_for": options.longest_lease,
                 "keys": [asdict(rule) for rule in keys],
             }
@@ -159,6 +160,8 @@ def run(options: argparse.Namespace) -> int:
         print(f"  {directory} for node {node} at {options.cluster[node]}")
     counts = {kind: len(state.tables[kind]) for kind in ("namespaces", "semaphores", "registers", "pins")}
     counts["registers"] -= len(keys)  # key rules are stored as registers
+    if marks := len(state.tables["marks"]):
+        counts["marks"] = marks
     print(f"restored: {', '.join(pluralize(count, kind[:-1]) for kind, count in counts.items())}")
     _print_keys(keys)
     delay = (

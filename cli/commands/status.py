@@ -111,6 +111,7 @@ def node_to_json(node: NodeStatus, cluster: ClusterStatus) -> dict[str, Any]:
         "applied": status and status.applied_upto,
         "clock_ms": status and status.clock_ms,
         "held": status and status.held,
+        "marks": status and status.counter("marks"),
         "waiting": status and status.waiting,
         "sessions": status and status.sessions,
         **{name: status and getattr(status, name) for name in OBJECT_COUNTS},

@@ -73,6 +73,8 @@ COLOURS: Final = {
     "granted": "green",
     "renewed": "dim",
     "released": "cyan",
+    "marked": "green",
+    "unmarked": "dim",
     "expired": "red",
     "broken": "red",
     "cancelled": "yellow",

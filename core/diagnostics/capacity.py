@@ -99,6 +99,7 @@ def _check_state_size(status: StatusResponse) -> Iterator[Condition]:
     records = {
         "sessions": (status.sessions, limits.SESSIONS_MAX),
         "claims": (status.held + status.waiting, limits.CLAIMS_MAX),
+        "marks": (status.counter("marks"), limits.MARKS_MAX),
         "registers": (status.registers, limits.REGISTERS_MAX),
         "semaphores": (status.semaphores, limits.SEMAPHORES_MAX),
         "pins": (status.pins, limits.PINS_MAX),

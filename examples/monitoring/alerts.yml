@@ -63,6 +63,14 @@ groups:
           summary: "The records on {{ $labels.instance }} take {{ $value | humanize1024 }}B of the 512 MiB allowed."
           description: A full state refuses new leases. `lessor ls` shows what is held; delete unused records.
 
+      - alert: LessorMarksNearlyFull
+        expr: lessor_marks > 0.8 * 1000000
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps {{ $value }} marks of the million allowed."
+          description: At the limit, new marks are refused. `lessor ls --all --marks` lists them; shorten their `keep`.
+
       - alert: LessorDescriptorsShort
         expr: process_open_fds{job="lessor"} / process_max_fds > 0.8
         for: 5m

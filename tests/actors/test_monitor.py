@@ -122,7 +122,7 @@ def test_every_metric_changes_with_use(ready_node: tuple[Node, Monitor], monkeyp
     assert {"lessor_losses_total", "lessor_wait_seconds_count", "lessor_waiting"} <= set(zero_metrics())
     with lessor.connect(node.endpoints, request_timeout=60) as client, lessor.connect(node.endpoints) as other:
         client.acquire("short", ttl=0.1, detached=True, auto_renew=False)
-        client.acquire("y", ttl=60).release()
+        client.once("y", keep="1h")(lambda: None)()
         held = client.acquire("x", ttl=60)
         waiting = threading.Thread(target=other.acquire, args=("x",), kwargs={"ttl": 60})
         waiting.start()
@@ -173,3 +173,4 @@ def test_the_dashboard_and_the_alerts_use_only_existing_metrics(ready_node: tupl
 def test_the_alert_for_a_full_state_uses_the_right_limit() -> None:
     (alert,) = (alert for alert in ALERTS if alert["alert"] == "LessorStateNearlyFull")
     assert alert["expr"] == f"lessor_state_bytes > 0.8 * {limits.STATE_BYTES_MAX}"
+    assert f"lessor_marks > 0.8 * {limits.MARKS_MAX}" in [alert["expr"] for alert in ALERTS]

@@ -16,6 +16,8 @@ from .commands import Run
 
 CLUSTER = "1=tcp://127.0.0.1:7411,2=tcp://127.0.0.1:7421,3=tcp://127.0.0.1:7431"
 
+COMMAND = re.compile(r"lessor (?!\w+: )")  # with the colon, it is a message
+
 
 def split_arguments(line: str) -> list[str]:
     """Return the arguments that a shell would pass to `lessor`, without comments, pipes and jobs."""
@@ -25,7 +27,7 @@ def split_arguments(line: str) -> list[str]:
 
 def documented_commands() -> Iterator[tuple[str, str]]:
     for block in examples():
-        yield from ((block.page, line) for line in block.text.splitlines() if line.startswith("lessor "))
+        yield from ((block.page, line) for line in block.text.splitlines() if COMMAND.match(line))
 
 
 def help_examples() -> Iterator[tuple[str, str]]:

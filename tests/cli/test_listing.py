@@ -32,6 +32,8 @@ KEYS = {
     "waiting",
 }
 SHOW_KEYS = KEYS | {
+    "mark",
+    "rate_limit",
     "overlapping",
     "kept_back_by",
     "semaphore",
@@ -135,7 +137,7 @@ def test_ls_reports_an_empty_list(service: str, run: Run) -> None:
     result = run("ls", "--endpoints", service)
     assert result.code == 0
     assert "no leases in" in result.err
-    assert run("ls", "--json", "--endpoints", service).json == {"leases": []}
+    assert run("ls", "--json", "--endpoints", service).json == {"leases": [], "mark_count": 0}
 
 
 def test_ls_filters_and_limits_but_shows_whole_queues(

@@ -10,7 +10,7 @@ from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, Run
 
 KEYS = set(
-    "id endpoint error cluster role ballot leader leader_endpoint chosen applied clock_ms held waiting sessions "
+    "id endpoint error cluster role ballot leader leader_endpoint chosen applied clock_ms held marks waiting sessions "
     "revision version state_version cluster_id counters namespaces semaphores pins registers lapsed "
     "short_of_descriptors members conditions listening".split()
 )

@@ -87,7 +87,7 @@ def test_top_shows_as_many_rows_as_fit_on_the_screen(service: str, client: lesso
 
 
 @pytest.mark.deep
-def test_top_shows_the_losses_among_the_latest_events(
+def test_top_shows_each_loss_once_and_newest_first(
     service: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(poller, "EVENT_WINDOW", 4)
@@ -98,10 +98,10 @@ def test_top_shows_the_losses_among_the_latest_events(
 
     for name in ("one", "two", "three"):
         lose(name)
-    assert [event.path[0] for event in observer.poll().losses] == ["three", "two"]
+    assert [event.path[0] for event in observer.poll().losses] == ["three", "two", "one"]
     lose("four")
     snapshot = observer.poll()
-    assert [event.path[0] for event in snapshot.losses] == ["four", "three", "two"]
+    assert [event.path[0] for event in snapshot.losses] == ["four", "three", "two", "one"]
     assert snapshot.rate is not None
     assert snapshot.rate > 0
 

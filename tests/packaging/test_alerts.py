@@ -32,6 +32,7 @@ TROUBLES = [
     ("LessorLeaderChangesOften", "lessor_leader_changes_total", "0+1x30"),
     ("LessorJournalSlow", 'lessor_journal_commit_seconds_bucket le="0.1"', "0x30"),
     ("LessorDiskNearlyFull", "lessor_disk_free_bytes", "1000x30"),
+    ("LessorMarksNearlyFull", "lessor_marks", "900000x30"),
     ("LessorStateNearlyFull", "lessor_state_bytes", "500000000x30"),
     ("LessorDescriptorsShort", "process_open_fds", "900x30"),
     ("LessorRejectsRequests", "lessor_requests_busy_total", "0+6000x30"),

@@ -798,3 +798,22 @@ def test_the_chosen_theme_is_remembered(page: Page, visit: Visit) -> None:
     visit("semaphores")
     page.wait_for("main h1", "Semaphores")
     assert page.evaluate(background) == chosen
+
+
+def test_marks_are_counted_listed_and_cleared(page: Page, visit: Visit, connect: Connect) -> None:
+    client = connect("anna", "marked")
+    client.once("event", keep="1h")(lambda: None)()
+    with client.rate_limit("api", 5, per="1h"):
+        visit("?namespace=marked")
+    page.wait_for("#totals", "marked")
+    page.click("#totals a[href*='marks=']")
+    page.wait_for("#marks", "event", "api")
+    page.click("#marks tbody a")
+    page.wait_for("#availability", "Marked by anna")
+    page.wait_for("#holders", "No holders.")
+    page.click("#availability .break")
+    page.type("dialog input", "again")
+    page.click("dialog .danger")
+    page.wait_for("#availability", "The lock is free.")
+    navigate(page, "lock?namespace=marked&path=api")
+    page.wait_for("#availability", "Rate limit: 1 unit used")

@@ -191,3 +191,32 @@ def test_the_doctor_reports_its_findings(web: WebClient) -> None:
     assert "endpoints" in [finding["check"] for finding in report["findings"] if finding["level"] == "good"]
     spec = call_api(web, "GET", "/api/openapi.json")["components"]["schemas"]
     assert (list(report), list(report["findings"][0])) == (spec["Diagnosis"]["required"], spec["Finding"]["required"])
+
+
+def test_marks_are_counted_listed_explained_and_cleared(web: WebClient, client: lessor.Client) -> None:
+    def get(route: str, query: str = "") -> dict[str, Any]:
+        return call_api(web, "GET", f"/api/{route}?namespace={client.namespace}&{query}")
+
+    def use_permit() -> None:
+        with client.rate_limit("api", 1, per="1h", timeout=60):
+            pass
+
+    client.once("event", keep="1h")(lambda: None)()
+    use_permit()
+    assert (get("overview")["marks"], get("leases")["leases"]) == (2, [])
+    first = get("marks", "limit=1")
+    mark, permit = first["marks"] + get("marks", f"cursor={first['next']}")["marks"]
+    assert get("name", "name=event")["mark"]["token"] == mark["token"]
+    assert get("name", "name=api")["rate_limit"]["per"] == 3600
+    for wait, reason, token in [
+        (use_permit, "rate_limit", permit["token"]),
+        (lambda: client.acquire("event", timeout=60), "marked", mark["token"]),
+    ]:
+        (thread := threading.Thread(target=wait)).start()
+        (waiter,) = until(lambda: get("leases", "state=waiting")["leases"], "the call waits")
+        (blocker,) = get(f"claims/{waiter['claim']}/blockers")["blockers"]
+        assert (blocker["reason"], blocker["semaphore"]) == (reason, None)
+        call_api(web, "POST", f"/api/leases/{token}/break", {"reason": "again"})
+        thread.join()
+    assert {"marked", "unmarked"} <= {event["kind"] for event in get("history", "name=event")["events"]}
+    assert not [marker for marker in get("timeline")["markers"] if marker["token"]]

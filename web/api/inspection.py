@@ -9,6 +9,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 
 from ...client.aio.inspector import Inspector
+from ...client.ops.marks import serialize_mark
 from ...core import limits
 from ...core.bookkeeping import MARKER_PREFIX
 from ...core.errors import BadRequest, Malformed
@@ -35,6 +36,7 @@ DEFAULT_WINDOW_S: Final = 300
 DEFAULT_LANES: Final = 20
 DEFAULT_BUCKETS: Final = 60
 DEFAULT_EVENTS: Final = 200
+DEFAULT_MARKS: Final = 100
 
 CACHE_TTL_MIN_S: Final = 0.5
 
@@ -102,6 +104,12 @@ async def list_semaphores(request: Request, inspector: Inspector) -> tuple[Json,
 
 async def list_namespaces(request: Request, inspector: Inspector) -> tuple[Json, int]:
     return await _list(request, inspector, _parse_search(request, "namespaces"), "namespaces", serialize_namespace)
+
+
+async def list_marks(request: Request, inspector: Inspector) -> tuple[Json, int]:
+    limit, after = _get_limit(request, DEFAULT_MARKS, limits.WEB_LEASES_MAX), _get_uint(request, "cursor", 0)
+    page = await inspector.marks_below(*_parse_location(request), limit, after)
+    return {"marks": [serialize_mark(mark, inspector.clock_ms) for mark in page.marks], "next": page.cursor or None}, 0
 
 
 async def _list(

@@ -7,7 +7,7 @@ from ...core.wire.codec import INT_MAX
 from ...core.wire.inspection import CLAIM_STATES, SORT_ORDERS
 from ..errors import ERROR_KINDS
 from .idempotency import KEY_PATTERN
-from .inspection import DEFAULT_BUCKETS, DEFAULT_EVENTS, DEFAULT_LANES, DEFAULT_WINDOW_S
+from .inspection import DEFAULT_BUCKETS, DEFAULT_EVENTS, DEFAULT_LANES, DEFAULT_MARKS, DEFAULT_WINDOW_S
 from .views import NAMESPACE_SETTINGS
 
 Schema = dict[str, Any]
@@ -122,6 +122,10 @@ SCHEMAS: Final[dict[str, Schema]] = {
         "description": "Under load, it may have only the required fields.",
     },
     "Leases": _page("leases", "Lease"),
+    "Mark": _object(
+        **NAME_FIELDS, holder=STRING, token=INTEGER, units=_nullable(INTEGER), set_ago=NUMBER, ends_in=NUMBER
+    ),
+    "Marks": _object(marks=_array(_ref("Mark")), next=_nullable(INTEGER)),
     "Session": _object(
         session=INTEGER,
         namespace=STRING,
@@ -155,7 +159,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
     "Blocker": _object(
         depth=INTEGER,
         blocks=INTEGER,
-        reason=_enum("held", "capacity", "queued", "lock_delay", "hidden"),
+        reason=_enum("held", "capacity", "queued", "lock_delay", "hidden", "marked", "rate_limit"),
         text=STRING,
         namespace=STRING,
         name=_nullable(STRING),
@@ -223,6 +227,10 @@ SCHEMAS: Final[dict[str, Schema]] = {
         lapsed=_nullable(_object(holder=STRING, token=INTEGER, why=STRING, ended_ago=NUMBER, held_for=NUMBER)),
         pins=_array(STRING),
         semaphore=_nullable(_object(limit=INTEGER, units=INTEGER, created=BOOLEAN)),
+        mark=_nullable(_ref("Mark")),
+        rate_limit=_nullable(
+            _object(units=INTEGER, waiting=INTEGER, per=_nullable(NUMBER), next_free_in=_nullable(NUMBER))
+        ),
         register_version=_nullable(INTEGER),
         warnings=_array(STRING),
     ),
@@ -250,6 +258,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
     "Overview": _object(
         held=INTEGER,
         waiting=INTEGER,
+        marks=INTEGER,
         oldest=_array(_ref("Lease")),
         queues=_array(_object(**NAME_FIELDS, waiting=INTEGER, longest=NUMBER)),
     ),
@@ -539,6 +548,20 @@ def build_spec() -> Schema:
                     query=(
                         *SCOPE_PARAMS,
                         ("buckets", _count(limits.ACTIVITY_BUCKETS_MAX, DEFAULT_BUCKETS), "The length of each series."),
+                    ),
+                )
+            },
+            "/api/marks": {
+                "get": _operation(
+                    "listMarks",
+                    "List the marks on and below a name, or else in one or all namespaces, oldest first.",
+                    "Marks",
+                    query=(
+                        NAMESPACE_PARAM,
+                        NAME_PARAM,
+                        PATH_PARAM,
+                        ("limit", _count(limits.WEB_LEASES_MAX, DEFAULT_MARKS), "The maximum number of marks."),
+                        ("cursor", REVISION, "The `next` value of the previous page."),
                     ),
                 )
             },

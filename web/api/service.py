@@ -9,10 +9,12 @@ from starlette.responses import JSONResponse, Response
 from starlette.routing import BaseRoute, Route
 
 from ...client.aio.client import Lease
+from ...client.aio.inspector import Inspector
 from ...client.clock import now_ms
 from ...client.errors import AcquireTimeout, LessorError, NotHeldError
 from ...client.ops.doctor.findings import run_checks, serialize_findings
 from ...client.ops.doctor.probe import probe_cluster
+from ...client.ops.marks import serialize_name_marks
 from ...client.ops.status import query_status
 from ...client.resources import read
 from ...core.bookkeeping import READY_HOLDER, READY_PATH
@@ -84,6 +86,7 @@ class HttpApi:
             "/api/claims/{claim:int}/blockers": {"GET": view(inspection.get_blockers)},
             "/api/sessions": {"GET": view(inspection.list_sessions)},
             "/api/sessions/{session:int}": {"GET": view(inspection.get_session)},
+            "/api/marks": {"GET": view(inspection.list_marks)},
             "/api/semaphores": {"GET": view(inspection.list_semaphores)},
             "/api/namespaces": {"GET": view(inspection.list_namespaces)},
             "/api/doctor": {"GET": self.get_doctor},
@@ -154,8 +157,10 @@ class HttpApi:
         namespace, path = parse_target(request, self._clients.namespace)
         async with self._clients.borrow(namespace) as client:
             description = await client.about(path or ())
+            inspector = Inspector(client)
+            marks = serialize_name_marks(await inspector.marks_on(namespace, path or ()), inspector.clock_ms)
         warnings = list_name_warnings(request.query_params.get("name", ""))
-        return JSONResponse(serialize_name(namespace, path or (), description) | {"warnings": warnings})
+        return JSONResponse(serialize_name(namespace, path or (), description) | marks | {"warnings": warnings})
 
     async def check_ready(self, request: Request) -> Response:
         """Take and release a read lock, since only that tests the key, its rights, its quotas and the cluster."""

@@ -43,7 +43,7 @@ class LeasesByToken:
     async def borrow(self, token: int) -> AsyncIterator[Client]:
         """Yield a client that can act on a lease, preferably without opening a session. May raise NotHeldError."""
         known = self._remembered.get(token, {}).get("namespace")
-        namespace = self._clients.find_session(known) or known or (await self._fetch(token))["namespace"]
+        namespace = self._clients.find_session(known) or known or await self._find_namespace(token)
         async with self._clients.borrow(namespace) as client:
             yield client
 
@@ -83,6 +83,15 @@ class LeasesByToken:
             known = self._remembered.get(token, {"namespace": "", "path": ()})
             scope = scope or Scope(known["namespace"], tuple(known["path"]), HISTORY_MS)
             raise LeaseEnded(f"no lease is held with token {token}", *await self._find_end(token, scope)) from None
+
+    async def _find_namespace(self, token: int) -> str:
+        try:
+            return str((await self._fetch(token))["namespace"])
+        except LeaseEnded:
+            async with self._borrow_reader() as client:
+                if token and (mark := await Inspector(client).find_mark(token)):
+                    return mark.namespace
+            raise
 
     async def _find_end(self, token: int, scope: Scope) -> tuple[str | None, str | None]:
         with suppress(LessorError, TimeoutError):

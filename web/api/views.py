@@ -90,6 +90,7 @@ def serialize_overview(overview: Overview) -> dict[str, Any]:
     return {
         "held": overview.held,
         "waiting": overview.waiting,
+        "marks": overview.marks,
         "oldest": [serialize_lease(lease) for lease in overview.oldest],
         "queues": [
             {**name_fields(queue.namespace, queue.path), "waiting": queue.waiting, "longest": queue.longest}
@@ -147,6 +148,7 @@ def _serialize_blocker(blocker: Blocker, namespace: str, inspector: Inspector) -
     lease = inspector.to_view(blocker.claims[0]) if blocker.claims else None
     tombstone = blocker.tombstones[0] if blocker.tombstones else None
     holder = lease.holder if lease else tombstone.holder if tombstone else ""
+    is_semaphore = blocker.limit and blocker.reason != "rate_limit"
     default_holder = DEFAULT_HOLDER_PATTERN.fullmatch(holder)
     return {
         "depth": blocker.depth,
@@ -160,7 +162,7 @@ def _serialize_blocker(blocker: Blocker, namespace: str, inspector: Inspector) -
         # The session of a lease that was taken through `lessor web` is on that server's host, not on its holder's.
         "host": find_caller_host(holder) or blocker.host or (default_holder and default_holder["host"]),
         "pins": list(blocker.pins),
-        "semaphore": {"limit": blocker.limit, "units": blocker.units} if blocker.limit else None,
+        "semaphore": {"limit": blocker.limit, "units": blocker.units} if is_semaphore else None,
         "closed_for": tombstone and max(0, tombstone.closed_until_ms - inspector.clock_ms) / 1000,
     }
 
@@ -173,6 +175,10 @@ def _describe_blocker(blocker: Blocker) -> str:
         case Blocker(reason="capacity", claims=(claim,)):
             units = sum(resource.units for resource in claim.resources if resource.path == blocker.path)
             return f"{claim.holder!r} holds {units} of the {blocker.limit} units of {name}"
+        case Blocker(reason="marked", claims=(claim,)):
+            return f"{name} has a mark, which {claim.holder!r} set"
+        case Blocker(reason="rate_limit"):
+            return f"{blocker.units} of the {blocker.limit} units in the rate limit of {name} are used"
         case Blocker(claims=(claim,)):
             return f"{claim.holder!r} holds {name}"
         case Blocker(tombstones=(tombstone,)) if tombstone.token:

@@ -5,15 +5,20 @@ A claim is a request for a lease, whether granted or still waiting.
 
 import argparse
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Final
 
+from ....client.clock import now_ms
 from ....client.errors import AcquireTimeout, Refused, Unavailable
 from ....client.resources import units
 from ....client.sansio.search import ClusterTooOld
 from ....client.shared import loss_log, progress_log
-from ....client.sync.client import Lease
+from ....client.shared.lease import ends_by_max_hold
+from ....client.sync.client import Client, Lease
 from ....core.errors import LessorError
 from ....core.text import format_shell_name
+from ....core.wire import causes
+from ....core.wire.commands import Cancel
 from ....core.wire.resources import Mode, Resource
 from ....transport.local.endpoint import find_directory
 from ... import exit_codes
@@ -140,7 +145,17 @@ def _acquire_and_run(
         code = callback(outcome, signals)
         if outcome.held and code != exit_codes.LEASE_LOST:
             release(outcome, options)
+        elif outcome.held:
+            _report_loss(client, outcome)
         return code
+
+
+def _report_loss(client: Client, lease: Lease) -> None:
+    """Give up a lease whose command had to be stopped. It is stopped ahead of the deadline, but that is no release."""
+    if ends_by_max_hold(lease):
+        with suppress(LessorError):  # if the service is unreachable, the lease expires, which is a loss too
+            cancel = Cancel(lease._record.claim, causes.HELD_TOO_LONG)  # noqa: SLF001 - package-private
+            client._execute(cancel, now_ms() + round(1000 * RELEASE_TIMEOUT_S))  # noqa: SLF001
 
 
 def release(lease: Lease, options: argparse.Namespace) -> bool:

@@ -1,8 +1,8 @@
 """Polls a cluster for node status, current leases and recent losses."""
 
 import time
-from collections import deque
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
@@ -10,10 +10,12 @@ from ....client.errors import NotAllowed, ServiceBusy, Unavailable
 from ....client.operations import UNREACHABLE_REVISION
 from ....client.ops.status import ClusterStatus, query_status
 from ....client.overview import LIST_LENGTH_MAX, Overview
+from ....client.sansio.search import ClusterTooOld
 from ....client.sync.client import Client
 from ....client.sync.inspector import Inspector
 from ....core.bookkeeping import Listing
-from ....core.wire.events import Event
+from ....core.wire.inspection import ReadTimeline, Scope
+from ....core.wire.reasons import format_cause, format_reason
 from ..status import explain_unhealthy
 
 STATUS_TIMEOUT_S: Final = 1.0
@@ -21,7 +23,22 @@ STATUS_TIMEOUT_S: Final = 1.0
 EVENT_WINDOW: Final = 2_000
 """Only this many recent events are scanned for losses, which bounds the cost of polling a busy service."""
 
+TIMELINE_INTERVAL_S: Final = 10.0
+TIMELINE_WINDOW_MS: Final = 3_600_000
+"""Losses among the skipped events are found in the last hour of the timeline. That costs more, so it is read rarely."""
+
 LOSS_KINDS: Final = ("expired", "broken")
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    token: int
+    namespace: str
+    path: tuple[str, ...]
+    holder: str
+    wall_ms: int
+    kind: str
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +50,7 @@ class PollResult:
     """Holders and queues as of the last successful poll."""
     age_s: float
     """How long ago `overview` was fetched."""
-    losses: tuple[Event, ...]
+    losses: tuple[Loss, ...]
     """Leases that expired or were broken, newest first."""
     rate: float | None
     """Events per second since the previous poll."""
@@ -47,7 +64,9 @@ class ClusterPoller:
         self._endpoints = endpoints
         self._overview: Overview | None = None
         self._overview_at = 0.0
-        self._losses: deque[Event] = deque(maxlen=LIST_LENGTH_MAX)
+        self._losses: list[Loss] = []
+        self._has_skipped_events = False
+        self._timeline_due_at = 0.0
         self._cursor = 0
         self._last_sample: tuple[float, int] | None = None  # (time, revision)
 
@@ -60,12 +79,30 @@ class ClusterPoller:
             try:
                 self._overview = Inspector(self._client).overview()
                 rate = self._read_events()
+                self._read_timeline()
             except (Unavailable, ServiceBusy, NotAllowed) as error:
                 problem = str(error)
             else:
                 self._overview_at = time.monotonic()
         age_s = time.monotonic() - self._overview_at
         return PollResult(cluster, problem, self._overview, age_s, tuple(self._losses), rate)
+
+    def _add(self, loss: Loss) -> None:
+        if all(known.token != loss.token for known in self._losses):
+            self._losses = sorted([loss, *self._losses], key=lambda each: (-each.wall_ms, -each.token))[
+                :LIST_LENGTH_MAX
+            ]
+
+    def _read_timeline(self) -> None:
+        """Record the losses that a flood of healthy events, such as those of a rate limit, has hidden."""
+        if not self._has_skipped_events or time.monotonic() < self._timeline_due_at:
+            return
+        with suppress(ClusterTooOld):
+            query = ReadTimeline(Scope("", (), TIMELINE_WINDOW_MS), LIST_LENGTH_MAX)
+            for one in reversed(Inspector(self._client).timeline(query).losses):
+                reason = format_cause("" if one.cause == one.outcome else one.cause, one.reason)
+                self._add(Loss(one.token, one.namespace, one.path, one.holder, one.end_ms, one.outcome, reason))
+        self._has_skipped_events, self._timeline_due_at = False, time.monotonic() + TIMELINE_INTERVAL_S
 
     def _read_events(self) -> float | None:
         """Record the leases lost since the previous poll, and return the number of events per second."""
@@ -76,11 +113,15 @@ class ClusterPoller:
             self._cursor = latest.start
             self._last_sample = None
         previous, self._last_sample = self._last_sample, (now, revision)
+        self._has_skipped_events |= self._cursor < revision - EVENT_WINDOW
         self._cursor = max(self._cursor, revision - EVENT_WINDOW)
         while self._cursor < revision:
             page = self._client.events(since=self._cursor)
             losses = [event for event in page.events if event.kind in LOSS_KINDS]
-            self._losses.extendleft(filter(Listing().shows_event, losses))
+            for one in filter(Listing().shows_event, losses):
+                self._add(
+                    Loss(one.token, one.namespace, one.path, one.holder, one.wall_ms, one.kind, format_reason(one))
+                )
             if page.revision <= self._cursor:
                 break
             self._cursor = page.revision

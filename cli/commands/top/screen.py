@@ -6,11 +6,9 @@ from typing import TYPE_CHECKING, Final
 
 from ....client.ops.status import ClusterStatus, describe_role
 from ....core.wire.commands import DEFAULT_NAMESPACE
-from ....core.wire.events import Event
-from ....core.wire.reasons import format_reason
 from ...names import Path, format_path
-from ...output import format_duration, printable
-from .poller import PollResult
+from ...output import format_duration, pluralize, printable
+from .poller import Loss, PollResult
 
 if TYPE_CHECKING:
     from rich.console import Group
@@ -56,6 +54,8 @@ def _render_summary(result: PollResult) -> "Table":
         parts.append((f"leader: node {result.cluster.leader}", "bold green"))
     if result.overview is not None:
         parts += [f"{result.overview.held} held", f"{result.overview.waiting} waiting"]
+        if result.overview.marks:
+            parts.append(pluralize(result.overview.marks, "mark"))
         if result.problem:
             parts.append(f"as of {format_duration(result.age_s)} ago")
     if result.rate is not None:
@@ -103,8 +103,8 @@ def _render_queues(result: PollResult, limit: int | None) -> "Table":
 
 def _render_losses(result: PollResult, limit: int | None) -> "Table":
     rows = [
-        [_format_name(event.namespace, event.path), printable(event.holder), _format_time(event), _format_cause(event)]
-        for event in result.losses[:limit]
+        [_format_name(loss.namespace, loss.path), printable(loss.holder), _format_time(loss), _format_cause(loss)]
+        for loss in result.losses[:limit]
     ]
     return _build_table("RECENT_LOSSES HOLDER TIME REASON", rows, placeholder="no recent losses")
 
@@ -114,15 +114,14 @@ def _format_name(namespace: str, path: Path) -> str:
     return format_path(path) if namespace == DEFAULT_NAMESPACE else f"{printable(namespace)}: {format_path(path)}"
 
 
-def _format_time(event: Event) -> str:
-    if not event.wall_ms:
+def _format_time(loss: Loss) -> str:
+    if not loss.wall_ms:
         return "?"
-    return dt.datetime.fromtimestamp(event.wall_ms / 1000, dt.UTC).astimezone().strftime("%H:%M:%S")
+    return dt.datetime.fromtimestamp(loss.wall_ms / 1000, dt.UTC).astimezone().strftime("%H:%M:%S")
 
 
-def _format_cause(event: Event) -> str:
-    reason = format_reason(event)
-    return printable(f"{event.kind}: {reason}" if reason else event.kind)
+def _format_cause(loss: Loss) -> str:
+    return printable(f"{loss.kind}: {loss.reason}" if loss.reason else loss.kind)
 
 
 def _build_table(header: str, rows: Sequence[Row], placeholder: str = "") -> "Table":

@@ -5,7 +5,7 @@ from dataclasses import asdict
 from typing import Any, Final
 
 from ....core.diagnostics.conditions import FAULT, WARNING, ConditionKind
-from . import connectivity, consensus, hosts, names
+from . import connectivity, consensus, hosts, names, quotas
 from .model import LEVELS, Finding, ProbedCluster, ProbeResult
 
 _KINDS_BY_CHECK: Final = {
@@ -75,6 +75,7 @@ CHECKS: Final[tuple[Callable[[ProbedCluster], list[Finding]], ...]] = (
     hosts.check_disks,
     hosts.check_descriptors,
     names.check_names,
+    quotas.check_quotas,
 )
 
 

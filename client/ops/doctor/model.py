@@ -7,9 +7,9 @@ from typing import Final
 
 from ....core.diagnostics.conditions import FAULT, WARNING
 from ....core.diagnostics.diagnosis import diagnose_cluster, filter_members, newest_status
+from ....core.wire.access import KeyInfo
 from ....core.wire.requests import Condition, StatusResponse
-from ...operations import Pinned
-from ...views import LeaseView
+from ...operations import Namespace, Pinned
 from ..blocks import Block
 from ..status import ClusterStatus, NodeStatus
 
@@ -18,11 +18,28 @@ LEVELS: Final = (FAULT, WARNING, GOOD)
 
 
 @dataclass(frozen=True, slots=True)
+class JobMarker:
+    """The mark or the lease of a job's `min_hold`."""
+
+    namespace: str
+    path: tuple[str, ...]
+    expires_in: float
+
+
+@dataclass(frozen=True, slots=True)
+class Quotas:
+    """Whatever can have a quota, as far as the client's key may see it."""
+
+    namespaces: Sequence[Namespace] = ()
+    keys: Sequence[KeyInfo] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class BlockedNames:
     """What can block a name without a running holder, as far as the client's key may see it."""
 
     blocks: Sequence[Block] = ()
-    markers: Sequence[LeaseView] = ()
+    markers: Sequence[JobMarker] = ()
     pins: Sequence[Pinned] = ()
     error: str = ""
     """Why they could not be listed."""
@@ -44,6 +61,7 @@ class ProbeResult:
     wall_ns: int = 0
     """The offset of the local wall clock from `awake_ns`."""
     names: BlockedNames = field(default_factory=BlockedNames)
+    quotas: Quotas = field(default_factory=Quotas)
     empty_replica: Condition | None = None
     """Set if a host name leads to an empty server as well as to one that has data."""
 

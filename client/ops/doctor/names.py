@@ -41,7 +41,7 @@ def check_names(cluster: ProbedCluster) -> list[Finding]:
             for view in markers
         ]
         rerun = recommend("break", markers[0].path, reason="rerun", namespace=markers[0].namespace)
-        remedy = f"to allow a run now, break its lease, as in `{rerun}`"
+        remedy = f"to allow a run now, break its marker, as in `{rerun}`"
         findings.append(_summarize(GOOD, items, "job", "that --min-hold may hold off", remedy))
     if pins := names.pins:
         items = [f"{_format_name(pin.namespace, pin.path)} by {', '.join(pin.entities)}" for pin in pins]

@@ -15,7 +15,7 @@ from ...cli.test_doctor import ENDPOINTS, expect_problem, probe, problems, statu
 
 def probe_names(node, monkeypatch, error):
     monkeypatch.setattr(probing, "_list_names", Mock(side_effect=error))
-    return probe(status(1), status(2), status(3), names=probing._probe_names([node.endpoints], 60))
+    return probe(status(1), status(2), status(3), names=probing._probe_state([node.endpoints], 60)[1])
 
 
 @pytest.mark.parametrize(

@@ -47,7 +47,9 @@ function renderBlocker(blocker) {
   const isReader = lease?.resources.some((resource) => resource.mode === "read" && pathsEqual(resource.path, path));
   const details = [
     host && html`host <b>${host}</b>`,
-    lease && `${lease.waiting ? "waiting" : isReader ? "shared read" : "held"} for ${formatDuration(lease.held_for)}`,
+    reason === "marked"
+      ? `ends in ${formatDuration(lease.expires_in)}`
+      : lease && `${lease.waiting ? "waiting" : isReader ? "shared read" : "held"} for ${formatDuration(lease.held_for)}`,
     pins.length > 0 && `pinned by ${pins.join(", ")}`,
     closed_for && `${formatDuration(closed_for)} left`,
   ].filter(Boolean);

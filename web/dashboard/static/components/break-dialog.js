@@ -17,11 +17,15 @@ export function showBreakDialog(lease, { otherHolders, waiters, onBroken }) {
     `,
     buttons: html`${cancelButton}<button class="danger">Break lease</button>`,
     async submit({ reason }) {
-      // The API rejects control characters, and pasted text may contain tabs.
-      await request(`api/leases/${lease.token}/break`, { body: { reason: reason.replace(/\p{Cc}+/gu, " ") } });
+      await requestBreak(lease.token, reason);
       await onBroken(lease);
     },
   });
+}
+
+export function requestBreak(token, reason) {
+  // The API rejects control characters, and pasted text may contain tabs.
+  return request(`api/leases/${token}/break`, { body: { reason: reason.replace(/\p{Cc}+/gu, " ") } });
 }
 
 function describeEffect(otherHolders, waiters) {

@@ -80,5 +80,6 @@ export function getOutcome({ kind, outcome = kind, cause }) {
 export function formatOutcome(record) {
   const outcome = getOutcome(record);
   if (outcome === "holder_died") return "holder died";
+  if (outcome === "cancelled" && record.cause === "marked") return "got its permit";
   return outcome.replaceAll("_", " ") + (record.why ? `: ${record.why}` : "");
 }

@@ -2,6 +2,7 @@
 import { nameFilter, namespaceFilter, selectFilter, textFilter } from "../components/filters.js";
 import { claimKey, SORTABLE_COLUMNS } from "../components/lease-columns.js";
 import { pagedList } from "../components/list.js";
+import { marksPage } from "../components/marks.js";
 import { listPage } from "../components/panel.js";
 import { describedLockLink, join } from "../components/values.js";
 import { possiblePaths } from "../lib/paths.js";
@@ -21,6 +22,7 @@ const STATES = [
 ];
 
 export function leasesPage() {
+  if (getParam("marks")) return marksPage();
   const list = pagedList({
     noun: "lease",
     filters: [

@@ -3,6 +3,7 @@ import { blockerChain } from "../components/blockers.js";
 import { showBreakDialog } from "../components/break-dialog.js";
 import { activityCharts } from "../components/charts.js";
 import { claimKey, DATA, EXPIRY, HELD_FOR, HOLDER, TOKEN } from "../components/lease-columns.js";
+import { describeRateLimit, markVerdict } from "../components/marks.js";
 import { card, emptyState, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
 import { unheldVerdict } from "../components/unheld.js";
@@ -34,7 +35,8 @@ export function lockPage() {
   const lock = { ...asked, namespace: asked.namespace || details.data?.namespace || "" }; // the server has a default
   const log = followEvents(lockKey(lock));
   const notice = retain(`notice ${lockKey(lock)}`, () => ({ text: "" }));
-  const holders = details.data?.leases.filter((lease) => !lease.waiting) ?? [];
+  const mark = details.data?.mark; // the API also lists it as a lease, for older programs
+  const holders = details.data?.leases.filter((lease) => !lease.waiting && lease.token !== mark?.token) ?? [];
   const waiters = details.data?.leases.filter((lease) => lease.waiting) ?? [];
   const explained = Math.round(Number(getParam("why"))) || waiters[0]?.claim;
   const explanation = explained
@@ -89,21 +91,22 @@ function findResource(lease, lock) {
 }
 
 function availability(details, holders, waiters, lock, hasEvents) {
-  const { closed_for, lapsed, pins, semaphore, register_version } = details;
+  const { closed_for, lapsed, pins, semaphore, register_version, mark, rate_limit } = details;
   const notes = [
+    rate_limit && describeRateLimit(rate_limit),
     waiters.length > 0 && `${formatCount(waiters.length, "waiter")} in the queue.`,
     pins.length > 0 && `Pinned by ${pins.join(", ")}, so its leases do not expire.`,
     closed_for > 0 &&
       `Unavailable for another ${formatDuration(closed_for)} because of a lock delay or a restore.`,
     lapsed && `${lapsed.holder} lost the lease ${formatDuration(lapsed.ended_ago)} ago: ${lapsed.why}.`,
   ];
-  const isFree = !holders.length && !waiters.length && !closed_for;
-  const isKnown = Boolean(hasEvents || lapsed || pins.length || semaphore || register_version);
+  const isFree = !holders.length && !waiters.length && !closed_for && !mark;
+  const isKnown = Boolean(hasEvents || lapsed || pins.length || semaphore || register_version || rate_limit);
   const verdict = isFree
     ? unheldVerdict(lock, isKnown)
     : html`<p class="verdict">${holders.length ? describeHolders(holders, lock) : "The lock is not held."}</p>`;
   return html`
-    ${verdict}
+    ${mark ? markVerdict(mark) : verdict}
     ${semaphore ? html`<p>Units in use: ${fillLevel(semaphore)}</p>` : nothing}
     ${notes.filter(Boolean).map((note) => html`<p>${note}</p>`)}
   `;

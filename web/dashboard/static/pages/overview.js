@@ -65,13 +65,14 @@ function conditionsCard(conditions) {
   `;
 }
 
-function totals({ held, waiting }) {
+function totals({ held, waiting, marks }) {
   const cluster = pollCluster().data;
   const nodesUp = cluster ? `${cluster.nodes.filter((node) => !node.error).length}/${cluster.nodes.length}` : "–";
   return html`
     <div class="totals">
       <a href=${leasesUrl({ state: "held" })}><b>${formatNumber(held)}</b> held</a>
       <a href=${leasesUrl({ state: "waiting" })}><b>${formatNumber(waiting)}</b> waiting</a>
+      ${marks ? html`<a href=${leasesUrl({ marks: 1 })}><b>${formatNumber(marks)}</b> marked</a>` : nothing}
       <a href="cluster"><b>${nodesUp}</b> nodes up</a>
     </div>
   `;

@@ -1,0 +1,35 @@
+"""Describes marks alike for the CLI and the HTTP API. Times are in seconds."""
+
+from typing import Any
+
+from ...core.wire.results import MarkInfo, MarkPage
+
+
+def find_whole_mark(page: MarkPage) -> MarkInfo | None:
+    """Return the mark that is not a permit, from the page of a single name."""
+    return next((mark for mark in page.marks if not mark.units), None)
+
+
+def serialize_mark(mark: MarkInfo, clock_ms: int) -> dict[str, Any]:
+    return {
+        "name": "/".join(mark.path),
+        "path": list(mark.path),
+        "namespace": mark.namespace,
+        "holder": mark.holder,
+        "token": mark.token,
+        "units": mark.units or None,
+        "set_ago": max(0, clock_ms - mark.since_ms) / 1000,
+        "ends_in": max(0, mark.ends_at_ms - clock_ms) / 1000,
+    }
+
+
+def serialize_name_marks(page: MarkPage, clock_ms: int) -> dict[str, Any]:
+    """Return a name's `mark` and the window of its `rate_limit`. Either may be None."""
+    mark, permit = find_whole_mark(page), next((each for each in page.marks if each.units), None)
+    window = {
+        "units": page.units,
+        "waiting": page.waiting,
+        "per": permit and (permit.ends_at_ms - permit.since_ms) / 1000,
+        "next_free_in": permit and max(0, permit.ends_at_ms - clock_ms) / 1000,
+    }
+    return {"mark": mark and serialize_mark(mark, clock_ms), "rate_limit": window if permit or page.waiting else None}

@@ -1,0 +1,200 @@
+"""Marks in the operator's commands, and `lessor lock --every`."""
+
+import logging
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+import lessor
+from lessor.cli import exit_codes, polling
+from lessor.cli.commands.lock import schedule
+from lessor.cli.commands.top import poller
+from lessor.client.sync.recipes import markers
+from lessor.core import limits
+from lessor.transport.local.directory import LocalDirectory
+
+from ..support.keyed import keyed
+from ..support.waiting import until
+from .commands import Run, finish, lessor_process, run_process
+
+pytestmark = pytest.mark.shared_node
+
+
+@pytest.fixture
+def cli(run: Run, service: str) -> Run:
+    return lambda command, *arguments: run(command, "--endpoints", service, *arguments)
+
+
+def do_once(client: lessor.Client, *path: str, keep: str = "1h") -> bool:
+    return client.once(path, keep=keep)(lambda: True)() is True
+
+
+def use_permit(client: lessor.Client, limit: int = 2, timeout: float = 0, per: str = "1h") -> None:
+    with client.rate_limit("api", limit, per=per, timeout=timeout):
+        pass
+
+
+def test_ls_only_counts_marks_unless_asked(client: lessor.Client, cli: Run) -> None:
+    do_once(client, "webhook", "7")
+    use_permit(client)
+    assert cli("ls", "--json").json == {"leases": [], "mark_count": 2}
+    assert "2 marks" in cli("ls").err
+    assert "/webhook/7" in cli("ls", "--marks").out
+    for options, names in [
+        ((), ["webhook/7", "api"]),
+        (("--limit", "1"), ["webhook/7"]),
+        (("--search", "API", "--held-by", "tester"), ["api"]),
+        (("--held-by", "other"), []),
+    ]:
+        assert [mark["name"] for mark in cli("ls", "--marks", "--json", *options).json["marks"]] == names
+
+
+@pytest.mark.parametrize("by", ["name", "token"])
+def test_a_mark_is_explained_and_cleared(client: lessor.Client, cli: Run, by: str) -> None:
+    do_once(client, "event")
+    shown = cli("show", "event").out
+    assert "set by tester" in shown
+    assert "renewed" not in shown
+    token = cli("show", "event", "--json").json["mark"]["token"]
+    selector = ["event"] if by == "name" else ["--token", str(token)]
+    assert cli("break", *selector, "--reason", "again", "--yes", "--json").json["token"] == token
+    assert cli("show", "event", "--json").json["lapsed"] is None
+    assert do_once(client, "event")
+
+
+def test_a_window_is_explained_and_clearing_it_serves_its_waiter(client: lessor.Client, cli: Run) -> None:
+    use_permit(client, 1)
+    with ThreadPoolExecutor() as threads:
+        waiter = threads.submit(use_permit, client, 1, 60)
+        until(lambda: "1 call waiting" in cli("show", "api").out, "the call waits")
+        assert "1 unit used in the last 1h" in cli("show", "api").out
+        assert "--marks" in cli("break", "api", "--reason", "reset", "--yes").err
+        assert cli("break", "api", "--marks", "--reason", "reset", "--yes", "--json").json["cleared"] == 1
+        waiter.result()
+
+
+def test_break_clears_only_the_marks_below_a_path(
+    client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "CLEAR_MARKS_MAX", 2)
+    monkeypatch.setattr(polling, "PROGRESS_INTERVAL_S", 0)
+    for number in "12345":
+        do_once(client, "webhook", number)
+    do_once(client, "webhooks")
+    assert "5 below this path" in cli("show", "webhook").out
+    lease = client.acquire(("webhook", "6"), ttl=600)
+    monkeypatch.setenv("LESSOR_BELOW", "1")  # meant for `watch`
+    clear = ("break", "webhook", "--reason", "replay")
+    assert cli(*clear, "--marks", "--below").code == exit_codes.USAGE  # not confirmed
+    assert cli(*clear, "--below", "--yes").code == exit_codes.USAGE
+    assert cli(*clear, "--marks", "--yes").code == exit_codes.FAILED
+    result = cli(*clear, "--marks", "--below", "--yes", "--json")
+    assert result.json["cleared"] == 5
+    assert "2 of 5" in result.err
+    assert not do_once(client, "webhooks")
+    assert lease.release()
+
+
+@pytest.mark.own_node
+def test_permits_do_not_push_a_loss_out_of_top(
+    service: str, client: lessor.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(poller, "EVENT_WINDOW", 4)
+    monkeypatch.setattr(poller, "STATUS_TIMEOUT_S", 60)
+    client.break_lease(client.acquire("crashed", ttl=600).token, "gone")
+    for _ in range(5):
+        use_permit(client, 5)
+    result = poller.ClusterPoller(client, [service]).poll()
+    assert [loss.path for loss in result.losses] == [("crashed",)]
+    assert result.overview is not None
+    assert result.overview.marks == 5
+
+
+@pytest.mark.own_node
+def test_status_and_restore_count_marks(client: lessor.Client, cli: Run, run: Run, tmp_path: Path) -> None:
+    do_once(client, "event")
+    until(lambda: cli("status", "--json").json["nodes"][0]["marks"] == 1, "the node counts the mark")
+    cli("backup", backup := str(tmp_path / "backup"))
+    options = ("--cluster", "1=tcp://127.0.0.1:7411", "--into", str(tmp_path / "new"), "--longest-lease", "0")
+    assert ", 1 mark\n" in run("restore", backup, *options).out
+
+
+def test_doctor_warns_before_each_quota_and_clearing_is_audited(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(limits, "MARKS_MAX", 10)
+    caplog.set_level(logging.INFO, "lessor")
+    with keyed(tmp_path, 1) as cluster:
+        cluster.wait_for_upgrade()
+        monkeypatch.setenv("LESSOR_ENDPOINTS", cluster.connect_to)
+        monkeypatch.setenv("LESSOR_KEY", str(cluster.key("alice")))
+        key = cluster.make_unknown_key("team")
+        right = ("--right", "hold", "--namespace", "shop", "--under", "api", "--claims", "10")
+        assert run("keys", "allow", "team", "--public", str(key.with_suffix(".pub")), *right).code == 0
+        assert run("namespace", "create", "shop", "--claims-max", "11").code == 0
+        with lessor.connect(cluster.connect_to, "shop", key=key) as client:
+            for _ in range(9):
+                use_permit(client, 100)
+        as_team = ("--namespace", "shop", "--key", str(key), "--json")
+        assert run("ls", *as_team).json["mark_count"] == 9
+        assert run("show", "api.started", *as_team).json["mark"] is None
+        token = run("ls", "--marks", *as_team).json["marks"][0]["token"]
+        monkeypatch.setenv("LESSOR_KEY", str(cluster.key("alice")))  # --key has replaced it
+        report = run("doctor", "--request-timeout", "60").out
+        for text in ("key 'team' uses 9 of its 10", "namespace 'shop' uses 9 of its 11", "(9 of 10 marks)"):
+            assert text in report
+        run("break", "--token", str(token), "--reason", "ticket 1", "--yes")
+        run("break", "api", "--marks", "--namespace", "shop", "--reason", "ticket 2", "--yes")
+    assert [line[-8:] for line in caplog.messages if "marks_cleared" in line] == ["ticket 1", "ticket 2"]
+
+
+def test_a_command_that_max_hold_stops_has_lost_its_lease(service: str, client: lessor.Client) -> None:
+    times = ("--ttl", "600", "--max-hold", "200", "--grace", "199.9")
+    assert run_process("lock", "job", "--endpoints", service, *times, "--", "sleep", "60").code == exit_codes.LEASE_LOST
+    assert until(lambda: client.about("job").lapse, "the loss is recorded").cause == "held_too_long"
+
+
+def test_every_starts_one_run_in_each_period(client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    def run_at(minute: int) -> str:
+        for module in (schedule, markers):
+            monkeypatch.setattr(module, "read_wall_ms", lambda: 60_000 * minute)
+        result = cli("lock", "report", "--every", "1h", "--ttl", "600", "--", "echo", "ran")
+        assert result.code == (exit_codes.OK if result.out else exit_codes.NOT_ACQUIRED)
+        return result.out or result.err
+
+    assert run_at(10) == "ran\n"
+    assert "the period of 1h from 1970-01-01T00:00:00Z" in run_at(59)
+    with client.lock("report", ttl=600):
+        assert "tester" in run_at(60)
+    assert run_at(61) == "ran\n"
+    token = run_at(62).partition("--token ")[2].split()[0]
+    assert cli("break", "--token", token, "--reason", "rerun", "--yes").code == 0
+    assert run_at(63) == "ran\n"
+
+
+@pytest.mark.parametrize("period", ["0", "10ms", "400d"])
+def test_every_rejects_a_period_out_of_range(cli: Run, period: str) -> None:
+    assert cli("lock", "report", "--every", period, "--", "true").code == exit_codes.USAGE
+
+
+@pytest.mark.slow
+def test_a_local_node_exits_despite_marks_and_their_time_passes_without_it(run: Run, tmp_path: Path) -> None:
+    path = tmp_path / "locks"
+    node = lessor_process("local", "serve", str(path), "--idle-timeout", "2")
+    try:
+        until(lambda: LocalDirectory(path).is_running() or node.poll() is not None, "the node starts")
+        with lessor.connect(f"local:{path}") as client:
+            do_once(client, "long")
+            do_once(client, "short", keep="5s")
+            use_permit(client, 1, per="5s")
+            ends_at = time.monotonic() + 5.5
+        assert finish(node).code == 0
+        until(lambda: time.monotonic() > ends_at, "the short marks have run out")
+        with lessor.connect(f"local:{path}") as client:
+            use_permit(client, 1)
+            assert do_once(client, "short")
+            assert not do_once(client, "long")
+    finally:
+        run("local", "stop", str(path))
