@@ -71,7 +71,7 @@ def once(
         BadRequest: an argument is invalid, or the function returned unfinished work, such as a generator or a future.
 
     >>> async def example(client):
-    ...     @lessor.aio.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=20, client=client)
+    ...     @lessor.aio.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=20)
     ...     async def handle(event_id):
     ...         return "handled"
     ...     print(await handle(1), await handle(1), await handle(2))

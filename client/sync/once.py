@@ -69,7 +69,7 @@ def once(
         LockMisused: a Django transaction is open. The function has not run.
         BadRequest: an argument is invalid, or the function returned unfinished work, such as a generator or a future.
 
-    >>> @lessor.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=20, client=client)
+    >>> @lessor.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=20)
     ... def handle(event_id):
     ...     return "handled"
     >>> print(handle(1), handle(1), handle(2))

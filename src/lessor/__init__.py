@@ -6,12 +6,12 @@ Most programs need only one of these calls:
     A lock only if it is free    with lessor.try_lock(name) as lease:  # None if it is taken
     A lock around a transaction  locked_transaction(name)              # lessor.adapters.django
                                  lock_transaction(session, name)       # lessor.adapters.sqlalchemy
-    A scheduled job              @lessor.recipes.singleton(name, min_hold=60)
+    A scheduled job              @lessor.recipes.singleton(name, every="1m")
     A leader                     with lessor.lock(name, on_lost="kill"):
     A limit on concurrency       with lessor.lock(lessor.units(name, 1, limit=4)):
     A limit on the rate          with lessor.rate_limit(name, 100, per="1m"):
     One name out of a pool       with lessor.lock_any(names) as lease:
-    Once for each event          @lessor.once(lambda event_id: ("event", event_id), keep="3d")
+    Once for each event          @lessor.once(name, keep="3d")         # the name may be a function of the arguments
 
 None of them needs a client. Name the nodes and the namespace in the environment, or pass the URL to `configure`:
 

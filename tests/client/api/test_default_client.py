@@ -132,8 +132,10 @@ def test_the_blocking_lock_warns_inside_an_event_loop_only_if_it_has_to_wait(cli
     assert "asyncio.to_thread" in caplog.text
 
 
-@pytest.mark.parametrize("function", [lessor.lock, lessor.try_lock, lessor.aio.lock, lessor.aio.try_lock])
-def test_the_example_in_the_docstring_runs(function):
+@pytest.mark.parametrize("module", [lessor, lessor.aio])
+@pytest.mark.parametrize("name", ["lock", "try_lock", "once", "rate_limit", "lock_any"])
+def test_the_example_in_the_docstring_runs(module, name):
+    function = getattr(module, name)
     names = {"lessor": lessor, "run": lambda example: asyncio.run(example(None))}
     example = doctest.DocTestParser().get_doctest(function.__doc__, names, function.__name__, None, 0)
     failed, attempted = doctest.DocTestRunner().run(example)
