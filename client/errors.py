@@ -99,6 +99,10 @@ class LeaseLost(LessorError):
         self.loss = loss
 
 
+class ClusterTooOld(LessorError):
+    """The cluster has not been upgraded to a state version that supports this request."""
+
+
 class ClientClosed(LessorError):
     """The client was closed. `indefinite` says whether the request may have taken effect, or may still do so."""
 

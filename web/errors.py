@@ -11,7 +11,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from starlette.websockets import WebSocket
 
 from ..client import errors
-from ..client.sansio.search import ClusterTooOld
+from ..client.errors import ClusterTooOld
 from ..core.errors import BadRequest, LessorError
 
 log = logging.getLogger("lessor.web.errors")

@@ -2,15 +2,10 @@
 
 from typing import Any
 
-from ...core.errors import LessorError
 from ...core.search import Key, to_key
 from ...core.value import frozen
 from ...core.wire.inspection import Bound, Search, SortKey
 from ...core.wire.results import SearchPage
-
-
-class ClusterTooOld(LessorError):
-    """The cluster has not been upgraded to a state version that supports this request."""
 
 
 @frozen

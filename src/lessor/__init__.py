@@ -52,6 +52,7 @@ if TYPE_CHECKING:
         BadRequest,
         CannotGrow,
         ClientClosed,
+        ClusterTooOld,
         DeadlockDetected,
         DirectoryUnusable,
         KeyRefused,
@@ -82,7 +83,6 @@ if TYPE_CHECKING:
     from .client.operations import Events, Namespace, Pinned, Register, RegisterView, Semaphore, Session, Transaction
     from .client.resources import read, units, write
     from .client.sansio.records import Waiting
-    from .client.sansio.search import ClusterTooOld
     from .client.sansio.watch import Missed
     from .client.shared.configuration import configure
     from .client.shared.recipes import SKIPPED, Leader, Member, Skipped
@@ -207,12 +207,11 @@ _LAZY_IMPORTS = {
         "KeyRefused LeaseLost "
         "LessorError LimitDiffers LockMisused NamespaceExists NamespaceInUse NoSuchNamespace NoSuchSemaphore "
         "NotAllowed NotCovered NotHeldError OutOfSequence Refused SemaphoreExists SemaphoreInUse ServiceBusy "
-        "SessionExpired SessionStolen TransactionDeclined Unavailable VersionConflict WrongKey"
+        "SessionExpired SessionStolen TransactionDeclined Unavailable VersionConflict WrongKey ClusterTooOld"
     ),
     "client.holders": "ClaimDenied",
     "client.shared.recipes": "SKIPPED Leader Member Skipped",
     "client.sansio.records": "Waiting",
-    "client.sansio.search": "ClusterTooOld",
     "client.sansio.watch": "Missed",
     "client.states": "LeaseState Loss",
     "client.resources": "read units write",

@@ -9,9 +9,8 @@ from contextlib import suppress
 from typing import Final
 
 from ....client.clock import now_ms
-from ....client.errors import AcquireTimeout, Refused, Unavailable
+from ....client.errors import AcquireTimeout, ClusterTooOld, Refused, Unavailable
 from ....client.resources import units
-from ....client.sansio.search import ClusterTooOld
 from ....client.shared import loss_log, progress_log
 from ....client.shared.lease import ends_by_max_hold
 from ....client.sync.client import Client, Lease

@@ -6,11 +6,10 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
-from ....client.errors import NotAllowed, ServiceBusy, Unavailable
+from ....client.errors import ClusterTooOld, NotAllowed, ServiceBusy, Unavailable
 from ....client.operations import UNREACHABLE_REVISION
 from ....client.ops.status import ClusterStatus, query_status
 from ....client.overview import LIST_LENGTH_MAX, Overview
-from ....client.sansio.search import ClusterTooOld
 from ....client.sync.client import Client
 from ....client.sync.inspector import Inspector
 from ....core.bookkeeping import Listing

@@ -10,9 +10,8 @@ from types import TracebackType
 from typing import Self
 
 from ...durations import Duration
-from ...errors import LessorError, NotAllowed
+from ...errors import ClusterTooOld, LessorError, NotAllowed
 from ...resources import Name
-from ...sansio.search import ClusterTooOld
 from ...shared.acquire_options import parse_acquire_options
 from ...shared.pool import FIRST_BATCHES, parse_pool
 from ...shared.recipes import Deadline, check_count

@@ -6,7 +6,7 @@ from importlib import import_module
 import pytest
 
 import lessor
-from lessor.client.sansio.search import ClusterTooOld
+from lessor.client.errors import ClusterTooOld
 from lessor.core import limits
 from lessor.core.wire import versions
 from lessor.core.wire.codec import INT_MAX

@@ -4,8 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from lessor.client.errors import AcquireTimeout
-from lessor.client.sansio.search import ClusterTooOld
+from lessor.client.errors import AcquireTimeout, ClusterTooOld
 from lessor.client.states import Loss
 from lessor.core import limits
 from lessor.core.wire import causes, versions
