@@ -145,8 +145,9 @@ def test_doctor_warns_before_each_quota_and_clearing_is_audited(
         report = run("doctor", "--request-timeout", "60").out
         for text in ("key 'team' uses 9 of its 10", "namespace 'shop' uses 9 of its 11", "(9 of 10 marks)"):
             assert text in report
-        run("break", "--token", str(token), "--reason", "ticket 1", "--yes")
-        run("break", "api", "--marks", "--namespace", "shop", "--reason", "ticket 2", "--yes")
+        assert run("break", "--token", str(token), "--reason", "ticket 1", "--yes").code == 0
+        assert run("break", "api", "--marks", "--namespace", "shop", "--reason", "ticket 2", "--yes").code == 0
+        until(lambda: "ticket 2" in caplog.text, "the events are published")
     assert [line[-8:] for line in caplog.messages if "marks_cleared" in line] == ["ticket 1", "ticket 2"]
 
 

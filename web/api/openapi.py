@@ -227,11 +227,11 @@ SCHEMAS: Final[dict[str, Schema]] = {
         lapsed=_nullable(_object(holder=STRING, token=INTEGER, why=STRING, ended_ago=NUMBER, held_for=NUMBER)),
         pins=_array(STRING),
         semaphore=_nullable(_object(limit=INTEGER, units=INTEGER, created=BOOLEAN)),
+        register_version=_nullable(INTEGER),
         mark=_nullable(_ref("Mark")),
         rate_limit=_nullable(
             _object(units=INTEGER, waiting=INTEGER, per=_nullable(NUMBER), next_free_in=_nullable(NUMBER))
         ),
-        register_version=_nullable(INTEGER),
         warnings=_array(STRING),
     ),
     "Node": _object(
