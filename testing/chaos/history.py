@@ -148,6 +148,35 @@ class RegisterRead:
 
 
 @dataclass(frozen=True, slots=True)
+class OnceCall:
+    """A call of a function under `once`. `ran_at` is when its work started, or 0 if it did not run."""
+
+    client: str
+    path: tuple[str, ...]
+    ttl: float
+    keep: float
+    called: float
+    returned: float
+    outcome: str
+    ran_at: float = 0.0
+    succeeded: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Permit:
+    """A request for `cost` units of a rate limit, which allows `limit` units in `per` seconds."""
+
+    client: str
+    path: tuple[str, ...]
+    cost: int
+    limit: int
+    per: float
+    called: float
+    returned: float
+    outcome: str
+
+
+@dataclass(frozen=True, slots=True)
 class FeedEvent:
     """A feed event, as received by one observer."""
 
@@ -212,6 +241,8 @@ Record = (
     | StoreRow
     | RegisterWrite
     | RegisterRead
+    | OnceCall
+    | Permit
     | FeedEvent
     | FeedGap
     | Fault
@@ -229,6 +260,8 @@ RECORD_KINDS: Final[dict[type[Record], str]] = {
     StoreRow: "Stored",
     RegisterWrite: "Put",
     RegisterRead: "Got",
+    OnceCall: "Once",
+    Permit: "Permit",
     FeedEvent: "Told",
     FeedGap: "Gap",
     Fault: "Fault",

@@ -4,14 +4,16 @@ import os
 import secrets
 import time
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
 from typing import Final
 
 from ...client.sync.client import Client, connect
+from ...client.sync.inspector import Inspector
 from ...core.errors import LessorError
+from ...core.wire.commands import ClearMarks
 from ...platforms.fd_limits import raise_fd_limit
 from .checkers.suite import check_history
 from .checkers.verdict import Verdict
@@ -128,6 +130,7 @@ def _run_workload(
         finally:
             processes.kill()
             _erase_registers(client, template)
+            _clear_marks(client, template)
     return started_at, healed_at
 
 
@@ -158,7 +161,7 @@ def _wait_for_clients(config: RunConfig) -> None:
 
 
 def _erase_registers(client: Client, config: ProcessConfig) -> None:
-    """Erase the run's registers, the only data that would otherwise remain in the cluster."""
+    """Erase the run's registers, which would otherwise remain in the cluster forever."""
     for number in range(REGISTER_COUNT):
         path = config.path("register", str(number))
         try:
@@ -166,3 +169,9 @@ def _erase_registers(client: Client, config: ProcessConfig) -> None:
                 client.erase_register(path, lease.token)
         except LessorError:
             pass  # the checkers, or the error that aborted the run, will report the cause
+
+
+def _clear_marks(client: Client, config: ProcessConfig) -> None:
+    """Clear the run's marks, so that they do not end while the nodes are being compared."""
+    with suppress(LessorError):  # any that are left end by themselves within seconds
+        Inspector(client).clear_marks(ClearMarks(config.namespace, config.path(), below=True, reason="the run is over"))

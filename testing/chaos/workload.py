@@ -18,8 +18,11 @@ from .history import (
     READ,
     REFUSED,
     UNITS,
+    UNKNOWN,
     WRITE,
     ClaimedResource,
+    OnceCall,
+    Permit,
     Recorder,
     RegisterRead,
     RegisterWrite,
@@ -36,6 +39,13 @@ STALE_WRITE_PROBABILITY: Final = 0.5
 """The probability that a holder writes again after releasing its lock, as a process might after a long pause."""
 BURST_END_PROBABILITY: Final = 0.2
 """The probability that a thread pauses after a block of the cached lock."""
+WORK_FAILURE_PROBABILITY: Final = 0.3
+"""The probability that the work under `once` raises, so that a duplicate has to do it."""
+EVENTS_PER_S: Final = 2
+KEEP_S: Final = 10.0
+"""How long `once` remembers an event: longer than most faults, and short enough for marks to end during a run."""
+RATE_LIMIT: Final = 6
+RATE_WINDOW_S: Final = 2.0
 
 TREE: Final = (("users",), ("users", "1"), ("users", "1", "photo"), ("users", "2"), ("ledger",))
 
@@ -214,6 +224,53 @@ def _write_register(worker: Worker, lease: Lease, name: str, data: str) -> None:
     worker.recorder.add(RegisterWrite(worker.config.name, name, lease.token, data, called, now(), outcome, version))
 
 
+class _WorkFailed(Exception):
+    pass
+
+
+def use_once(worker: Worker) -> None:
+    """Handle events that the clock names, so that all clients get the same ones, and redeliver some of them later."""
+    rng = worker.make_rng("once")
+    while not worker.stopping.is_set():
+        event = int((now() - rng.choice((0.0, rng.uniform(0.0, KEEP_S)))) * EVENTS_PER_S)
+        _handle_event(worker, rng, worker.config.path("event", str(event)))
+        worker.sleep(rng, 0.1, 0.4)
+
+
+def _handle_event(worker: Worker, rng: Random, path: tuple[str, ...]) -> None:
+    called, outcome, ran_at, succeeded = now(), OK, 0.0, False
+
+    @worker.client.once(path, keep=KEEP_S, ttl=TTL_S, timeout=TIMEOUT_S)
+    def handle() -> None:
+        nonlocal ran_at, succeeded
+        ran_at = now()
+        worker.sleep(rng, 0.01, 0.3)
+        if rng.random() < WORK_FAILURE_PROBABILITY:
+            raise _WorkFailed
+        succeeded = True
+
+    try:
+        with suppress(_WorkFailed):
+            handle()
+    except LessorError as error:
+        outcome = UNKNOWN if ran_at else classify_error(error)
+    worker.recorder.add(OnceCall(worker.config.name, path, TTL_S, KEEP_S, called, now(), outcome, ran_at, succeeded))
+
+
+def use_rate_limit(worker: Worker) -> None:
+    """Ask for more permits than the limit allows. Waits are short, so that the time of each permit is known well."""
+    rng, path = worker.make_rng("rate limit"), worker.config.path("rate")
+    while not worker.stopping.is_set():
+        cost, timeout, called = rng.choice((1, 1, 2)), rng.choice((0.0, 0.3)), now()
+        try:
+            with worker.client.rate_limit(path, RATE_LIMIT, per=RATE_WINDOW_S, cost=cost, timeout=timeout):
+                outcome = OK
+        except LessorError as error:
+            outcome = classify_error(error)
+        worker.recorder.add(Permit(worker.config.name, path, cost, RATE_LIMIT, RATE_WINDOW_S, called, now(), outcome))
+        worker.sleep(rng, 0.1, 0.4)
+
+
 def probe_availability(worker: Worker) -> None:
     """Repeatedly acquire an uncontended lease. Gaps between the grants reveal outages."""
     rng, path = worker.make_rng("probes"), worker.config.probe_path(worker.config.name)
@@ -234,5 +291,7 @@ TASKS: Final = (
     use_path_sets,
     use_election,
     use_registers,
+    use_once,
+    use_rate_limit,
     probe_availability,
 )

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from lessor.client.states import Loss
-from lessor.testing.chaos.checkers import feed, leases, suite, writes
+from lessor.testing.chaos.checkers import feed, leases, marks, suite, writes
 from lessor.testing.chaos.checkers.verdict import Checker
 from lessor.testing.chaos.history import (
     OK,
@@ -22,6 +22,8 @@ from lessor.testing.chaos.history import (
     HeldInterval,
     LeaseLoss,
     NodeState,
+    OnceCall,
+    Permit,
     ProcessExit,
     Record,
     Recorder,
@@ -64,10 +66,30 @@ def saw(data: str, version: int, at: float) -> RegisterRead:
     return RegisterRead("b", "r", at, at + 0.1, version, data)
 
 
+def ran(client: str, at: float, *, succeeded: bool = True) -> OnceCall:
+    return OnceCall(client, DOOR.path, 3.0, 10.0, at, at + 0.2, OK, at + 0.1, succeeded)
+
+
+def skipped(client: str, at: float) -> OnceCall:
+    return OnceCall(client, DOOR.path, 3.0, 10.0, at, at + 0.2, OK)
+
+
+def permit(called: float, returned: float, outcome: str = OK) -> Permit:
+    return Permit("a", DOOR.path, 2, 3, 2.0, called, returned, outcome)
+
+
+REPEATED = [feed_event(1, "granted", 1), ran("a", 0.0), ran("b", 5.0)]
 HANDOVER = [got("a", 1, 0.0), Release("a", 1, 2.0, 2.1, OK), got("b", 2, 0.5), HeldInterval("a", 1, 0.1, 2.0)]
 
 GOOD: dict[str, tuple[Checker, list[Record]]] = {
     "one after the other": (leases.check_mutual_exclusion, [*HANDOVER, HeldInterval("b", 2, 2.1, 3.0)]),
+    "work repeated after a failure, and after its mark": (
+        marks.check_once,
+        [feed_event(1, "granted", 1), ran("a", 0.0, succeeded=False), ran("b", 1.0), skipped("a", 2.0), ran("a", 11.0)],
+    ),
+    "work repeated after a loss": (marks.check_once, [*REPEATED, feed_event(2, "expired", 1)]),
+    "work repeated after a gap that may hide a loss": (marks.check_once, [*REPEATED, FeedGap("o1", 2, 2)]),
+    "a permit after a wait": (marks.check_rate_limits, [permit(0.0, 0.1), permit(0.2, 0.3, REFUSED), permit(0.5, 2.1)]),
     "two readers": (
         leases.check_mutual_exclusion,
         [
@@ -359,6 +381,9 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         [feed_event(1, "granted", 1), got("a", 2, 0.0)],
         "no observer received the grant of token 2 to a",
     ),
+    "finished work repeated": (marks.check_once, REPEATED, "b repeated door, which a had done"),
+    "failed work skipped": (marks.check_once, [ran("a", 0.0, succeeded=False), skipped("b", 1.0)], "b skipped door"),
+    "too many permits": (marks.check_rate_limits, [permit(0.0, 0.1), permit(1.8, 1.9)], "door gave 4 units in 2 s"),
     "no answer": (suite.check_liveness, [ProcessExit("a", "it has not ended")], "a: it has not ended"),
     "no lease after the last fault": (
         suite.check_liveness,

@@ -18,6 +18,8 @@ from lessor.testing.chaos.history import (
     HeldInterval,
     LeaseLoss,
     NodeState,
+    OnceCall,
+    Permit,
     ProcessExit,
     Record,
     Recorder,
@@ -47,6 +49,9 @@ RELEASED_FORMAT = """\
 {"kind":"Healed","at":2.0}
 {"kind":"Ended","process":"a","missing":"no response"}
 {"kind":"NodeState","node":"1","digest":"abc"}
+{"kind":"Once","client":"a","path":["e"],"ttl":3.0,"keep":9.0,"called":1.0,"returned":2.0,"outcome":"ok",\
+"ran_at":1.5,"succeeded":true}
+{"kind":"Permit","client":"a","path":["r"],"cost":1,"limit":6,"per":2.0,"called":1.0,"returned":2.0,"outcome":"ok"}
 """
 RECORDS: list[Record] = [
     Acquire("a", (ClaimedResource(("p",), UNITS, 1, 3),), 3.0, 1.0, 2.0, OK, 7),
@@ -64,6 +69,8 @@ RECORDS: list[Record] = [
     FaultsHealed(2.0),
     ProcessExit("a", "no response"),
     NodeState("1", "abc"),
+    OnceCall("a", ("e",), 3.0, 9.0, 1.0, 2.0, OK, 1.5, succeeded=True),
+    Permit("a", ("r",), 1, 6, 2.0, 1.0, 2.0, OK),
 ]
 
 

@@ -104,6 +104,8 @@ def test_invalid_arguments_are_refused_before_anything_starts(arguments: list[st
     ("bug", "rules"),
     [
         ("unfenced", {"the store refuses old tokens"}),
+        ("success_unmarked", {"finished work is not repeated or dropped"}),
+        ("permits_end_early", {"a rate limit is never exceeded"}),
         ("two_holders", {"one holder, by the tokens that were granted", "one holder, as the clients saw it"}),
     ],
 )

@@ -16,6 +16,7 @@ from ..history import (
     ClaimedResource,
     FeedEvent,
     FeedGap,
+    OnceCall,
     ProcessExit,
     Record,
     RegisterWrite,
@@ -121,7 +122,7 @@ def check_at_most_once(history: list[Record]) -> Verdict:
     violations = [
         Violation(0.0, f"token {token} was granted {count} times") for token, count in grants.items() if count > 1
     ]
-    violations += _find_unexplained_grants(events, acquires)
+    violations += _find_unexplained_grants(events, acquires, select(history, OnceCall))
     writes = Counter(format_path(event.path) for event in events if event.event == "written")
     requests = Counter(put.name for put in puts if put.outcome in {OK, UNKNOWN})
     violations += [
@@ -132,7 +133,9 @@ def check_at_most_once(history: list[Record]) -> Verdict:
     return Verdict("each request takes effect once", len(acquires) + len(puts), tuple(dict.fromkeys(violations)))
 
 
-def _find_unexplained_grants(events: list[FeedEvent], acquires: list[Acquire]) -> Iterator[Violation]:
+def _find_unexplained_grants(
+    events: list[FeedEvent], acquires: list[Acquire], calls: list[OnceCall]
+) -> Iterator[Violation]:
     """Find grants that no client learned of and that no request accounts for.
 
     A request can cause grants that its response does not mention: one if the request failed, plus one for each retry
@@ -143,6 +146,9 @@ def _find_unexplained_grants(events: list[FeedEvent], acquires: list[Acquire]) -
     for acquire in acquires:
         count = int((acquire.returned - acquire.called) / acquire.ttl) + (acquire.outcome != OK)
         allowance.update({(acquire.client, resource.path): count for resource in acquire.wanted})
+    for call in calls:  # `once` never reveals its token
+        may_have_held = call.ran_at > 0 or call.outcome != OK
+        allowance[call.client, call.path] += int((call.returned - call.called) / call.ttl) + may_have_held
     unreported_grants = Counter(
         (event.holder, event.path) for event in events if event.event == "granted" and event.token not in known_tokens
     )

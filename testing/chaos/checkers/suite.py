@@ -3,7 +3,7 @@
 from typing import Final
 
 from ..history import Acquire, FaultsHealed, NodeState, ProcessExit, Record, select
-from . import feed, leases, writes
+from . import feed, leases, marks, writes
 from .verdict import Checker, Verdict, Violation, format_path
 
 
@@ -48,6 +48,8 @@ CHECKERS: Final[tuple[Checker, ...]] = (
     feed.check_completeness,
     check_liveness,
     check_convergence,
+    marks.check_once,
+    marks.check_rate_limits,
 )
 
 

@@ -18,7 +18,7 @@ bug = os.environ["CHAOS_KNOWN_BUG"]
 if bug == UNFENCED:
     SqlGuard.admit = accept_every_token  # type: ignore[method-assign]
 else:
-    from tests.sim.mutants.registry import MUTANTS
+    from tests.sim.swarm import MUTANTS
 
     patched = MUTANTS[bug].patched()  # keep a reference: garbage collection would undo the patch
     patched.__enter__()
