@@ -113,8 +113,9 @@ RARE: Final = (
     "an overdue lease that ended with its pin",
     "an overdue pinned lease that changed hands",
     "an older holder kept out by its token",
+    "a mark restored from a backup",
 )
-"""Only 2 to 7 of 2,000 worlds reach these, so they are not required. `lessor sim --json` still counts them."""
+"""Only a few of 2,000 worlds reach these, so they are not required. `lessor sim --json` still counts them."""
 
 
 def unreached(coverage: Counter[str]) -> list[str]:

@@ -34,7 +34,7 @@ class MinimumDuration(Checker):
         super().__init__(world)
         self.ahead_ms = 0.0  # the least that the lease clock was ahead of true time after any slot
         self.safe_until_us: dict[int, int] = {}  # by token, in true time
-        self.leases: dict[tuple[str, int], LeaseRecord] = {}  # by holder and token
+        self.grants: dict[tuple[str, int], Op] = {}  # by holder and token; a copy of a checker shares its calls
 
     def applied(self, node: "Node", slot: int, entry: bytes) -> None:
         """No node's lease clock may be ahead of true time."""
@@ -61,7 +61,8 @@ class MinimumDuration(Checker):
         for event in outcome.events:
             until_us = self.safe_until_us.get(event.token, 0)
             if world.ledger.is_report(event):
-                lease = self.leases.get((event.holder, event.token))
+                op = self.grants.get((event.holder, event.token))
+                lease = op and op.result
                 if lease and lease.state is not LeaseState.LOST and not world.ledger.grants[event.token].taken_over:
                     raise self.fail(f"token {event.token} was reported as lost, but is {lease.state} for its holder")
             elif event.kind == "expired" and event.token and world.now_us <= until_us - ROUNDING_MS * MS:
@@ -71,7 +72,7 @@ class MinimumDuration(Checker):
     def call_ended(self, op: "Op") -> None:
         """Record the earliest expiry that a successful call permits."""
         if isinstance(op.result, LeaseRecord):
-            self.leases[op.result.holder, op.token] = op.result
+            self.grants[op.result.holder, op.token] = op
         if (op.kind == "acquire" and op.verdict is Verdict.DONE and op.ttl_ms) or (
             op.kind == "renew" and isinstance(op.result, Renewed)
         ):

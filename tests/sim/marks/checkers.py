@@ -127,15 +127,16 @@ class NothingKeptForMarks(Checker):
     def call_started(self, op: Op) -> None:
         if not self.world.options.marks or op.number % 50:
             return
-        for item in _list_parts([client.protocol for client in self.world.clients if client.number == op.client]):
+        protocol = next(client.protocol for client in self.world.clients if client.number == op.client)
+        for item in _list_parts(protocol, without=protocol._pings._stale_held):  # the next pings empty that queue
             call = self.world.history.acquires.get(item.holder) if isinstance(item, Claim | LeaseRecord) else None
             if call and (isinstance(call.result, ClaimStatus) or (call.succeeded_us and call.result.has_ended)):
                 raise self.fail(f"the client still has {item} for {call}")
 
 
-def _list_parts(parts: list[object]) -> list[object]:
+def _list_parts(root: object, *, without: object) -> list[object]:
     """Follow containers and lessor's objects, but not callbacks, which lead to the application."""
-    seen = set(map(id, parts))
+    parts, seen = [root], {id(root), id(without)}
     for part in parts:
         for item in gc.get_referents(part):
             is_own = isinstance(item, dict | list | tuple | set | deque) or type(item).__module__.startswith("lessor.")

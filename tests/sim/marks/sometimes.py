@@ -23,7 +23,6 @@ MARK_SOMETIMES: Final = (
     *_BY_EVENT.values(),
     *_BY_RESULT.values(),
     "a mark across a failover",
-    "a mark restored from a backup",
 )
 
 

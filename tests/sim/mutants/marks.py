@@ -40,7 +40,7 @@ from ..replacement import RESTORED
 from .registry import _mutant, _replacing
 
 BUSY: Final = {"marks": 1, "clients": 3, "think_ms": 100, "limits": ()}
-WORLDS: Final = 60
+WORLDS: Final = 200
 
 Around = Callable[..., Any]
 
