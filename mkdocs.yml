@@ -81,6 +81,7 @@ nav:
           - testing.md
       - Integrations:
           - frameworks/django.md
+          - frameworks/fastapi.md
           - frameworks/celery.md
           - frameworks/kubernetes.md
           - telemetry.md

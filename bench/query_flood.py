@@ -84,6 +84,7 @@ def make_queries(claims: int) -> dict[str, commands.Operation]:
         "list claims": commands.ListClaims("", 0, page),
         **{f"list {kind}": commands.ListRecords(kind, "", 0, page) for kind in RECORD_KINDS},
         "list tombstones": commands.ListTombstones("", (), 0),
+        "list marks": commands.ListMarks("", (), True, 0, page),
         "read registers": commands.ReadRegisters("default", ("values",), True, 0),
         "read events": commands.ReadEvents("", (), True, 0, limits.EVENT_PAGE_MAX),
         "list keys": ListKeys(0, limits.KEYS_PAGE_MAX),

@@ -102,6 +102,8 @@ class LeaseLost(LessorError):
 class ClusterTooOld(LessorError):
     """The cluster has not been upgraded to a state version that supports this request."""
 
+    __module__ = f"{__package__}.sansio.search"  # where the pickles of earlier releases expect it
+
 
 class ClientClosed(LessorError):
     """The client was closed. `indefinite` says whether the request may have taken effect, or may still do so."""

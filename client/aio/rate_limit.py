@@ -7,7 +7,7 @@ import sys
 import warnings
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
-from typing import Any, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 from ...core.text import format_name
 from ...core.wire.commands import Claim
@@ -28,6 +28,11 @@ from .lease import Lease
 from .lease_client import LeaseClient
 
 F = TypeVar("F", bound=Callable[..., Awaitable[Any]])
+
+_LONG_WAIT: Final = (
+    ". That is more than one window, so calls are waiting, a restore has paused all grants, or the name is also used "
+    "with a longer `per`; each limit needs a name of its own"
+)
 
 
 def rate_limit(
@@ -181,9 +186,10 @@ async def _request_permit(connection: AsyncConnection, claim: Claim) -> None:
 def _check_permit(claim: Claim, result: AcquireResult) -> None:
     if isinstance(result, Throttled):
         (resource,), seconds = claim.resources, result.retry_after_ms / 1000
+        hint = _LONG_WAIT if result.retry_after_ms > claim.mark_ms else ""
         raise AcquireTimeout(
             f"{format_name(resource.path)} has reached its limit of {resource.limit} per "
-            f"{claim.mark_ms / 1000:.12g} s; retry in {seconds:.12g} s",
+            f"{claim.mark_ms / 1000:.12g} s; retry in {seconds:.12g} s{hint}",
             retry_after=seconds,
         )
     expect(result, ClaimStatus)

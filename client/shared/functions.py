@@ -55,7 +55,10 @@ def check_decorated(function: Callable[..., object], *, allow_async: bool) -> No
     if allow_async:
         # a plain wrapper around a coroutine function still returns a coroutine
         if not _is_coroutine_function(inspect.unwrap(function, stop=_is_coroutine_function)):
-            raise BadRequest(f"{name} is not a coroutine function; for plain functions use lessor.connect")
+            raise BadRequest(
+                f"{name} is not a coroutine function; for plain functions use the same call without `.aio`, "
+                "or a client from lessor.connect"
+            )
     elif _is_coroutine_function(function):
         raise BadRequest(
             f"{name} is not a plain function; for coroutine functions use lessor.aio, or for a job, "
@@ -71,6 +74,8 @@ def _check_decorator_order(function: object) -> None:
         advice = f"@staticmethod on {_get_name(function)}; above it, calls through an instance get an extra argument"
     elif isinstance(function, getattr(sys.modules.get("celery.app.task"), "Task", ())):
         advice = f"Celery's task decorator on {function!r}; above it, workers run the task without the lock"
+    elif isinstance(function, getattr(sys.modules.get("huey.api"), "TaskWrapper", ())):
+        advice = "Huey's task decorator; above it, consumers run the task without the lock"
     else:
         return
     warnings.warn(f"put the lock's decorator below {advice}", RuntimeWarning, stacklevel=4)

@@ -34,6 +34,10 @@ class OnceOptions(AcquireOptions[L]):
 
 def ensure_done(function: Callable[..., object], result: T) -> T:
     """Like `ensure_finished`, but stricter. A lock may guard only the start of some work; a mark says it succeeded."""
+    if isinstance(result, BaseException):  # as from Celery's `retry(throw=False)`
+        raise BadRequest(
+            f"a function under once returned a {type(result).__name__}, so it is not marked as done; raise it instead"
+        )
     if isinstance(result, map | filter) or hasattr(type(result), "add_done_callback"):
         raise BadRequest(
             f"a function under once returned a {type(result).__name__}, whose work may yet fail, so it is not marked "

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from typing import Literal, NoReturn, ParamSpec, TypeVar
 
+from ...core.text import format_name
 from ..durations import Duration, mark_to_milliseconds
 from ..errors import BadRequest
 from ..resources import Name, to_exact_resource
@@ -15,7 +16,7 @@ from ..shared.acquire_options import AcquireOptions, AlreadyMarked, parse_acquir
 from ..shared.client_ref import ClientRef
 from ..shared.functions import check_decorated, warn_about_placeholders
 from ..shared.name_function import NameFunction
-from ..shared.once import OnceOptions, ensure_done, release_as_done
+from ..shared.once import OnceOptions, ensure_done, log, release_as_done
 from ..shared.recipes import SKIPPED, Skipped
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
@@ -43,9 +44,9 @@ def once(
 ) -> Callable[[Callable[P, R]], Callable[P, R | Skipped]]:
     """Decorate a function so that it succeeds once for each name. Later calls return `lessor.SKIPPED`.
 
-    The function runs under a lock, which becomes a mark when it returns, whatever the result. A concurrent duplicate
-    waits, and runs the function only if the first call raises or dies. A crash just after the work, before the mark is
-    set, therefore repeats the work.
+    The function runs under a lock, which becomes a mark when it returns, even with an error response.
+    A concurrent duplicate waits, and runs the function only if the first call raises or dies. A crash just after the
+    work, before the mark is set, therefore repeats the work.
 
     A database transaction must begin and end inside the function, or a rollback could undo work that is marked as
     done. lessor's Django app checks that.
@@ -118,6 +119,7 @@ class _Once:
             try:
                 return self._run(OnceOptions(options, self._keep_ms), work)
             except AlreadyMarked:
+                log.info("skipped %s: it is marked as done", format_name(options.resources[0].path))
                 return SKIPPED
 
         return wrapper

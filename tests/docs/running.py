@@ -20,7 +20,7 @@ OUTPUTS = [
     ('lease.write(b"day 5"', "b'day 6'\n"),
     ("election.campaign(", "the leader is at 10.0.0.1:81\nnow None\n"),
     ("client.workers(", "working on 4\n"),
-    ("@client.singleton(", "reported and then SKIPPED\n"),
+    ('singleton("daily-report"', "reported and then SKIPPED\n"),
     ("party.join(", "['10.0.0.1:80']\n"),
     ('lease.update(b"half way")', "granted me\namended me\nreleased me\n"),
 ]

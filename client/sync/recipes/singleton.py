@@ -37,6 +37,7 @@ DESCRIBE_TIMEOUT_S: Final = 1.0
 """How long a skipped call may take to find out who holds the job, for the log."""
 
 _HAS_RUN: Final = "{holder!r} started this period's run at {since}"
+_NO_RETRY: Final = "the job %s failed, and a retry in the same period will be skipped; to retry, do so inside the job"
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -193,6 +194,10 @@ class _Job:
                         started, previous = True, _job_lease.set(lease)
                         try:
                             return function()
+                        except Exception:
+                            if period is not None:  # a task queue would report its retry as a success
+                                log.warning(_NO_RETRY, format_name(path))
+                            raise
                         finally:
                             _job_lease.reset(previous)
             except AcquireTimeout as error:

@@ -129,6 +129,7 @@ def test_the_loss_reason_is_the_same_before_and_after_the_client_notices(
         mine.check()
     assert caught.value.loss is kind
     mine._protocol._leases.held[mine.token] = mine._record
+    mine._protocol._leases._active[mine._record] = None
     mine._protocol.tick(frozen["local"])
     assert mine._record.state is LeaseState.LOST
     assert mine.loss is kind

@@ -115,6 +115,7 @@ async def test_work_that_happens_after_the_return_is_refused_and_not_marked(api)
             api.client.once("x", keep="1h")(function)
     for make in (generate, stream, contextmanager(generate), asynccontextmanager(stream), Future, lambda: map(str, "")):
         assert await outcome(run_once, api, lambda _, make=make: make()) is BadRequest
+    assert await outcome(run_once, api, lambda _: ConnectionError()) is BadRequest
     assert await run_once(api) == "ran"
 
 

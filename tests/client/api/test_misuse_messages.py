@@ -4,6 +4,7 @@ import re
 from contextlib import nullcontext
 
 import celery
+import huey
 import pytest
 
 import lessor
@@ -23,6 +24,8 @@ def job():
 def test_decorators_in_the_wrong_order(decorator, name):
     with pytest.warns(RuntimeWarning, match="without the lock"):
         decorator(name)(celery.Celery(set_as_current=False).task(job, shared=False))
+    with pytest.warns(RuntimeWarning, match="without the lock"):
+        decorator(name)(huey.MemoryHuey().task()(job))
     with pytest.warns(RuntimeWarning, match="below @staticmethod"):
         decorator(name)(staticmethod(job))
     with pytest.raises(lessor.BadRequest, match="below @classmethod"):
