@@ -1,6 +1,5 @@
 """The acceptor's shell, which commits each batch to the journal in a single transaction."""
 
-import random
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -79,7 +78,7 @@ class AcceptorShell(Shell):
             truncated_upto=state.truncated_upto,
             watermark=state.watermark,
             applied_upto=self.applied_upto,
-            boot_id=next_boot_id(state.boots, random.random()),  # noqa: S311 - not a secret
+            boot_id=next_boot_id(state.boots, self.rng.random()),
             boot_history=state.boots,
             position=state.position,
             peers=headers,

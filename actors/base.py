@@ -17,12 +17,13 @@ Sharing one loop relies on these internals of Pykka. Check them before allowing 
 """
 
 import logging
-import random
+import os
 import sys
 import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
+from random import Random
 from typing import Any, NamedTuple, Protocol, cast
 
 import pykka
@@ -129,6 +130,8 @@ class Shell(pykka.ThreadingActor):
         self.inbox.scheduler = supervisor.loop
         self.supervisor = supervisor
         self.links = links
+        # An application that embeds the node may have seeded the global generator, and rely on its sequence.
+        self.rng = Random(os.urandom(16))  # noqa: S311 - for jitter and IDs, not for secrets
         self._work_clock = supervisor.loop.work_clock
         self._guards: list[IngressGuard] = []
         self._stop_event = supervisor.register_role()
@@ -186,7 +189,7 @@ class Shell(pykka.ThreadingActor):
         # Read the clock only after the whole batch has arrived, so that no timestamp predates its message.
         wall_ms = time.time_ns() // 1_000_000
         busy_ms = self._work_clock.read_ms() if self.sheds_load else 0
-        effects = core.step(Tick(now_ms(), random.random(), wall_ms, busy_ms))  # noqa: S311 - election jitter
+        effects = core.step(Tick(now_ms(), self.rng.random(), wall_ms, busy_ms))
         writes += effects.writes
         sends += effects.sends
         return writes, sends

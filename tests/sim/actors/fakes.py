@@ -256,6 +256,7 @@ def simulated(world: "ShellWorld") -> Iterator[None]:
         time_ns=lambda: world.now_us * 1_000,
     )
     replaced: dict[str, tuple[Any, Any]] = {"time": (time, clock), "random": (random, world.rng)}
+    replaced["Random"] = (random.Random, lambda _seed: world.rng)
     replaced["awake_ns"] = (clock_module.awake_ns, clock.monotonic_ns)
     threads = SimpleNamespace(Event=threading.Event, Lock=threading.Lock, Thread=NoThread)
     with ExitStack() as stack:
