@@ -13,7 +13,7 @@ from typing import Final
 from . import limits
 from .value import frozen
 from .wire.events import Event
-from .wire.resources import Mode, Resource
+from .wire.resources import POOL_QUEUE_DIGITS, POOL_QUEUE_PREFIX, Mode, Resource, is_pool_queue
 
 READY_PATH: Final = (".ready",)
 READY_HOLDER: Final = "lessor readiness check"
@@ -29,10 +29,6 @@ MARKER_PREFIX: Final = ".idempotency"
 ADOPTION_PREFIX: Final = "lessor-adopt"
 """Adopting a database locks random names below this one, only to get new tokens."""
 
-POOL_QUEUE_PREFIX: Final = ".lock_any-"
-_POOL_DIGITS: Final = 16
-"""The waiters of `lock_any` queue for a name whose last segment is this prefix and a hash of the pool."""
-
 _ROOTS: Final = (READY_PATH[0], MARKER_PREFIX, ADOPTION_PREFIX)
 
 
@@ -47,7 +43,7 @@ def is_marker(path: tuple[str, ...]) -> bool:
 def make_pool_queue(parent: tuple[str, ...], paths: Iterable[tuple[str, ...]]) -> tuple[str, ...]:
     """Return the queue for these sorted names. It is beside them if it fits, so a right on their parent covers it."""
     text = "\n".join(["\0".join(path) for path in paths])
-    segment = POOL_QUEUE_PREFIX + hashlib.sha256(text.encode()).hexdigest()[:_POOL_DIGITS]
+    segment = POOL_QUEUE_PREFIX + hashlib.sha256(text.encode()).hexdigest()[:POOL_QUEUE_DIGITS]
     fits = len("".join(parent).encode()) + len(segment) <= limits.PATH_BYTES_MAX
     return (*parent, segment) if fits else (segment,)
 
@@ -78,7 +74,7 @@ class Listing:
             return self.namespace == WEB_NAMESPACE or WEB_NAMESPACE in self.text.lower()
         if path and path[0] in _ROOTS and _is_own_path(path):
             return self.path[:1] == path[:1] or path[0] in self.text.lower()
-        if path and len(path[-1]) == len(POOL_QUEUE_PREFIX) + _POOL_DIGITS and path[-1].startswith(POOL_QUEUE_PREFIX):
+        if is_pool_queue(path):
             return self.path == path or POOL_QUEUE_PREFIX[:-1] in self.text.lower()
         return True
 

@@ -151,6 +151,8 @@ class _Once:
         )
         async with lock as lease:
             result = await work()
+            if result is SKIPPED:  # an inner `singleton` has not run the work
+                return result
             lease._raw_record.is_done = True  # noqa: SLF001 - before any call, which a signal handler could interrupt
             await _mark_done(lease, options.keep_ms)
             return result

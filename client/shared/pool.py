@@ -57,14 +57,17 @@ class Pool:
         return [path[:depth] for path in paths for depth in range(len(path) + 1) if path[:depth] in self.members]
 
 
-_parse_cached: Final = lru_cache(16)(Pool)
+@lru_cache(16)
+def _parse_cached(names: tuple[Name, ...], _spelling: str) -> Pool:
+    """The spelling tells apart names that are equal in Python, such as ("gpu", 1) and the invalid ("gpu", 1.0)."""
+    return Pool(names)
 
 
 def parse_pool(names: Iterable[Name]) -> Pool:
     """Return the pool of these names. Validating a large one again for each caller would cost more than its lock."""
     items = tuple(to_list(names))
     try:
-        return _parse_cached(items)
+        return _parse_cached(items, repr(items))
     except TypeError:  # a path may be a list, which has no hash
         return Pool(items)
 

@@ -138,6 +138,8 @@ class _Once:
         lock = Lock(self._client, options)
         with lock as lease:
             result = work()
+            if result is SKIPPED:  # an inner `singleton` has not run the work
+                return result
             lease._raw_record.is_done = True  # noqa: SLF001 - before any call, which a signal handler could interrupt
             _mark_done(lease, options.keep_ms)
             return result

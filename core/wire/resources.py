@@ -16,6 +16,10 @@ ALL_UNITS: Final = INT_MAX
 ALL_FREE: Final = INT_MAX - 1
 """A `count` value that requests all units that are currently free, with a minimum of one."""
 
+POOL_QUEUE_PREFIX: Final = ".lock_any-"
+POOL_QUEUE_DIGITS: Final = 16
+"""The waiters of `lock_any` queue for a name whose last segment is this prefix and a hash of the pool."""
+
 MARKER_SUFFIX: Final = ".started"
 """Appended to a job's name, this names its marker: the lease that records when the job last started."""
 
@@ -59,6 +63,11 @@ class Resource:
     def units(self) -> int:
         """The number of units that this resource takes when shared. An exclusive claim never shares."""
         return self.count if self.mode == COUNT else 1
+
+
+def is_pool_queue(path: tuple[str, ...]) -> bool:
+    last = path[-1] if path else ""
+    return len(last) == len(POOL_QUEUE_PREFIX) + POOL_QUEUE_DIGITS and last.startswith(POOL_QUEUE_PREFIX)
 
 
 def overlaps(left: tuple[str, ...], right: tuple[str, ...]) -> bool:

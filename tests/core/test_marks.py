@@ -6,6 +6,7 @@ from random import Random
 import pytest
 
 from lessor.core import limits
+from lessor.core.bookkeeping import make_pool_queue
 from lessor.core.errors import BadRequest, Malformed
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.restore import build_initial_state, find_longest_lease
@@ -106,6 +107,20 @@ def test_the_marker_of_a_job_can_be_validated_and_extended_but_not_shortened(ser
 def test_the_token_of_any_other_mark_is_not_a_lease(service, operation):
     token = service.run(operation).token
     assert service.run(c.Renew(token, 1_000)) == service.run(c.Validate(token)) == NotHeld()
+
+
+def test_a_dead_waiter_of_a_pool_causes_no_lock_delay(service):
+    service.run(c.CreateNamespace("default", c.NamespaceConfig(lock_delay_ms=20_000)))
+    turn = replace(claim(""), resources=(Resource(make_pool_queue((), [("gpu",)])),), ttl_ms=100)
+    service.run(turn)
+    service.advance(200)
+    assert service.run(turn).claim
+
+
+def test_a_full_window_throttles_even_at_a_full_quota(service):
+    service.run(c.CreateNamespace("default", c.NamespaceConfig(claims_max=1)))
+    service.run(permit("a", limit=1))
+    assert service.run(permit("a", limit=1)) == Throttled(1_000)
 
 
 def test_a_pin_keeps_a_mark(service):

@@ -9,6 +9,7 @@ from functools import partial
 from types import TracebackType
 from typing import Self
 
+from ....core.wire import versions
 from ...durations import Duration
 from ...errors import ClusterTooOld, LessorError, NotAllowed
 from ...resources import Name
@@ -99,13 +100,12 @@ class Workers:
             self._tasks.remove(task)
         while candidates and len(self._tasks) < self._capacity and not self._is_closed():
             count = FIRST_BATCHES[min(misses, len(FIRST_BATCHES) - 1)]
+            any_of = self._can_offer_several and self._connection.protocol.state_version >= versions.MARKS
             try:
-                if not await self._search.try_next(
-                    count, Wait(), on_acquired=self._keep, any_of=self._can_offer_several
-                ):
+                if not await self._search.try_next(count, Wait(), on_acquired=self._keep, any_of=any_of):
                     misses += 1
             except (ClusterTooOld, NotAllowed) as error:  # the key may have a right to only some of the tasks
-                if not self._can_offer_several:
+                if not any_of:
                     candidates.drop(candidates.peek(1))
                     refusal = error
                 self._can_offer_several = False

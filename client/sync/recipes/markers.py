@@ -69,6 +69,15 @@ def check_cluster(client: LeaseClient, min_hold_ms: int, period: Period | None) 
         Inspector(client).require_marks("a minimum hold that is longer than the longest TTL")
 
 
+def has_run(client: LeaseClient, jobs: Sequence[tuple[str, ...]], period: Period) -> bool:
+    """Return whether a period's run has started.
+
+    Ask before taking the job's lock. A host whose clock is behind would otherwise hold it for nothing, and a host that
+    called at that moment would skip the next period's run.
+    """
+    return any([find_start(client, period.to_path(job)) for job in jobs])
+
+
 def mark_start(
     client: LeaseClient, jobs: Sequence[tuple[str, ...]], min_hold_ms: int, period: Period | None = None
 ) -> Start:

@@ -29,7 +29,7 @@ from ...shared.recipes import SKIPPED, Deadline, Skipped, cooldown_path, subpath
 from ...shared.settings import resolve
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
-from .markers import Start, check_cluster, find_start, mark_start, read_wall_ms, wait_for_marker
+from .markers import Start, check_cluster, has_run, mark_start, read_wall_ms, wait_for_marker
 
 log = logging.getLogger("lessor.client.lock")
 
@@ -168,11 +168,14 @@ class _Job:
     def _run_locked(self, client: LeaseClient, name: Name, function: Callable[[], R]) -> R | Skipped:
         min_hold_ms, period = _plan(name, self.min_hold, self.every)
         path, deadline = subpath(name), Deadline(time.monotonic, self.timeout)
-        check_cluster(client, min_hold_ms, period)
+        try:
+            check_cluster(client, min_hold_ms, period)
+            if period is not None and has_run(client, [path], period):
+                return _skip(client, name, period.to_path(path), _HAS_RUN)
+        except Unavailable:
+            if deadline.expired:  # otherwise the lock may outwait the outage, and the mark decides in any case
+                raise
         if period is not None and not deadline.expired:
-            with suppress(Unavailable):  # the lock may outwait an outage, and the mark decides in any case
-                if find_start(client, period.to_path(path)):
-                    return _skip(client, name, period.to_path(path), _HAS_RUN)
             deadline = Deadline(time.monotonic, period.limit_wait(deadline.remaining(), read_wall_ms()))
         started = False
         while True:

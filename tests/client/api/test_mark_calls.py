@@ -11,7 +11,7 @@ import pytest
 import lessor
 from lessor import SKIPPED, AcquireTimeout, BadRequest, ClusterTooOld, LeaseLost, LockMisused, NotAllowed
 from lessor.client.sansio.protocol import Protocol
-from lessor.client.shared.pool import Pool
+from lessor.client.shared.pool import Pool, parse_pool
 
 from ...support.waiting import until
 from .test_conformance import api, call, outcome, scenario  # noqa: F401 - `api` is a fixture
@@ -116,6 +116,7 @@ async def test_work_that_happens_after_the_return_is_refused_and_not_marked(api)
     for make in (generate, stream, contextmanager(generate), asynccontextmanager(stream), Future, lambda: map(str, "")):
         assert await outcome(run_once, api, lambda _, make=make: make()) is BadRequest
     assert await outcome(run_once, api, lambda _: ConnectionError()) is BadRequest
+    assert await run_once(api, lambda _: SKIPPED) is SKIPPED
     assert await run_once(api) == "ran"
 
 
@@ -251,3 +252,9 @@ def test_they_work_in_a_local_directory(tmp_path):
     with lessor.connect(f"local:{tmp_path}", request_timeout=60) as client:
         functions = [decorator(lambda: "ran") for decorator in list_decorators(client)]
         assert [function() for function in (*functions, functions[0])] == ["ran", "ran", "ran", SKIPPED]
+
+
+def test_a_remembered_pool_does_not_let_an_equal_but_invalid_one_pass():
+    parse_pool([("gpu", 1)])
+    with pytest.raises(BadRequest):
+        parse_pool([("gpu", 1.0)])

@@ -1,4 +1,4 @@
-"""The bounds and the marks of periods. No node runs beside these tests, since Hypothesis watches `random`."""
+"""The bounds and the marks of periods."""
 
 from hypothesis import given
 from hypothesis import strategies as st

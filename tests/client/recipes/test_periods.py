@@ -1,7 +1,11 @@
 """`singleton(every=...)` starts at most one run in each period."""
 
 import asyncio
+import subprocess
+import sys
+import time
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -51,6 +55,24 @@ def test_unaligned_schedulers_run_once_in_each_period(client, wall):
         wall.ms += HOUR_MS // 3
     assert results == [True, SKIPPED, SKIPPED] * 2 + [True]
     assert client.leases() == []
+
+
+def test_a_call_whose_period_has_run_leaves_the_lock_to_hosts_in_the_next_period(client, endpoints, monkeypatch):
+    monkeypatch.setattr(markers, "time", time)
+    command = [sys.executable, "-m", "lessor", "lock", "job", "--every", "365d", "--endpoints", endpoints]
+    job = singleton("job", client=client, every="365d")(lambda: True)
+    assert job()
+    before = client.acquire("before").token
+    assert job() is SKIPPED
+    assert subprocess.call([*command, "--namespace", client.namespace, "--", "true"]) == 120
+    assert client.acquire("after").token == before + 1
+
+
+def test_a_call_with_a_timeout_outwaits_an_outage(client, monkeypatch):
+    monkeypatch.setattr(Inspector, "require_marks", Mock(side_effect=lessor.Unavailable("down", indefinite=False)))
+    with pytest.raises(lessor.Unavailable):
+        run(client)
+    assert run(client, timeout=600)
 
 
 def test_a_clock_that_is_ahead_does_not_block_the_others(client, wall):
