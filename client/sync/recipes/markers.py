@@ -75,7 +75,8 @@ def has_run(client: LeaseClient, jobs: Sequence[tuple[str, ...]], period: Period
     Ask before taking the job's lock. A host whose clock is behind would otherwise hold it for nothing, and a host that
     called at that moment would skip the next period's run.
     """
-    return any([find_start(client, period.to_path(job)) for job in jobs])
+    starts = [find_start(client, period.to_path(job)) for job in jobs]
+    return any(starts)
 
 
 def mark_start(
