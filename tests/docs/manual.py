@@ -33,6 +33,12 @@ class Example:
         match = re.match(r"# ([\w./-]+\.\w+)\n", self.text)
         return match[1] if match else None
 
+    @property
+    def output(self) -> str:
+        """What the page says that this example prints: the next block, if that is an `output` block."""
+        following = next((other for other in self.siblings() if other.line > self.line), None)
+        return following.text if following and following.language == "output" else ""
+
     def section(self) -> list["Example"]:
         """Return all the examples under this example's heading."""
         return [other for other in self.siblings() if other.heading == self.heading]

@@ -1,4 +1,4 @@
-"""Says which Python examples can run in the test's own process, what they may take for granted, and what they print."""
+"""Says which Python examples can run in the test's own process, and what they may take for granted."""
 
 import sqlite3
 from collections.abc import Callable, Iterator
@@ -15,16 +15,6 @@ from ..support.http_servers import wsgi_server
 from ..support.waiting import until
 from . import manual
 from .manual import Example
-
-OUTPUTS = [
-    ('lease.write(b"day 5"', "b'day 6'\n"),
-    ("election.campaign(", "the leader is at 10.0.0.1:81\nnow None\n"),
-    ("client.workers(", "working on 4\n"),
-    ('singleton("daily-report"', "reported and then SKIPPED\n"),
-    ("party.join(", "['10.0.0.1:80']\n"),
-    ('lease.update(b"half way")', "granted me\namended me\nreleased me\n"),
-]
-"""A snippet of an example, and a part of what it prints."""
 
 RUN_ELSEWHERE = (
     "import psycopg",  # test_examples.py, with PostgreSQL

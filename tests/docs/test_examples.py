@@ -2,6 +2,8 @@
 
 A page's examples run in order and share their globals. They may use the names in the `names` fixture without defining
 them. A new example needs no change here, unless it cannot run this way; then add it to `running.RUN_ELSEWHERE`.
+
+An example that prints must be followed by an `output` block. `output.matches` says what may differ from a real run.
 """
 
 import sqlite3
@@ -18,7 +20,8 @@ from lessor.fencing import FileGuard, SqlGuard
 from ..support import postgres
 from . import manual
 from .manual import Example, example
-from .running import OUTPUTS, provide_names, runnable, wait_for_releases
+from .output import matches
+from .running import provide_names, runnable, wait_for_releases
 
 
 @pytest.fixture
@@ -31,22 +34,28 @@ def run_page_of(block: Example, names: dict[str, Any]) -> dict[Example, str]:
     return manual.run(runnable(block.page), names, names["endpoints"])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("page", [page.name for page in manual.MANUAL if runnable(page.name)])
-def test_examples_run_and_release_their_locks(page: str, names: dict[str, Any]) -> None:
-    manual.run(runnable(page), names, names["endpoints"])
+def test_examples_print_what_is_shown_and_release_their_locks(page: str, names: dict[str, Any]) -> None:
+    differences = [
+        f"{page}:{block.line} printed:\n{printed}but the page shows:\n{block.output or 'no output block'}"
+        for block, printed in manual.run(runnable(page), names, names["endpoints"]).items()
+        if not matches(block.output, printed)
+    ]
+    assert not differences, "\n".join(differences)
     wait_for_releases(names["endpoints"])
 
 
-@pytest.mark.parametrize(("snippet", "expected"), OUTPUTS)
-def test_example_prints_the_documented_output(snippet: str, expected: str, names: dict[str, Any]) -> None:
-    block = example(snippet, language="python")
-    assert expected in run_page_of(block, names)[block]
+def test_only_tokens_and_ellipses_may_differ() -> None:
+    shown = "4 held, token 1798675501261007, by …\n"
+    assert matches(shown, "4 held, token 1, by me\n")
+    for printed in ("5 held, token 1, by me\n", "4 held, token None, by me\n", "4 held, token 1, by me\nmore\n", ""):
+        assert not matches(shown, printed)
+    assert not matches("", "unexpected\n")
 
 
 @pytest.mark.slow
 def test_outage_examples_fail_skip_and_carry_on(names: dict[str, Any]) -> None:
-    fail, skip, carry_on = example("skipping the cleanup").siblings()
+    fail, skip, carry_on = runnable(example("skipping the cleanup").page)
     with lessor.embedded() as stopped:
         lessor.configure(stopped.endpoints, request_timeout=0.2)
         lessor.default_client().ping(60)

@@ -1,7 +1,8 @@
 """Records the examples of a release's manual, so that they can be run later without the Git history.
 
-A record is written in Markdown. Each page is a heading, followed by its Python examples. A `text` block holds a part of
-what the example before it prints, and the `sh` block at the end holds the command lines of all pages.
+A record is written in Markdown. Each page is a heading, followed by its Python examples. An `output` block holds what
+the example before it prints. Records before 0.8.0 have a `text` block with a part of that instead. The `sh` block at
+the end holds the command lines of all pages.
 """
 
 from collections.abc import Iterator
@@ -9,7 +10,7 @@ from pathlib import Path
 
 from ..cli.test_docs import documented_commands
 from ..docs import manual
-from ..docs.running import OUTPUTS, runnable
+from ..docs.running import runnable
 from ..support.project import name_of
 
 FOLDER = Path(__file__).with_name("examples")
@@ -26,13 +27,12 @@ def write_record(version: str) -> None:
 
 
 def _list_parts() -> Iterator[str]:
-    outputs = {manual.example(snippet, language="python"): output for snippet, output in OUTPUTS}
     for page in manual.MANUAL:
         if blocks := runnable(page.name):
             yield f"# {page.name}\n"
         for block in blocks:
             yield f"```python\n{block.text}```\n"
-            if block in outputs:
-                yield f"```text\n{outputs[block]}```\n"
+            if block.output:
+                yield f"```output\n{block.output}```\n"
     lines = dict.fromkeys(f"{line}\n" for _, line in documented_commands())
     yield f"# Command lines\n\n```sh\n{''.join(lines)}```\n"

@@ -8,6 +8,7 @@ from lessor.core.release import __version__
 
 from ..cli.test_docs import parse_command_line
 from ..docs import manual
+from ..docs.output import matches
 from ..docs.running import provide_names, wait_for_releases
 from .examples import read_records
 
@@ -35,6 +36,7 @@ def test_the_python_examples_run_and_release_their_locks(blocks, tmp_path, monke
         wait_for_releases(names["endpoints"])
     for block, following in pairwise(blocks):
         assert following.language != "text" or following.text in printed[block]
+        assert following.language != "output" or matches(following.text, printed[block]), printed[block]
 
 
 @pytest.mark.parametrize("version", RECORDS)
