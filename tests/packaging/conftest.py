@@ -17,9 +17,7 @@ from .guide import SERVERS, SETTINGS, erase
 def image() -> str:
     if reason := missing_for_docker():
         pytest.skip(reason)
-    subprocess.run(
-        ["docker", "build", "--quiet", "--network=host", "--tag=lessor:guide", ROOT], check=True, timeout=400
-    )
+    subprocess.run(["make", "image", "IMAGE=lessor:guide", "ARGS=--quiet"], cwd=ROOT, check=True, timeout=400)
     return "lessor:guide"
 
 
