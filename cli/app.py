@@ -22,7 +22,7 @@ from .overview import format_overview
 from .parser import Parser, split_command
 from .process import is_broken_pipe
 
-SUMMARY = "A distributed lock and lease service: three or five small servers agree on who holds which lease."
+SUMMARY = "A lock and lease service. It runs on one host with no server, on one server, or on a cluster."
 NOTES = """
 Run `lessor COMMAND --help` for the options and exit codes of a command. `lessor lock` exits with the code of the
 command it ran.

@@ -84,7 +84,7 @@ SESSIONS_MAX: Final = 100_000
 """Sessions per cluster. Each costs about a kilobyte on every node."""
 
 CLAIMS_MAX: Final = 1_000_000
-"""Granted and waiting claims per cluster. Each costs about a kilobyte on every node."""
+"""Granted and waiting claims per cluster. Each costs about two kilobytes on every node."""
 
 MARKS_MAX: Final = 1_000_000
 """Marks per cluster, each under a kilobyte on every node. They have a limit of their own, so that they cannot use up
