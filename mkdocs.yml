@@ -58,6 +58,7 @@ plugins:
             show_root_heading: true
             show_signature_annotations: true
             separate_signature: true
+            signature_crossrefs: true
             show_source: false
 
 # docs/README.md lists the same pages. tools/docs_site.py adds the generated ones after api.md and cli.md.
@@ -66,10 +67,11 @@ nav:
   - Get started:
       - Overview: overview.md
       - install.md
-      - local.md
+      - tutorial.md
+      - how-it-works.md
       - cookbook.md
       - choosing.md
-      - tutorial.md
+      - local.md
       - migrating.md
       - glossary.md
   - Applications:
@@ -81,6 +83,7 @@ nav:
           - testing.md
       - Integrations:
           - frameworks/django.md
+          - frameworks/sqlalchemy.md
           - frameworks/fastapi.md
           - frameworks/celery.md
           - frameworks/kubernetes.md
@@ -94,6 +97,7 @@ nav:
           - embedding.md
   - Operations:
       - Set up:
+          - one-server.md
           - production.md
           - deployment.md
           - load-balancers.md
@@ -117,7 +121,9 @@ nav:
       - Interfaces:
           - Python API: [api.md]
           - Command line: [cli.md]
+          - environment.md
           - web.md
+          - http-reference.md
           - feed.md
       - Behavior:
           - guarantees.md
@@ -126,10 +132,12 @@ nav:
           - databases.md
           - performance.md
           - compatibility.md
+          - stability.md
           - changelog.md
   - Internals:
       - architecture.md
       - protocol.md
+      - formats.md
       - proof.md
       - contributing.md
       - security-policy.md

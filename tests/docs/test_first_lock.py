@@ -1,6 +1,7 @@
 """The examples that use a local directory run as pasted, with no server and no settings."""
 
 import os
+import re
 import subprocess
 import sys
 
@@ -9,6 +10,7 @@ import pytest
 from lessor.transport.local.directory import LocalDirectory
 
 from . import manual
+from .output import to_pattern
 
 LOCAL = [block for block in manual.examples("python") if '"local:' in block.text]
 
@@ -38,4 +40,5 @@ def test_the_example_runs_as_pasted(block, tmp_path):
         if directory.is_running():
             directory.stop(retire=True)
     assert "fencing token: " in done.stdout, done.stderr
+    assert re.fullmatch(to_pattern(block.output), done.stdout)
     assert "Traceback" not in done.stderr
