@@ -46,7 +46,8 @@ def units(name: Name, count: int = 1, limit: int | None = None) -> Resource:
     """Request `count` units of a semaphore.
 
     With a `limit`, the semaphore is ephemeral: it is created by its first claim and deleted when its last claim ends.
-    Otherwise, the semaphore must already exist.
+    Otherwise, the semaphore must already exist. If the limit may change, create the semaphore beforehand, because a
+    claim with another `limit` than that of the current claims raises LimitDiffers.
 
     Raises:
         BadRequest: the request could never be granted, because `count` or `limit` is 0 or `count` exceeds `limit`.

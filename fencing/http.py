@@ -20,8 +20,8 @@ SCOPE_KEY: Final = "lessor.token"
 """The key in the WSGI environ or ASGI scope under which handlers find the `Presented` token."""
 
 _SAFE_METHODS: Final = frozenset({"GET", "HEAD", "OPTIONS", "TRACE"})  # RFC 9110, 9.2.1: read-only methods
-# The header is a structured field (RFC 9651): an integer with two parameters. Structured strings are ASCII-only, but
-# names can contain any Unicode character, so they are percent-encoded.
+# The header looks like a structured field (RFC 9651) but is not one: a token can exceed the 15 digits of its integers.
+# Names can contain any Unicode character, so they are percent-encoded.
 _STRING: Final = r'"((?:[A-Za-z0-9_.~/:@!$&\'()*+,=-]|%[0-9A-Fa-f]{2})+)"'
 _HEADER: Final = re.compile(rf"([1-9][0-9]{{0,18}}); ?namespace={_STRING}; ?name={_STRING}")
 _HEADER_BYTES_MAX: Final = 64 + 3 * (limits.NAMESPACE_BYTES_MAX + limits.NAME_BYTES_MAX)

@@ -107,8 +107,10 @@ def lock(
     Args:
         name: a name, a path such as `("users", 42)`, or `lessor.units(...)` to limit concurrency. `"users/42"` is a
             name, not that path. In a decorator, it may be a function of some or all of the decorated one's arguments.
-        ttl: how long the lock outlives a holder that has died. redis-py calls this `timeout`.
-        timeout: how long to wait for the lock. None waits forever, and 0 does not wait.
+        ttl: how long the lock outlives a holder that has died. redis-py calls this `timeout`. The lock is only sure to
+            survive a pause or an outage that is shorter than two thirds of the TTL.
+        timeout: how long to wait for the lock. None waits forever, and 0 does not wait. Leave it at None if you hand
+            the lock to a library that ignores the result of `acquire()`, as Dask does.
         data: stored with the lease and visible to other clients.
         max_hold: the maximum total time to hold the lock.
         progress_timeout: renew the lock only as long as `lease.progress()` is called at least this often. A decorated
@@ -119,6 +121,10 @@ def lock(
 
     Raises:
         AcquireTimeout: on entry, if the lock was not granted in time.
+        Unavailable: on entry, if the service did not respond in time. An outage can also raise AcquireTimeout, with
+            `indefinite` set. Without a `timeout`, the lock waits until the service is back.
+        ServiceBusy, NotAllowed: on entry, if a limit or quota has been reached, or the key may not lock this name.
+        LockMisused: on entry, if the caller already holds the lock and would wait forever.
         LeaseLost: on exit, if the lock was lost during the block.
         BadRequest: an argument is invalid.
 

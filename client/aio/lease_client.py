@@ -749,7 +749,10 @@ class LeaseClient(AdminClient):
     async def recover(self, *, on_lost: OnLost | None = None, timeout: Duration | None = None) -> list[Lease]:
         """Return the leases that were taken over with the session and are still held. Each is returned only once.
 
-        They are renewed in the background like any other lease. Claims that were still waiting are withdrawn, and
+        This needs a client from `connect(session=ticket)`; any other client returns an empty list. It is for a restart
+        after a crash, because a normal exit ends the session.
+
+        The leases are renewed in the background as usual. Claims that were still waiting are withdrawn, and
         leases in other namespaces are not returned.
 
         Raises:

@@ -190,7 +190,7 @@ class Client(LeaseClient):
         return Group(self, name, ttl=ttl)
 
     def workers(self, names: Iterable[Name], capacity: int, *, ttl: Duration | None = 30.0) -> Workers:
-        """Return a worker that takes up to `capacity` of the named tasks. See `lessor.recipes.Workers`."""
+        """Return a worker that takes up to `capacity` of the standing tasks. See `lessor.recipes.Workers`."""
         return Workers(self, names, capacity, ttl=ttl)
 
     def singleton(

@@ -8,7 +8,7 @@ Most programs need only one of these calls:
                                  lock_transaction(session, name)       # lessor.adapters.sqlalchemy
     A scheduled job              @lessor.recipes.singleton(name, every="1m")
     A leader                     with lessor.lock(name, on_lost="kill"):
-    A limit on concurrency       with lessor.lock(lessor.units(name, 1, limit=4)):
+    A limit on concurrency       with lessor.lock(lessor.units(name, 1)):  # after `lessor semaphore create`
     A limit on the rate          with lessor.rate_limit(name, 100, per="1m"):
     One name out of a pool       with lessor.lock_any(names) as lease:
     Once for each event          @lessor.once(name, keep="3d")         # the name may be a function of the arguments
@@ -318,7 +318,7 @@ def embedded(
         DirectoryInUse: another node is running on the directory.
         ForeignDatabase, Corrupt: the directory is not usable.
         StorageFailed: the directory or the store cannot be read or written.
-        LessorError: the limit on open files is too low. An embedded node does not raise it.
+        LessorError: the limit on open files is too low. Increase it with `ulimit -n`.
     """
     from .core.extras import explain_install, is_server_extra_missing  # noqa: PLC0415 - keeps `import lessor` fast
 

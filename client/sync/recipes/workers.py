@@ -26,6 +26,8 @@ from ..pool_search import PoolSearch
 class Workers:
     """Takes up to `capacity` of the named tasks, and leaves the rest to other workers that use the same names.
 
+    The tasks are standing ones, such as shards to serve. This is not a work queue: a released task is assigned again.
+
     The worker tries the tasks in random order, and never locks more than its capacity. Iterating yields the lease of
     each task it wins. Iteration blocks while the worker is at capacity, and resumes when this or another worker
     releases or loses a lease. Only one caller at a time should take tasks from a worker.
