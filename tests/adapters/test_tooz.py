@@ -83,9 +83,9 @@ def test_the_upstream_tooz_suite_passes() -> None:
 
 @pytest.mark.deep
 def test_the_documented_example_runs(node: Embedded, capsys: pytest.CaptureFixture[str]) -> None:
-    block = example("from tooz import", language="python").text
-    exec(re.sub(r'"lessor://[^"?]+', f'"{tooz_url(node.endpoints)}', block), {})
-    assert capsys.readouterr().out == "only here\n"
+    block = example("from tooz import", language="python")
+    exec(re.sub(r'"lessor://[^"?]+', f'"{tooz_url(node.endpoints)}', block.text), {})
+    assert capsys.readouterr().out == block.output == "only here\n"
 
 
 @pytest.mark.parametrize(

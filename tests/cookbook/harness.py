@@ -71,6 +71,7 @@ class Recipe:
     """A mistake to make in the recipe, as the text to replace and its replacement."""
     shared: bool = True
     """If false, each worker has its own namespace, so that its locks exclude nobody."""
+    page: str = COOKBOOK
 
 
 class Service:
@@ -137,7 +138,7 @@ class Site:
         self.namespace = name
         self._commands: list[str] = []
         files = dict(APPLICATION)
-        for block in PAGES[COOKBOOK].examples:
+        for block in PAGES[recipe.page].examples:
             if block.heading == recipe.heading:
                 if block.file_name or block.language == "crontab":
                     text = block.text.replace(*recipe.edit) if recipe.edit else block.text

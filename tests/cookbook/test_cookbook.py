@@ -23,14 +23,17 @@ from .promises import (
     uses_only,
 )
 
+CELERY = "docs/frameworks/celery.md"
 SCHEDULED = [never_overlaps, once_per_period(MINUTE_S)]
 ONCE = [never_overlaps, once_per_key]
 
 AREAS = {
     "jobs": [
-        Recipe("A Celery task that must not overlap", "celery", [never_overlaps], threads=2),
-        Recipe("A job that is unique from enqueue to finish", "unique", [one_job_per_key]),
-        Recipe("A debounce that never misses the last event", "debounce", [never_overlaps, debounced], 1.0),
+        Recipe("A Celery task that must not overlap", "celery", [never_overlaps], threads=2, page=CELERY),
+        Recipe("A job that is unique from enqueue to finish", "unique", [one_job_per_key], page=CELERY),
+        Recipe(
+            "A debounce that never misses the last event", "debounce", [never_overlaps, debounced], 1.0, page=CELERY
+        ),
         Recipe("A scheduler in every gunicorn worker", "scheduler", SCHEDULED, MINUTE_S),
         Recipe("Cron on several hosts", "cron", SCHEDULED, MINUTE_S),
         Recipe("One background loop among the workers", "loop", [never_overlaps]),
@@ -68,9 +71,10 @@ MISTAKES = [
 
 def test_the_table_has_every_recipe() -> None:
     title, *headings = PAGES[COOKBOOK].headings
-    expected = [heading for area in AREAS for heading in (area.title(), *(recipe.heading for recipe in AREAS[area]))]
-    assert headings == expected
-    assert {block.heading for block in PAGES[COOKBOOK].examples} == {title, *(r.heading for r in RECIPES.values())}
+    listed = {area: [recipe.heading for recipe in AREAS[area] if recipe.page == COOKBOOK] for area in AREAS}
+    assert headings == [heading for area in AREAS for heading in (area.title(), *listed[area])]
+    assert {block.heading for block in PAGES[COOKBOOK].examples} == {title}.union(*listed.values())
+    assert [recipe.heading for recipe in RECIPES.values() if recipe.heading not in PAGES[recipe.page].headings] == []
 
 
 @pytest.mark.parametrize("area", AREAS)

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import pytest
 
+import lessor
+
 from ..docs.manual import example
 
 pytestmark = pytest.mark.deep
@@ -48,10 +50,18 @@ def project(tmp_path: Path) -> Project:
 
 
 def test_the_documented_example_passes(project: Project) -> None:
-    source = example("def test_", "TokenGate", language="python").text
+    source = "".join(example("def test_", text, language="python").text for text in ("def refresh()", "TokenGate"))
     counts, output = project.run(source)
     assert counts == {"passed": source.count("def test_")}, output
     assert list(project.temporary.iterdir()) == []
+
+
+@pytest.mark.slow
+def test_the_documented_fixture_keeps_marks_apart_on_a_shared_node(project: Project) -> None:
+    with lessor.embedded() as node:
+        shared = f"import os\nos.environ['LESSOR_ENDPOINTS'] = {node.endpoints!r}\n"
+        counts, output = project.run(shared + example("def own_namespace").text)
+    assert counts == {"passed": 2}, output
 
 
 def test_the_default_client_uses_each_tests_cluster_and_loop(project: Project) -> None:
