@@ -6,6 +6,7 @@ from ...core import limits
 from ...core.wire.codec import INT_MAX
 from ...core.wire.inspection import CLAIM_STATES, SORT_ORDERS
 from ..errors import ERROR_KINDS
+from .field_descriptions import describe_fields
 from .idempotency import KEY_PATTERN
 from .inspection import DEFAULT_BUCKETS, DEFAULT_EVENTS, DEFAULT_LANES, DEFAULT_MARKS, DEFAULT_WINDOW_S
 from .views import NAMESPACE_SETTINGS
@@ -69,7 +70,14 @@ MODE: Final[Schema] = {
     "requests semaphore units; set `limit` to create the semaphore.",
     "oneOf": [
         _enum("write", "read"),
-        {"type": "object", "properties": {"units": UNITS, "limit": UNITS}, "additionalProperties": False},
+        {
+            "type": "object",
+            "properties": {
+                "units": UNITS | {"description": "How many units of the semaphore to take."},
+                "limit": UNITS | {"description": "The semaphore's total number of units."},
+            },
+            "additionalProperties": False,
+        },
     ],
 }
 
@@ -86,7 +94,7 @@ def _page(key: str, item: str) -> Schema:
 
 LEASE_FIELDS: Final[dict[str, Schema]] = {
     "token": _nullable(INTEGER),
-    "name": STRING | {"description": "For display only. To refer to the same lock, send `path`."},
+    "name": STRING,
     "path": PATH,
     "namespace": STRING,
     "holder": STRING,
@@ -106,7 +114,10 @@ LEASE_FIELDS: Final[dict[str, Schema]] = {
 HELD_FIELDS: Final = LEASE_FIELDS | {
     "token": INTEGER,
     "waited": NUMBER
-    | {"description": "The lease lasts for `waited` + `expires_in` seconds from when the request was sent."},
+    | {
+        "description": "How long the server took to respond. "
+        "The lease lasts for `waited` + `expires_in` seconds from when the request was sent."
+    },
 }
 
 ERROR_CODE: Final = STRING | {  # not an enum, or a generated client would reject the codes of later releases
@@ -119,7 +130,7 @@ SCHEMAS: Final[dict[str, Schema]] = {
     "Renewal": _object(**HELD_FIELDS)
     | {
         "required": ["token", "waited", "expires_in"],
-        "description": "Under load, it may have only the required fields.",
+        "description": "Under load, a renewal may have only the fields `token`, `waited` and `expires_in`.",
     },
     "Leases": _page("leases", "Lease"),
     "Mark": _object(
@@ -284,8 +295,8 @@ SCHEMAS: Final[dict[str, Schema]] = {
         error=STRING,
         code=ERROR_CODE,
         indefinite=BOOLEAN | {"description": "Whether the request may have taken effect, or still may."},
-        cause=_nullable(STRING) | {"description": "For a lease that has ended, a code such as `expired`, if known."},
-        why=_nullable(STRING) | {"description": "The text for `cause`, or the reason for a break."},
+        cause=_nullable(STRING),
+        why=_nullable(STRING),
     )
     | {"required": ["error", "code", "indefinite"]},
 }
@@ -317,8 +328,8 @@ ACQUIRE_BODY: Final[Schema] = {
         "holder": _name_schema(limits.HOLDER_BYTES_MAX)
         | {
             "description": f"Printable characters only, at most {limits.HOLDER_BYTES_MAX} bytes in UTF-8. Defaults to "
-            "`HTTP client ADDRESS`. The address is taken from `X-Forwarded-For` if the proxy is on the loopback "
-            "interface, or listed in the server's environment variable `FORWARDED_ALLOW_IPS`."
+            "`HTTP client ADDRESS`. The address is taken from `X-Forwarded-For` if the proxy is listed in the "
+            "server's environment variable `FORWARDED_ALLOW_IPS`, whose default is the loopback address."
         },
         "data": STRING,
     },
@@ -336,34 +347,40 @@ IDEMPOTENCY_KEY_PARAM: Final = (
     "Idempotency-Key",
     STRING | {"pattern": f'^({KEY_PATTERN}|"{KEY_PATTERN}")$'},
     (
-        "A unique key of up to 255 ASCII characters, which makes it safe to retry an acquire on any instance. The "
-        "response to a retry depends on the earlier request:\n\n"
-        "- It was granted, and is still held: 201 with the same token, renewed, and `Idempotent-Replayed: true`.\n"
-        "- It was granted, but has ended: 410.\n"
-        "- It was granted or is in progress, and differed in anything but `timeout`: 422.\n"
-        f"- It is still waiting, or stopped waiting up to {limits.WEB_PLACE_KEPT_S:g} seconds ago: the wait "
-        "continues in the same place in the queue. Without a retry, its claim is then withdrawn or released; "
-        "until then, `busy` is `indefinite`.\n"
-        "- It was denied, or its instance stopped: a new attempt, after releasing any unreported grant.\n\n"
-        "A key is kept while its lease is held, and for an hour from the grant. Beyond "
-        f"{limits.WEB_IDEMPOTENCY_KEYS_KEPT:,} keys, the oldest whose leases have ended are forgotten early, and a "
-        "retry with one of them is a new request. The lease has an extra resource, "
-        "`.idempotency/N`, on which the server's key needs `hold`. Special cases:\n\n"
-        "- So that abandoned waits cannot pile up, a claim loses its place if its turn comes between two requests "
-        "and it was behind another recent claim with a key or for the whole namespace.\n"
-        "- While a repeated wait is on another instance than the first, it has a second claim in the queue.\n"
-        "- If a retry adds a `holder` and reaches another instance, it gets 422, and the first request may be "
+        "A unique key of up to 255 ASCII characters, which makes it safe to retry an acquire on any instance.\n\n"
+        "The response to a retry with the same `Idempotency-Key` depends on what became of the earlier request:\n\n"
+        "- If its lease is still held, the retry renews that lease. The response has status 201, the same token, and "
+        "the header `Idempotent-Replayed: true`.\n"
+        "- If its lease has ended, the retry gets status 410.\n"
+        "- If it was granted or is in progress, and the retry changes any field but `timeout`, the retry gets 422.\n"
+        f"- If it is still waiting, or stopped waiting up to {limits.WEB_PLACE_KEPT_S:g} seconds ago, the retry "
+        "continues at the same place in the queue. While that place is kept, the lock may still be granted, so the "
+        "error `busy` has `indefinite` set. If no retry arrives in time, the server withdraws or releases the "
+        "claim.\n"
+        "- If it was denied, or its instance stopped, the retry is a new attempt. The server first releases any "
+        "lease that was granted to the earlier request but never reported.\n\n"
+        "An idempotency key is kept for an hour from the grant, or while its lease is held if that is longer. With "
+        f"more than {limits.WEB_IDEMPOTENCY_KEYS_KEPT:,} keys, the oldest keys of ended leases are forgotten early. A "
+        "retry with a forgotten key is a new request. A lease with an idempotency key also locks the internal path "
+        "`.idempotency/N`, so the server needs the right `hold` there.\n\n"
+        "These special cases apply to requests with an idempotency key:\n\n"
+        "- A waiter can lose its place if its turn comes between two of its requests. This happens if it was behind "
+        "another recent claim that had an idempotency key or covered the whole namespace. The rule keeps abandoned "
+        "waits from piling up.\n"
+        "- While a retry waits on a different instance than the first request, the queue has a claim for each.\n"
+        "- If a retry adds a `holder` and reaches another instance, it gets 422, and the first request may still be "
         "granted.\n"
-        "- Keys are registers in the namespace `lessor-web` if the server may hold locks there, or else under "
-        "`.idempotency` in the lease's namespace. In that case, even a read lease conflicts with one on the whole "
-        "namespace. Each of these namespaces has its own limit, and refuses new keys while it has "
-        f"{limits.WEB_IDEMPOTENCY_KEYS_MAX:,}.\n"
-        "- While keys are in use, a server checks its rights on `lessor-web` once a minute. If it has none, the "
-        "leader logs and counts a harmless refusal.\n"
-        "- An unreported grant that is over half an hour old lasts until it expires.\n"
-        "- A lease on a whole namespace has no extra resource. Its wait keeps its place only on the same "
-        "instance, and only if its turn does not come between two requests. An unreported grant lasts until it "
-        "expires."
+        "- The server stores idempotency keys as registers in the namespace `lessor-web`. If it lacks the right "
+        "`hold` there, it stores them under `.idempotency` in the lease's namespace, and even a read lease then "
+        "conflicts with a lease on that whole namespace. A namespace refuses new idempotency keys while it stores "
+        f"{limits.WEB_IDEMPOTENCY_KEYS_MAX:,} of them.\n"
+        "- While idempotency keys are in use, the server checks its rights on `lessor-web` once a minute. If it has "
+        "none, the leader logs and counts a refusal, which you can ignore.\n"
+        "- A retry does not release an unreported lease that is over half an hour old. That lease lasts until it "
+        "expires.\n"
+        "- A lease on a whole namespace does not lock `.idempotency/N`. A retry for such a lease keeps its place "
+        "only on the same instance, and only if its turn does not come between two requests. If its grant is never "
+        "reported, the lease lasts until it expires."
     ),
 )
 
@@ -409,10 +426,12 @@ DESCRIPTIONS: Final = {
         "If `name` has a slash, the response has `warnings`, because that name is not the path that it resembles."
     ),
     "releaseLease": (
-        "An unknown token also gets 200. Releases overtake other requests, and may overdraw the key's quota."
+        "An unknown token also gets status 200. Under load, the server handles releases before other requests, and "
+        "lets them exceed its key's quota."
     ),
     "renewLease": (
-        "A renewal never shortens the lease. Renewals overtake other requests, and may overdraw the key's quota. "
+        "A renewal never shortens the lease. Under load, the server handles renewals before other requests, and lets "
+        "them exceed its key's quota. "
         "Under such load, fields other than `token`, `waited` and `expires_in` may be missing or out of date."
     ),
     "describeName": ("If `name` has a slash, the response has `warnings`."),
@@ -420,8 +439,9 @@ DESCRIPTIONS: Final = {
     "getOverview": ("It lists up to 20 leases and 20 queues."),
     "getTimeline": (
         "Times are on the leader's clock. The retained history is complete from `history_start_ms`, and for "
-        "losses and long holds and waits from `notable_start_ms`. Names with losses get lanes first, then those "
-        "with waits, then a varied sample. The lanes share 2,000 intervals, and count older ones in `omitted`. An "
+        "losses and long holds and waits from `notable_start_ms`. If there are more names than lanes, names with "
+        "losses come first, then names with waits, then a sample of the rest. A response has at most 2,000 "
+        "intervals. Each lane counts the older intervals that did not fit in `omitted`. An "
         "interval shows its lease's final mode, and the `cause` of its end."
     ),
     "getActivity": ("Times and the retained history are as for `/api/timeline`."),
@@ -432,8 +452,8 @@ DESCRIPTIONS: Final = {
     ),
     "getBlockers": (
         "The tree has up to 50 entries; beyond that, `complete` is false. Each has a `reason`: a conflicting "
-        "lease is `held`, a semaphore is at `capacity`, an earlier waiter is `queued`, a `lock_delay` applies, or "
-        "the blocker is `hidden` from the key."
+        "lease is `held`, a semaphore is at `capacity`, an earlier waiter is `queued`, a `lock_delay` applies, "
+        "the name is `marked`, a `rate_limit` is used up, or the blocker is `hidden` from the key."
     ),
     "diagnose": ("The findings are cached for 10 seconds."),
     "streamEvents": (
@@ -475,7 +495,7 @@ def build_spec() -> Schema:
                     "Acquire a lease. Returns 409 if it is not granted within the timeout.",
                     "Grant",
                     headers=(IDEMPOTENCY_KEY_PARAM,),
-                    body=ACQUIRE_BODY,
+                    body=describe_fields("Acquire", ACQUIRE_BODY),
                     status=201,
                 ),
             },
@@ -501,7 +521,8 @@ def build_spec() -> Schema:
                     "breakLease",
                     "Revoke a lease and send the reason to its holder.",
                     "Broken",
-                    body=_object(reason=STRING | {"minLength": 1}) | {"additionalProperties": False},
+                    body=_object(reason=STRING | {"minLength": 1, "description": "The text to send to the holder."})
+                    | {"additionalProperties": False},
                 ),
             },
             "/api/name": {
@@ -613,7 +634,8 @@ def build_spec() -> Schema:
             "/api/events": {
                 "get": _operation(
                     "streamEvents",
-                    "Stream server-sent events: `event` for each change, and `missed` for events that are no longer "
+                    "Stream server-sent events. "
+                    "The type `event` reports a change, and `missed` reports events that are no longer "
                     "retained. The data of every event is a JSON object. `checkpoint` comes first and after every 15 "
                     "idle seconds; its data has the `kind` `checkpoint`, and the `revision` that the stream is at. "
                     "Each `id` is a revision; send it as `Last-Event-ID` to resume. If the cluster has been "
@@ -634,7 +656,10 @@ def build_spec() -> Schema:
             },
             "/api/openapi.json": {"get": _operation("getSpecification", "Get this specification.", "")},
         },
-        "components": {"schemas": SCHEMAS, "securitySchemes": {"access": {"type": "http", "scheme": "bearer"}}},
+        "components": {
+            "schemas": {name: describe_fields(name, schema) for name, schema in SCHEMAS.items()},
+            "securitySchemes": {"access": {"type": "http", "scheme": "bearer"}},
+        },
         "security": [{}, {"access": []}],  # required only if an access token is configured
     }
 

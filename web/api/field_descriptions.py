@@ -1,0 +1,212 @@
+"""What each field of the HTTP API means, for the OpenAPI specification and the reference that is generated from it."""
+
+from typing import Any, Final
+
+_COMMON: Final = {
+    "cause": "A code for how the lease or wait ended, such as `expired`.",
+    "claim": "The number that identifies the request for the lock, both while it waits and once it is granted.",
+    "closed_for": "Seconds until a lock delay or a restore stops blocking the name.",
+    "count": "The number of semaphore units, if the mode is `count`.",
+    "created": "Whether it was created explicitly, and not just by being used.",
+    "data": "The attached data as text, or null if it is not valid UTF-8.",
+    "data_base64": "The attached data in Base64.",
+    "end_ms": "The end of the time range.",
+    "endpoint": "The node's address.",
+    "expires_in": "Seconds until the lease expires, unless it is renewed. It is 0 for a waiting claim.",
+    "held": "The number of held leases.",
+    "held_for": "Seconds since the grant or, for a waiting claim, since it began to wait.",
+    "history_start_ms": "The time from which the history is complete.",
+    "holder": "The name by which the client identifies itself.",
+    "host": "The holder's host, if known.",
+    "level": "The severity.",
+    "limit": "The semaphore's total number of units.",
+    "mode": "How the name is locked: `write` is exclusive, `read` is shared, and `count` takes semaphore units.",
+    "name": "The path as text, for display only. To refer to the same lock, send `path`.",
+    "namespace": "The namespace.",
+    "next": "The `cursor` for the next page, or null on the last page.",
+    "node": "The ID of the node concerned, if any.",
+    "notable_start_ms": "The time from which losses, long holds and long waits are known.",
+    "now_ms": "The current time on the leader.",
+    "path": "The segments of the lock's path.",
+    "pins": "Who has pinned the path. A pin keeps leases from expiring.",
+    "remedy": "What to do about it.",
+    "resources": "Every path that the lease covers.",
+    "semaphore": "The state of the semaphore, if the name is one.",
+    "session": "The number of the client's session.",
+    "sessions": "The number of open sessions.",
+    "start_ms": "The start of the time range.",
+    "text": "An explanation for people to read.",
+    "token": "The lease's fencing token. A claim has none until it is granted.",
+    "total": "The number of results on all pages together.",
+    "ttl": "How many seconds the lease lasts after each renewal.",
+    "units": "The number of semaphore units, if the mode is `count`.",
+    "waiting": "The number of waiting claims.",
+    "warnings": "Likely mistakes in the request, such as a slash in `name`.",
+    "why": "Further details of the cause, such as the reason that an operator gave.",
+}
+"""The meanings that several objects share, by field."""
+
+_LEASE: Final = {"waiting": "True if the claim is still in the queue, and false if it has been granted."}
+_USED: Final = "The number of units in use."
+_PAGE: Final = "The results on this page."
+
+_BY_OBJECT: Final = {
+    "Acquire": {
+        "name": "The name to lock. A slash in it does not make it a path.",
+        "path": "The path to lock, as a list of segments.",
+        "resources": "Several paths to lock together. Either all are granted, or none.",
+        "timeout": "How long to wait if the lock is taken. The default is 0.",
+        "ttl": "How long the lease lasts unless it is renewed.",
+        "holder": "A name for you, which other clients see.",
+        "mode": "How to lock the name.",
+        "data": "Text to store with the lease, which other clients can read.",
+    },
+    "Acquire.resources": {"mode": "How to lock this path."},
+    "Lease": _LEASE,
+    "Grant": _LEASE,
+    "Renewal": _LEASE,
+    "Leases": {"leases": _PAGE},
+    "Mark": {
+        "holder": "Who set the mark.",
+        "token": "The mark's token. To clear the mark, break this token as you would a lease.",
+        "units": "The number of units, if the mark is a permit of a rate limit.",
+        "set_ago": "Seconds since the mark was set.",
+        "ends_in": "Seconds until the mark ends.",
+    },
+    "Marks": {"marks": _PAGE},
+    "Session": {
+        "description": "The client's description of itself.",
+        "timeout": "How many seconds the session lasts without contact from its client.",
+        "expires_in": "Seconds until the session expires, unless its client keeps it alive.",
+    },
+    "Sessions": {"sessions": _PAGE},
+    "Semaphore": {"units": _USED},
+    "Semaphores": {"semaphores": _PAGE},
+    "Namespace": {
+        "name": "The namespace's name.",
+        "claims": "The number of claims in the namespace.",
+        "settings": "The namespace's settings. Each is null unless it has been set.",
+    },
+    "Namespace.settings": {
+        "lock_delay": "How long a name stays unavailable after its lease expires or is broken.",
+        "default_ttl": "The TTL of leases that do not set one.",
+        "ttl_max": "The maximum TTL.",
+        "session_grace": "The extra time that sessions get after a change of leader.",
+        "claims_max": "The maximum number of claims and marks.",
+    },
+    "Namespaces": {"namespaces": _PAGE},
+    "Blocker": {
+        "depth": "0 if it blocks the requested claim directly, 1 if it blocks one of those blockers, and so on.",
+        "blocks": "The number of the claim that it keeps waiting.",
+        "reason": "Why it blocks that claim.",
+        "lease": "The lease or waiting claim that is in the way, if any.",
+    },
+    "Blocker.semaphore": {"units": _USED},
+    "Blockers": {
+        "lease": "The claim that you asked about.",
+        "complete": "False if there were too many blockers to list.",
+        "blockers": "The blockers, each followed by whatever blocks it in turn.",
+    },
+    "Interval": {
+        "kind": "Whether the client held the lock or waited for it.",
+        "start_ms": "When the hold or wait began.",
+        "end_ms": "When it ended, or null if it is still in progress.",
+        "outcome": "How it ended, or null if it is still in progress.",
+    },
+    "Lane": {
+        "omitted": "The number of older intervals that did not fit in the response.",
+        "omitted_until_ms": "The time by which the omitted intervals had ended.",
+        "intervals": "The holds and waits on this path, in the order in which they began.",
+    },
+    "Marker": {"kind": "What happened.", "time_ms": "When it happened.", "node": "The new leader, if it changed."},
+    "Timeline": {
+        "more_lanes": "Whether some names were left out.",
+        "lanes": "One lane for each name.",
+        "markers": "Lost leases and changes of leader, oldest first.",
+    },
+    "Activity": {
+        "step": "The length of each bucket of time, in seconds.",
+        "time_ms": "The start of each bucket.",
+        "grants_per_second": "The rate of grants in each bucket, or null where there is no history.",
+        "wait_mean": "The mean wait of the grants in each bucket, or null where there were none.",
+        "wait_max": "The longest wait of the grants in each bucket, or null where there were none.",
+        "losses": "The number of lost leases in each bucket, or null where there is no history.",
+    },
+    "Finding": {"check": "The name of the check.", "condition": "The name of the related condition, if any."},
+    "Diagnosis": {
+        "healthy": "Whether no check found a fault.",
+        "faults": "The number of faults.",
+        "warnings": "The number of warnings.",
+        "findings": "The results of the checks.",
+    },
+    "Name": {
+        "leases": "The holders, then the waiters in order, then leases on overlapping paths. A mark is listed too.",
+        "lapsed": "A lease that recently ended without being released, if any.",
+        "register_version": "The version of the name's register, if it has one.",
+        "mark": "The name's mark, if it has one.",
+        "rate_limit": "The state of the rate limit, if the name is one.",
+    },
+    "Name.lapsed": {"ended_ago": "Seconds since the lease ended.", "held_for": "How many seconds it was held."},
+    "Name.semaphore": {"units": _USED},
+    "Name.rate_limit": {
+        "units": _USED,
+        "per": "The period of the rate limit, in seconds.",
+        "next_free_in": "Seconds until the oldest permit stops counting.",
+    },
+    "Node": {
+        "error": "Why the node did not report its status. Most other fields are then null.",
+        "key_refused": "Whether the node rejected the key of `lessor web`.",
+        "node": "The ID that the node reports.",
+        "member": "The ID that the cluster's member list has for this address.",
+        "leads": "Whether the node is the leader.",
+        "role": "The node's role, as `lessor status` shows it.",
+        "lag": "How many log entries the node is behind the most advanced node.",
+        "uptime": "Seconds since the node started.",
+        "disk_free_bytes": "The free space on the node's disk.",
+        "version": "The release of lessor that the node runs.",
+        "revision": "The revision of the node's latest event.",
+    },
+    "Condition": {"name": "The condition's name, such as `quota_reached`.", "cause": "What is wrong."},
+    "Nodes": {
+        "healthy": "Whether the cluster is healthy, as `lessor status` judges it.",
+        "leader": "The leader's ID, or null if there is no leader.",
+        "nodes": "The status of each node.",
+        "conditions": "The problems that currently apply.",
+    },
+    "Overview": {"marks": "The number of marks.", "oldest": "The oldest leases.", "queues": "The longest queues."},
+    "Overview.queues": {"longest": "The longest current wait, in seconds."},
+    "Event": {
+        "revision": "The event's sequence number.",
+        "kind": "What happened, such as `granted` or `released`.",
+        "time": "When it happened, in ISO 8601 format, if known.",
+        "others": "The other paths of the same claim.",
+    },
+    "History": {
+        "events": _PAGE,
+        "revision": "On the first page, the revision to pass as `since` to follow later events.",
+        "has_gaps": "Whether some of the searched events are no longer retained.",
+    },
+    "Released": {"released": "False if the lease was no longer held."},
+    "Broken": {"broken": "Always true. If the lease is not held, the server returns an error instead."},
+    "Ready": {"ready": "Always true. A server that is not ready returns an error instead."},
+    "Error": {
+        "error": "A message for people to read. It may change between releases.",
+        "cause": "If the error concerns a lease that has ended, a code for how it ended, such as `expired`.",
+    },
+}
+
+
+def describe_fields(name: str, schema: dict[str, Any]) -> dict[str, Any]:
+    """Return a copy of the schema `name` in which each field's description starts with the field's meaning."""
+    if "items" in schema:
+        return schema | {"items": describe_fields(name, schema["items"])}
+    if "anyOf" in schema:
+        return schema | {"anyOf": [describe_fields(name, choice) for choice in schema["anyOf"]]}
+    if "properties" not in schema:
+        return schema
+    meanings = _COMMON | _BY_OBJECT.get(name, {})
+    fields = {}
+    for field, value in schema["properties"].items():
+        description = f"{meanings.get(field, '')} {value.get('description', '')}".strip()
+        fields[field] = describe_fields(f"{name}.{field}", value) | {"description": description}
+    return schema | {"properties": fields}
