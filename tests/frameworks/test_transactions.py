@@ -23,17 +23,6 @@ list(ThreadPoolExecutor(4).map(deposit, [1] * 20, [5] * 20, range(20)))
 print("balance", Account.objects.get().balance)
 """
 SQLALCHEMY_RUN = read_program(__file__, "run_sqlalchemy.py")
-SQLALCHEMY_MODELS = """
-from sqlalchemy import orm
-
-class Base(orm.DeclarativeBase):
-    pass
-
-class Account(Base):
-    __tablename__ = "account"
-    id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
-    balance: orm.Mapped[int]
-"""
 
 
 def run(site, command, *variables):
@@ -43,12 +32,19 @@ def run(site, command, *variables):
     return site.read_output(process)
 
 
-def test_the_django_example_loses_no_deposit(recipe):
+@pytest.fixture
+def django_site(recipe):
     site = recipe("shop/accounts.py")
     call_command("startproject", "site_of_the_shop", site.folder)
     with (site.folder / "site_of_the_shop/settings.py").open("a") as settings:
         settings.write(f'INSTALLED_APPS = ["shop"]\n{(site.folder / "settings.py").read_text()}')
+    site.write("site_of_the_shop/urls.py", "urlpatterns = []")
     site.write("shop/models.py", DJANGO_MODELS)
+    return site
+
+
+def test_the_django_example_loses_no_deposit(django_site):
+    site = django_site
     site.write("shop/payments.py", "def charge(account_id, amount, *, idempotency_key): ...")
     site.write("run.py", DJANGO_RUN)
     url = site.client._config.endpoints[0].replace("tcp:", "lessor:") + "/shop"
@@ -56,9 +52,27 @@ def test_the_django_example_loses_no_deposit(recipe):
     assert {event.namespace for event in site.client.events(since=0).events if event.kind == "granted"} == {"shop"}
 
 
+@pytest.mark.slow
+def test_the_documented_django_tests_pass(django_site):
+    assert "Ran 2 tests" in run(django_site, "python manage.py test shop")
+
+
+@pytest.mark.deep
+def test_marks_outlive_the_rollback_of_a_test_case(django_site):
+    django_site.write("shop/tests.py", (django_site.folder / "shop/tests.py").read_text().replace("{uuid4()}", "all"))
+    django_site.commands.append(command := "python manage.py test shop")
+    process = django_site.start(command)
+    assert process.wait(SOON_S) == 1
+    assert "AssertionError: 0 != 5" in django_site.read_output(process)
+
+
+@pytest.mark.deep
+def test_the_documented_sqlalchemy_test_passes(recipe):
+    assert "1 passed" in run(recipe("test_bank.py"), "python -m pytest test_bank.py")
+
+
 def test_the_sqlalchemy_example_loses_no_deposit(recipe):
     site = recipe("bank.py")
-    site.write("models.py", SQLALCHEMY_MODELS)
     site.write("run.py", SQLALCHEMY_RUN)
     assert run(site, "python run.py") == "balance 100\n"
 
@@ -66,7 +80,6 @@ def test_the_sqlalchemy_example_loses_no_deposit(recipe):
 @pytest.mark.slow
 def test_the_fastapi_example_commits_before_it_responds(recipe):
     site = recipe("bank_api.py")
-    site.write("models.py", SQLALCHEMY_MODELS)
     engine = "create_async_engine('sqlite+aiosqlite:///bank.sqlite3')"
     site.write("database.py", f"from sqlalchemy.ext.asyncio import create_async_engine\nengine = {engine}")
     site.write("run.py", read_program(__file__, "run_fastapi_transaction.py"))

@@ -2,7 +2,8 @@
 
 import asyncio
 
-from bank import Account, Base, Session, credit, credit_async
+from bank import Session, credit, credit_async
+from models import Account, Base
 from sqlalchemy import NullPool, create_engine
 from sqlalchemy.ext.asyncio import create_async_engine
 

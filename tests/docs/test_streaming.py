@@ -1,0 +1,65 @@
+"""The FastAPI guide's lock lasts exactly as long as its streamed response, on a real server."""
+
+import asyncio
+import socket
+import threading
+from collections.abc import AsyncIterator, Iterator
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection, HTTPResponse
+from pathlib import Path
+from typing import Any
+
+import pytest
+import uvicorn
+
+from ..support.sockets import HOST
+from ..support.waiting import until
+from . import manual
+from .running import provide_names, runnable
+
+
+@contextmanager
+def serve(app: Any) -> Iterator[int]:
+    server = uvicorn.Server(uvicorn.Config(app, log_config=None, loop="asyncio", ws="none"))
+    with socket.create_server((HOST, 0)) as listener:
+        thread = threading.Thread(target=server.run, args=([listener],))
+        thread.start()
+        try:
+            yield listener.getsockname()[1]
+        finally:
+            server.should_exit = True
+            thread.join()
+
+
+@contextmanager
+def download(port: int) -> Iterator[HTTPResponse]:
+    with closing(HTTPConnection(HOST, port, timeout=60)) as connection:
+        connection.request("GET", "/users/bob/export")
+        yield connection.getresponse()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ending", ["finish", "fail", "disconnect"])
+def test_the_lock_is_held_until_the_stream_ends(ending: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    may_end = threading.Event()
+
+    async def export_rows(_: str) -> AsyncIterator[str]:
+        while not may_end.is_set():
+            yield "row\n"
+            await asyncio.sleep(0.02)
+        if ending == "fail":
+            raise RuntimeError("the export failed")
+
+    with provide_names(tmp_path, monkeypatch) as names:
+        manual.run(runnable(manual.example("def lock_export").page), names, names["endpoints"])
+        names["export_rows"] = export_rows
+        with serve(names["api"]) as port, names["client"].watch(("export", "bob")) as watch:
+            with download(port) as first:
+                assert first.readline() == b"row\n"
+                with download(port) as second:
+                    assert second.status == 409
+                if ending != "disconnect":
+                    may_end.set()
+                    until(lambda: not names["client"].describe(("export", "bob")), "the lock is free")
+            kinds = (watch.next(timeout=60).kind for _ in range(100))
+            assert next(kind for kind in kinds if kind in ("released", "expired")) == "released"
