@@ -22,6 +22,7 @@ from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.security.keys import make_key, read_client_credentials, read_service_keys
 
 from ..docs.manual import example, page_with
+from ..docs.output import matches
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
@@ -81,6 +82,7 @@ def check_live(service: Service, output: Path, *command: str) -> None:
         until(lambda: f"\n{last} " in output.read_text(), "it prints the last event")
         lines = output.read_text().splitlines()
     assert lines[-2:] == [f"{last - 1} granted jobs/sync", f"{last} released jobs/sync"]
+    assert matches(example("granted jobs/sync").text.strip(), "\n".join(lines[-2:]))
     assert [int(line.split()[0]) for line in lines] == list(range(last - len(lines) + 1, last + 1))
 
 
@@ -156,7 +158,7 @@ def test_the_tables_contain_every_field_kind_and_cause() -> None:
     assert rows == [(str(item), field.name) for item, field in enumerate(dataclasses.fields(Event), start=1)]
     kinds = page.partition("## Kinds")[2].partition("\n## ")[0]
     documented = re.findall(r"`(\w+)`", kinds)
-    codes = {value for name, value in vars(causes).items() if name.isupper()}
+    codes = {value for name, value in vars(causes).items() if name.isupper() and isinstance(value, str)}
     assert {*documented} == {*KINDS} | codes - {causes.TAKEN_OVER}, "nobody is taken over without keeping it"
     assert f"{limits.EVENTS_RETAINED:,} events" in page
     assert f"{limits.EVENT_ARCHIVE_BYTES_MAX >> 20} MiB" in page
