@@ -23,6 +23,12 @@ RECOMMENDED = (
     "lessor.adapters.sqlalchemy.lock_transaction",
     "lessor.recipes.singleton",
     "lessor.units",
+    "lessor.rate_limit",
+    "lessor.aio.rate_limit",
+    "lessor.once",
+    "lessor.aio.once",
+    "lessor.lock_any",
+    "lessor.aio.lock_any",
     "lessor.configure",
     "lessor.default_client",
     "lessor.aio.default_client",
@@ -33,6 +39,17 @@ CLIENT_TOPICS = {
     "registers and queries": re.compile(r"register|transact|about|describe|leases|events|revision|validate|wait|watch"),
 }
 """The client's methods that have their own pages. Each goes to the first topic that matches its name."""
+
+ALIASES = (
+    "lessor.client.resources.ResourceSpec",
+    "lessor.client.resources.Name",
+    "lessor.client.durations.Duration",
+    "lessor.client.sync.lease.OnLost",
+    "lessor.client.aio.lease.OnLost",
+    "lessor.client.shared.notify.LossAction",
+    "lessor.client.shared.credentials.KeyFile",
+)
+"""The type aliases in public signatures. They need an entry, so that the signatures can link to it."""
 
 MODULES = {
     "lessor.recipes": "Recipes",
@@ -54,6 +71,7 @@ def api_pages() -> dict[str, str]:
         "Errors": errors,
         "Transactions and events": [f"lessor.{name}" for name in ("Transaction", "Watch", "Event", "Events", "Missed")],
         "Values and results": public_names("lessor"),
+        "Argument types": list(ALIASES),
         **client_topics("lessor.aio", "asyncio "),
         "asyncio values": public_names("lessor.aio"),
         **{title: public_names(module) for module, title in MODULES.items()},

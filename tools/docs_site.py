@@ -16,6 +16,8 @@ from mkdocs.config.defaults import MkDocsConfig
 from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 
+import lessor
+
 ROOT = Path(__file__).resolve().parents[1]
 ROOT_PAGES = {
     "README.md": "overview.md",
@@ -31,6 +33,11 @@ PUBLIC_NAME = re.compile(r"`(lessor(?:\.\w+)*)`")
 CODE_OR_LINK = re.compile(
     r"^ *```.*?^ *```$|(?P<label>!?\[[^\]]*\])\((?P<path>[^):#\s]+)(?P<anchor>#[^)\s]*)?\)", re.DOTALL | re.MULTILINE
 )
+REFERENCE_LINK = re.compile(rf"\[{PUBLIC_NAME.pattern}\]\((?:\.\./|docs/)?api\.md\)")
+NAME_IN_DOCSTRING = re.compile(r"(?<![\[`])`((?:lessor(?=\.)|[A-Z]\w+)(?:\.\w+)*)`")
+OUTPUT_FENCE = re.compile(r"^```output$", re.MULTILINE)
+INLINE_CODE = re.compile(r"<code>[^<\n]*</code>")
+OPTION = re.compile(r"(?<=[\s>])--?[A-Za-z][\w-]*")
 DOCTEST = re.compile(r"^>>> .*(?:\n.+)*", re.MULTILINE)
 
 
@@ -40,6 +47,27 @@ class FenceDoctests(griffe.Extension):
     def on_instance(self, *, obj: griffe.Object, **_: object) -> None:
         if obj.docstring:
             obj.docstring.value = DOCTEST.sub(r"```pycon\n\g<0>\n```", obj.docstring.value)
+
+
+class LinkNames(griffe.Extension):
+    """Turns the public names in docstrings, such as `Client.acquire`, into links."""
+
+    def on_instance(self, *, obj: griffe.Object, **_: object) -> None:
+        if obj.docstring:
+            prose, prompt, examples = obj.docstring.value.partition(">>> ")
+            obj.docstring.value = NAME_IN_DOCSTRING.sub(lambda name: link_name(name, obj), prose) + prompt + examples
+
+
+def link_name(match: re.Match[str], source: griffe.Object) -> str:
+    """Link to a name, or from asyncio code to its asyncio version. A name that has no entry stays plain text."""
+    name, head = match[1], match[1].partition(".")[0]
+    if "aio" in source.path.split(".") and head in lessor.aio.__all__:
+        name = f"lessor.aio.{name}"
+    elif head in lessor.__all__:
+        name = f"lessor.{name}"
+    elif head != "lessor":
+        return match[0]
+    return f'<autoref identifier="{name}" optional>{match[0]}</autoref>'
 
 
 @cache
@@ -80,14 +108,20 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
         page.meta["hide"] = ["navigation", "toc"]
     if name == "api.md":
         markdown = PUBLIC_NAME.sub(r"[`\1`][\1]", markdown)
+    markdown = REFERENCE_LINK.sub(r"[`\1`][\1]", markdown)
+    markdown = OUTPUT_FENCE.sub("```{.text .output .no-copy}", markdown)
     markdown = CODE_OR_LINK.sub(lambda match: adapt_link(match, name), markdown)
     return markdown + docs_reference.root_help() if name == "cli.md" else markdown
 
 
 def on_page_content(html: str, page: Page, **_: object) -> str:
+    """Mark the options, so that the style sheet can keep them from wrapping after a dash."""
+    html = INLINE_CODE.sub(lambda code: OPTION.sub(r'<span class="option">\g<0></span>', code[0]), html)
+    return lay_out_home_page(html) if page.is_homepage else html
+
+
+def lay_out_home_page(html: str) -> str:
     """Lay out the home page as an introduction, followed by one card for each section."""
-    if not page.is_homepage:
-        return html
     introduction, *sections = re.split(r"(?=<h2)", html)
     cards = "".join(f"<section>{section}</section>" for section in sections)
     return f'<div class="hero">{introduction}</div><div class="cards">{cards}</div>'
