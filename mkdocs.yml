@@ -46,7 +46,7 @@ plugins:
           paths: [src]
           options:
             docstring_section_style: list
-            extensions: ["tools/docs_site.py:FenceDoctests"]
+            extensions: ["tools/docs_site.py"]
             inherited_members: true
             line_length: 80
             filters: ["!^_"]
@@ -112,6 +112,7 @@ nav:
           - operations/members.md
           - operations/backup.md
           - operations/upgrade.md
+          - operations/local.md
       - Advanced:
           - operations/namespaces.md
           - operations/storage.md
