@@ -11,6 +11,7 @@ from lessor.cli.app import build_parser
 from lessor.cli.parser import split_command
 
 from ..docs.manual import example, examples
+from ..support.one_server import commands_of, typed
 from ..support.parsers import commands
 from .commands import Run
 
@@ -27,7 +28,7 @@ def split_arguments(line: str) -> list[str]:
 
 def documented_commands() -> Iterator[tuple[str, str]]:
     for block in examples():
-        yield from ((block.page, line) for line in block.text.splitlines() if COMMAND.match(line))
+        yield from ((block.page, line) for line in commands_of(block).splitlines() if COMMAND.match(line))
 
 
 def help_examples() -> Iterator[tuple[str, str]]:
@@ -52,8 +53,12 @@ def test_every_documented_command_line_is_valid(source: str, line: str, monkeypa
 
 
 def test_the_documented_namespace_and_semaphore_commands_work(service: str, run: Run) -> None:
-    for snippet in ("lessor namespace create reports", "lessor semaphore create workers"):
-        for line in example(snippet).text.splitlines():
+    for snippet in (
+        "lessor namespace create reports",
+        "lessor namespace alter reports",
+        "lessor semaphore create workers",
+    ):
+        for line in typed(snippet).splitlines():
             args, rest = split_command(split_arguments(line))
             result = run(*args, "--endpoints", service, *(["--", *rest] if rest else []))
             assert result.code == 0, (line, result)

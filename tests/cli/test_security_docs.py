@@ -16,6 +16,7 @@ from lessor.client.ops.status import query_status
 from lessor.transport.security.keys import read_client_credentials, read_private
 
 from ..docs.manual import example
+from ..support.one_server import commands_of, typed
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
 from .commands import finish, lessor_process, read_until
@@ -31,7 +32,7 @@ scp() { local to=${!#}; cp "${@:1:$#-1}" "$HOSTS/${to/:/}"; }
 
 def steps(*snippets: str) -> list[str]:
     """Return the commands of the section that has an example with these snippets."""
-    return [block.text for block in example(*snippets).section()]
+    return [commands_of(block) for block in example(*snippets).section()]
 
 
 def setup_steps() -> tuple[str, str, str]:
@@ -158,10 +159,10 @@ def test_a_node_is_replaced_and_a_backup_is_restored_as_documented(deployment: D
     with deployment.connect() as client:
         assert client.validate(lease.token)
 
-    deployment.run_block(example("lessor backup monday.lessor").text)
+    deployment.run_block(typed("lessor backup monday.lessor"))
     deployment.kill(1)  # leaves its write-ahead logs behind
     deployment.destroy(2)
-    for block in steps("lessor restore monday.lessor"):
+    for block in steps("lessor restore monday.lessor", "--into ./new"):
         deployment.run_block(block)
     assert [path.stat().st_mode & 0o777 for path in deployment.root.glob("h?/var/lib/lessor")] == [0o700] * 3
     deployment.restart(serve)

@@ -1,4 +1,4 @@
-"""An application starts on a local directory, survives a kill, and moves to three nodes as docs/local.md says."""
+"""An application starts on a local directory, survives a kill, and moves to three nodes (docs/operations/local.md)."""
 
 import os
 import signal

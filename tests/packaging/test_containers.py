@@ -47,7 +47,7 @@ def test_one_server_grows_to_three_and_rotates_its_secret_under_load(hosts: Dock
 
     hosts.type("h1", "export LESSOR_SECRET=$(openssl rand -hex 32)")
     hosts.type("h1", typed("docker run --detach --name lessor") + typed("docker exec lessor lessor init"))
-    assert "I hold the lock" in hosts.type("h4", example("LESSOR_ENDPOINTS=lessor://h1/shop", "lessor lock hello").text)
+    assert "I hold the lock" in hosts.type("h4", typed("LESSOR_ENDPOINTS=lessor://h1/shop", "lessor lock hello"))
     assert "I hold the lock" in hosts.type("h4", issue)
     assert "accepts only clients with a key" in hosts.type("h4", "LESSOR_SECRET= lessor ls || true")
     first = token(hosts)
@@ -77,12 +77,12 @@ def test_three_servers_survive_a_lost_host_and_a_restore(hosts: DockerHosts) -> 
     assert "replaced node 2" in hosts.type("h4", START.replace("1 2 3", "2") + "lessor member replace 2")
     tokens.append(token(hosts))
 
-    hosts.type("h4", example("lessor backup monday.lessor").text)
+    hosts.type("h4", typed("lessor backup monday.lessor"))
     hosts.type("h4", example("lessor keys issue shop", ">shop.key").text)
     for host in SERVERS:
         hosts.run(host, "docker stop lessor")
     erase(hosts, "h3")
-    restore = example("lessor restore monday.lessor").text.replace("--longest-lease 5m", "--longest-lease 1s")
+    restore = typed("lessor restore monday.lessor", "--into ./new").replace("--longest-lease 5m", "--longest-lease 1s")
     hosts.type("h4", restore + example("tar -cf - -C new/node$n").text + START)
     tokens.append(token(hosts))
     assert "rejected the key of 'shop'" in hosts.type("h4", "LESSOR_KEY=shop.key lessor ls || true")

@@ -9,6 +9,7 @@ from lessor.transport.ports import expand_wildcard
 
 from ..docs.manual import example
 from ..support.hosts import SystemdHosts, missing_for_systemd
+from ..support.one_server import typed
 from ..support.waiting import until
 
 pytestmark = [pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(600)]
@@ -38,8 +39,8 @@ def test_install_bootstrap_reboot_replace_upgrade_and_restore(hosts: SystemdHost
     restart = example(">/etc/lessor/secret").text
     upgrade = example("systemctl stop lessor && /opt/lessor/bin/pip").text
     replace = "".join(block.text for block in example("/var/lib/lessor.lost").section())
-    back_up = example("lessor backup monday.lessor").text
-    restore = example("lessor restore monday.lessor").text
+    back_up = typed("lessor backup monday.lessor")
+    restore = typed("lessor restore monday.lessor", "--into ./new")
     copy = example("/var/lib/lessor.old").text
     tokens = []
 

@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from ..docs.manual import example, page_with
+from ..docs.manual import Example, example, page_with
 from .project import ROOT
 
 CLIENTS = shlex.quote((ROOT / "tests/packaging/every_client.py").read_text(encoding="utf-8"))
@@ -18,8 +18,12 @@ ALL_CLIENTS = ["secret", "key", "web"]
 
 
 def typed(*snippets: str) -> str:
+    """Return the commands of the first example that contains the snippets."""
+    return commands_of(example(*snippets))
+
+
+def commands_of(block: Example) -> str:
     """Return the commands of an example, without the prompts and the output of a `console` block."""
-    block = example(*snippets)
     if block.language != "console":
         return block.text
     return "".join(line[2:] for line in block.text.splitlines(keepends=True) if line.startswith("$ "))
@@ -113,7 +117,7 @@ def follow_every_procedure(server: Deployment) -> None:
         server.type(typed(server.backup))
         server.lose_volume()
         assert "lessor init" in server.type(f"{server.lessor} doctor 2>&1 || true")
-        prepare = typed("--into ./one", "unpack=").replace("--longest-lease 5m", "--longest-lease 1s")
+        prepare = typed("--into ./one").replace("--longest-lease 5m", "--longest-lease 1s") + typed("unpack=")
         server.put_back(prepare)
         check(is_new_cluster=True)  # the key is from the backup, so the server has read the restored volume
 

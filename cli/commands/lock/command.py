@@ -24,6 +24,9 @@ The lease is renewed while the command runs. If it is lost or cannot be renewed,
 code is 122: the command and all its descendants receive SIGTERM, then SIGKILL when the lease ends. --grace sets the
 time between the two signals.
 
+The lease is renewed every third of --ttl. The command is therefore only sure to survive an outage that is shorter than
+two thirds of --ttl, minus --grace.
+
 The command runs with these environment variables:
   LESSOR_LOCK_TOKEN       the fencing token, which is greater than that of any previous holder. Pass it to the resource
                           being written to, so that the resource can reject late writes from previous holders
