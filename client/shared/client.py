@@ -5,7 +5,7 @@ import socket
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import fields
 from functools import lru_cache
-from random import random
+from random import Random
 from typing import Any, Final, Self, TypedDict
 
 from ...core import limits
@@ -138,7 +138,7 @@ class ClientConfig:
             self.endpoints,
             session_timeout_ms=self._session_timeout_ms,
             generate_key=_generate_key,
-            random=random,
+            random=Random(os.urandom(16)).random,  # noqa: S311 - jitter; the application may seed the global one
             description=add_label(self._description, self.holder, socket.gethostname()),
             namespace=self.namespace,
             ticket=ticket,

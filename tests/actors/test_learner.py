@@ -2,6 +2,7 @@
 
 import threading
 from pathlib import Path
+from random import Random
 from types import SimpleNamespace
 from typing import Any
 
@@ -32,7 +33,7 @@ def test_a_warning_of_the_core_is_counted_once() -> None:
     )
     shell.links = SimpleNamespace(counters=SimpleNamespace(warn=lambda *args: warnings.append(args)), context=None)
     shell.inbox, shell._publish_state = SimpleNamespace(), lambda: None
-    shell._download_progress = (0, 0)
+    shell._download_progress, shell.rng = (0, 0), Random(0)
     shell.on_receive(Batch([]))
     shell.on_receive(Batch([]))
     assert warnings == [("snapshots_refused", "a snapshot is too large")]

@@ -46,7 +46,7 @@ def test_the_lock_is_held_until_the_stream_ends(ending: str, tmp_path: Path, mon
     async def export_rows(_: str) -> AsyncIterator[str]:
         while not may_end.is_set():
             yield "row\n"
-            await asyncio.sleep(0.02)
+            await asyncio.to_thread(may_end.wait, 0.02)
         if ending == "fail":
             raise RuntimeError("the export failed")
 

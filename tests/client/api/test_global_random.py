@@ -1,0 +1,13 @@
+"""An application that seeds `random` gets the same sequence with lessor as without."""
+
+import random
+
+import lessor
+
+
+def test_neither_a_client_nor_a_running_node_draws_from_the_global_generator():
+    with lessor.embedded() as node:
+        before = random.getstate()
+        with lessor.connect(node.endpoints, request_timeout=60) as client, client.lock("x", ttl=600):
+            pass
+        assert random.getstate() == before
