@@ -32,6 +32,11 @@ def speed_up(text: str, factor: int) -> str:
     return text.replace('minute="*"', f'second="*/{60 // factor}"')
 
 
+def _shorten_ttl(text: str) -> str:
+    """Tests wait for leases to expire, so give them five seconds."""
+    return re.sub(r"(\bttl=|--ttl, )\d+", r"\g<1>5", text)
+
+
 class Note(NamedTuple):
     """A record logged by the stub application when work starts or ends, with its token and process ID."""
 
@@ -70,7 +75,7 @@ class Recipe:
                 self._environment = variables | self._environment
                 self.commands += [line for line in block.text.splitlines() if not line.startswith("export ")]
             elif block.file_name:
-                self.write(block.file_name, speed_up(block.text, 6) if in_cookbook else block.text)
+                self.write(block.file_name, speed_up(block.text, 6) if in_cookbook else _shorten_ttl(block.text))
         self.write("shop/__init__.py", "from .orders import follow_orders, import_orders\n")
         self.write("shop/orders.py", STUB_APP.read_text(encoding="utf-8"))
 
