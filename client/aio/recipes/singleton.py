@@ -228,10 +228,9 @@ class _Job:
 def _plan(name: Name, min_hold: Duration, every: Duration | None) -> tuple[int, Period | None]:
     """Return the minimum hold in milliseconds and the current period, or raise BadRequest for an invalid argument."""
     check_path(subpath(name))
-    cooldown = cooldown_path(name)  # also rejects an empty path, which would lock the whole namespace
+    check_path(cooldown_path(name))  # also rejects an empty path, which would lock the whole namespace
     if min_hold_ms := to_milliseconds(min_hold, "min_hold", 0, limits.MARK_MS_MAX):
         to_milliseconds(min_hold, "a nonzero min_hold", limits.TTL_MS_MIN, limits.MARK_MS_MAX)
-        check_path(cooldown)
     if every is None:
         return min_hold_ms, None
     period = find_period(to_milliseconds(every, "every", PERIOD_MS_MIN, PERIOD_MS_MAX), read_wall_ms())

@@ -200,6 +200,31 @@ def test_a_full_pool_serves_its_waiters_in_order_without_a_herd(node, client, se
     assert len(sent) < 30 * 7  # a herd would make 30 * 15 claims
 
 
+def use_any(client, names):
+    with client.lock_any(names, timeout=60) as lease:
+        return lease.path
+
+
+def test_the_first_waiter_of_a_pool_does_not_deadlock_with_a_lock_on_its_parent(client):
+    with ThreadPoolExecutor(2) as pool:
+        with client.lock(NAMES[0]):
+            waiter = pool.submit(use_any, client, NAMES[:1])
+            until(lambda: client.describe(Pool(NAMES[:1]).queue), "it has its turn")
+            parent = pool.submit(lambda: client.acquire("gpu", timeout=60).release())
+            until(lambda: any(view.waiting for view in client.describe("gpu")), "the lock on the parent waits")
+        assert parent.result()
+        assert waiter.result() == ("gpu", "0")
+
+
+def test_a_waiter_whose_turn_fills_the_quota_still_gets_a_name(client, sent):
+    client.create_namespace(client.namespace, claims_max=2)
+    with ThreadPoolExecutor(1) as pool:
+        with client.lock("x"):
+            waiter = pool.submit(use_any, client, ["x"])
+            until(lambda: sum(getattr(claim, "any_of", False) for claim in list(sent)) > 2, "it has met the quota")
+        assert waiter.result() == ("x",)
+
+
 def test_a_wait_for_a_pool_can_be_cancelled_and_leaves_its_queue(client):
     lock, queue = client.lock_any(["x"], timeout=60), Pool(["x"]).queue
     with client.lock("x"), ThreadPoolExecutor(2) as pool:

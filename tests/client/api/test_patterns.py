@@ -84,7 +84,7 @@ def test_the_default_client_shares_the_session_and_cannot_close_it(client):
 
 @pytest.mark.parametrize("kind", mostly_slow([name for name in dir(lessor.Client) if "lock" in name.split("_")]))
 def test_locks_of_the_default_client_follow_later_settings(kind):
-    lock = getattr(lessor.default_client(), kind)(["x"] if kind == "lock_all" else "x")
+    lock = getattr(lessor.default_client(), kind)(["x"] if kind in ("lock_all", "lock_any") else "x")
     lessor.configure(namespace=kind)
     with lock as lease:
         assert lease.namespace == lessor.default_client().namespace == kind
