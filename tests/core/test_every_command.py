@@ -40,6 +40,7 @@ def test_no_command_raises_in_a_long_run(version: int, *, has_keys: bool) -> Non
 @pytest.mark.parametrize("runs", [pytest.param(2, marks=pytest.mark.slow), pytest.param(12, marks=pytest.mark.deep)])
 def test_marks_keep_their_promises(runs: int) -> None:
     missing = {("cancelled", causes.MARKED), ("cancelled", causes.ALREADY_MARKED), ("extended", "")}
+    missing |= {("marked", ""), ("marks_cleared", "")}
     missing |= {("unmarked", cause) for cause in (causes.ELAPSED, causes.BROKEN, causes.RELEASED)}
     for run in range(EXTRA_RUNS_MAX):
         if run < runs or missing:

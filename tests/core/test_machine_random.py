@@ -17,7 +17,7 @@ from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, ListKeys, Revoke
-from lessor.core.wire.commands import Operation
+from lessor.core.wire.commands import ClearMarks, ListMarks, Operation
 from lessor.core.wire.events import KINDS
 from lessor.core.wire.results import FAILURE_MESSAGES, NOT_ALLOWED
 
@@ -113,10 +113,10 @@ def test_restored_nodes_agree_on_postponed_work(monkeypatch: pytest.MonkeyPatch,
 
 
 def check_coverage(counts: Counter[str], version: int) -> None:
-    # the model covers neither access control nor membership: see test_access.py and test_members.py
-    operations = [
-        f"requested {cls.__name__}" for cls in typing.get_args(Operation) if cls not in (Allow, Revoke, ListKeys)
-    ]
+    # Access control, membership and marks are not in this model: see test_access.py, test_members.py and
+    # test_every_command.py.
+    elsewhere = Allow, Revoke, ListKeys, ClearMarks, ListMarks
+    operations = [f"requested {cls.__name__}" for cls in typing.get_args(Operation) if cls not in elsewhere]
     responses = (
         "Denied",
         "DeadlockDetected",
@@ -127,7 +127,7 @@ def check_coverage(counts: Counter[str], version: int) -> None:
         "Register",
     )
     failures = [f"Failed {code}" for code in FAILURE_MESSAGES if code != NOT_ALLOWED]
-    kinds = [kind for kind in KINDS if not kind.startswith(("key_", "members_"))]
+    kinds = [kind for kind in KINDS if not kind.startswith(("key_", "members_", "mark", "unmarked"))]
     expected = [*kinds, *failures, *operations, *responses, "notice", "straggler", "deep queue position"]
     too_new = (
         (

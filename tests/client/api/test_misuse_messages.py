@@ -4,7 +4,6 @@ import re
 from contextlib import nullcontext
 
 import celery
-import huey
 import pytest
 
 import lessor
@@ -22,6 +21,8 @@ def job():
 @pytest.mark.parametrize("name", mostly_slow(["x", lambda: "x"]))
 @pytest.mark.parametrize("decorator", mostly_slow([lessor.lock, lessor.recipes.singleton, locked_transaction]))
 def test_decorators_in_the_wrong_order(decorator, name):
+    import huey  # it imports psycopg, which the simulation of macOS cannot load
+
     with pytest.warns(RuntimeWarning, match="without the lock"):
         decorator(name)(celery.Celery(set_as_current=False).task(job, shared=False))
     with pytest.warns(RuntimeWarning, match="without the lock"):
