@@ -285,6 +285,7 @@ class Kubernetes:
             f"--config={home}/kubelet.json",
             "--kubeconfig=/run/access",
             f"--root-dir={home}/kubelet",
+            f"--cert-dir={home}/certificates",  # by default, all kubelets would write the same key file
             f"--hostname-override={node}",
             f"--node-ip={GATEWAY}",
         )
