@@ -65,6 +65,19 @@ def test_a_duplicate_goes_back_to_the_queue_and_runs_later(recipe: Callable[[str
     site.wait_for_start(2)
 
 
+def test_a_task_that_is_redelivered_while_its_dead_worker_has_the_lock_runs(recipe: Callable[[str], Recipe]) -> None:
+    site = recipe("tasks.py")
+    site.write("jobs.py", speed_up(example("# jobs.py\n").text, 6))
+    redelivery = "task_acks_late = task_reject_on_worker_lost = True\nworker_lost_wait = 1\n"
+    site.write("celeryconfig.py", SETTINGS + 'imports = ["jobs"]\n' + redelivery)
+    (site.folder / "broker").mkdir()
+    site.commands.append("""celery -A tasks call jobs.refresh --args '["north"]'""")
+    site.start(WORKER)
+    site.start(site.commands[-1])
+    os.kill(site.wait_for_start(1).pid, signal.SIGKILL)
+    site.wait_for_start(2)
+
+
 def test_one_of_several_schedulers_runs_at_a_time(recipe: Callable[[str], Recipe]) -> None:
     site = recipe("tasks.py")
     schedule = {"day": {"task": "tasks.import_day", "args": ["2027-01-31"], "schedule": 0.1}}
