@@ -1,12 +1,11 @@
 """A pool of interchangeable names, and the order in which a caller tries them. There is no I/O here."""
 
 import math
-import os
 import random
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
-from itertools import islice
+from itertools import islice, takewhile
 from typing import Final
 
 from ...core import limits
@@ -38,7 +37,8 @@ class Pool:
         self.resources = tuple([Resource(path) for path in self.paths])
         self.members = frozenset(self.paths)
         self.ancestors = frozenset([path[:depth] for path in self.paths for depth in range(len(path))])
-        self.parent: Path = tuple(os.path.commonprefix([path[:-1] for path in self.paths]))  # noqa: RUF071 - by segment
+        levels = map(set, zip(*[path[:-1] for path in self.paths], strict=False))
+        self.parent = self.paths[0][: len(list(takewhile(lambda segments: len(segments) == 1, levels)))]
         self.queue = make_pool_queue(self.parent, self.paths)
         longest = max([len("".join(path).encode()) for path in self.paths])
         self.batch_max = min(limits.RESOURCES_PER_CLAIM_MAX, limits.CLAIM_PATHS_BYTES_MAX // max(1, longest))

@@ -283,3 +283,11 @@ def test_a_remembered_pool_does_not_let_an_equal_but_invalid_one_pass():
     parse_pool([("gpu", 1)])
     with pytest.raises(BadRequest):
         parse_pool([("gpu", 1.0)])
+
+
+@pytest.mark.parametrize(
+    ("names", "parent"),
+    [(["a"], ""), (["abc"], "ab"), (["axc", "ayc"], "a"), (["axc", "bxc"], ""), (["ab", "abc"], "a")],
+)
+def test_the_parent_of_a_pool_is_above_all_its_names(names, parent):
+    assert Pool(map(tuple, names)).parent == tuple(parent)
