@@ -165,6 +165,7 @@ def test_a_damaged_file_frees_no_lock(spawn, survives, directory, tmp_path, dama
         shutil.move(shutil.copy2(path, tmp_path), path)
     else:
         shutil.rmtree(directory.sessions)
+        until(directory.sessions.exists, "the node recreates the folder, so that the witness can have a file")
     assert survives()
 
 
