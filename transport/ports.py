@@ -57,7 +57,7 @@ class ReservedPorts:
         candidates = [base for base in all_bases if base + step <= low or base > high] or list(all_bases)
         # Pick at random, so that concurrent processes rarely try the same ports.
         while candidates and len(self.bases) < count:
-            index = random.randrange(len(candidates))  # noqa: S311 - not security-sensitive
+            index = random.SystemRandom().randrange(len(candidates))
             base, candidates[index] = candidates[index], candidates[-1]
             candidates.pop()
             # Reserve before probing: the previous owner releases its reservation only after it has bound the ports.

@@ -12,6 +12,7 @@ from ...core.text import format_shell_name
 from ...core.wire.commands import ClearMarks
 from ...core.wire.results import MarkInfo
 from .. import exit_codes
+from ..markers import explain_min_hold
 from ..names import get_path
 from ..output import confirm, pluralize, print_error, print_json, printable
 from ..polling import Progress
@@ -47,8 +48,12 @@ def clear_all(client: Client, options: argparse.Namespace) -> int:
     except Unavailable as error:
         error.indefinite = False  # only reads have been sent so far
         raise
+    if hint := explain_min_hold(client, path, options):  # its marker is beside the name, so this would not clear it
+        print_error("break", hint)
     if not total:
         print_error("break", f"there are no marks {scope}{'' if options.below else '; --below includes longer paths'}")
+        if len(path) == 1 and "/" in path[0]:
+            print_error("break", "if the slashes separate the segments of a path, add --path")
         return exit_codes.FAILED
     prompt = f"This clears {pluralize(total, 'mark')} {scope}.\n{CONSEQUENCE} Continue?"
     if not confirm("break", prompt, yes=options.yes):

@@ -6,7 +6,6 @@ Labels such as P15 refer to docs/guarantees.md.
 from .. import limits
 from ..wire import causes
 from ..wire.commands import Claim, ClearMarks
-from ..wire.resources import COUNT
 from ..wire.results import GONE, TOO_MANY, ClaimStatus, Purged, Result, Throttled
 from .claims import Claims, deny_for_mark
 from .context import Context, failed
@@ -32,9 +31,8 @@ class Marking:
         """Handle a claim that asks for a mark. Every limit is checked now, before any work runs (P15)."""
         if operation.once and (mark := self._marks.find_blocker(operation.namespace, operation.resources)):
             return ClaimStatus(0, GONE, mark.token, mark.ends_at_ms, 0, cause=causes.ALREADY_MARKED)
-        is_permit = operation.resources[0].mode == COUNT
-        if is_permit and not operation.wait_ms and (throttled := self._throttle(operation)):
-            return throttled  # it adds nothing, so it gets the same answer at a full quota
+        if self._claims.is_throttled(operation):
+            return self._throttle(operation)
         if len(self._marks) + len(operation.resources) > limits.MARKS_MAX:
             return failed(TOO_MANY, "marks", limits.MARKS_MAX)
         if operation.once:
@@ -57,7 +55,7 @@ class Marking:
             owner=self._context.owner,
             mark_ms=operation.mark_ms,
         )
-        if not is_permit:
+        if not claim.wants_permit:
             return self._check_names(claim) or self._set(claim)
         if self._claims.can_have_permit(claim, claim.claim):
             return self._set(claim)
@@ -78,9 +76,7 @@ class Marking:
         first, *_ = [self._marks.add(claim, resource) for resource in claim.resources]
         return ClaimStatus(claim.claim, GONE, first.token, first.ends_at_ms, 0, cause=causes.MARKED)
 
-    def _throttle(self, claim: Claim) -> Throttled | None:
-        if self._claims.can_have_permit(claim, self._context.header.last_claim + 1):
-            return None
+    def _throttle(self, claim: Claim) -> Throttled:
         (resource,), now_ms = claim.resources, self._context.clock_ms
         ready_ms = self._marks.window(claim.namespace, resource.path).estimate_ready_ms(resource, claim.mark_ms, now_ms)
         wait_ms = max(ready_ms, self._tombstones.all_blocked_until_ms) - now_ms

@@ -90,6 +90,8 @@ class SpaceChecker:
         match operation:
             case Claim(namespace, resources, once=True) if self._claims.marks.find_blocker(namespace, resources):
                 return 0  # a duplicate is recognized even at a full quota
+            case Claim() if operation.mark_ms and self._claims.is_throttled(operation):
+                return 0
             case Claim(namespace, resources, holder, data):
                 records = [(resource,) for resource in resources] if operation.mark_ms else [resources]
                 return sum(

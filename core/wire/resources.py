@@ -21,7 +21,7 @@ POOL_QUEUE_DIGITS: Final = 16
 """The waiters of `lock_any` queue for a name whose last segment is this prefix and a hash of the pool."""
 
 MARKER_SUFFIX: Final = ".started"
-"""Appended to a job's name, this names its marker: the lease that records when the job last started."""
+"""Appended to a job's name, this names its marker: the mark or lease that records when the job last started."""
 
 MARKER_DATA_PREFIX: Final = b"started_ms="
 """How the data of a marker begins. It goes on with the time of the start."""

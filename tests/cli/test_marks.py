@@ -4,6 +4,7 @@ import logging
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -155,6 +156,19 @@ def test_a_command_that_max_hold_stops_has_lost_its_lease(service: str, client: 
     times = ("--ttl", "600", "--max-hold", "200", "--grace", "199.9")
     assert run_process("lock", "job", "--endpoints", service, *times, "--", "sleep", "60").code == exit_codes.LEASE_LOST
     assert until(lambda: client.about("job").lapse, "the loss is recorded").cause == "held_too_long"
+
+
+@pytest.mark.parametrize(("timeout", "code"), [("0", 121), ("10m", 0)])
+def test_every_outwaits_an_outage_only_with_a_timeout(cli: Run, monkeypatch, timeout, code) -> None:
+    monkeypatch.setattr(lessor.Client, "describe", Mock(side_effect=lessor.Unavailable("down", indefinite=False)))
+    assert cli("lock", "report", "--every", "365d", "--ttl", "600", "--timeout", timeout, "--", "true").code == code
+
+
+def test_clearing_marks_says_what_it_has_missed(client: lessor.Client, cli: Run) -> None:
+    client.singleton("job", every="365d", min_hold="1h")(lambda: None)()
+    clear = ("--marks", "--below", "--reason", "rerun", "--yes")
+    assert "job.started" in cli("break", "job", *clear).err
+    assert "--path" in cli("break", "api/1", *clear).err
 
 
 def test_every_starts_one_run_in_each_period(client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch) -> None:

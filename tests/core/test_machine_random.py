@@ -8,6 +8,7 @@ import os
 import typing
 from collections import Counter
 from functools import partial
+from itertools import product
 from random import Random
 from typing import Final
 
@@ -17,13 +18,14 @@ from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, ListKeys, Revoke
-from lessor.core.wire.commands import ClearMarks, ListMarks, Operation
+from lessor.core.wire.commands import Operation
 from lessor.core.wire.events import KINDS
 from lessor.core.wire.results import FAILURE_MESSAGES, NOT_ALLOWED
 
 from ..support.backlogs import drain, set_budget
 from ..support.history_checks import Run, find_failure, format_entry, run_with_model, run_with_restored_nodes, shrink
 from ..support.history_generator import HistoryGenerator
+from ..support.lease_model_marks import MarkHistoryGenerator
 from ..support.leases import StateDriver
 
 HISTORIES = int(os.environ.get("LESSOR_HISTORIES", "300"))
@@ -83,8 +85,9 @@ def test_a_restored_node_decides_like_the_others_at_every_limit(
 def test_random_histories_match_the_model(run: Run, version: int) -> None:  # P1, P3, P4, P5, P6, P7
     counts: Counter[str] = Counter()
     histories = HISTORIES if run is run_with_model else HISTORIES // 5  # restoring before every entry is slow
-    for seed in range(histories) if ONLY is None else [int(ONLY)]:
-        generator = HistoryGenerator(seed, version, unblocks=True)
+    generators = [HistoryGenerator, MarkHistoryGenerator] if version >= versions.MARKS else [HistoryGenerator]
+    for seed, cls in product(range(histories) if ONLY is None else [int(ONLY)], generators):
+        generator = cls(seed, version, unblocks=True)
         try:
             run(generator.generate(60), StateMachine, counts)  # type: ignore[call-arg]
         except Exception as error:  # noqa: BLE001 - report any exception with the command that reproduces it
@@ -113,10 +116,10 @@ def test_restored_nodes_agree_on_postponed_work(monkeypatch: pytest.MonkeyPatch,
 
 
 def check_coverage(counts: Counter[str], version: int) -> None:
-    # Access control, membership and marks are not in this model: see test_access.py, test_members.py and
-    # test_every_command.py.
-    elsewhere = Allow, Revoke, ListKeys, ClearMarks, ListMarks
-    operations = [f"requested {cls.__name__}" for cls in typing.get_args(Operation) if cls not in elsewhere]
+    # the model covers neither access control nor membership: see test_access.py and test_members.py
+    operations = [
+        f"requested {cls.__name__}" for cls in typing.get_args(Operation) if cls not in (Allow, Revoke, ListKeys)
+    ]
     responses = (
         "Denied",
         "DeadlockDetected",
@@ -127,7 +130,7 @@ def check_coverage(counts: Counter[str], version: int) -> None:
         "Register",
     )
     failures = [f"Failed {code}" for code in FAILURE_MESSAGES if code != NOT_ALLOWED]
-    kinds = [kind for kind in KINDS if not kind.startswith(("key_", "members_", "mark", "unmarked"))]
+    kinds = [kind for kind in KINDS if not kind.startswith(("key_", "members_"))]
     expected = [*kinds, *failures, *operations, *responses, "notice", "straggler", "deep queue position"]
     too_new = (
         (
@@ -138,6 +141,11 @@ def check_coverage(counts: Counter[str], version: int) -> None:
             "requested Unblock",
             "unblocked",
             "requested ListTombstones",
+            "requested ClearMarks",
+            "requested ListMarks",
+            "marked",
+            "unmarked",
+            "marks_cleared",
         )
         if version == versions.FIRST
         else ()

@@ -123,6 +123,12 @@ def test_a_full_window_throttles_even_at_a_full_quota(service):
     assert service.run(permit("a", limit=1)) == Throttled(1_000)
 
 
+def test_a_full_window_throttles_even_in_a_full_state(service, monkeypatch):
+    service.run(permit("a", limit=1))
+    monkeypatch.setattr(limits, "STATE_BYTES_MAX", 1)
+    assert service.run(permit("a", limit=1)) == Throttled(1_000)
+
+
 def test_a_pin_keeps_a_mark(service):
     service.run(c.Pin("default", ("a",), "operator"))
     service.run(mark("a", keep_ms=100))

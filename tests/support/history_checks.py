@@ -43,6 +43,7 @@ from lessor.core.wire.traits import INSPECTIONS
 from .backlogs import has_backlog
 from .lease_model import failed
 from .lease_model_full import LeaseModel, decode_command
+from .lease_model_marks import MarksModel
 from .leases import check_consistent, check_nothing_overdue
 from .naive_queues import can_share, overlap
 
@@ -60,7 +61,7 @@ def run_with_model(
     entries: list[Entry], cls: type[StateMachine] = StateMachine, counts: Counter[str] | None = None
 ) -> None:
     """Run a history, and raise AssertionError (or the state machine's own error) at the first difference."""
-    state, model, checker = cls(), LeaseModel(), GuaranteeChecker()
+    state, model, checker = cls(), MarksModel(), GuaranteeChecker()
     for slot, entry in enumerate(entries, start=1):
         if slot % 7 == 0:
             state = cls.restore(state.snapshot())

@@ -29,7 +29,7 @@ from lessor.core.wire.results import (
 from .naive_queues import Path, can_share, overlap
 
 HELD, WAITING, GONE = ClaimPhase.HELD, ClaimPhase.WAITING, ClaimPhase.GONE
-LEASE, OPENS, WAIT, SESSION = range(4)  # the order of simultaneous deadlines
+MARK, LEASE, OPENS, WAIT, SESSION = range(5)  # the order of simultaneous deadlines
 
 
 @dataclass
@@ -112,6 +112,7 @@ class ClaimsModel:
         self.sessions: list[ModelSession] = []
         self.claims: list[ModelClaim] = []
         self.tombstones: list[ModelClaim] = []
+        self.marks: list[ModelClaim] = []  # see `lease_model_marks.py`
         self.configs: dict[str, NamespaceConfig] = {}
         self.semaphores: dict[tuple[str, Path], tuple[int, bytes]] = {}
         self.pins: dict[tuple[str, Path], list[str]] = {}
@@ -289,7 +290,8 @@ class ClaimsModel:
         if config.ttl_max_ms and request.ttl_ms > config.ttl_max_ms:
             return "ttl_too_long"
         closed = [tombstone for tombstone in self.tombstones if tombstone.closed_until_ms]
-        if config.claims_max and sum(w.namespace == namespace for w in [*self.claims, *closed]) >= config.claims_max:
+        counted = [*self.claims, *closed, *self.marks]
+        if config.claims_max and sum(w.namespace == namespace for w in counted) >= config.claims_max:
             return "too_many"
         for resource in request.resources:
             if resource.mode != Mode.COUNT:
@@ -486,6 +488,11 @@ class ClaimsModel:
         if not claim.is_observer and not claim.closed_until_ms:
             self.release_names(claim)
 
+    def end_mark(self, mark: ModelClaim, cause: str, reason: str = "") -> None:
+        self.marks.remove(mark)
+        self.emit("unmarked", mark, cause=cause, reason=reason)
+        self.release_names(mark)
+
     def trim_tombstones(self) -> None:
         """Retain only the latest tombstones, not counting those that keep a name closed."""
         opened = [tombstone for tombstone in self.tombstones if not tombstone.closed_until_ms]
@@ -524,12 +531,16 @@ class ClaimsModel:
             ]
             due += [(tombstone.closed_until_ms, OPENS, index, tombstone) for index, tombstone in opening]
             due += [(session.expires_at_ms, SESSION, session.number, session) for session in self.sessions]
+            unpinned = [mark for mark in self.marks if mark.resources[0].mode == Mode.COUNT or not self.is_pinned(mark)]
+            due += [(mark.ends_at_ms, MARK, mark.token, mark) for mark in unpinned]
             due = sorted(item for item in due if item[0] <= self.clock_ms)
             if not due:
                 return
             _, kind, _, subject = due[0]
             if isinstance(subject, ModelSession):
                 self.end_session(subject, "session_expired")
+            elif kind == MARK:
+                self.end_mark(subject, "elapsed")
             elif kind == OPENS:
                 subject.closed_until_ms = 0
                 self.trim_tombstones()

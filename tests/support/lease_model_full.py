@@ -489,7 +489,7 @@ class LeaseModel(ClaimsModel):
             self.emit("namespace_created", namespace=name)
             return Done(changed=True)
         tables: list[dict[tuple[str, Path], Any]] = [self.pins, self.semaphores, self.registers]
-        used = any(claim.namespace == name for claim in self.claims)
+        used = any(claim.namespace == name for claim in (*self.claims, *self.marks))
         used |= any(location[0] == name for table in tables for location in table)
         if name not in self.configs and not (isinstance(operation, DropNamespace) and used and self.version > 3):
             return failed("no_such_namespace")
@@ -509,6 +509,8 @@ class LeaseModel(ClaimsModel):
             kind = "broken" if claim.token else "cancelled"
             if claim in self.claims:
                 self.end(claim, kind, "namespace_dropped", notify=True)
+        for mark in [mark for mark in self.marks if mark.namespace == name]:
+            self.end_mark(mark, "namespace_dropped")
         for table in tables:
             for location in [location for location in table if location[0] == name]:
                 del table[location]

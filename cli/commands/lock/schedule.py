@@ -72,11 +72,12 @@ def _resolve_min_hold(options: argparse.Namespace) -> None:
 
 
 def has_started_recently(client: Client, options: argparse.Namespace) -> bool:
-    """Return whether the run would be skipped even if the lease were free."""
+    """Return whether `--min-hold` would skip the run even if the lease were free."""
     with suppress(NotAllowed):  # the claims that follow report this
         for job in options.jobs if options.min_hold_ms else ():
             release_overdue_marker(client, cooldown_path(job))
-        return any(find_start(client, marker.path) for marker in options.markers)
+            if find_start(client, cooldown_path(job)):
+                return True
     return False
 
 

@@ -18,7 +18,7 @@ from ....core.endpoints import DEFAULT_ENDPOINTS
 from ....core.text import format_name
 from ....core.wire.validation import check_path
 from ...durations import Duration, to_milliseconds
-from ...errors import AcquireTimeout, BadRequest, LessorError, LockMisused, Unavailable
+from ...errors import AcquireTimeout, BadRequest, LessorError, LockMisused
 from ...resources import Name
 from ...shared.acquire_options import parse_acquire_options
 from ...shared.client_ref import ClientRef
@@ -29,7 +29,7 @@ from ...shared.recipes import SKIPPED, Deadline, Skipped, cooldown_path, subpath
 from ...shared.settings import resolve
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
-from .markers import Start, check_cluster, has_run, mark_start, read_wall_ms, wait_for_marker
+from .markers import Start, has_run, mark_start, read_wall_ms, wait_for_marker
 
 log = logging.getLogger("lessor.client.lock")
 
@@ -168,13 +168,8 @@ class _Job:
     def _run_locked(self, client: LeaseClient, name: Name, function: Callable[[], R]) -> R | Skipped:
         min_hold_ms, period = _plan(name, self.min_hold, self.every)
         path, deadline = subpath(name), Deadline(time.monotonic, self.timeout)
-        try:
-            check_cluster(client, min_hold_ms, period)
-            if period is not None and has_run(client, [path], period):
-                return _skip(client, name, period.to_path(path), _HAS_RUN)
-        except Unavailable:
-            if deadline.expired:  # otherwise the lock may outwait the outage, and the mark decides in any case
-                raise
+        if has_run(client, [path], min_hold_ms, period, deadline) and period is not None:
+            return _skip(client, name, period.to_path(path), _HAS_RUN)
         if period is not None and not deadline.expired:
             deadline = Deadline(time.monotonic, period.limit_wait(deadline.remaining(), read_wall_ms()))
         started = False

@@ -5,9 +5,9 @@ import random
 import lessor
 
 
-def test_neither_a_client_nor_a_running_node_draws_from_the_global_generator():
+def test_neither_a_client_nor_a_node_draws_from_the_global_generator():
+    before = random.getstate()
     with lessor.embedded() as node:
-        before = random.getstate()
         with lessor.connect(node.endpoints, request_timeout=60) as client, client.lock("x", ttl=600):
             pass
         assert random.getstate() == before

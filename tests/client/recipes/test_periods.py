@@ -75,6 +75,11 @@ def test_a_call_with_a_timeout_outwaits_an_outage(client, monkeypatch):
     assert run(client, timeout=600)
 
 
+def test_a_new_cluster_is_not_too_old_while_it_upgrades_itself(client, monkeypatch):
+    monkeypatch.setattr(type(client._connection.protocol), "state_version", 1)  # as its earlier responses said
+    assert run(client)
+
+
 def test_a_clock_that_is_ahead_does_not_block_the_others(client, wall):
     wall.ms += 24 * HOUR_MS
     assert run(client)
