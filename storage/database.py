@@ -106,6 +106,11 @@ def checksum(*columns: object) -> int:
     return zlib.crc32(dumps(columns))
 
 
+def checksum_each(rows: Iterable[Sequence[object]]) -> tuple[int, ...]:
+    """Compute the `checksum` of many rows, without a Python call for each."""
+    return tuple(map(zlib.crc32, map(dumps, rows)))
+
+
 def strip_defaults(columns: Sequence[Any], defaults: Sequence[Any]) -> Sequence[Any]:
     """Drop trailing columns that were added by a migration and still hold their default value.
 

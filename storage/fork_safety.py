@@ -8,7 +8,8 @@ import sqlite3
 import threading
 import time
 import weakref
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import chain
 from typing import Any, Final, Self
 
 from ..platforms.posix import register_at_fork
@@ -16,6 +17,9 @@ from ..platforms.posix import register_at_fork
 FORK_WAIT_S: Final = 1.0
 """How long a fork waits for calls in progress. Any call that takes longer is blocked on disk I/O and is not holding
 the mutex."""
+
+SCAN_ROWS: Final = 32
+"""How many rows a loop over a cursor reads ahead. Taking the lock for each row adds a third to the cost of a scan."""
 
 
 class ForkSafeConnection(sqlite3.Connection):
@@ -71,6 +75,13 @@ class ForkSafeCursor(sqlite3.Cursor):
     def fetchall(self) -> list[Any]:
         with self:
             return super().fetchall()
+
+    def fetchmany(self, size: int | None = SCAN_ROWS) -> list[Any]:
+        with self:
+            return super().fetchmany(size)
+
+    def __iter__(self) -> Iterator[Any]:  # type: ignore[override]
+        return chain.from_iterable(iter(self.fetchmany, []))
 
     def __next__(self) -> Any:
         with self:

@@ -7,7 +7,8 @@ docs/decisions/0019-marks.md. Labels such as P14 refer to docs/guarantees.md.
 import bisect
 from collections import Counter
 from collections.abc import Iterator
-from itertools import islice
+from itertools import groupby, islice
+from operator import attrgetter
 from typing import Final
 
 from .. import limits
@@ -60,25 +61,30 @@ class Marks:
             session=0 if was_lease else claim.session,
             owner=claim.owner,
         )
-        self.insert(mark)
+        self._insert(mark.namespace, [mark])
         self.changed[mark.token] = None
         self._context.emit_claim("marked", as_lease(mark), mark.ends_at_ms)
         return mark
 
-    def insert(self, mark: MarkRecord) -> None:
-        """Add a record. Its token must be higher than all previous ones."""
-        index = self.by_namespace.get(mark.namespace) or self._add_index(mark.namespace)
-        mark.namespace = index.namespace  # share one string
-        index.add(mark)
-        self.by_token[mark.token] = mark
-        self._tokens.append(mark.token)
-        if mark.session:
-            self._by_claim.setdefault(mark.claim, []).append(mark)
-        if mark.owner:
-            adjust_count(self.count_by_owner, mark.owner, 1)
-        self._namespaces.adjust_claim_count(mark.namespace, 1)
-        self._context.size.add(mark)
-        self._deadlines.add(mark.ends_at_ms, MARK_ENDS, mark.token)
+    def restore(self, marks: list[MarkRecord]) -> None:
+        """Fill an empty table with records that are sorted by token."""
+        for namespace, group in groupby(marks, attrgetter("namespace")):
+            self._insert(namespace, list(group))
+
+    def _insert(self, namespace: str, marks: list[MarkRecord]) -> None:
+        index = self.by_namespace.get(namespace) or self._add_index(namespace)
+        self._namespaces.adjust_claim_count(namespace, len(marks))
+        for mark in marks:
+            mark.namespace = index.namespace  # share one string
+            index.add(mark)
+            self.by_token[mark.token] = mark
+            self._tokens.append(mark.token)
+            if mark.session:
+                self._by_claim.setdefault(mark.claim, []).append(mark)
+            if mark.owner:
+                adjust_count(self.count_by_owner, mark.owner, 1)
+            self._context.size.add(mark)
+            self._deadlines.add(mark.ends_at_ms, MARK_ENDS, mark.token)
 
     def extend(self, mark: MarkRecord, ends_at_ms: int) -> None:
         """Postpone the end of a mark on a whole name. It is never brought forward (P14)."""

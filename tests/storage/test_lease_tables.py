@@ -5,6 +5,7 @@ import json
 import random
 import sqlite3
 from collections import Counter
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -185,6 +186,25 @@ def test_marks_and_the_claims_for_them_survive_a_restart(directory: DataDirector
         tables.save(leases.state)
     state = load(directory)
     assert (len(state.marks), state.waiting, state.snapshot()) == (2, 1, leases.state.snapshot())
+
+
+def test_many_marks_load_whole_and_a_corrupt_one_is_named(directory: DataDirectory) -> None:
+    with directory.open_lease_tables() as tables:
+        leases = StateDriver(tables.load())
+        leases.lead()
+        session = leases.session()
+        leases.batch(Command(0, 0, 0, 0, Upgrade(versions.MARKS, 77)))
+        for number in range(2 * lease_tables.LOAD_ROWS + 1):
+            leases.execute(session, mark('"],["', str(number // 2), namespace="abba"[number % 4]))
+        tables.save(leases.state)
+    state = load(directory)
+    assert len(state.marks) == 2 * lease_tables.LOAD_ROWS + 1
+    assert state.snapshot() == leases.state.snapshot()
+    assert state.namespaces.claim_counts == leases.state.namespaces.claim_counts
+    with closing(sqlite3.connect(directory.path / "leases.db")) as shell, shell:
+        shell.execute("UPDATE marks SET ends_at_ms = ends_at_ms - 1 WHERE token = 300")
+    with pytest.raises(Corrupt, match="row 300 of marks is invalid: checksum mismatch"):
+        load(directory)
 
 
 @pytest.mark.slow
