@@ -68,6 +68,8 @@ def check_decorated(function: Callable[..., object], *, allow_async: bool) -> No
 
 def _check_decorator_order(function: object) -> None:
     """Report a decorator that must be the outer one. If some calls work despite the wrong order, only warn."""
+    from .registries import find_registry  # noqa: PLC0415 - a `with` block does not need this module
+
     if isinstance(function, classmethod):
         raise BadRequest(f"put the lock's decorator below @classmethod on {_get_name(function)}")
     if isinstance(function, staticmethod):
@@ -76,6 +78,10 @@ def _check_decorator_order(function: object) -> None:
         advice = f"Celery's task decorator on {function!r}; above it, workers run the task without the lock"
     elif isinstance(function, getattr(sys.modules.get("huey.api"), "TaskWrapper", ())):
         advice = "Huey's task decorator; above it, consumers run the task without the lock"
+    elif registry := find_registry(function):
+        advice = (
+            f"that of `{registry}` on {_get_name(function)}; above it, `{registry}` calls the function without the lock"
+        )
     else:
         return
     warnings.warn(f"put the lock's decorator below {advice}", RuntimeWarning, stacklevel=4)

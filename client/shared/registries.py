@@ -1,0 +1,58 @@
+"""Asks an application's routers and schedulers whether they already have a function.
+
+A decorator such as `@app.get` registers a function and returns it unchanged. The framework never calls a wrapper that
+is added above, and the function itself shows no trace of the mistake.
+"""
+
+import inspect
+import sys
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from typing import Any, Final
+
+
+def _list_endpoints(router: Any) -> list[object]:
+    return [getattr(route, "endpoint", None) for route in router.routes]
+
+
+def _list_blueprint_views(blueprint: Any) -> list[object]:
+    """A blueprint keeps each view in a callback, which adds it to the application later."""
+    callbacks = filter(inspect.isfunction, blueprint.deferred_functions)
+    return [cell.cell_contents for callback in callbacks for cell in callback.__closure__ or ()]
+
+
+def _list_pending_jobs(scheduler: Any) -> list[object]:
+    """A running scheduler is not asked, because it would query its job stores."""
+    return [] if scheduler.running else [job.func for job in scheduler.get_jobs()]
+
+
+_REGISTRIES: Final[dict[tuple[str, str], Callable[[Any], Iterable[object]]]] = {
+    ("starlette.applications", "Starlette"): _list_endpoints,  # FastAPI's classes extend these two
+    ("starlette.routing", "Router"): _list_endpoints,
+    ("flask", "Flask"): lambda app: app.view_functions.values(),
+    ("flask", "Blueprint"): _list_blueprint_views,
+    ("apscheduler.schedulers.base", "BaseScheduler"): _list_pending_jobs,
+}
+"""How to list the functions of each class, by its module and name. None of these modules is imported here."""
+
+
+def find_registry(function: Any) -> str | None:
+    """Return the name of the global variable that has registered a function, or one that it wraps.
+
+    Only the function's own module is searched. Frameworks keep no list of their applications, so one that is a local
+    variable of a factory cannot be asked.
+    """
+    layers: list[object] = []
+    original = inspect.unwrap(function, stop=layers.append) if inspect.isfunction(function) else None
+    if not inspect.isfunction(original) or original.__globals__.get(original.__name__) is function:
+        return None  # a function that already has its name is getting a second, locked version on purpose
+    layer_ids = set(map(id, [*layers, original]))
+    for (module, class_name), list_functions in _REGISTRIES.items():
+        if not isinstance(cls := getattr(sys.modules.get(module), class_name, None), type):
+            continue
+        for name, value in original.__globals__.copy().items():
+            if issubclass(type(value), cls):  # `isinstance` would evaluate proxies, such as Flask's `current_app`
+                with suppress(AttributeError, ValueError):  # another version of a framework must not break the lock
+                    if not layer_ids.isdisjoint(map(id, list_functions(value))):
+                        return name
+    return None

@@ -1,0 +1,63 @@
+"""A decorator above one that registers the function never runs, so it must not stay silent."""
+
+import functools
+import warnings
+
+import pytest
+
+import lessor
+from lessor.adapters.django import locked_transaction
+
+from ...support.tiers import mostly_slow
+
+FRAMEWORKS = {
+    "FastAPI": ("from fastapi import FastAPI; app = FastAPI()", "app.get('/')"),
+    "APIRouter": ("from fastapi import APIRouter; app = APIRouter()", "app.post('/')"),
+    "WebSocket": ("from fastapi import FastAPI; app = FastAPI()", "app.websocket('/')"),
+    "Flask": ("from flask import Flask, current_app, request; app = Flask('shop', root_path='.')", "app.route('/')"),
+    "Blueprint": ("from flask import Blueprint; app = Blueprint('shop', 'shop', root_path='.')", "app.get('/')"),
+    "APScheduler": (
+        "from apscheduler.schedulers.blocking import BlockingScheduler; app = BlockingScheduler(timezone='UTC')",
+        "app.scheduled_job('interval', hours=1)",
+    ),
+}
+CALLS = ["lock('x')", "lock(lambda: 'x')", "once('x', keep=9)", "rate_limit('x', 1, per=9)", "lock_any(['x'])"]
+DECORATORS = [
+    *[f"{package}.{call}" for package in ("lessor", "lessor.aio") for call in CALLS],
+    "lessor.recipes.singleton('x')",
+    "lessor.recipes.aio.singleton('x')",
+    "locked_transaction('x')",
+]
+
+
+def logged(function):
+    return functools.wraps(function)(lambda: function())  # noqa: PLW0108 - it stands for any wrapper
+
+
+def list_warnings(setup, *decorators, then=""):
+    keyword = "async def" if ".aio." in "".join(decorators) else "def"
+    source = "\n".join([setup, *[f"@{decorator}" for decorator in decorators], f"{keyword} view(): pass", then])
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        exec(source, {"lessor": lessor, "locked_transaction": locked_transaction, "logged": logged})
+    return [str(warning.message) for warning in caught if warning.category is RuntimeWarning]
+
+
+@pytest.mark.parametrize("framework", mostly_slow(list(FRAMEWORKS)))
+def test_every_decorator_warns_above_a_route_and_not_below(framework):
+    setup, route = FRAMEWORKS[framework]
+    for decorator in DECORATORS:
+        (message,) = list_warnings(setup, decorator, route)
+        assert "below that of `app` on view" in message
+        assert list_warnings(setup, route, decorator) == []
+
+
+def test_other_decorators_do_not_hide_the_route():
+    setup, route = FRAMEWORKS["FastAPI"]
+    assert list_warnings(setup, DECORATORS[0], "logged", route)
+    assert list_warnings(setup, DECORATORS[0], route, "logged")
+    assert list_warnings(setup, DECORATORS[0], "logged", route, "logged")
+
+
+def test_a_route_may_also_be_called_under_a_lock():
+    assert list_warnings(*FRAMEWORKS["FastAPI"], then="locked_view = lessor.lock('x')(view)") == []
