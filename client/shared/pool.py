@@ -93,12 +93,12 @@ class Candidates:
 
     def peek(self, count: int) -> list[Path]:
         """Return the next names to try. They stay candidates until `drop`, in case the request fails."""
-        paths, count = self._pool.paths, min(count, self._pool.batch_max)
+        paths = self._pool.paths
         steps = range(self._position, self._position + min(count, self._unswept))
         return [paths[step * self._stride % len(paths)] for step in steps] or list(islice(self._freed, count))
 
     def drop(self, tried: Sequence[Path]) -> None:
-        """Forget the first names from `peek`, which are now taken."""
+        """Forget the first names from `peek`, which have been offered."""
         if self._unswept:
             self._position, self._unswept = self._position + len(tried), self._unswept - len(tried)
         for path in tried:

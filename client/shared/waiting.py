@@ -1,7 +1,8 @@
-"""A pending acquire that other threads or tasks can cancel."""
+"""Pending acquires that other threads or tasks can cancel."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
+from typing import Self
 
 from ...core.wire.commands import Claim
 from ...core.wire.inspection import ListBlockers
@@ -111,3 +112,36 @@ class Wait:
             self._acquire.on_done = ignore_result
         if on_done is not None:
             on_done(result)
+
+
+class WaitGroup:
+    """Several claims that do not wait, sent together. As with `Wait`, call its methods only where the protocol runs."""
+
+    def __init__(self, claims: Sequence[Claim], terms: LeaseTerms) -> None:
+        self._claims = claims
+        self._terms = terms
+        self._waits = [Wait() for _ in claims]
+
+    def begin(
+        self, protocol: Protocol, *, on_done: Callable[[list[AcquireResult | LessorError]], None], deadline_ms: int
+    ) -> Self:
+        """Send the claims. When all have been answered, `on_done` gets their results in the same order."""
+        results: dict[int, AcquireResult | LessorError] = {}
+        count = len(self._claims)
+
+        def collect(index: int, result: AcquireResult | LessorError) -> None:
+            results[index] = result
+            if len(results) == count:
+                on_done([results[position] for position in range(count)])
+
+        try:
+            for index, (wait, claim) in enumerate(zip(self._waits, self._claims, strict=True)):
+                wait.begin(protocol, claim, self._terms, on_done=partial(collect, index), deadline_ms=deadline_ms)
+        except BaseException:
+            self.abandon()
+            raise
+        return self
+
+    def abandon(self) -> None:
+        for wait in self._waits:
+            wait.abandon()

@@ -7,16 +7,18 @@ import math
 import time
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
+from ...core.wire.commands import Claim
 from ...core.wire.resources import Resource
 from ...core.wire.results import Denied
-from ..errors import expect
+from ..errors import LessorError, expect, to_error
 from ..sansio.records import AcquireResult, LeaseRecord
 from ..shared.acquire_options import AcquireOptions
-from ..shared.pool import Candidates, Pool
+from ..shared.pool import Candidates, Path, Pool
 from ..shared.recipes import Deadline
-from ..shared.waiting import Wait
+from ..shared.waiting import Wait, WaitGroup
 from .lease import Lease
 from .lease_client import LeaseClient
 from .watch import Watch
@@ -32,32 +34,59 @@ class PoolSearch:
         self.candidates = Candidates(pool)
         self.met_waiter = False  # a name was refused although nobody holds it, so a claim may be waiting for it
         self._client = client
+        self._connection = client._connection  # noqa: SLF001 - package-private
         self._pool = pool
         self._options = options
         self._swept_at = time.monotonic()
 
-    def try_next(
-        self, count: int, wait: Wait, *, on_acquired: Callable[[Lease], object], any_of: bool = True
-    ) -> Lease | None:
+    def try_next(self, count: int, wait: Wait, *, on_acquired: Callable[[Lease], object]) -> Lease | None:
         """Take the first of the next candidates that is free. If `on_acquired` is interrupted, it is released."""
-        if not (paths := self.candidates.peek(count if any_of else 1)):
+        if not (paths := self.candidates.peek(min(count, self._pool.batch_max))):
             return None
-        connection, options = self._client._connection, self._options  # noqa: SLF001 - package-private
-        claim = self._client._make_claim(options)  # noqa: SLF001 - package-private
-        claim = replace(claim, resources=tuple(map(Resource, paths)), wait_ms=0, chain=0, any_of=any_of)
+        convert = partial(self._accept, paths, on_acquired)
+        claim = self._make_claim(paths, any_of=True)
+        return self._connection.acquire(claim, self._options.terms, convert=convert, wait=wait)
 
-        def to_lease(result: AcquireResult) -> Lease | None:
-            if not isinstance(result, LeaseRecord):
-                denied = expect(result, Denied)
-                self.met_waiter |= not denied.token
-                self.candidates.drop(paths)
-                return None
-            lease = Lease(connection, result, on_lost=options.on_lost, keeper=options.keeper)._traced()  # noqa: SLF001 - package-private
-            on_acquired(lease)
-            self.candidates.drop(paths[: paths.index(result.path) + 1])
-            return lease
+    def try_several(
+        self, wanted: int, count: int, *, on_acquired: Callable[[Lease], object]
+    ) -> list[Lease | LessorError | None]:
+        """Send up to `wanted` claims at once, each for one of `count` candidates, and return their outcomes.
 
-        return connection.acquire(claim, options.terms, convert=to_lease, wait=wait)
+        The names of a claim that fails are no longer candidates. With a `count` of 1, old nodes understand the claims.
+        """
+        if not (paths := self.candidates.peek(wanted * min(count, self._pool.batch_max))):
+            return []
+        size = math.ceil(len(paths) / wanted)
+        batches = [paths[start : start + size] for start in range(0, len(paths), size)]
+
+        def accept(batch: list[Path], result: AcquireResult | LessorError) -> Lease | LessorError | None:
+            if isinstance(result, LeaseRecord | Denied):
+                return self._accept(batch, on_acquired, result)
+            self.candidates.drop(batch)
+            return to_error(result)
+
+        group = WaitGroup([self._make_claim(batch, any_of=len(batch) > 1) for batch in batches], self._options.terms)
+        return self._connection.request_leases(
+            partial(group.begin, self._connection.ensure_running()),
+            convert=lambda results: list(map(accept, batches, results)),
+            on_abandon=WaitGroup.abandon,
+        )
+
+    def _make_claim(self, paths: list[Path], *, any_of: bool) -> Claim:
+        claim = self._client._make_claim(self._options)  # noqa: SLF001 - package-private
+        return replace(claim, resources=tuple(map(Resource, paths)), wait_ms=0, chain=0, any_of=any_of)
+
+    def _accept(self, paths: list[Path], on_acquired: Callable[[Lease], object], result: AcquireResult) -> Lease | None:
+        if not isinstance(result, LeaseRecord):
+            self.met_waiter |= not expect(result, Denied).token
+            self.candidates.drop(paths)
+            return None
+        lease = Lease(self._connection, result, on_lost=self._options.on_lost, keeper=self._options.keeper)._traced()  # noqa: SLF001 - package-private
+        on_acquired(lease)
+        self.candidates.drop(paths)
+        for untried in paths[paths.index(result.path) + 1 :]:
+            self.candidates.add(untried)
+        return lease
 
     def make_watch(self) -> Watch:
         """Return the watch for `follow`, which the caller must close. It costs nothing until then."""

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
 from types import TracebackType
-from typing import Self
+from typing import Final, Self
 
 from ....core.wire import versions
 from ...durations import Duration
@@ -17,10 +17,12 @@ from ...resources import Name
 from ...shared.acquire_options import parse_acquire_options
 from ...shared.pool import FIRST_BATCHES, parse_pool
 from ...shared.recipes import Deadline, check_count
-from ...shared.waiting import Wait
 from ..lease import Lease
 from ..lease_client import LeaseClient
 from ..pool_search import PoolSearch
+
+CONCURRENT_CLAIMS_MAX: Final = 128
+"""How many claims a worker sends at once. They share one deadline, and delay the client's other calls."""
 
 
 class Workers:
@@ -78,6 +80,7 @@ class Workers:
                 if True not in [lease.held for lease in self._won]:
                     raise
             except BaseException:  # the caller may never come back for the new tasks
+                self._search.candidates.add_all()
                 while len(self._won) > earlier:
                     self._won.pop()._release_in_background()  # noqa: SLF001 - package-private
                 raise
@@ -100,16 +103,20 @@ class Workers:
             candidates.add(task.lease.path)
             self._tasks.remove(task)
         while candidates and len(self._tasks) < self._capacity and not self._is_closed():
-            count = FIRST_BATCHES[min(misses, len(FIRST_BATCHES) - 1)]
             any_of = self._can_offer_several and self._connection.protocol.state_version >= versions.MARKS
-            try:
-                if not self._search.try_next(count, Wait(), on_acquired=self._keep, any_of=any_of):
-                    misses += 1
-            except (ClusterTooOld, NotAllowed) as error:  # the key may have a right to only some of the tasks
-                if not any_of:
-                    candidates.drop(candidates.peek(1))
+            count = FIRST_BATCHES[min(misses, len(FIRST_BATCHES) - 1)] if any_of else 1
+            wanted = min(self._capacity - len(self._tasks), CONCURRENT_CLAIMS_MAX)
+            outcomes = self._search.try_several(wanted, count, on_acquired=self._keep)
+            misses += None in outcomes
+            for error in [outcome for outcome in outcomes if isinstance(outcome, LessorError)]:
+                if not isinstance(error, ClusterTooOld | NotAllowed):
+                    candidates.add_all()
+                    raise error
+                self._can_offer_several = False  # the key may have a right to only some of the tasks
+                if any_of:
+                    candidates.add_all()
+                else:
                     refusal = error
-                self._can_offer_several = False
         if refusal is not None:
             candidates.add_all()
             raise refusal

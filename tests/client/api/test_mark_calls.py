@@ -245,6 +245,25 @@ async def test_a_worker_locks_no_more_than_its_capacity(api, sent):
 
 
 @scenario
+async def test_a_worker_asks_for_its_tasks_together(api, sent, monkeypatch):
+    workers, sent_at_grant = api.client.workers([("task", number) for number in range(30)], 10), []
+    keep = workers._keep
+    monkeypatch.setattr(workers, "_keep", lambda lease: (sent_at_grant.append(len(sent)), keep(lease)))
+    assert await call(workers.take, 0)
+    assert sent_at_grant == [10] * 10
+
+
+@scenario
+async def test_a_worker_finds_every_free_task_among_held_ones(api):
+    names = [("task", str(number)) for number in range(40)]
+    await call(api.client.revision)
+    with api.observer.lock_all(names[:25]):
+        workers = api.client.workers(names, 15)
+        assert await call(workers.take, 0)
+        assert {lease.path for lease in workers.held} == set(names[25:])
+
+
+@scenario
 async def test_a_worker_takes_the_tasks_that_its_key_allows(api, monkeypatch):
     refuse_claims(
         monkeypatch, NotAllowed("no right"), lambda claim: [each.path for each in claim.resources] != [("b",)]

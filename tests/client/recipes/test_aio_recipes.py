@@ -400,6 +400,7 @@ def test_a_cancelled_worker_releases_its_tasks_and_its_pending_claim(
             original(worker, lease)
 
         monkeypatch.setattr(aio.Workers, "_keep", cancelled)
+        monkeypatch.setattr("lessor.client.aio.recipes.workers.CONCURRENT_CLAIMS_MAX", 1)
         async with client.workers(["a", "b", "c", "d"], 2, ttl=600) as worker:
             taken = asyncio.create_task(worker.take())
             with pytest.raises(asyncio.CancelledError):
@@ -417,8 +418,9 @@ def test_a_cancelled_take_releases_its_first_grants(
     run: Callable[[Body], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def body(client: Client) -> None:
+        monkeypatch.setattr("lessor.client.aio.recipes.workers.CONCURRENT_CLAIMS_MAX", 1)
         worker = client.workers(["a", "b"], 2)
-        attempt, granted = worker._search.try_next, asyncio.Event()
+        attempt, granted = worker._search.try_several, asyncio.Event()
 
         async def slow(*arguments: Any, **options: Any) -> Any:
             if worker.held:
@@ -426,7 +428,7 @@ def test_a_cancelled_take_releases_its_first_grants(
                 await asyncio.Event().wait()
             return await attempt(*arguments, **options)
 
-        monkeypatch.setattr(worker._search, "try_next", slow)
+        monkeypatch.setattr(worker._search, "try_several", slow)
         taking = asyncio.create_task(worker.take())
         await soon(granted.wait())
         taking.cancel()
