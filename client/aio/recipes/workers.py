@@ -56,6 +56,7 @@ class Workers:
         self._tasks: list[_Task] = []
         self._won: deque[Lease] = deque()  # not yet returned to the caller
         self._can_offer_several = True
+        self._concurrency = CONCURRENT_CLAIMS_MAX
         self._is_in_block = self._started = False
 
     @property
@@ -76,7 +77,8 @@ class Workers:
         while not self._is_closed():
             earlier = len(self._won)
             try:
-                await self._fill()
+                if not (self._won and self._won[0].held):  # tasks that it has won must not wait for more requests
+                    await self._fill()
             except LessorError:
                 if True not in [lease.held for lease in self._won]:
                     raise
@@ -106,11 +108,13 @@ class Workers:
         while candidates and len(self._tasks) < self._capacity and not self._is_closed():
             any_of = self._can_offer_several and self._connection.protocol.state_version >= versions.MARKS
             count = FIRST_BATCHES[min(misses, len(FIRST_BATCHES) - 1)] if any_of else 1
-            wanted = min(self._capacity - len(self._tasks), CONCURRENT_CLAIMS_MAX)
+            wanted = min(self._capacity - len(self._tasks), self._concurrency)
             outcomes = await self._search.try_several(wanted, count, on_acquired=self._keep)
             misses += None in outcomes
+            self._concurrency = min(2 * self._concurrency, CONCURRENT_CLAIMS_MAX)
             for error in [outcome for outcome in outcomes if isinstance(outcome, LessorError)]:
                 if not isinstance(error, ClusterTooOld | NotAllowed):
+                    self._concurrency = 1  # at a quota, every retry would otherwise be a burst of refusals
                     candidates.add_all()
                     raise error
                 self._can_offer_several = False  # the key may have a right to only some of the tasks
