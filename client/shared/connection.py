@@ -61,6 +61,7 @@ class BaseConnection:
     def __init__(self, *, make_protocol: Callable[[], Protocol], request_timeout_ms: int) -> None:
         self._protocol = make_protocol()
         self.request_timeout_ms = request_timeout_ms
+        self.recent_windows: dict[tuple[str, ...], int] | None = {}  # see `rate_limit._warn_if_name_is_shared`
         self._make_protocol = make_protocol
         self._closed = False
         shutdown_at_exit(self)

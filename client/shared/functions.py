@@ -71,7 +71,7 @@ def _check_decorator_order(function: object) -> None:
     from .registries import find_registry  # noqa: PLC0415 - a `with` block does not need this module
 
     if isinstance(function, classmethod):
-        raise BadRequest(f"put the lock's decorator below @classmethod on {_get_name(function)}")
+        raise BadRequest(f"put lessor's decorator below @classmethod on {_get_name(function)}")
     if isinstance(function, staticmethod):
         advice = f"@staticmethod on {_get_name(function)}; above it, calls through an instance get an extra argument"
     elif isinstance(function, getattr(sys.modules.get("celery.app.task"), "Task", ())):
@@ -79,12 +79,10 @@ def _check_decorator_order(function: object) -> None:
     elif isinstance(function, getattr(sys.modules.get("huey.api"), "TaskWrapper", ())):
         advice = "Huey's task decorator; above it, consumers run the task without the lock"
     elif registry := find_registry(function):
-        advice = (
-            f"that of `{registry}` on {_get_name(function)}; above it, `{registry}` calls the function without the lock"
-        )
+        advice = f"that of `{registry}` on {_get_name(function)}; above it, `{registry}` calls the undecorated function"
     else:
         return
-    warnings.warn(f"put the lock's decorator below {advice}", RuntimeWarning, stacklevel=4)
+    warnings.warn(f"put lessor's decorator below {advice}", RuntimeWarning, stacklevel=4)
 
 
 def warn_about_placeholders(function: Callable[..., object], paths: Iterable[tuple[str, ...]]) -> None:
@@ -108,6 +106,26 @@ def warn_about_placeholders(function: Callable[..., object], paths: Iterable[tup
                 RuntimeWarning,
                 stacklevel=3,
             )
+
+
+def warn_about_fixed_name(function: Callable[..., object], path: tuple[str, ...]) -> None:
+    """Warn if a decorator that skips repeated calls has a fixed name, although the function requires arguments."""
+    try:
+        parameters = inspect.signature(function).parameters.values()
+    except (TypeError, ValueError):  # many builtins have no signature
+        return
+    named = [each for each in parameters if each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)]
+    required = ", ".join(
+        [each.name for each in named if each.default is each.empty and each.name not in ("self", "cls")]
+    )
+    if required:
+        warnings.warn(
+            f"the name {format_name(path)} ignores the arguments of {_get_name(function)}, so one call causes those "
+            f"with other arguments to be skipped; use a name such as `lambda {required}: "
+            f"({', '.join(map(repr, path))}, {required})`, or `lambda: {format_name(path)}` if that is intended",
+            RuntimeWarning,
+            stacklevel=3,
+        )
 
 
 def ensure_finished(function: Callable[..., object], result: T) -> T:

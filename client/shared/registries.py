@@ -42,17 +42,21 @@ def find_registry(function: Any) -> str | None:
     Only the function's own module is searched. Frameworks keep no list of their applications, so one that is a local
     variable of a factory cannot be asked.
     """
-    layers: list[object] = []
-    original = inspect.unwrap(function, stop=layers.append) if inspect.isfunction(function) else None
-    if not inspect.isfunction(original) or original.__globals__.get(original.__name__) is function:
+    with suppress(Exception):  # a subclass or another version of a framework must not break the lock
+        return _search_module(function) if inspect.isfunction(function) else None
+    return None
+
+
+def _search_module(function: Callable[..., object]) -> str | None:
+    wrappers: list[object] = []
+    original = inspect.unwrap(function, stop=wrappers.append)
+    layers, variables = set(map(id, [*wrappers, original])), original.__globals__
+    if id(variables.get(original.__name__)) in layers:
         return None  # a function that already has its name is getting a second, locked version on purpose
-    layer_ids = set(map(id, [*layers, original]))
     for (module, class_name), list_functions in _REGISTRIES.items():
-        if not isinstance(cls := getattr(sys.modules.get(module), class_name, None), type):
-            continue
-        for name, value in original.__globals__.copy().items():
-            if issubclass(type(value), cls):  # `isinstance` would evaluate proxies, such as Flask's `current_app`
-                with suppress(AttributeError, ValueError):  # another version of a framework must not break the lock
-                    if not layer_ids.isdisjoint(map(id, list_functions(value))):
-                        return name
+        if cls := getattr(sys.modules.get(module), class_name, None):
+            for name, value in variables.copy().items():
+                # `isinstance` would evaluate proxies, such as Flask's `current_app`.
+                if issubclass(type(value), cls) and not layers.isdisjoint(map(id, list_functions(value))):
+                    return str(name)
     return None

@@ -14,7 +14,7 @@ from ..errors import BadRequest
 from ..resources import Name, to_exact_resource
 from ..shared.acquire_options import AcquireOptions, AlreadyMarked, parse_acquire_options
 from ..shared.client_ref import ClientRef
-from ..shared.functions import check_decorated, warn_about_placeholders
+from ..shared.functions import check_decorated, warn_about_fixed_name, warn_about_placeholders
 from ..shared.name_function import NameFunction
 from ..shared.once import OnceOptions, ensure_done, log, release_as_done
 from ..shared.recipes import SKIPPED, Skipped
@@ -106,6 +106,8 @@ class _Once:
     def __call__(self, function: Callable[P, R]) -> Callable[P, R | Skipped]:
         check_decorated(function, allow_async=False)
         warn_about_placeholders(function, [self._options.resources[0].path])
+        if self._compute_name is None:
+            warn_about_fixed_name(function, self._options.resources[0].path)
         name_of = None if self._compute_name is None else NameFunction(self._compute_name, function)
 
         @functools.wraps(function)

@@ -30,6 +30,9 @@ from .lease_client import LeaseClient
 
 F = TypeVar("F", bound=Callable[..., Any])
 
+RECENT_WINDOWS_MAX: Final = 1024
+"""How many names' `per` a client remembers. A request checks its limits in quick succession, so few are enough."""
+
 _LONG_WAIT: Final = (
     ". That is more than one window, so calls are waiting, a restore has paused all grants, or the name is also used "
     "with a longer `per`; each limit needs a name of its own"
@@ -52,8 +55,8 @@ def rate_limit(
 
     Args:
         name: a name or a path. In a decorator, it may be a function of some or all of the decorated one's arguments.
-            Limits on different names are independent, even if one is below the other.
-        limit: the number of units in a window. Each call is judged by its own, so a deploy may change it.
+            Each limit needs its own name. Limits on different names are independent, even if one is below the other.
+        limit: the number of units in a window. It is not stored, so a deploy may change it.
         per: the length of the window, from 0.1 seconds to 366 days.
         cost: how many units each block or call uses.
         timeout: how long to wait for a permit. None waits forever, and 0 does not wait.
@@ -66,7 +69,8 @@ def rate_limit(
         BadRequest: an argument is invalid, or `cost` is above `limit`.
 
     Warns:
-        RuntimeWarning: the result is dropped without having been used, so nothing was limited.
+        RuntimeWarning: the result is dropped without having been used, so nothing was limited; or the client uses
+            one name with two values of `per`.
 
     >>> with lessor.rate_limit(("api", "alice"), 100, per="1m", timeout=30):
     ...     print("calling the API")
@@ -141,6 +145,7 @@ class RateLimit(BlockingOnly):
         client, tools = self._client.get(), telemetry.instruments
         resources = (replace(self._options.resources[0], path=path),)
         claim = replace(client._make_claim(self._options), resources=resources, mark_ms=self._per_ms)  # noqa: SLF001 - package-private
+        _warn_if_name_is_shared(client._connection, claim)  # noqa: SLF001 - package-private
         span = None if tools is None else telemetry.WaitSpan(tools, claim.namespace, resources)
         try:
             _request_permit(client._connection, claim)  # noqa: SLF001 - package-private
@@ -166,6 +171,24 @@ class _Reminder(_Dismissed):
                 RuntimeWarning,
                 stacklevel=2,  # the line that dropped it
             )
+
+
+def _warn_if_name_is_shared(connection: BlockingConnection, claim: Claim) -> None:
+    """Report two limits on one name. The service cannot, since they look like a deploy that changes the limit."""
+    windows, path = connection.recent_windows, claim.resources[0].path
+    if windows is None:
+        return
+    if len(windows) >= RECENT_WINDOWS_MAX:
+        windows.clear()
+    if (other_ms := windows.setdefault((claim.namespace, *path), claim.mark_ms)) != claim.mark_ms:
+        connection.recent_windows = None  # warn only once, because there may be a name for every user
+        per = f"{claim.mark_ms / 1000:.12g}s"
+        warnings.warn(
+            f"{format_name(path)} has a limit per {other_ms / 1000:.12g}s and one per {per}, which use up each other's "
+            f"permits; give each limit its own name, such as {format_name((*path, per))}",
+            RuntimeWarning,
+            stacklevel=4,
+        )
 
 
 def _request_permit(connection: BlockingConnection, claim: Claim) -> None:

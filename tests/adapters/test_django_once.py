@@ -60,7 +60,7 @@ def test_the_transaction_of_a_test_case_does_not_count(alias, call):
 
 
 def test_a_transaction_inside_the_function_is_marked_only_if_it_commits(alias):
-    divide = lessor.once("event", keep="1h")(transaction.atomic(alias)(lambda number: 1 / number))
+    divide = lessor.once(lambda: "event", keep="1h")(transaction.atomic(alias)(lambda number: 1 / number))
     with pytest.raises(ZeroDivisionError):
         divide(0)
     assert [divide(1), divide(1)] == [1, lessor.SKIPPED]

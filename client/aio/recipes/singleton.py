@@ -21,7 +21,7 @@ from ...errors import AcquireTimeout, BadRequest, LessorError, LockMisused
 from ...resources import Name
 from ...shared.acquire_options import parse_acquire_options
 from ...shared.client_ref import ClientRef
-from ...shared.functions import check_decorated, ensure_finished, warn_about_placeholders
+from ...shared.functions import check_decorated, ensure_finished, warn_about_fixed_name, warn_about_placeholders
 from ...shared.name_function import NameFunction
 from ...shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, Period, find_period
 from ...shared.recipes import SKIPPED, Deadline, Skipped, cooldown_path, subpath
@@ -137,6 +137,8 @@ def singleton(
             raise BadRequest('the decorator needs a name, as in @singleton("report")')
         check_decorated(function, allow_async=True)
         warn_about_placeholders(function, [] if callable(name) else [subpath(name)])
+        if every is not None and not callable(name):
+            warn_about_fixed_name(function, subpath(name))
         name_of = NameFunction(name, function) if callable(name) else name
 
         @functools.wraps(function)

@@ -85,7 +85,7 @@ class Asyncio(Api):
             return await call(body, lease)
 
     async def decorated(self, lock, body):
-        return await lock(call)(body, None)
+        return await lock(functools.partial(call, body))(None)
 
     async def elsewhere(self, function, *arguments):
         return await asyncio.create_task(call(function, *arguments))

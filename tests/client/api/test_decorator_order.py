@@ -60,4 +60,9 @@ def test_other_decorators_do_not_hide_the_route():
 
 
 def test_a_route_may_also_be_called_under_a_lock():
-    assert list_warnings(*FRAMEWORKS["FastAPI"], then="locked_view = lessor.lock('x')(view)") == []
+    assert list_warnings(*FRAMEWORKS["FastAPI"], then="locked_view = lessor.lock('x')(logged(view))") == []
+
+
+def test_an_application_that_cannot_be_asked_does_not_break_the_lock():
+    setup = "from fastapi import FastAPI; app = type('Shop', (FastAPI,), {'routes': None})()"
+    assert list_warnings(setup, DECORATORS[0]) == []

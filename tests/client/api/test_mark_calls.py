@@ -166,6 +166,21 @@ async def test_a_rate_limit_that_could_not_work_is_reported(api):
         api.module.rate_limit("x", 1, per=1)
 
 
+@scenario
+async def test_two_limits_on_one_name_warn_once(api, recwarn):
+    for name, limit, per in [("a", 9, "1m"), ("a", 8, "1m"), ("b", 9, "1h"), ("a", 9, "1h"), ("b", 9, "1m")]:
+        await call(api.decorated, api.client.rate_limit(name, limit, per=per), Mock())
+    (message,) = [str(warning.message) for warning in recwarn if "permits" in str(warning.message)]
+    assert message.startswith("'a' has a limit per 60s and one per 3600s")
+
+
+def test_a_client_remembers_few_limits(client, monkeypatch):
+    monkeypatch.setattr("lessor.client.sync.rate_limit.RECENT_WINDOWS_MAX", 2)
+    for user in range(5):
+        with client.rate_limit(("api", user), 1, per="1m"):
+            assert len(client._connection.recent_windows) <= 2
+
+
 # --- lock_any and workers --------------------------------------------------------------------------------------------
 
 
@@ -251,6 +266,17 @@ async def test_a_worker_asks_for_its_tasks_together(api, sent, monkeypatch):
     monkeypatch.setattr(workers, "_keep", lambda lease: (sent_at_grant.append(len(sent)), keep(lease)))
     assert await call(workers.take, 0)
     assert sent_at_grant == [10] * 10
+
+
+@scenario
+async def test_a_worker_at_its_quota_hands_over_its_tasks_and_then_asks_for_one_at_a_time(api, monkeypatch):
+    claims = []
+    refuse_claims(monkeypatch, lessor.ServiceBusy("full"), lambda claim: claims.append(claim) or len(claims) > 3)
+    workers = api.client.workers([("task", number) for number in range(40)], 10)
+    assert all([await call(workers.take, 0) for _ in range(3)])
+    assert len(claims) == 10
+    assert await outcome(workers.take, 0) is lessor.ServiceBusy
+    assert len(claims) == 11
 
 
 @scenario

@@ -93,3 +93,26 @@ def test_on_lost_names_its_signal(client, monkeypatch, caplog, action):
 def test_a_resource_in_place_of_a_name_is_sent_to_the_calls_that_take_one():
     with pytest.raises(lessor.BadRequest, match=r"try_lock\(\)"):
         lessor.recipes.singleton(lessor.units("exports", 1, limit=2))
+
+
+SKIPPING = {
+    "once": lambda package, name: package.once(name, keep="1h"),
+    "every": lambda package, name: (lessor.recipes if package is lessor else lessor.recipes.aio).singleton(
+        name, every="1h"
+    ),
+}
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("make_decorator", SKIPPING.values(), ids=SKIPPING)
+def test_a_fixed_name_that_would_skip_calls_with_other_arguments(make_decorator):
+    async def fetch(url):
+        pass
+
+    advice = re.escape("`lambda url: ('page', url)`, or `lambda: 'page'`")
+    for package, function in ((lessor, refresh), (lessor.aio, fetch)):
+        with pytest.warns(RuntimeWarning, match=advice) as caught:
+            make_decorator(package, "page")(function)
+        assert caught[0].filename == __file__
+        make_decorator(package, lambda: "page")(function)
+    make_decorator(lessor, "page")(lambda self, *args, force=False, **options: None)

@@ -148,7 +148,7 @@ def test_a_full_quota_is_an_error_and_does_not_use_up_the_period(client):
 def test_both_apis_share_a_period_however_it_is_spelled(client, endpoints):
     async def main():
         async with lessor.aio.connect(endpoints, client.namespace, request_timeout=60) as other:
-            job = lessor.recipes.aio.singleton("job", client=other, every=3600)(asyncio.sleep)
+            job = lessor.recipes.aio.singleton(lambda: "job", client=other, every=3600)(asyncio.sleep)
             return await job(0, "ran"), await job(0, "ran")
 
     assert asyncio.run(main()) == ("ran", SKIPPED)
