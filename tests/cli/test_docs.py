@@ -10,14 +10,14 @@ import lessor
 from lessor.cli.app import build_parser
 from lessor.cli.parser import split_command
 
-from ..docs.manual import example, examples
+from ..docs.manual import examples
 from ..support.one_server import commands_of, typed
 from ..support.parsers import commands
 from .commands import Run
 
 CLUSTER = "1=tcp://127.0.0.1:7411,2=tcp://127.0.0.1:7421,3=tcp://127.0.0.1:7431"
 
-COMMAND = re.compile(r"lessor (?!\w+: )")  # with the colon, it is a message
+COMMAND = re.compile(r"lessor (?![\w-]+( [\w-]+)?: )")  # with the colon, it is a message
 
 
 def split_arguments(line: str) -> list[str]:
@@ -56,6 +56,7 @@ def test_the_documented_namespace_and_semaphore_commands_work(service: str, run:
     for snippet in (
         "lessor namespace create reports",
         "lessor namespace alter reports",
+        "lessor namespace describe reports",
         "lessor semaphore create workers",
     ):
         for line in typed(snippet).splitlines():
@@ -65,12 +66,13 @@ def test_the_documented_namespace_and_semaphore_commands_work(service: str, run:
 
 
 def test_the_documented_commands_break_a_lease(service: str, run: Run, client: lessor.Client) -> None:
-    show, by_name, by_token = example("lessor break --token 41").text.splitlines()
+    show = typed("$ lessor show nightly-report")
+    by_name, by_token = typed("$ lessor break nightly-report --reason"), typed("$ lessor break --token")
     lease = client.acquire("nightly-report", ttl=60)
     assert run(*split_arguments(show), "--endpoints", service).code == 0
     assert run(*split_arguments(by_name), "--yes", "--endpoints", service).code == 0
     assert client.validate(lease.token) is None
     second = client.acquire("nightly-report", ttl=60)
-    args = [str(second.token) if arg == "41" else arg for arg in split_arguments(by_token)]
+    args = [str(second.token) if arg.isdigit() else arg for arg in split_arguments(by_token)]
     assert run(*args, "--endpoints", service).code == 0
     assert client.validate(second.token) is None

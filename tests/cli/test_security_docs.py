@@ -37,9 +37,9 @@ def steps(*snippets: str) -> list[str]:
 
 def setup_steps() -> tuple[str, str, str]:
     """Return the commands that make the keys, start a node, and use the cluster."""
-    make = example("lessor keys new service node-1 node-2 node-3 alice")
-    serve = example("lessor serve --node-id 1", "--bind '*'").text.replace("--bind '*'", "--keys /etc/lessor/keys")
-    return make.text, serve, example("keys/alice.key", "lessor init").text
+    make = typed("lessor keys new service node-1 node-2 node-3 alice") + typed("scp -p keys/*.pub")
+    serve = typed("lessor serve --node-id 1", "--bind '*'").replace("--bind '*'", "--keys /etc/lessor/keys")
+    return make, serve, example("keys/alice.key", "lessor init").text
 
 
 class Deployment:
@@ -123,7 +123,7 @@ def test_keys_are_set_up_changed_and_rotated_as_documented(deployment: Deploymen
     deployment.run_block(use)
 
     for snippet in ("lessor keys new bob", "lessor keys allow bob --sessions", "lessor keys revoke bob"):
-        deployment.run_block(example(snippet).text)
+        deployment.run_block(typed(snippet))
 
     add, remove = example("lessor keys new carl").text, example("rm keys/carl.pub").text
     deployment.run_block(add)
@@ -154,7 +154,7 @@ def test_a_node_is_replaced_and_a_backup_is_restored_as_documented(deployment: D
 
     deployment.destroy(2)
     deployment.start(2, serve)
-    deployment.run_block(example("lessor member replace 2\n").text)
+    deployment.run_block(typed("lessor member replace 2\n") + typed("lessor member list"))
     deployment.destroy(3)  # the replacement is now needed for a quorum
     with deployment.connect() as client:
         assert client.validate(lease.token)

@@ -60,6 +60,15 @@ class Page:
         """The text without its code blocks."""
         return _BLOCK_OR_HEADING.sub(lambda match: match[0] if match[3] else "", self.text)
 
+    @property
+    def console_steps(self) -> list[tuple[str, str]]:
+        """Each command in the page's `console` blocks, with the output that is shown for it."""
+        session = "".join(block.text for block in self.examples if block.language == "console")
+        before, *parts = re.split(r"(?m)^\$ (.*)\n", session)
+        assert not before, f"a console block of {self.name} must start with a command"
+        assert parts, f"{self.name} has no console block"
+        return list(zip(parts[::2], parts[1::2], strict=True))
+
 
 def read_page(name: str) -> Page:
     text = (ROOT / name).read_text(encoding="utf-8")

@@ -6,6 +6,7 @@ them. A new example needs no change here, unless it cannot run this way; then ad
 An example that prints must be followed by an `output` block. `output.matches` says what may differ from a real run.
 """
 
+import re
 import sqlite3
 from collections.abc import Iterator
 from contextlib import closing
@@ -43,6 +44,18 @@ def test_examples_print_what_is_shown_and_release_their_locks(page: str, names: 
     ]
     assert not differences, "\n".join(differences)
     wait_for_releases(names["endpoints"])
+
+
+def test_every_program_that_prints_shows_its_output() -> None:
+    """This includes the programs that other tests run. A file's output follows a later command that runs it."""
+
+    def is_shown(block: Example) -> bool:
+        commands = [other for other in block.section() if other.line > block.line and other.language == "sh"]
+        return bool(block.output or (block.file_name and any(command.output for command in commands)))
+
+    programs = manual.examples("python") + manual.examples("js")
+    printing = [block for block in programs if re.search(r"\b(print|console\.log|stdout\.write)\(", block.text)]
+    assert [f"{block.page}:{block.line}" for block in printing if not is_shown(block)] == []
 
 
 def test_only_tokens_and_ellipses_may_differ() -> None:

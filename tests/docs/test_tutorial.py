@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from ..cli.commands import run_process
 from ..support.children import default_signal_handling
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
@@ -90,6 +91,13 @@ def test_the_tutorial_works_as_written(terminal: Terminal, tmp_path: Path) -> No
             (tmp_path / block.file_name).write_text(text, encoding="utf-8")
         elif block.language == "sh":
             terminal.run(text)
+            if "worker.py bob" in text:  # he prints that he is waiting just before he joins the queue
+                until(
+                    lambda: (
+                        "bob" in run_process("show", "report", "--namespace", "shop", "--endpoints", endpoints[1]).out
+                    ),
+                    "bob is queued",
+                )
         else:
             for line in text.splitlines():
                 terminal.expect(line)

@@ -8,6 +8,7 @@ from django.core.management import call_command
 
 import lessor
 
+from ..docs.manual import example
 from ..support.waiting import until
 from .recipe import SOON_S, Recipe, check_turns
 
@@ -38,7 +39,9 @@ def test_the_command_succeeds_if_another_host_works_and_fails_if_the_cluster_is_
 
     with lessor.embedded() as node, lessor.connect(node.endpoints) as other:
         other.acquire("import-orders", ttl=600, detached=True)
-        assert start(0, node.endpoints).wait(SOON_S) == 0
+        skipped = start(0, node.endpoints)
+        assert skipped.wait(SOON_S) == 0
+        assert example("manage.py import_orders --wait").output in site.read_output(skipped).splitlines(keepends=True)
         for wait in (2, 10, 40):  # a stalled machine may time out before the command is seen in the queue
             command = start(wait, node.endpoints)
             until(lambda c=command: c.poll() is not None or len(other.leases()) == 2, "the command waits")

@@ -18,7 +18,7 @@ from lessor.core import limits
 from lessor.core.diagnostics.capacity import DISK_LOW_BYTES
 from lessor.core.effects import Role
 
-from ..docs.manual import page_with
+from ..docs.manual import example, page_with
 from ..support.project import ROOT
 from ..support.sockets import free_port
 
@@ -167,3 +167,4 @@ def test_make_up_generates_its_secret_once(tmp_path: Path) -> None:
     assert subprocess.check_output(["sh", "-c", exports + "printenv LESSOR_SECRET"], text=True) == secret
     make("down")
     assert not (tmp_path / "compose.secret").exists()
+    assert make("up") == example("make up ", "NODES=5 starts").output

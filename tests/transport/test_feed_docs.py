@@ -22,7 +22,7 @@ from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.security.keys import make_key, read_client_credentials, read_service_keys
 
 from ..docs.manual import example, page_with
-from ..docs.output import matches
+from ..docs.output import to_pattern
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
 
@@ -67,6 +67,11 @@ def service(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFac
             yield Service(cluster.endpoints, client, environment)
 
 
+def check_shown(snippet: str, lines: list[str]) -> None:
+    """Compare with the output of the example that contains the snippet. Only the revisions may differ."""
+    assert re.fullmatch(to_pattern(example(snippet).output), "\n".join(lines) + "\n"), lines
+
+
 def check_live(service: Service, output: Path, *command: str) -> None:
     """Check that the program prints every event once it is connected."""
     client = service.client
@@ -82,7 +87,8 @@ def check_live(service: Service, output: Path, *command: str) -> None:
         until(lambda: f"\n{last} " in output.read_text(), "it prints the last event")
         lines = output.read_text().splitlines()
     assert lines[-2:] == [f"{last - 1} granted jobs/sync", f"{last} released jobs/sync"]
-    assert matches(example("granted jobs/sync").text.strip(), "\n".join(lines[-2:]))
+    check_shown(LIVE, lines[-2:])
+    check_shown(JAVASCRIPT, lines[-2:])
     assert [int(line.split()[0]) for line in lines] == list(range(last - len(lines) + 1, last + 1))
 
 
@@ -94,13 +100,14 @@ def test_the_consumer_resumes_from_its_saved_revision(service: Service, tmp_path
     first = client.revision() + 1
     with service.running(output, *command):
         until(saved.exists, "it has started")
-        client.acquire("live").release()
+        client.acquire("import").release()
         until(lambda: int(saved.read_text()) > first, "it has saved its revision")
-    client.acquire("away").release()
+    client.acquire("export").release()
     with service.running(output, *command):
-        until(lambda: "released away" in output.read_text(), "it has caught up")
-    events = ["granted live", "released live", "granted away", "released away"]
+        until(lambda: "released export" in output.read_text(), "it has caught up")
+    events = ["granted import", "released import", "granted export", "released export"]
     assert output.read_text().splitlines() == [f"{revision} {text}" for revision, text in enumerate(events, first)]
+    check_shown(RESUMING, output.read_text().splitlines())
 
 
 def test_the_minimal_subscriber_prints_events(service: Service, tmp_path: Path) -> None:
@@ -136,7 +143,7 @@ def test_the_complete_subscriber_prints_the_events_that_it_missed(
     output = tmp_path / "output"
     with lessor.embedded(tmp_path / "data") as small, lessor.connect(small.endpoints) as client:
         for _ in range(10):
-            client.acquire("x").release()
+            client.acquire(("jobs", "sync")).release()
     with lessor.embedded(tmp_path / "data") as small, lessor.connect(small.endpoints) as client:
         last = client.revision()
         with Service(small.endpoints, client, dict(os.environ)).running(
@@ -146,6 +153,8 @@ def test_the_complete_subscriber_prints_the_events_that_it_missed(
     first, *lines = output.read_text().splitlines()
     assert first == f"missed 4 to {last - 6}"
     assert [int(line.split()[0]) for line in lines] == list(range(last - 5, last + 1))
+    release = next(index for index, line in enumerate(lines) if "released" in line)
+    check_shown("itertools.cycle(sys.argv", [first, *lines[release : release + 2]])
 
 
 # --- tables ----------------------------------------------------------------------------------------------------------

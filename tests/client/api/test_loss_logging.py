@@ -12,6 +12,8 @@ from lessor.client.sansio.records import LeaseRecord
 from lessor.client.shared import loss_log
 from lessor.client.states import LeaseState, Loss
 
+from ...docs.manual import example
+from ...docs.output import matches
 from ...support.sockets import free_endpoints
 from ...support.tiers import mostly_slow
 from ...support.upgrades import wait_for_upgrade
@@ -113,6 +115,20 @@ def test_a_holder_that_meets_an_empty_server_names_the_likely_cause(tmp_path, ca
     (line,) = losses()
     assert all(part in line for part in ("'payouts'", "'done'", "replaced by another cluster"))
     assert "a server has lost its volume, or a second server is running" in caplog.text
+
+
+@pytest.mark.slow
+def test_the_manual_shows_what_a_holder_logs_when_it_meets_an_empty_server(tmp_path, caplog, losses):
+    endpoints = free_endpoints(1)
+    with lessor.connect(endpoints[1], request_timeout=60, session_timeout=120) as client:
+        with Node(NodeConfig(1, endpoints, tmp_path / "old")).start():
+            wait_for_upgrade([endpoints[1]])
+            client.acquire("payouts", ttl=600)
+        with Node(NodeConfig(1, endpoints, tmp_path / "new")).start():
+            client.revision()
+            until(losses, "the loss is logged")
+    for shown in example("the lease on 'payouts'").text.replace("tcp://locks:7411", endpoints[1]).splitlines():
+        assert any(matches(shown, logged) for logged in caplog.messages), shown
 
 
 @pytest.mark.slow
