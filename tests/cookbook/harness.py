@@ -25,6 +25,7 @@ from ..docs.manual import PAGES
 from ..frameworks.recipe import COOKBOOK, SOON_S, speed_up
 from ..support.children import read_program
 from ..support.nodes import wait_ports_released
+from ..support.one_server import commands_of
 from ..support.project import ROOT
 from ..support.waiting import until
 from .promises import Log, Promise
@@ -145,7 +146,7 @@ class Site:
                     assert not recipe.edit or text != block.text, "the mistake no longer fits the recipe"
                     files[block.file_name or "crontab"] = speed_up(text.replace(*WEB_DURATIONS), SPEED)
                 else:
-                    self._commands += block.text.splitlines()
+                    self._commands += commands_of(block).splitlines()
         for file_name, text in files.items():
             (self._folder / file_name).parent.mkdir(parents=True, exist_ok=True)
             (self._folder / file_name).write_text(text, encoding="utf-8")

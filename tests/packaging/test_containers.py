@@ -86,6 +86,6 @@ def test_three_servers_survive_a_lost_host_and_a_restore(hosts: DockerHosts) -> 
     hosts.type("h4", restore + example("tar -cf - -C new/node$n").text + START)
     tokens.append(token(hosts))
     assert "rejected the key of 'shop'" in hosts.type("h4", "LESSOR_KEY=shop.key lessor ls || true")
-    hosts.type("h4", example("lessor keys allow shop --public shop.key").text)
+    hosts.type("h4", typed("lessor keys allow shop --public shop.key"))
     tokens.append(token(hosts, "LESSOR_KEY=$(cat shop.key)"))
     assert tokens == sorted(set(tokens))

@@ -42,7 +42,7 @@ class WithoutDocker(OnHosts):
         for node in (2, 3):
             members = member.replace("--node-id 1", f"--node-id {node}")
             self._start(f"h{node}", members if node == 3 else members.replace(",3=tcp://h3:7411", ""))
-            self.type(quoted("lessor member add 4 tcp://h4:7411").replace(" 4 tcp://h4", f" {node} tcp://h{node}"))
+            self.type(typed("lessor member add 4 tcp://h4:7411").replace(" 4 tcp://h4", f" {node} tcp://h{node}"))
         self._stop()
         self._start("h1", member)
 

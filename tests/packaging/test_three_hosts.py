@@ -38,7 +38,7 @@ def test_install_bootstrap_reboot_replace_upgrade_and_restore(hosts: SystemdHost
     install_loop = install[install.index("for n") : install.index("lessor init")]
     restart = example(">/etc/lessor/secret").text
     upgrade = example("systemctl stop lessor && /opt/lessor/bin/pip").text
-    replace = "".join(block.text for block in example("/var/lib/lessor.lost").section())
+    replace = typed("/var/lib/lessor.lost") + typed("lessor member replace 2") + typed("lessor member list")
     back_up = typed("lessor backup monday.lessor")
     restore = typed("lessor restore monday.lessor", "--into ./new")
     copy = example("/var/lib/lessor.old").text
