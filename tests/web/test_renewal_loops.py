@@ -208,6 +208,19 @@ def test_a_signal_just_as_the_job_starts_stops_it(start: Start, client: lessor.C
     until(lambda: not client.leases(), "the lease is released")
 
 
+@pytest.mark.skipif(not shutil.which("bash"), reason="needs bash")
+@pytest.mark.slow
+def test_a_signal_during_a_renewal_is_never_lost(tmp_path: Path) -> None:
+    """Bash 5.2 drops a trap that is pending when it expands `$(...)`. The stubs keep the loop busy with renewals."""
+    stubs = "curl() { :; }; sleep() { :; }; jq() { echo 600; }\n"
+    script = stubs + manual.example("./report.sh", "/renew").text.replace("every=10", "every=0")
+    (tmp_path / "report.sh").write_text("#!/bin/sh\nsleep 0.01; kill $PPID; exec sleep 60\n")
+    (tmp_path / "report.sh").chmod(0o755)
+    for _ in range(40):
+        done = subprocess.run(["bash", "-c", script], cwd=tmp_path, capture_output=True, timeout=120, check=False)
+        assert done.returncode == 1, done.stderr
+
+
 @pytest.mark.usefixtures("client")
 @pytest.mark.deep
 def test_warnings_and_refused_renewals_are_shown(
