@@ -13,10 +13,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
+from io import BytesIO
 from types import TracebackType
 from typing import Any, ClassVar, Final, Literal, Protocol, Self
 
 import sqlite_utils
+from cbor2 import CBOREncoder
 from sqlite_utils.migrations import Migrations
 
 from ..core.errors import Corrupt, ForeignDatabase, LessorError
@@ -107,8 +109,8 @@ def checksum(*columns: object) -> int:
 
 
 def checksum_each(rows: Iterable[Sequence[object]]) -> tuple[int, ...]:
-    """Compute the `checksum` of many rows, without a Python call for each."""
-    return tuple(map(zlib.crc32, map(dumps, rows)))
+    """Compute the `checksum` of many rows, without a Python call or a new encoder for each."""
+    return tuple(map(zlib.crc32, map(CBOREncoder(BytesIO()).encode_to_bytes, rows)))
 
 
 def strip_defaults(columns: Sequence[Any], defaults: Sequence[Any]) -> Sequence[Any]:

@@ -19,7 +19,7 @@ FORK_WAIT_S: Final = 1.0
 the mutex."""
 
 SCAN_ROWS: Final = 32
-"""How many rows a loop over a cursor reads ahead. Taking the lock for each row adds a third to the cost of a scan."""
+"""How many rows a loop over a cursor reads ahead, so that it need not take the lock for each row."""
 
 
 class ForkSafeConnection(sqlite3.Connection):

@@ -188,7 +188,8 @@ def _warn_if_name_is_shared(connection: AsyncConnection, claim: Claim) -> None:
         per = f"{claim.mark_ms / 1000:.12g}s"
         warnings.warn(
             f"{format_name(path)} has a limit per {other_ms / 1000:.12g}s and one per {per}, which use up each other's "
-            f"permits; give each limit its own name, such as {format_name((*path, per))}",
+            f"permits; give each limit its own name, such as {format_name((*path, per))}, and leave the old name "
+            "unused, because its permits still count",
             RuntimeWarning,
             stacklevel=4,
         )

@@ -79,7 +79,7 @@ def _check_decorator_order(function: object) -> None:
     elif isinstance(function, getattr(sys.modules.get("huey.api"), "TaskWrapper", ())):
         advice = "Huey's task decorator; above it, consumers run the task without the lock"
     elif registry := find_registry(function):
-        advice = f"that of `{registry}` on {_get_name(function)}; above it, `{registry}` calls the undecorated function"
+        advice = f"the `@{registry}` decorator on {_get_name(function)}; above it, lessor is bypassed"
     else:
         return
     warnings.warn(f"put lessor's decorator below {advice}", RuntimeWarning, stacklevel=4)
@@ -93,11 +93,7 @@ def warn_about_placeholders(function: Callable[..., object], paths: Iterable[tup
     for path in paths:
         if not (fields := re.findall(_PLACEHOLDER, "/".join(path))):
             continue
-        try:
-            parameters = [name for name in inspect.signature(function).parameters if name in fields]
-        except (TypeError, ValueError):  # many builtins have no signature
-            return
-        if parameters:
+        if parameters := [each.name for each in _list_parameters(function) if each.name in fields]:
             parts = ", ".join([f"f{part!r}" if re.search(_PLACEHOLDER, part) else repr(part) for part in path])
             warnings.warn(
                 f"the braces in {format_name(path)} are not filled in, so all calls of {_get_name(function)} share one "
@@ -109,20 +105,13 @@ def warn_about_placeholders(function: Callable[..., object], paths: Iterable[tup
 
 
 def warn_about_fixed_name(function: Callable[..., object], path: tuple[str, ...]) -> None:
-    """Warn if a decorator that skips repeated calls has a fixed name, although the function requires arguments."""
-    try:
-        parameters = inspect.signature(function).parameters.values()
-    except (TypeError, ValueError):  # many builtins have no signature
-        return
-    named = [each for each in parameters if each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)]
-    required = ", ".join(
-        [each.name for each in named if each.default is each.empty and each.name not in ("self", "cls")]
-    )
-    if required:
+    """Warn if a decorator that skips repeated calls has a fixed name, although the function has named parameters."""
+    named = [each for each in _list_parameters(function) if each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)]
+    if parameters := ", ".join([each.name for each in named if each.name not in ("self", "cls")]):
         warnings.warn(
             f"the name {format_name(path)} ignores the arguments of {_get_name(function)}, so one call causes those "
-            f"with other arguments to be skipped; use a name such as `lambda {required}: "
-            f"({', '.join(map(repr, path))}, {required})`, or `lambda: {format_name(path)}` if that is intended",
+            f"with other arguments to be skipped; use a name such as `lambda {parameters}: "
+            f"({', '.join(map(repr, path))}, {parameters})`, or `lambda: {format_name(path)}` if that is intended",
             RuntimeWarning,
             stacklevel=3,
         )
@@ -149,6 +138,13 @@ def ensure_finished(function: Callable[..., object], result: T) -> T:
 
 def _get_name(function: object) -> str:
     return getattr(function, "__qualname__", repr(function))
+
+
+def _list_parameters(function: Callable[..., object]) -> list[inspect.Parameter]:
+    try:
+        return list(inspect.signature(function).parameters.values())
+    except (TypeError, ValueError):  # many builtins have no signature
+        return []
 
 
 def _accepts_arguments(function: Callable[..., object], arg_count: int) -> bool:

@@ -114,7 +114,7 @@ class Wait:
             on_done(result)
 
 
-class WaitGroup:
+class ClaimGroup:
     """Several claims that do not wait, sent together. As with `Wait`, call its methods only where the protocol runs."""
 
     def __init__(self, claims: Sequence[Claim], terms: LeaseTerms) -> None:

@@ -18,7 +18,7 @@ from ..sansio.records import AcquireResult, LeaseRecord
 from ..shared.acquire_options import AcquireOptions
 from ..shared.pool import Candidates, Path, Pool
 from ..shared.recipes import Deadline
-from ..shared.waiting import Wait, WaitGroup
+from ..shared.waiting import ClaimGroup, Wait
 from .lease import Lease
 from .lease_client import LeaseClient
 from .watch import Watch
@@ -65,11 +65,11 @@ class PoolSearch:
             self.candidates.drop(batch)
             return to_error(result)
 
-        group = WaitGroup([self._make_claim(batch, any_of=len(batch) > 1) for batch in batches], self._options.terms)
+        group = ClaimGroup([self._make_claim(batch, any_of=len(batch) > 1) for batch in batches], self._options.terms)
         return self._connection.request_leases(
             partial(group.begin, self._connection.ensure_running()),
             convert=lambda results: list(map(accept, batches, results)),
-            on_abandon=WaitGroup.abandon,
+            on_abandon=ClaimGroup.abandon,
         )
 
     def _make_claim(self, paths: list[Path], *, any_of: bool) -> Claim:

@@ -66,6 +66,10 @@ class MarkIndex:
     def is_empty(self) -> bool:
         return not (self.names or self.windows)
 
+    def has_duplicates(self) -> bool:
+        """Return whether a name was marked twice, which only corrupt records can cause."""
+        return len(self.by_token) != len(self.names) + sum(len(window.permits) for window in self.windows.values())
+
     def add(self, mark: MarkRecord) -> None:
         self.by_token[mark.token] = mark
         if mark.units:

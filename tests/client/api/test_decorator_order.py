@@ -48,7 +48,7 @@ def test_every_decorator_warns_above_a_route_and_not_below(framework):
     setup, route = FRAMEWORKS[framework]
     for decorator in DECORATORS:
         (message,) = list_warnings(setup, decorator, route)
-        assert "below that of `app` on view" in message
+        assert "below the `@app` decorator on view" in message
         assert list_warnings(setup, route, decorator) == []
 
 

@@ -115,4 +115,6 @@ def test_a_fixed_name_that_would_skip_calls_with_other_arguments(make_decorator)
             make_decorator(package, "page")(function)
         assert caught[0].filename == __file__
         make_decorator(package, lambda: "page")(function)
-    make_decorator(lessor, "page")(lambda self, *args, force=False, **options: None)
+    make_decorator(lessor, "page")(lambda self, *args, **options: None)
+    with pytest.warns(RuntimeWarning, match="lambda url, language: "):
+        make_decorator(lessor, "page")(lambda url="/", *, language="en": None)
