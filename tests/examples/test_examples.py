@@ -180,7 +180,7 @@ def test_no_task_has_two_workers_after_an_outage(node: Embedded, monkeypatch: py
     example = runpy.run_path(str(ROOT / "examples" / "workers.py"))
     outage = threading.Event()
     with lessor.connect(node.endpoints) as client, lessor.connect(node.endpoints) as other:
-        original = PoolSearch.try_next
+        original = PoolSearch.try_several
         other.acquire("job-2", 600)
 
         def flaky(*args: Any, **kwargs: Any) -> Any:
@@ -188,11 +188,11 @@ def test_no_task_has_two_workers_after_an_outage(node: Embedded, monkeypatch: py
                 outage.set()
             if client.describe("job-1"):
                 raise lessor.Unavailable("no node responds", indefinite=False)
-            lease = original(*args, **kwargs)
+            outcomes = original(*args, **kwargs)
             args[0].candidates.add_all()
-            return lease
+            return outcomes
 
-        monkeypatch.setattr(PoolSearch, "try_next", flaky)
+        monkeypatch.setattr(PoolSearch, "try_several", flaky)
 
         def take() -> None:
             with suppress(lessor.ClientClosed):
