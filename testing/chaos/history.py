@@ -199,6 +199,13 @@ class FeedGap:
 
 
 @dataclass(frozen=True, slots=True)
+class FeedEnd:
+    """The revision that every observer had to reach before it stopped."""
+
+    revision: int
+
+
+@dataclass(frozen=True, slots=True)
 class Fault:
     """An injected fault. `what` is its name, and `node` identifies the affected nodes or client."""
 
@@ -245,6 +252,7 @@ Record = (
     | Permit
     | FeedEvent
     | FeedGap
+    | FeedEnd
     | Fault
     | FaultsHealed
     | ProcessExit
@@ -264,6 +272,7 @@ RECORD_KINDS: Final[dict[type[Record], str]] = {
     Permit: "Permit",
     FeedEvent: "Told",
     FeedGap: "Gap",
+    FeedEnd: "FeedEnd",
     Fault: "Fault",
     FaultsHealed: "Healed",
     ProcessExit: "Ended",

@@ -19,7 +19,7 @@ from .checkers.suite import check_history
 from .checkers.verdict import Verdict
 from .clients import ClientProcesses
 from .config import CLIENT_PREFIX, REGISTER_COUNT, TTL_S, ProcessConfig
-from .history import Acquire, Fault, FaultsHealed, ProcessExit, Record, Recorder, now, read_history
+from .history import Acquire, Fault, FaultsHealed, FeedEnd, ProcessExit, Record, Recorder, now, read_history
 from .nemesis import Nemesis, select_faults
 from .nodes import Nodes
 from .progress import ProgressPrinter
@@ -126,6 +126,7 @@ def _run_workload(
             final_revision = 0
             with _record_failure(recorder, "the service"):
                 final_revision = client.revision()
+                recorder.add(FeedEnd(final_revision))
             processes.stop_observers(final_revision)
         finally:
             processes.kill()

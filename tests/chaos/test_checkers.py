@@ -17,6 +17,7 @@ from lessor.testing.chaos.history import (
     Acquire,
     ClaimedResource,
     FaultsHealed,
+    FeedEnd,
     FeedEvent,
     FeedGap,
     HeldInterval,
@@ -79,6 +80,7 @@ def permit(called: float, returned: float, outcome: str = OK) -> Permit:
 
 
 REPEATED = [feed_event(1, "granted", 1), ran("a", 0.0), ran("b", 5.0)]
+UNEVEN_FEEDS = [feed_event(1, "marked", 1), feed_event(2, "unmarked", 1), feed_event(1, "marked", 1, observer="o2")]
 HANDOVER = [got("a", 1, 0.0), Release("a", 1, 2.0, 2.1, OK), got("b", 2, 0.5), HeldInterval("a", 1, 0.1, 2.0)]
 
 GOOD: dict[str, tuple[Checker, list[Record]]] = {
@@ -177,6 +179,7 @@ GOOD: dict[str, tuple[Checker, list[Record]]] = {
             FeedGap("o2", 1, 1),
         ],
     ),
+    "only one observer read past the end": (feed.check_completeness, [*UNEVEN_FEEDS, FeedEnd(1)]),
     "all ended": (
         suite.check_liveness,
         [got("a", 1, 0.0), not_granted("a", UNKNOWN), FaultsHealed(5.0), got("a", 2, 6.0), ProcessExit("a")],
@@ -360,6 +363,17 @@ BAD: dict[str, tuple[Checker, list[Record], str]] = {
         feed.check_completeness,
         [feed_event(1, "granted", 1), feed_event(2, "released", 1), feed_event(2, "released", 1, observer="o2")],
         "o2 never received revision 1 (granted)",
+    ),
+    "the last event is missing": (feed.check_completeness, [*UNEVEN_FEEDS, FeedEnd(2)], "o2 never received revision 2"),
+    "the last event is missing, and no end was recorded": (
+        feed.check_completeness,
+        UNEVEN_FEEDS,
+        "o2 never received revision 2",
+    ),
+    "an event is skipped after the end": (
+        feed.check_completeness,
+        [*UNEVEN_FEEDS, FeedEnd(1), feed_event(3, "unmarked", 2, observer="o2")],
+        "o2 never received revision 2",
     ),
     "an event comes twice": (
         feed.check_completeness,

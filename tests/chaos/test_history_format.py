@@ -13,6 +13,7 @@ from lessor.testing.chaos.history import (
     ClaimedResource,
     Fault,
     FaultsHealed,
+    FeedEnd,
     FeedEvent,
     FeedGap,
     HeldInterval,
@@ -52,6 +53,7 @@ RELEASED_FORMAT = """\
 {"kind":"Once","client":"a","path":["e"],"ttl":3.0,"keep":9.0,"called":1.0,"returned":2.0,"outcome":"ok",\
 "ran_at":1.5,"succeeded":true}
 {"kind":"Permit","client":"a","path":["r"],"cost":1,"limit":6,"per":2.0,"called":1.0,"returned":2.0,"outcome":"ok"}
+{"kind":"FeedEnd","revision":4}
 """
 RECORDS: list[Record] = [
     Acquire("a", (ClaimedResource(("p",), UNITS, 1, 3),), 3.0, 1.0, 2.0, OK, 7),
@@ -71,6 +73,7 @@ RECORDS: list[Record] = [
     NodeState("1", "abc"),
     OnceCall("a", ("e",), 3.0, 9.0, 1.0, 2.0, OK, 1.5, succeeded=True),
     Permit("a", ("r",), 1, 6, 2.0, 1.0, 2.0, OK),
+    FeedEnd(4),
 ]
 
 

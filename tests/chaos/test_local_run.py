@@ -31,6 +31,7 @@ def chaos(*arguments: str, bug: str = "") -> tuple[int, dict[str, Any]]:
     command = [sys.executable, "-m", "lessor", "chaos", "--local", "--seed", "1", "--json", *arguments]
     done = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
     assert done.stdout, done.stderr
+    sys.stdout.write(done.stdout + done.stderr)  # pytest abbreviates the report in a failed assertion
     return done.returncode, json.loads(done.stdout)
 
 

@@ -14,6 +14,7 @@ from ..history import (
     UNKNOWN,
     Acquire,
     ClaimedResource,
+    FeedEnd,
     FeedEvent,
     FeedGap,
     OnceCall,
@@ -180,12 +181,18 @@ def check_completeness(history: list[Record]) -> Verdict:
             if _payload(first) != _payload(event):
                 message = f"{observer} and {first.observer} received different events for revision {event.revision}"
                 violations.append(Violation(0.0, message))
-    archived_upto = max(by_revision, default=0) - limits.EVENTS_RETAINED
+    latest = max(by_revision, default=0)
+    archived_upto = latest - limits.EVENTS_RETAINED
+    final = next((end.revision for end in select(history, FeedEnd)), latest)
     for observer, events in events_by_observer.items():
+        received = {event.revision for event in events}
+        # Marks and leases still expire after the final revision, when one observer may have stopped before another.
+        due_upto = max(received | {final})
         violations += [
             Violation(0.0, f"{observer} never received revision {revision} ({by_revision[revision].event})")
-            for revision in by_revision.keys() - {event.revision for event in events}
-            if not any(gap.first <= revision <= gap.last for gap in gaps[observer])
+            for revision in by_revision.keys() - received
+            if revision <= due_upto
+            and not any(gap.first <= revision <= gap.last for gap in gaps[observer])
             and not (by_revision[revision].event == "renewed" and revision <= archived_upto)
         ]
     if any(not gaps[observer] for observer in events_by_observer):
