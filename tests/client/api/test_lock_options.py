@@ -24,6 +24,7 @@ from lessor.client.shared.pool import Pool
 from lessor.transport.ports import ReservedPorts
 
 from ...support import databases
+from ...support.timeouts import timed_out
 from ...support.waiting import until
 
 OPTIONS = (
@@ -289,8 +290,12 @@ def check_ttl(api, row):
 
 
 def check_timeout(api, row):
+    def attempt(timeout):
+        assert api.hold(row, lambda: "ran", timeout=timeout) is TAKEN
+        raise AcquireTimeout(row)  # some calls return a value instead
+
     holder = api.observer.acquire(row, 600)
-    assert api.hold(row, lambda: "ran", timeout=0.05) is TAKEN
+    timed_out(attempt, 0.05)
     with ThreadPoolExecutor(1) as pool:
         waiter = pool.submit(api.hold, row, lambda: "ran", timeout=60)
         queue, others = (Pool([row]).queue, 0) if row.endswith("lock_any") else (row, 1)
