@@ -10,6 +10,7 @@ from contextlib import contextmanager
 
 from ..docs.manual import Example, example, page_with
 from .project import ROOT
+from .waiting import until
 
 CLIENTS = shlex.quote((ROOT / "tests/packaging/every_client.py").read_text(encoding="utf-8"))
 """The argument for `python -c`."""
@@ -100,6 +101,10 @@ def follow_every_procedure(server: Deployment) -> None:
         server.type(f"export LESSOR_SECRET={secret}")
         server.restart()
 
+    def diagnose() -> str:
+        report = server.type(f"{server.lessor} doctor 2>&1 || true")
+        return "" if "is not responding" in report else report  # a container is up before its server listens
+
     server.type(f"export LESSOR_SECRET={old}")
     _, documented = example("$ docker exec lessor lessor init").text.split("\n", 1)
     assert documented in server.install()
@@ -116,7 +121,8 @@ def follow_every_procedure(server: Deployment) -> None:
 
         server.type(typed(server.backup))
         server.lose_volume()
-        assert "lessor init" in server.type(f"{server.lessor} doctor 2>&1 || true")
+        diagnosis = until(diagnose, "the empty server responds")
+        assert "lessor init" in diagnosis, diagnosis
         prepare = typed("--into ./one").replace("--longest-lease 5m", "--longest-lease 1s") + typed("unpack=")
         server.put_back(prepare)
         check(is_new_cluster=True)  # the key is from the backup, so the server has read the restored volume
