@@ -50,6 +50,16 @@ def patient_engine_log(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("lessor.client.runtime.engine_log.WAIT_S", 60)
 
 
+@pytest.fixture
+def long_grace_periods(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the service confirm a timeout or a cancel even if the machine stalls, so that the outcome is definite."""
+    # Patch the originals last, or a module that is first imported here would keep the long value.
+    for module in ("aio.pool_wait", "sync.pool_wait", "sansio.acquire"):
+        monkeypatch.setattr(f"lessor.client.{module}.RESPONSE_GRACE_MS", 60_000)
+    for module in ("aio.recipes.cached_lock", "sync.recipes.cached_lock", "shared.waiting", "sansio.acquire"):
+        monkeypatch.setattr(f"lessor.client.{module}.WITHDRAW_GRACE_MS", 60_000)
+
+
 @pytest.fixture(scope="module")
 def node() -> Iterator[Embedded]:
     with lessor.embedded() as embedded:

@@ -10,7 +10,6 @@ import pytest
 import lessor
 from lessor import AcquireCancelled
 from lessor.actors.embedded import Embedded
-from lessor.client.shared import waiting
 
 from ...support.sockets import free_port
 from ...support.waiting import until
@@ -20,12 +19,6 @@ from ...support.waiting import until
 def holder(node: Embedded, request: pytest.FixtureRequest) -> Iterator[lessor.Client]:
     with lessor.connect(node.endpoints, request.node.name[:200]) as connected:
         yield connected
-
-
-@pytest.fixture
-def _long_cancel_timeout(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Give the service ample time to confirm a cancel, even on a slow machine. Without a response, it is indefinite."""
-    monkeypatch.setattr(waiting, "WITHDRAW_GRACE_MS", 60_000)
 
 
 def wait_for_waiter(client: lessor.Client) -> None:
@@ -47,7 +40,7 @@ def test_entering_a_lock_while_another_thread_leaves_it_works(holder: lessor.Cli
         assert lease.held
 
 
-@pytest.mark.usefixtures("_long_cancel_timeout")
+@pytest.mark.usefixtures("long_grace_periods")
 def test_cancel_fails_waiting_threads_and_frees_their_queue_positions(node: Embedded, holder: lessor.Client) -> None:
     errors: list[AcquireCancelled] = []
     with lessor.connect(node.endpoints, holder.namespace) as client:
@@ -93,7 +86,7 @@ def test_a_wait_for_an_unreachable_service_can_be_cancelled() -> None:
         assert not errors[0].indefinite, "no request was ever sent"
 
 
-@pytest.mark.usefixtures("_long_cancel_timeout")
+@pytest.mark.usefixtures("long_grace_periods")
 def test_tasks_and_threads_can_cancel_a_waiting_task(node: Embedded, holder: lessor.Client) -> None:
     async def main() -> None:
         async with lessor.aio.connect(node.endpoints, holder.namespace) as client:

@@ -24,7 +24,6 @@ from lessor.client.shared.pool import Pool
 from lessor.transport.ports import ReservedPorts
 
 from ...support import databases
-from ...support.timeouts import timed_out
 from ...support.waiting import until
 
 OPTIONS = (
@@ -290,12 +289,8 @@ def check_ttl(api, row):
 
 
 def check_timeout(api, row):
-    def attempt(timeout):
-        assert api.hold(row, lambda: "ran", timeout=timeout) is TAKEN
-        raise AcquireTimeout(row)  # some calls return a value instead
-
     holder = api.observer.acquire(row, 600)
-    timed_out(attempt, 0.05)
+    assert api.hold(row, lambda: "ran", timeout=0.05) is TAKEN
     with ThreadPoolExecutor(1) as pool:
         waiter = pool.submit(api.hold, row, lambda: "ran", timeout=60)
         queue, others = (Pool([row]).queue, 0) if row.endswith("lock_any") else (row, 1)
@@ -376,6 +371,7 @@ def list_rows(option, cell):
         if module is lessor.aio or option != "cancel_on_loss"
     ],
 )
+@pytest.mark.usefixtures("long_grace_periods")
 def test_the_option_works_through_every_call_that_has_it(connect, monkeypatch, module, option):
     # A real keeper is an interpreter for each call. test_keeper.py shows what it does.
     monkeypatch.setattr("lessor.client.runtime.keeper.Keeper", Mock(return_value=Mock(merge_deadline=int)))
@@ -410,6 +406,7 @@ def test_the_other_timeouts_do_not_wait_for_a_holder(connect, module):
 
 
 @pytest.mark.parametrize("row", TRANSACTIONS)
+@pytest.mark.usefixtures("long_grace_periods")
 def test_the_options_of_transactions_work(request, observer, row):
     for package in ("sqlalchemy", "django", "pymysql"):
         pytest.importorskip(package)

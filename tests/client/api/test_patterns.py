@@ -22,6 +22,7 @@ def _environment(node, client, monkeypatch):
 
 
 @pytest.mark.parametrize("timeout", [0, 0.05])
+@pytest.mark.usefixtures("long_grace_periods")
 def test_try_lock_yields_none_only_while_the_lock_is_taken(client, timeout):
     lessor.default_client().ping()
     with lessor.try_lock("x") as lease:

@@ -103,6 +103,7 @@ def test_a_long_run_excludes_the_next_without_using_up_its_period(client):
     assert run(client)
 
 
+@pytest.mark.usefixtures("long_grace_periods")
 def test_a_call_waits_neither_for_its_periods_run_nor_beyond_its_period(client, wall):
     assert run(client)
     client.acquire("job", 600)
