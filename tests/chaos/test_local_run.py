@@ -12,6 +12,7 @@ import pytest
 
 import lessor
 from lessor.client.runtime.interpreter import build_environment
+from lessor.testing.chaos.history import FeedEnd, RegisterWrite, read_history, select
 from lessor.testing.local_cluster import LocalCluster
 
 from ..support.waiting import until
@@ -36,12 +37,16 @@ def chaos(*arguments: str, bug: str = "") -> tuple[int, dict[str, Any]]:
 
 
 def test_clients_find_no_violation_while_nodes_are_killed(tmp_path: Path) -> None:
-    page = tmp_path / "report.html"
-    code, found = chaos("--seconds", "10", "--report", str(page))
+    page, directory = tmp_path / "report.html", tmp_path / "history"
+    code, found = chaos("--seconds", "10", "--report", str(page), "--history", str(directory))
     assert (code, found["violations"]) == (0, []), found
     assert found["grants"] > 0
     assert all(verdict["checked"] for verdict in found["verdicts"]), found
     assert found["repeat"] in page.read_text()
+
+    history = read_history(directory.glob("*.jsonl"))
+    (end,) = select(history, FeedEnd)
+    assert end.revision >= max(write.version for write in select(history, RegisterWrite)), "the whole feed is checked"
 
 
 def test_a_run_on_a_given_cluster_leaves_nothing_behind() -> None:
