@@ -20,6 +20,7 @@ from ..wire.entries import Voter
 from ..wire.messages import (
     Accept,
     Accepted,
+    CheckFetch,
     Chosen,
     Fetch,
     Fetched,
@@ -31,6 +32,7 @@ from ..wire.messages import (
     Probe,
     Progress,
     Promise,
+    ServeFetch,
     SnapshotNeeded,
     Tick,
     Truncate,
@@ -42,7 +44,7 @@ from ..wire.messages import (
 )
 from ..wire.routing import to_acceptor, to_gateway, to_learner, to_proposer
 
-Message = Prepare | Accept | Fetch | Fetched | Progress | Installed | Membership | Probe | Tick
+Message = Prepare | Accept | Fetch | ServeFetch | Fetched | Progress | Installed | Membership | Probe | Tick
 """`RollbackCheckingAcceptor` handles the role's other messages."""
 
 
@@ -92,6 +94,9 @@ class Acceptor:
                     self._change_members(message.membership, effects)
             case Fetch():
                 self._on_fetch(message, effects)
+            case ServeFetch():
+                self.applied_upto = max(self.applied_upto, message.applied_upto)
+                self._on_fetch(message.fetch, effects)
             case Fetched():
                 self._on_fetched(message, effects)
             case Installed():
@@ -188,7 +193,11 @@ class Acceptor:
     # --- catch-up ----------------------------------------------------------------------------------------------------
 
     def _on_fetch(self, fetch: Fetch, effects: Effects) -> None:
-        if fetch.node == self.node or fetch.from_slot > self.applied_upto:  # `PeerPolicy` has checked the node
+        if fetch.node == self.node:  # `PeerPolicy` has checked the node
+            return
+        if fetch.from_slot > self.applied_upto:
+            # The learner reports its progress only when it saves, which spares every slot a message.
+            effects.send(self._learner, CheckFetch(fetch))
             return
         slots: list[int] = []
         for slot in range(max(fetch.from_slot, 1), self.applied_upto + 1):

@@ -12,7 +12,7 @@ from ..ballot import NO_BALLOT, Ballot
 from ..effects import Effects
 from ..errors import Malformed
 from ..pacing import RetryTimer
-from ..wire.messages import CatchUpFrom, Fetch, FetchSnapshot, Membership, SnapshotChunk
+from ..wire.messages import HOLD_LOG, CatchUpFrom, Fetch, FetchSnapshot, Membership, SnapshotChunk
 from ..wire.routing import to_acceptor, to_learner
 
 SOURCE_TIMEOUT_MS: Final = 5 * limits.FETCH_RETRY_MS
@@ -55,6 +55,7 @@ class CatchUp:
         self._attempts = 0  # requests since the last response
         self._timeout_count = 0  # selects the source, so that each timeout moves on to the next peer
         self._snapshot_source = 0  # the peer that sent the last snapshot; only it retains the slots that follow
+        self._remind_at_ms: int | None = None  # None until the first tick after that snapshot
         self._prefers_leader = False  # whether to ask the leader because the hinted peer is unresponsive
 
     def follow_new_leader(self) -> None:
@@ -93,7 +94,9 @@ class CatchUp:
             self.wake_at_ms = self.download = None
             self._prefers_leader = False
             self._timeout_count = self._attempts = self._part_bytes = self._snapshot_source = 0
-        elif has_response:
+            return
+        self.remind_source(now_ms, effects)
+        if has_response:
             self._requested_at_ms, self._attempts = now_ms, 1
             self.wake_at_ms = now_ms + self._timer.timeout_ms(self._part_bytes)
             if self.download is None:  # the next chunk of a snapshot has been requested already
@@ -188,7 +191,18 @@ class CatchUp:
             self._request_chunk(download, applied_upto, effects)
             return None
         self.download, self._snapshot_source, self._timeout_count = None, chunk.node, 0
+        self._remind_at_ms = None
         return data
+
+    def remind_source(self, now_ms: int, effects: Effects) -> None:
+        """Ask the source of the last snapshot, now and then, to retain the slots that follow it.
+
+        Otherwise a node that is slow to install or to catch up would need one snapshot after another.
+        """
+        if self._snapshot_source and (self._remind_at_ms is None or now_ms >= self._remind_at_ms):
+            if self._remind_at_ms is not None:
+                effects.send(to_acceptor(self._snapshot_source), Fetch(self._node, HOLD_LOG))
+            self._remind_at_ms = now_ms + limits.JOURNAL_HOLD_REMINDER_MS
 
     def _retry_download(self, now_ms: int, download: SnapshotDownload, peers: list[int], effects: Effects) -> None:
         self._timer.back_off()

@@ -309,6 +309,11 @@ class SnapshotSender:
         elif self._job is None:
             self._start_job(state, effects)
 
+    def hold_log(self, node: int) -> None:
+        """Keep retaining the log for a peer that is installing its snapshot or fetching the slots that follow."""
+        if (reader := self._readers.get(node)) is not None:
+            reader.seen_since_tick = True
+
     def handle_backup(self, message: BackupRequest, state: StateMachine, effects: Effects) -> None:
         """Serve a backup that includes everything applied before the client's first request.
 

@@ -44,6 +44,7 @@ ToAcceptor = (
     | messages.Prepare
     | messages.Probe
     | messages.Progress
+    | messages.ServeFetch
 )
 
 ToLearner = (
@@ -51,6 +52,7 @@ ToLearner = (
     | messages.BackupRequest
     | messages.BootstrapCluster
     | messages.CatchUpFrom
+    | messages.CheckFetch
     | messages.Chosen
     | messages.FetchSnapshot
     | messages.Leadership

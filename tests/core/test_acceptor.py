@@ -14,6 +14,7 @@ from lessor.core.paxos.acceptor import Acceptor
 from lessor.core.wire.messages import (
     Accept,
     Accepted,
+    CheckFetch,
     Chosen,
     Fetch,
     Fetched,
@@ -23,6 +24,7 @@ from lessor.core.wire.messages import (
     Prepare,
     Progress,
     Promise,
+    ServeFetch,
     SnapshotNeeded,
     Tick,
     Truncate,
@@ -212,7 +214,7 @@ def test_a_large_page_is_not_sent_again_while_it_may_be_on_its_way() -> None:
 
 
 def test_a_fetch_returns_applied_votes_without_a_gap_or_the_truncation_point() -> None:
-    """P1: only applied votes, up to the first gap; no response for open slots."""
+    """P1: only applied votes, up to the first gap; the learner is asked about later slots."""
     for requester, first, applied, truncated in product(NODES, range(9), (0, 3, 4, 5, 7), (0, 3)):
         journals = subsets(range(4, 8)) if truncated else iter([(1, 2, 3, 4, 5, 6, 7), (1, 2, 4, 5), (2, 3)])
         for slots in journals:
@@ -222,7 +224,8 @@ def test_a_fetch_returns_applied_votes_without_a_gap_or_the_truncation_point() -
             )
             effects = acceptor.step(Fetch(requester, first))
             if requester == ME or first > applied:
-                assert effects == Effects(), (requester, first, applied, slots)
+                asked = [] if requester == ME else [Send(MY_LEARNER, CheckFetch(Fetch(requester, first)))]
+                assert effects == Effects([], asked), (requester, first, applied, slots)
                 continue
             requested = range(max(first, 1), applied + 1)
             holes = [slot for slot in requested if slot not in votes]
@@ -230,6 +233,12 @@ def test_a_fetch_returns_applied_votes_without_a_gap_or_the_truncation_point() -
             upto = truncated if run else max(truncated, first)
             expected = Effects([], [Send(Address(requester, Role.ACCEPTOR), Fetched(ME, run, upto))])
             assert effects == expected, (requester, first, applied, slots)
+
+
+def test_a_checked_fetch_is_served_up_to_the_slot_that_the_learner_has_applied() -> None:
+    acceptor = make_acceptor(Ballot(5, 1), (vote(6), vote(7), vote(8)))
+    (send,) = acceptor.step(ServeFetch(Fetch(1, 6), 7)).sends
+    assert send == Send(Address(1, Role.ACCEPTOR), Fetched(ME, (vote(6), vote(7)), TRUNCATED))
 
 
 # --- catch-up: receiving ---------------------------------------------------------------------------------------------

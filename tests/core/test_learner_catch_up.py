@@ -1,7 +1,7 @@
 """Learner catch-up: when and from which node it fetches, and snapshot transfer (P1, P2, P10, P11)."""
 
 from dataclasses import replace
-from itertools import product
+from itertools import count, islice, product
 
 import pytest
 
@@ -13,7 +13,9 @@ from lessor.core.paxos.learner import Learner
 from lessor.core.wire.codec import INT_MAX, encode
 from lessor.core.wire.entries import Members, Voter
 from lessor.core.wire.messages import (
+    HOLD_LOG,
     CatchUpFrom,
+    CheckFetch,
     Chosen,
     Fetch,
     FetchSnapshot,
@@ -22,6 +24,7 @@ from lessor.core.wire.messages import (
     Learn,
     Membership,
     ReplaceState,
+    ServeFetch,
     SnapshotChunk,
     SnapshotNeeded,
     Summary,
@@ -201,6 +204,16 @@ def test_an_unresponsive_peer_is_queried_alternately_with_the_leader() -> None:
     assert set(fetched_from(learner, 20_000, 8)) == {1, 3}
 
 
+def test_a_slot_is_served_as_soon_as_it_is_applied_and_costs_no_message_until_then() -> None:
+    learner = CheckedLearner.at(2)
+    learner.step(Chosen(vote(3)))
+    learner.step(Learn(vote(4)))
+    assert Address(ME, Role.ACCEPTOR) not in [send.to for send in learner.step(Tick(1))]
+    assert learner.step(CheckFetch(Fetch(PEER, 3))) == [Send(Address(ME, Role.ACCEPTOR), ServeFetch(Fetch(PEER, 3), 3))]
+    for open_slot in (4, HOLD_LOG):
+        assert learner.step(CheckFetch(Fetch(PEER, open_slot))) == []
+
+
 # --- serving a snapshot ----------------------------------------------------------------------------------------------
 
 
@@ -265,6 +278,26 @@ def test_the_journal_retains_the_slots_that_a_peer_needs_after_a_snapshot(monkey
             sent += [item.saved_upto for item in progress]
         assert (sent[-2] == 2) == held
         assert sent[-1] == learner.applied_upto
+
+
+def test_the_log_after_a_snapshot_is_retained_until_the_peer_has_caught_up() -> None:
+    source, learner = CheckedLearner.at(2, PEER), needing_snapshot(upto=3)
+    learner.step(*source.step_and_collect(FetchSnapshot(ME, 0, 0), SnapshotChunk))
+    clock = count(1_000, 1_000)
+
+    def outlast_the_hold() -> int:
+        for now_ms in islice(clock, limits.JOURNAL_HOLD_MS // 1_000 + 5):
+            for send in learner.step(Tick(now_ms)):
+                if send.to == Address(PEER, Role.ACCEPTOR):
+                    source.step(CheckFetch(send.message))
+            source.step(Tick(now_ms))
+        sender = source.core._snapshot_sender
+        assert not (sender and sender.retained), "the snapshot itself is released (P10)"
+        return sender.log_needed_after if sender else 0
+
+    assert outlast_the_hold() == 2
+    learner.step(Chosen(vote(3)))
+    assert outlast_the_hold() == 0
 
 
 def test_a_peer_that_keeps_restarting_its_fetch_eventually_gets_a_newer_snapshot() -> None:
@@ -341,7 +374,7 @@ def test_the_slots_after_a_snapshot_are_fetched_from_its_source_first(source: in
     learner.step(make_chunk(3, 0, 10_000, source))
     assert learner.applied_upto == 3
     sends = [send for minutes in range(4) for send in learner.step(Tick(now_ms + minutes * 60_000))]
-    assert [send.to.node for send in sends if isinstance(send.message, Fetch)] == [source] * 3 + [4 - source]
+    assert [send.to.node for send in sends if send.message == Fetch(ME, 4)] == [source] * 3 + [4 - source]
 
 
 def test_a_new_leader_is_preferred_to_the_source_of_a_snapshot() -> None:
