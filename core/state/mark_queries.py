@@ -1,5 +1,6 @@
 """Lists and counts marks, in pages whose cost is bounded (P10 in docs/guarantees.md)."""
 
+from collections.abc import Iterator
 from itertools import islice
 
 from .. import limits
@@ -44,14 +45,21 @@ def _look_up_count(marks: Marks, query: ListMarks, can_see: Visibility) -> int |
     return marks.count_in(query.namespace) if can_see(query.namespace, ()) else None
 
 
+def _select_tokens(marks: Marks, query: ListMarks) -> Iterator[int]:
+    if not query.namespace:
+        return marks.numbers_after(query.after)
+    index = marks.by_namespace.get(query.namespace)
+    return iter(()) if index is None else index.tokens_after(query.path, query.after)
+
+
 def _scan(marks: Marks, query: ListMarks, can_see: Visibility, meter: Meter) -> MarkPage:
-    tokens, depth = marks.numbers_after(query.after), len(query.path)
+    tokens, depth = _select_tokens(marks, query), len(query.path)
     rows: list[MarkInfo] = []
     count = size = token = 0
     for token in islice(tokens, limits.LIST_SEARCH_MAX):
         meter.work += 1
         mark = marks.record(token)
-        if mark is None or query.namespace not in ("", mark.namespace) or mark.path[:depth] != query.path:
+        if mark is None or mark.path[:depth] != query.path:
             continue
         if can_see(mark.namespace, mark.path):
             count += 1
