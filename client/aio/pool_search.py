@@ -12,7 +12,7 @@ from typing import Final
 from ...core.wire.commands import Claim
 from ...core.wire.resources import Resource
 from ...core.wire.results import Denied
-from ..errors import LessorError, expect, to_error
+from ..errors import LessorError, ServiceBusy, Unavailable, expect, to_error
 from ..sansio.records import AcquireResult, LeaseRecord
 from ..shared.acquire_options import AcquireOptions
 from ..shared.pool import Candidates, Path, Pool
@@ -51,18 +51,19 @@ class PoolSearch:
     ) -> list[Lease | LessorError | None]:
         """Send up to `wanted` claims at once, each for one of `count` candidates, and return their outcomes.
 
-        The names of a claim that fails are no longer candidates. With a `count` of 1, old nodes understand the claims.
+        With a `count` of 1, old nodes understand the claims.
         """
         if not (paths := self.candidates.peek(wanted * min(count, self._pool.batch_max))):
             return []
-        size = math.ceil(len(paths) / wanted)
-        batches = [paths[start : start + size] for start in range(0, len(paths), size)]
+        batches = [paths[start::wanted] for start in range(min(wanted, len(paths)))]  # the first in line lead them
 
         def accept(batch: list[Path], result: AcquireResult | LessorError) -> Lease | LessorError | None:
             if isinstance(result, LeaseRecord | Denied):
                 return self._accept(batch, on_acquired, result)
-            self.candidates.drop(batch)
-            return to_error(result)
+            error = to_error(result)
+            if not isinstance(error, ServiceBusy | Unavailable):  # these say nothing about the names
+                self.candidates.drop(batch)
+            return error
 
         group = ClaimGroup([self._make_claim(batch, any_of=len(batch) > 1) for batch in batches], self._options.terms)
         return await self._connection.request_leases(
@@ -82,9 +83,7 @@ class PoolSearch:
             return None
         lease = Lease(self._connection, result, on_lost=self._options.on_lost, keeper=self._options.keeper)._traced()  # noqa: SLF001 - package-private
         on_acquired(lease)
-        self.candidates.drop(paths)
-        for untried in paths[paths.index(result.path) + 1 :]:
-            self.candidates.add(untried)
+        self.candidates.drop(paths, result.path)
         return lease
 
     def make_watch(self) -> Watch:

@@ -75,7 +75,8 @@ def parse_pool(names: Iterable[Name]) -> Pool:
 class Candidates:
     """The names that may be free: the rest of a sweep over the pool, and then those that were freed since.
 
-    A sweep has a random start and stride, so that callers rarely collide, and nobody pays for a shuffle.
+    A sweep has a random start and stride, so that callers rarely collide, and nobody pays for a shuffle. A name keeps
+    its place in line until it has been granted or refused, so every free name gets its turn.
     """
 
     def __init__(self, pool: Pool, rng: random.Random | None = None) -> None:
@@ -86,25 +87,39 @@ class Candidates:
         while math.gcd(self._stride, size) != 1:
             self._stride += 1
         self._unswept = size
+        self._next: OrderedDict[Path, None] = OrderedDict()  # the front of the line, which `peek` has returned
         self._freed: OrderedDict[Path, None] = OrderedDict()
+        self._refused: OrderedDict[Path, None] = OrderedDict()  # not candidates; the oldest refusal comes first
 
     def __bool__(self) -> bool:
-        return bool(self._unswept or self._freed)
+        return bool(self._next or self._unswept or self._freed)
 
     def peek(self, count: int) -> list[Path]:
         """Return the next names to try. They stay candidates until `drop`, in case the request fails."""
         paths = self._pool.paths
-        steps = range(self._position, self._position + min(count, self._unswept))
-        return [paths[step * self._stride % len(paths)] for step in steps] or list(islice(self._freed, count))
+        while len(self._next) < count and self._unswept:
+            self._next[paths[self._position * self._stride % len(paths)]] = None
+            self._position, self._unswept = self._position + 1, self._unswept - 1
+        while len(self._next) < count and self._freed:
+            self._next[self._freed.popitem(last=False)[0]] = None
+        return list(islice(self._next, count))
 
-    def drop(self, tried: Sequence[Path]) -> None:
-        """Forget the first names from `peek`, which have been offered."""
-        if self._unswept:
-            self._position, self._unswept = self._position + len(tried), self._unswept - len(tried)
-        for path in tried:
-            self._freed.pop(path, None)
+    def drop(self, offered: Sequence[Path], granted: Path | None = None) -> None:
+        """Forget the names that a claim has tried. It did not get to those after the one that was granted."""
+        for path in offered:
+            for names in (self._next, self._freed, self._refused):
+                names.pop(path, None)
+            if path == granted:
+                break
+            self._refused[path] = None
 
-    def add(self, path: Path) -> None:
+    def give_back(self, path: Path) -> None:
+        """Put a name that the caller no longer holds at the end of the line, behind one that was refused earlier.
+
+        A caller that can always take its own names again never waits, so it would not hear that others are free.
+        """
+        if self._refused:
+            self._freed[self._refused.popitem(last=False)[0]] = None
         self._freed[path] = None
 
     def add_all(self) -> None:

@@ -28,6 +28,7 @@ class Workers:
     """Takes up to `capacity` of the named tasks, and leaves the rest to other workers that use the same names.
 
     The tasks are standing ones, such as shards to serve. This is not a work queue: a released task is assigned again.
+    A worker that keeps releasing its tasks gets every free one in turn.
 
     The worker tries the tasks in random order, and never locks more than its capacity. Iterating yields the lease of
     each task it wins. Iteration blocks while the worker is at capacity, and resumes when this or another worker
@@ -103,7 +104,7 @@ class Workers:
         """Take tasks until the worker is at capacity, or has tried all that may be free."""
         candidates, misses, refusal = self._search.candidates, 0, None
         for task in [task for task in self._tasks if not task.lease.held]:
-            candidates.add(task.lease.path)
+            candidates.give_back(task.lease.path)
             self._tasks.remove(task)
         while candidates and len(self._tasks) < self._capacity and not self._is_closed():
             any_of = self._can_offer_several and self._connection.protocol.state_version >= versions.MARKS

@@ -289,6 +289,41 @@ async def test_a_worker_finds_every_free_task_among_held_ones(api):
         assert {lease.path for lease in workers.held} == set(names[25:])
 
 
+async def serve_in_turn(workers, turns):
+    served = []
+    for _ in range(turns):
+        lease = await call(workers.take, 0)
+        served.append(lease.name)
+        await call(lease.release)
+    return served
+
+
+@pytest.mark.parametrize(("size", "capacity"), [(2, 1), (5, 1), (9, 1), (5, 2), (9, 4), (3, 5), (17, 3)])
+@scenario
+async def test_a_worker_that_releases_its_tasks_gets_each_in_turn(api, size, capacity):
+    served = await serve_in_turn(api.client.workers(NAMES[:size], capacity), 2 * size)
+    assert len(set(served[:size])) == len(set(served[size:])) == size
+
+
+@scenario
+async def test_a_worker_that_never_waits_gets_the_tasks_that_others_release(api):
+    workers = api.client.workers(list("abcde"), 1)
+    with api.observer.lock_all(list("bcde")):
+        assert await serve_in_turn(workers, 3) == ["a"] * 3
+    assert set(await serve_in_turn(workers, 15)) == set("abcde")
+
+
+@scenario
+async def test_a_task_keeps_its_turn_when_the_service_is_busy(api, monkeypatch):
+    claims = []
+    refuse_claims(monkeypatch, lessor.ServiceBusy("full"), lambda claim: claims.append(claim) or len(claims) % 2)
+    workers, served = api.client.workers(list("abcde"), 1), []
+    for _ in range(5):
+        assert await outcome(workers.take, 0) is lessor.ServiceBusy
+        served += await serve_in_turn(workers, 1)
+    assert set(served) == set("abcde")
+
+
 @scenario
 async def test_a_worker_takes_the_tasks_that_its_key_allows(api, monkeypatch):
     refuse_claims(

@@ -42,6 +42,28 @@ def test_a_name_is_tried_again_only_if_it_may_be_free() -> None:
     assert sorted(drain(candidates)) == list("abcde")
 
 
+@pytest.mark.parametrize("sweep_every", [1, 2, 7, 1000])
+@pytest.mark.parametrize("batch", [1, 4, 64])
+def test_every_free_name_gets_its_turn_however_often_a_sweep_begins(batch: int, sweep_every: int) -> None:
+    for size in (*range(1, 14), 65, 130):
+        pool, rng = Pool(map(str, range(size))), random.Random(size)
+        candidates = Candidates(pool, rng)
+        for free in ({*rng.sample(pool.paths, 1 + size // 4)}, pool.members):
+            served = set()
+            for turn in range(1, 3 * size + 1):
+                granted = None
+                while granted is None:
+                    offered = candidates.peek(batch)
+                    assert offered
+                    granted = next((path for path in offered if path in free), None)
+                    candidates.drop(offered, granted)
+                served.add(granted)
+                candidates.give_back(granted)
+                if not turn % sweep_every:
+                    candidates.add_all()
+            assert served == free
+
+
 @pytest.mark.parametrize(("names", "capacity"), [([], 1), (["a"], 0), (["a"], True), (["a"], 1.5)])
 def test_a_share_without_tasks_or_capacity_is_refused(names: list[str], capacity: Any) -> None:
     with pytest.raises(BadRequest):
