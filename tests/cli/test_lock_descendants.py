@@ -14,7 +14,7 @@ import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.commands.lock import supervisor
+from lessor.cli.commands.lock import processes, supervisor
 from lessor.cli.commands.lock.signals import ReceivedSignal
 
 from ..support.platforms import require_linux
@@ -135,6 +135,29 @@ def test_the_command_gets_the_groups_sigterm_once_and_later_ones_too(service: st
         assert finish(process).code == 0
 
 
+def list_children(pid: int) -> set[int]:
+    return {process.pid for process, parent in processes._scan_processes().items() if parent == pid}
+
+
+@pytest.mark.parametrize("target", mostly_slow(["lessor", "group"]))
+@pytest.mark.parametrize("number", mostly_slow([signal.SIGTERM, signal.SIGKILL]), ids=lambda number: number.name)
+def test_the_command_gets_one_sigterm_after_the_witness_was_killed(service: str, number: int, target: str) -> None:
+    require_linux("adopting orphans")
+    command = ("lock", "x", "--endpoints", service, "--ttl", "600", "--", sys.executable, "-c", STEP)
+    with lessor_process(*command, stdin=subprocess.PIPE, start_new_session=True) as process:
+        job = Job(process)
+        (witness,) = list_children(process.pid) - {job.step}
+        os.kill(witness, number)
+        until(lambda: list_children(process.pid) - {job.step, witness}, "there is a new witness")
+        os.kill(process.pid if target == "lessor" else -process.pid, signal.SIGTERM)
+        assert job.read_signal() == "SIGTERM"
+        until(lambda: not is_pending(process.pid, signal.SIGTERM), "lessor has taken the signal")
+        os.kill(process.pid, signal.SIGHUP)
+        assert job.read_signal() == "SIGHUP"
+        assert job.has_no_more_signals()
+        assert finish(process).code == 0
+
+
 class Scene:
     """A lease, signals and a command whose child process never exits by itself, in virtual time."""
 
@@ -162,6 +185,9 @@ class Scene:
             return ReceivedSignal(self.signals.pop(0)[1], from_terminal=False)
         self.now += timeout
         return None
+
+    def wait_for_signal(self, signals: "Scene", timeout: float) -> ReceivedSignal | None:
+        return signals.next(timeout)
 
     def poll(self) -> int | None:
         return 3 if self.now >= self.command_ends_at else None
@@ -203,6 +229,11 @@ def test_descendants_get_sigterm_a_grace_period_after_the_command_has_ended(
 ) -> None:
     scene.signals, scene.command_ends_at, scene.child_ends_at = [(0, number)], command_ends_at, 200
     assert (scene.run(), scene.actions) == (3, [("stop", command_ends_at + 5)])
+
+
+def test_a_sigterm_that_only_the_witness_got_spares_no_descendant(scene: Scene) -> None:
+    scene.signals, scene.child_ends_at, scene.has_child_been_terminated = [(0, signal.SIGHUP)], 200, True
+    assert (scene.run(), scene.actions) == (3, [("stop", 5)])
 
 
 def test_repeated_signals_neither_hasten_nor_postpone_the_sigterm(scene: Scene) -> None:

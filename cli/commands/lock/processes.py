@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from ....platforms.prctl import adopt_orphans, set_parent_death_signal
+from .signals import ReceivedSignal, SignalReceiver
 from .witness import Witness
 
 KILL_ROUNDS_MAX: Final = 20
@@ -94,6 +95,18 @@ class ProcessTree:
     def list_terminated(self, pids: Sequence[int]) -> list[int]:
         """Return those of the descendants that have received a SIGTERM which was sent to the whole process group."""
         return [pid for pid in pids if _is_in_own_group(pid)] if self._witness.poll() else []
+
+    def wait_for_signal(self, signals: SignalReceiver, timeout: float) -> ReceivedSignal | None:
+        """Return this process's next signal. Replace a witness that was killed on its own, as by `pkill cat`.
+
+        Its end would otherwise pass for proof that a later SIGTERM has reached the command.
+        """
+        if self._process.returncode is None and self._witness.has_unexplained_end():
+            if (pending := signals.next(0)) is not None:  # a signal to the group would have arrived by now
+                return pending
+            self._witness.close()
+            self._witness = Witness()
+        return signals.next(timeout)
 
     def has_received_sigterm(self) -> bool:
         """Return whether the SIGTERM that this process has just received went to the command too, with its group."""

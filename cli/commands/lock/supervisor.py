@@ -78,7 +78,7 @@ def _supervise(command: ProcessTree, lease: Lease, options: argparse.Namespace, 
             # Delay the next attempt. Otherwise, the SIGCHLD we get when `ps` exits would make this loop spin.
             killed, deadline = True, now + CHECK_INTERVAL_S
         wait_until = deadline if stopping else deadline - grace
-        received = signals.next(min(CHECK_INTERVAL_S, max(0.01, wait_until - now)))
+        received = command.wait_for_signal(signals, min(CHECK_INTERVAL_S, max(0.01, wait_until - now)))
         survivors.record(received)
         for number in _select_forwarded(received, command, signals):
             if not command.send(number):
@@ -112,14 +112,14 @@ class _Survivors:
 
     def __init__(self, command: ProcessTree, options: argparse.Namespace, signals: SignalReceiver) -> None:
         self._command, self._options, self._signals = command, options, signals
-        self._was_signalled = False
+        self._received: set[int] = set()  # the terminating signals
         self._is_first_stop = True
         self._stop_at: float | None = None  # until the command has ended
         self._kill_at = math.inf
 
     def record(self, received: ReceivedSignal | None) -> None:
         if received is not None and received.number in TERMINATING:
-            self._was_signalled = True
+            self._received.add(received.number)
             if self._stop_at is not None:
                 self._stop_at = min(self._stop_at, _now() + self._options.grace)
 
@@ -134,13 +134,14 @@ class _Survivors:
     def poll(self) -> bool:
         """Return whether any are running, and send them SIGTERM when it is due. The command must have exited."""
         self._record_pending()  # a signal to the whole process group may have ended the command first
-        if not (self._was_signalled or self._command.was_killed) or not (pids := self._list_pids()):
+        if not (self._received or self._command.was_killed) or not (pids := self._list_pids()):
             return False
         if self._stop_at is None:
             self._stop_at = _now() + self._options.grace
             self._report("waiting for", pids)
         if _now() >= self._stop_at:
-            spared = self._command.list_terminated(pids) if self._is_first_stop else []
+            may_spare = self._is_first_stop and signal.SIGTERM in self._received
+            spared = self._command.list_terminated(pids) if may_spare else []
             self._is_first_stop, self._stop_at = False, _now() + CLEANUP_S if spared else math.inf
             if others := [pid for pid in pids if pid not in spared]:
                 self._report("stopping" if self._command.stop(others) else "cannot stop", others)

@@ -14,7 +14,7 @@ ECHO_TIMEOUT_S: Final = 0.5
 
 
 class Witness:
-    """An idle process in this process group, which only a SIGTERM for the group or for the whole service reaches.
+    """An idle process in this process group, which a SIGTERM for the group or for the whole service ends.
 
     It exits when its input is closed, so it cannot outlive this process. Without `cat`, there is no witness.
     """
@@ -42,6 +42,11 @@ class Witness:
     def poll(self) -> bool:
         """Return whether SIGTERM has ended the process."""
         return self._process is not None and self._process.poll() == -signal.SIGTERM
+
+    def has_unexplained_end(self) -> bool:
+        """Return whether someone has killed the process, and no SIGTERM for this process has accounted for that."""
+        was_killed = self._process is not None and self._process.poll() in (-signal.SIGTERM, -signal.SIGKILL)
+        return was_killed and not self._has_testified
 
     def shares_sigterm(self) -> bool:
         """Return whether a SIGTERM that this process has just received has ended the witness too. True only once."""
