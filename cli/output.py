@@ -6,8 +6,9 @@ import codecs
 import json
 import os
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import Any, Final, TextIO
 
 from ..client.ops.formatting import format_duration as format_duration  # noqa: PLC0414 - re-exported
@@ -17,13 +18,20 @@ from ..core.errors import BadRequest
 from ..core.text import printable as printable  # noqa: PLC0414
 from . import exit_codes
 from .options import get_command_name
-from .tables import format_table
+from .tables import format_batches
 
 COLOURS: Final = {"red": 31, "green": 32, "yellow": 33, "blue": 34, "magenta": 35, "cyan": 36, "bold": 1, "dim": 2}
 
+BATCH_SIZE: Final = 5_000
+"""How many rows of a listing are formatted at once. They take about 10 MB."""
+
 
 def print_json(value: Any) -> None:
-    print(json.dumps(value, indent=2, ensure_ascii=not _is_utf8(sys.stdout)))
+    print(_format_json(value))
+
+
+def _format_json(value: Any) -> str:
+    return json.dumps(value, indent=2, ensure_ascii=not _is_utf8(sys.stdout))
 
 
 def print_json_line(value: Any) -> None:
@@ -77,18 +85,36 @@ def print_list(
 ) -> int:
     """Print `rows` as a table or, if `--json` is set, print `objects` under `key`. Return the exit code.
 
-    A leading NAMESPACE column is omitted unless `--all` is set. `totals` are further keys for the JSON.
+    A leading NAMESPACE column is omitted unless `--all` is set. `totals` are further keys for the JSON. Only one of
+    the two iterables is read, a batch at a time.
     """
     if options.json:
-        print_json({key: list(objects), **(totals or {})})
+        _print_json_list(key, objects, totals or {})
         return exit_codes.OK
     start = 1 if header[0] == "NAMESPACE" and not getattr(options, "all", True) else 0
-    visible_rows = [row[start:] for row in rows]
-    if visible_rows:
-        print(format_table(header[start:], visible_rows, numeric_columns))
-    else:
+    text = ""
+    for text in format_batches(header[start:], _batch(row[start:] for row in rows), numeric_columns):
+        print(text)
+    if not text:
         print_error(get_command_name(options), empty_message)
     return exit_codes.OK
+
+
+def _print_json_list(key: str, objects: Iterable[dict[str, Any]], totals: dict[str, int]) -> None:
+    """Print what `print_json` would. If `objects` raises, the output is left unclosed, so that no parser accepts it."""
+    head, _, tail = _format_json({key: [], **totals}).partition("]")
+    has_begun = False
+    for batch in _batch(objects):
+        items = _format_json(batch).removeprefix("[").removesuffix("\n]").replace("\n", "\n  ")
+        print("," if has_begun else head, items, sep="", end="")
+        has_begun = True
+    print("\n  " if has_begun else head, "]", tail, sep="")
+
+
+def _batch(items: Iterable[Any]) -> Iterator[list[Any]]:
+    remaining = iter(items)
+    while batch := list(islice(remaining, BATCH_SIZE)):
+        yield batch
 
 
 def supports_colour(stream: TextIO) -> bool:

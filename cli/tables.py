@@ -42,11 +42,7 @@ def format_table(
     If stdout is a terminal that is too narrow, long text is truncated. If that is not enough, the remaining columns
     continue in another table below, which repeats the first column. A note at the end says if names were truncated.
     """
-    numeric = set(align_right)
-    lines = [header, *([str(cell) for cell in row] for row in rows)]
-    columns = [
-        _Column(cells, max(map(display_width, cells)), cells[0] in numeric) for cells in zip(*lines, strict=True)
-    ]
+    columns = _build_columns(header, rows, set(align_right))
     if not sys.stdout.isatty():
         return _render(columns, indent)
     width = shutil.get_terminal_size().columns - len(indent)
@@ -55,6 +51,29 @@ def format_table(
     if any(column.is_name and column not in columns for part in parts for column in part):
         blocks.append(indent + SHORTENED_NOTE)
     return "\n\n".join(blocks)
+
+
+def format_batches(
+    header: Sequence[str], batches: Iterable[Sequence[Sequence[Any]]], align_right: Iterable[str] = ()
+) -> Iterator[str]:
+    """Format a table that is too long to keep in memory.
+
+    On a terminal, each batch is a table of its own. Elsewhere there is one header, and a column widens when it has to.
+    """
+    numeric, widths = set(align_right), [0] * len(header)
+    for number, rows in enumerate(batches):
+        if sys.stdout.isatty():
+            yield ("\n" if number else "") + format_table(header, rows, numeric)
+        else:
+            columns = _build_columns(header, rows, numeric)
+            widths = [max(column.width, width) for column, width in zip(columns, widths, strict=True)]
+            text = _render([column._replace(width=width) for column, width in zip(columns, widths, strict=True)], "")
+            yield text.partition("\n")[2] if number else text
+
+
+def _build_columns(header: Sequence[str], rows: Iterable[Sequence[Any]], numeric: set[str]) -> list[_Column]:
+    lines = [header, *([str(cell) for cell in row] for row in rows)]
+    return [_Column(cells, max(map(display_width, cells)), cells[0] in numeric) for cells in zip(*lines, strict=True)]
 
 
 def display_width(text: str) -> int:

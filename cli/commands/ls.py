@@ -1,6 +1,7 @@
 """`lessor ls`: lists leases with their holders, modes, expiry times and queue lengths."""
 
 import argparse
+from collections.abc import Iterator
 from typing import Any
 
 from ...client.ops.marks import serialize_mark
@@ -25,6 +26,7 @@ The nodes apply the filters and the limit, which is much faster than listing eve
 held leases are matched, but each name is still shown with its whole queue.
 
 Marks, which `once`, rate limits and scheduled jobs leave behind, are only counted. --marks lists them, oldest first.
+It prints a long listing as it arrives, so check the exit code before you take the output for complete.
 
 lessor's own locks, such as .ready, /.idempotency/N and the records in the namespace lessor-web, are listed only if
 --search or --namespace names them.
@@ -75,9 +77,9 @@ def run(options: argparse.Namespace) -> int:
     code = print_list(
         options,
         "leases",
-        [claims_to_json(namespace, claims) for namespace, claims in entries],
+        (claims_to_json(namespace, claims) for namespace, claims in entries),
         HEADER,
-        [[namespace, *row] for namespace, claims in entries for row in _build_rows(claims)],
+        ([namespace, *row] for namespace, claims in entries for row in _build_rows(claims)),
         numeric_columns=NUMERIC_COLUMNS,
         empty_message=f"no {'matching ' if options.search or options.held_by else ''}leases {describe_scope(options)}",
         totals={"mark_count": mark_count},
@@ -88,35 +90,34 @@ def run(options: argparse.Namespace) -> int:
 
 
 def _list_marks(options: argparse.Namespace) -> int:
+    matching = "matching " if options.search or options.held_by else ""
     with connect_client(options) as client:
         inspector = Inspector(client)
-        marks = [serialize_mark(mark, inspector.clock_ms) for mark in _search_marks(inspector, options)]
-    return print_list(
-        options,
-        "marks",
-        marks,
-        MARK_HEADER,
-        map(_build_mark_row, marks),
-        numeric_columns=MARK_HEADER[3:],
-        empty_message=f"no {'matching ' if options.search or options.held_by else ''}marks {describe_scope(options)}",
-    )
+        marks = (serialize_mark(mark, inspector.clock_ms) for mark in _search_marks(inspector, options))
+        return print_list(
+            options,
+            "marks",
+            marks,
+            MARK_HEADER,
+            map(_build_mark_row, marks),
+            numeric_columns=MARK_HEADER[3:],
+            empty_message=f"no {matching}marks {describe_scope(options)}",
+        )
 
 
-def _search_marks(inspector: Inspector, options: argparse.Namespace) -> list[MarkInfo]:
-    found: list[MarkInfo] = []
-    text, after = (options.search or "").casefold(), 0
+def _search_marks(inspector: Inspector, options: argparse.Namespace) -> Iterator[MarkInfo]:
+    text, after, count = (options.search or "").casefold(), 0, 0
     while True:
         page = inspector.marks_below("" if options.all else options.namespace, (), limits.LIST_PAGE_MAX, after)
-        found += [
-            mark
-            for mark in page.marks
-            if options.held_by in (None, mark.holder) and text in f"/{'/'.join(mark.path)}\n{mark.holder}".casefold()
-        ]
-        if options.limit and len(found) > options.limit:
-            print_error("ls", f"showing the oldest {pluralize(options.limit, 'mark')}; raise --limit for more")
-            return found[: options.limit]
+        for mark in page.marks:
+            if options.held_by in (None, mark.holder) and text in f"/{'/'.join(mark.path)}\n{mark.holder}".casefold():
+                if count == options.limit:
+                    print_error("ls", f"showing the oldest {pluralize(count, 'mark')}; raise --limit for more")
+                    return
+                count += 1
+                yield mark
         if not (after := page.cursor):
-            return found
+            return
 
 
 def _build_mark_row(mark: dict[str, Any]) -> list[Any]:

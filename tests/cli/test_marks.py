@@ -1,5 +1,6 @@
 """Marks in the operator's commands, and `lessor lock --every`."""
 
+import json
 import logging
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -9,9 +10,10 @@ from unittest.mock import Mock
 import pytest
 
 import lessor
-from lessor.cli import exit_codes, polling
+from lessor.cli import exit_codes, output, polling
 from lessor.cli.commands.lock import schedule
 from lessor.cli.commands.top import poller
+from lessor.client.sync.inspector import Inspector
 from lessor.client.sync.recipes import markers
 from lessor.core import limits
 from lessor.transport.local.directory import LocalDirectory
@@ -50,6 +52,47 @@ def test_ls_only_counts_marks_unless_asked(client: lessor.Client, cli: Run) -> N
         (("--held-by", "other"), []),
     ]:
         assert [mark["name"] for mark in cli("ls", "--marks", "--json", *options).json["marks"]] == names
+
+
+@pytest.mark.parametrize("count", [0, 2, 5])
+def test_a_listing_in_batches_is_one_table_or_one_json_object(
+    client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch, count: int
+) -> None:
+    monkeypatch.setattr(output, "BATCH_SIZE", 2)
+    names = ["a]" * length for length in range(count, 0, -1)]
+    for name in names:
+        do_once(client, name)
+    result = cli("ls", "--marks", "--json")
+    assert [mark["name"] for mark in result.json["marks"]] == names
+    assert result.out == json.dumps(result.json, indent=2) + "\n"
+    lines = cli("ls", "--marks").out.splitlines()
+    assert [line.split()[0] for line in lines[1:]] == names
+    assert all(line.index("tester") == lines[0].index("HOLDER") for line in lines[1:])
+
+
+@pytest.mark.parametrize("options", [(), ("--json",)])
+def test_marks_are_printed_before_the_next_page_is_fetched(
+    client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch, options: tuple[str, ...]
+) -> None:
+    monkeypatch.setattr(output, "BATCH_SIZE", 1)
+    for name in ("first", "second"):
+        do_once(client, name)
+    page = Inspector(client).marks_below(client.namespace, (), 1)
+    monkeypatch.setattr(Inspector, "marks_below", Mock(side_effect=[page, lessor.ServiceBusy("busy")]))
+    result = cli("ls", "--marks", *options)
+    assert (result.code, "first" in result.out) == (exit_codes.UNAVAILABLE, True)
+    with pytest.raises(json.JSONDecodeError):
+        json.loads(result.out)
+
+
+@pytest.mark.own_node
+def test_a_hint_stops_counting_marks(client: lessor.Client, cli: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "LIST_SEARCH_MAX", 2)
+    monkeypatch.setattr("lessor.cli.markers._MARKS_COUNTED_MAX", 4)
+    for number in "12345":
+        do_once(client, "webhook", number)
+    assert "at least 4 below" in cli("show", "webhook").out
+    assert "at least 4 marks" in cli("break", "webhook", "--reason", "replay", "--yes").err
 
 
 @pytest.mark.parametrize("by", ["name", "token"])
