@@ -42,7 +42,7 @@ def read_messages(stream: Iterable[bytes]) -> Iterator[dict[str, str]]:
 @pytest.fixture
 def every_kind(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     """The lines of a stream that sends each kind of message."""
-    change = Event(7, 1, 0, "granted", "default", ("job",), 1, 1, 1, "cron", 0)
+    change = Event(7, 1, 0, "granted", "default", ("job",), 1, 1, 1, "cron", 0, wall_ms=1)
     script = [None, Missed(1, 5), Missed(1, 6, reset=True), change, lessor.NotAllowed("no right")]
     monkeypatch.setattr(events, "_read_event", AsyncMock(side_effect=script))
 
@@ -53,17 +53,26 @@ def every_kind(monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
     return asyncio.run(read()).encode().splitlines(keepends=True)
 
 
-def test_every_dispatched_event_has_a_json_object_as_its_data(every_kind: list[bytes]) -> None:
+def test_every_dispatched_event_has_the_keys_of_a_change(every_kind: list[bytes]) -> None:
     dispatched = [message for message in read_messages(every_kind) if "data" in message]
     data = {message["event"]: json.loads(message["data"]) for message in dispatched}
     assert list(data) == ["checkpoint", "missed", "reset", "event", "error"]
-    assert all(isinstance(value, dict) for value in data.values())
-    assert data["checkpoint"] == {"kind": "checkpoint", "revision": 4}
+    change = data.pop("event")
+    for kind, notice in data.items():
+        assert (notice["kind"], notice["token"], notice["session"]) == (kind, None, None)
+        assert all(type(notice[key]) is type(change[key]) for key in change.keys() - {"token", "session"})
+    assert [notice["revision"] for notice in data.values()] == [4, 5, 6, 4]
+    assert (data["missed"]["count"], data["error"]["error"]) == (5, "no right")
+
+
+def test_a_subscriber_may_take_every_data_line_for_a_change(every_kind: list[bytes]) -> None:
+    changes = [json.loads(line.removeprefix(b"data:")) for line in every_kind if line.startswith(b"data:")]
+    assert [change["kind"] for change in changes if change["name"].startswith("job")] == ["granted"]
 
 
 def test_a_subscriber_that_selects_data_lines_does_not_see_checkpoints(every_kind: list[bytes]) -> None:
     selected = [json.loads(line.removeprefix(b"data: ")) for line in every_kind if line.startswith(b"data: ")]
-    assert [data.get("kind") for data in selected] == [None, "reset", "granted", None]
+    assert [data["kind"] for data in selected] == ["missed", "reset", "granted", "error"]
 
 
 @pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")

@@ -75,7 +75,8 @@ def read_stream(endpoints: str, last_event_id: int) -> list[str]:
 
 
 def test_a_stream_sends_one_reset_whose_id_resumes_without_another(restored: Restored, since: int) -> None:
-    assert read_stream(restored.endpoints, since) == [f'event: reset\nid: {restored.start}\ndata: {{"kind": "reset"}}']
+    (message,) = read_stream(restored.endpoints, since)
+    assert json.loads(message.removeprefix(f"event: reset\nid: {restored.start}\ndata: "))["kind"] == "reset"
     assert read_stream(restored.endpoints, restored.start) == []
 
 

@@ -82,16 +82,16 @@ class EventStreams:
             try:
                 event = await _read_event(watch, listing)
             except LessorError as error:
-                yield _format_error(error)
+                yield _format_error(error, watch)
                 return  # the subscriber reconnects, and resumes after the last ID
             if watch.closed:
                 return
             if event is None:
                 yield _format_checkpoint("nothing new", watch)
             elif isinstance(event, Missed) and event.reset:
-                yield _format_event("reset", event.last, {"kind": "reset"})
+                yield _format_event("reset", event.last, _make_notice("reset", event.last))
             elif isinstance(event, Missed):
-                yield _format_event("missed", event.last, serialize_missed(event))
+                yield _format_event("missed", event.last, _make_notice("missed", event.last) | serialize_missed(event))
             else:
                 yield _format_event("event", event.revision, serialize_event(event))
 
@@ -129,19 +129,25 @@ def _parse_since(request: Request) -> int | None:
     return parse_uint(get_query_param(request, "since", ""), "since") if "since" in request.query_params else None
 
 
+def _make_notice(kind: str, revision: int) -> dict[str, Any]:
+    """Return the data of a message that is not a change. Subscribers may take it for one, so it has all the keys."""
+    return serialize_event(Event(revision, 0, 0, kind, "", (), 0, 0, 0, "", 0, wall_ms=time.time_ns() // 1_000_000))
+
+
 def _format_checkpoint(comment: str, watch: Watch) -> str:
     """Format the event that tells a subscriber where to resume, although nothing has happened.
 
     `EventSource` hides an event without data from scripts, and other libraries' users decode every event's data as
     JSON. The optional space after "data:" is omitted, because line-based subscribers take "data: " for a change.
     """
-    data = json.dumps({"kind": "checkpoint", "revision": watch.revision})
+    data = json.dumps(_make_notice("checkpoint", watch.revision))
     return f": {comment}\nid: {watch.revision}\nevent: checkpoint\ndata:{data}\n\n"
 
 
-def _format_error(error: LessorError) -> str:
-    """Format the last message of a stream that cannot continue. Its data is the body of an HTTP error."""
-    return f"event: error\ndata: {json.dumps(error_body(error))}\n\n"
+def _format_error(error: LessorError, watch: Watch) -> str:
+    """Format the last message of a stream that cannot continue. Its data includes the body of an HTTP error."""
+    data = json.dumps(_make_notice("error", watch.revision) | error_body(error))
+    return f"event: error\ndata: {data}\n\n"
 
 
 def _format_event(kind: str, revision: int, data: dict[str, Any]) -> str:

@@ -636,12 +636,14 @@ def build_spec() -> Schema:
                     "streamEvents",
                     "Stream server-sent events. "
                     "The type `event` reports a change, and `missed` reports events that are no longer "
-                    "retained. The data of every event is a JSON object. `checkpoint` comes first and after every 15 "
-                    "idle seconds; its data has the `kind` `checkpoint`, and the `revision` that the stream is at. "
+                    "retained. The data of every event has all the keys of an Event. Unless it reports a change, its "
+                    "`kind` repeats its type, and its `name` is empty. `checkpoint` comes first and after every 15 "
+                    "idle seconds, with the `revision` that the stream is at. "
                     "Each `id` is a revision; send it as `Last-Event-ID` to resume. If the cluster has been "
                     "restored or replaced since then, `reset` announces that the stream starts over with the new "
                     "cluster's events. If the key is rejected "
-                    "or lacks the right, or the cluster is lost, the stream ends with `error`, whose data is an Error.",
+                    "or lacks the right, or the cluster is lost, the stream ends with `error`, whose data also has "
+                    "the keys of an Error.",
                     "Event",
                     query=(
                         NAMESPACE_PARAM,
