@@ -127,6 +127,20 @@ def test_the_subscriber_for_node_js_prints_events(service: Service, tmp_path: Pa
     check_live(service, tmp_path / "output", node_js, str(program), for_role(service.endpoint, Role.FEED), "shop")
 
 
+@pytest.mark.skipif(not shutil.which("node"), reason="needs Node.js")
+def test_the_subscriber_for_node_js_can_serialize_a_64_bit_revision() -> None:
+    """Its two packages are stubs, so that this runs without them."""
+    stubs = """
+    class Feed { connect() {} subscribe() {} *[Symbol.iterator]() { yield []; } }
+    const decoded = [1, [[90, 1798750000000001n, 1, 1, "granted", "shop", ["job"]]]];
+    require = () => ({ Subscriber: Feed, decode: () => decoded });
+    console.log = (...values) => process.stdout.write(JSON.stringify(values));
+    delete process.env.LESSOR_KEY;
+    """
+    output = subprocess.check_output(["node", "-e", stubs + JAVASCRIPT], text=True)
+    assert output == '[1798750000000001,"granted","job"]'
+
+
 @pytest.mark.slow
 def test_the_complete_subscriber_prints_events(service: Service, tmp_path: Path) -> None:
     service.client.ping()
