@@ -1,6 +1,7 @@
 """A client process of the comparison: threads that acquire and release locks, or many leases that are kept alive.
 
 It prints `ready`, waits for a line on stdin, works, prints its result as JSON, and disconnects when stdin is closed.
+With `--baseline`, it imports an earlier lessor, so it may use only the public API.
 """
 
 import json
@@ -10,8 +11,6 @@ import threading
 import time
 from collections.abc import Iterator
 from itertools import count, pairwise, repeat
-
-from lessor.platforms.prctl import exit_with_parent
 
 from .lockers import SERVICES, Service
 
@@ -78,9 +77,8 @@ def run_workers(service: Service, names: list[str], seconds: float, *, numbered:
 
 
 def main(arguments: list[str]) -> None:
-    parent_pid, kind, endpoints, workload = arguments[:4]
-    size, sessions, seconds = int(arguments[4]), int(arguments[5]), float(arguments[6])
-    exit_with_parent(int(parent_pid))
+    kind, endpoints, workload = arguments[:3]
+    size, sessions, seconds = int(arguments[3]), int(arguments[4]), float(arguments[5])
     services = [SERVICES[kind](endpoints.split(",")) for _ in range(sessions)]
     if workload == "kept":
         for session, service in enumerate(services):

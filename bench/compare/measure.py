@@ -1,7 +1,6 @@
 """Runs client processes against a service, and measures throughput, CPU time and failover."""
 
 import json
-import os
 import subprocess
 import sys
 import threading
@@ -38,10 +37,17 @@ class Load(NamedTuple):
 @contextmanager
 def run_client(server: Server, load: Load, seconds: float = 0) -> Iterator[Client]:
     """Yield a connected client process that awaits its start signal."""
-    arguments = (os.getpid(), load.client or server.client, ",".join(server.endpoints), load.workload)
+    arguments = (load.client or server.client, ",".join(server.endpoints), load.workload)
     command = [sys.executable, "-m", f"{__package__}.load", *map(str, (*arguments, load.size, load.sessions, seconds))]
-    environment = os.environ | server.client_environment
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment) as client:
+    # Only the client gets a baseline's environment. The launcher needs this checkout's lessor.
+    launch = [
+        sys.executable,
+        "-m",
+        f"{__package__}.launch",
+        "/usr/bin/env",
+        *map("=".join, server.client_environment.items()),
+    ]
+    with subprocess.Popen([*launch, *command], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as client:
         try:
             _read_line(client, server)
             yield client
