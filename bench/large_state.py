@@ -1,208 +1,207 @@
-"""Measures how long clients stall while an empty node fetches a large snapshot, and while many leases expire.
+"""Measures what it takes to operate three nodes that hold many marks.
 
-    python -m bench.large_state [--claims 60000] [--seconds 300]
+    python -m bench.large_state [--marks 100000 1000000] [--stores sqlite postgresql] [--phases backup restart replace]
 
-First it measures a learner in isolation: its longest step while it serves the snapshot and applies commands, and its
-longest single write after all claims change at once. Then it starts two nodes that already have the claims, runs a
-client against them, and adds a third node with an empty directory. It prints the client's worst latency before the
-third node starts and while that node catches up. Last, all the leases of a new cluster expire at the same moment.
+For each size, it writes a backup of that many done marks, times `lessor restore`, starts the nodes and reads their
+memory. The phases follow, while a bystander takes 20 locks a second:
 
-The learner's longest step should take milliseconds, and a client's longest wait during the catch-up tens of them,
-whatever --claims is. The time to catch up and the longest write grow with --claims. During the expiry, expect waits of
-a few tenths of a second at most. The program fails if the cluster does, or is not done within --seconds.
+- `backup`: `lessor backup`.
+- `restart`: from the leader's SIGTERM until that node has caught up again.
+- `replace`: `lessor member replace` of a killed follower, with default options, first without the bystander. The new
+  node uses each of `--stores` in turn, and its peers stay on SQLite. Its `/livez` is probed with Kubernetes' timeout,
+  ten times as often as the manifests ask for. With `restart`, the last new node of each store is restarted as well.
+
+A million marks need about 6 GB of memory. PostgreSQL is skipped unless it is installed.
 """
 
 import argparse
 import gc
+import hashlib
+import http.client
+import shutil
+import subprocess
 import sys
-import tempfile
-import threading
 import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor, wait
+from contextlib import ExitStack, closing, contextmanager, nullcontext
 from pathlib import Path
 
 import lessor
-from lessor.core import limits
-from lessor.core.ballot import Ballot
-from lessor.core.paxos.learner import Learner
+from lessor.cli.commands.backup.archive import BackupHeader, write_backup
+from lessor.client.runtime.interpreter import build_command, build_environment
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.records import ClaimRecord, SessionRecord, StateHeader
-from lessor.core.wire.codec import encode
-from lessor.core.wire.commands import Command, OpenSession
-from lessor.core.wire.entries import Batch, NoOp
-from lessor.core.wire.messages import Chosen, FetchSnapshot, SaveSlice, SnapshotChunk, Tick, Vote
-from lessor.core.wire.resources import Resource
-from lessor.storage.directory import DataDirectory, Identity
-from lessor.testing.launcher import ClusterFailed
+from lessor.core.state.records import MarkRecord, StateHeader
+from lessor.core.wire import versions
+from lessor.core.wire.requests import BackupChunk
+from lessor.testing.launcher import HOST, ClusterFailed
 from lessor.testing.local_cluster import LocalCluster
+from tests.support import postgres
+from tests.support.sockets import free_port
 
-TERM = Ballot(1, 1)
-SLOT = 100_000
-HOUR_MS = 3600 * 1000
-CLAIMS_PER_SESSION = 100
-QUIET_S = 5.0
+from .bystander import run_bystander
+from .marks import HOLDER, KEEP_MS
+from .processes import memory_bytes, peak_memory_bytes
+
+STORES = ("sqlite", "postgresql")
+PHASES = ("backup", "restart", "replace")
+LOCK_INTERVAL_S = 1 / 20
+PROBE_INTERVAL_S = PROBE_TIMEOUT_S = 1.0
+STEP_TIMEOUT_S = 900
 
 
-def make_state(claims: int, ends_at_ms: int = HOUR_MS) -> StateMachine:
-    """Return a state in which `claims` names are held."""
-    sessions = -(-claims // CLAIMS_PER_SESSION)
-    header = StateHeader(SLOT, 1, 0, TERM, claims, claims, sessions)
-    return StateMachine.from_records(
-        header,
-        [SessionRecord(n, n.to_bytes(16, "big"), HOUR_MS, "", HOUR_MS, 0, 0, ()) for n in range(1, sessions + 1)],
-        [
-            ClaimRecord(
-                claim=n,
-                namespace="default",
-                resources=(Resource(("jobs", f"name-{n}")),),
-                holder=f"host-{n % 1000}:1234:worker",
-                data=b"",
-                session=1 + n % sessions,
-                detached=False,
-                ttl_ms=HOUR_MS,
-                since_ms=1,
-                token=n,
-                ends_at_ms=ends_at_ms,
-            )
-            for n in range(1, claims + 1)
-        ],
+def write_marks(path: Path, count: int) -> None:
+    """Write a backup with the marks that `once` leaves for `count` events."""
+
+    def make_mark(number: int) -> MarkRecord:
+        name = "webhook", f"evt_{hashlib.sha256(b'%d' % number).hexdigest()[:24]}"
+        return MarkRecord(number, "default", name, 0, 0, KEEP_MS + number, HOLDER, b"", number, 0, "")
+
+    state = StateMachine(StateHeader(1, last_token=count, last_claim=count, version=versions.LATEST, cluster=1))
+    state.marks.restore([make_mark(number) for number in range(1, count + 1)])
+    snapshot = state.snapshot()
+    header = BackupHeader("lessor", 1, 1, len(snapshot), int(time.time()), lessor.__version__)
+    write_backup(path, header, [BackupChunk(0, 1, 0, len(snapshot), snapshot)], overwrite=False)
+
+
+def time_command(*arguments: object) -> float:
+    """Run `lessor` without the user's own settings, and return how many seconds it took."""
+    env = {name: value for name, value in build_environment().items() if not name.startswith("LESSOR_")}
+    command, started = build_command("lessor", *map(str, arguments)), time.monotonic()
+    done = subprocess.run(command, env=env, capture_output=True, text=True, check=False, timeout=STEP_TIMEOUT_S)
+    if done.returncode:
+        raise ClusterFailed(f"`lessor {arguments[0]}` exited with {done.returncode}:\n{done.stderr}")
+    return time.monotonic() - started
+
+
+def is_live(port: int) -> bool:
+    with closing(http.client.HTTPConnection(HOST, port, timeout=PROBE_TIMEOUT_S)) as connection:
+        try:
+            connection.request("GET", "/livez")
+            return connection.getresponse().status == http.client.OK
+        except (OSError, http.client.HTTPException):
+            return False
+
+
+@contextmanager
+def open_store(store: str) -> Iterator[tuple[str, ...]]:
+    """Yield the options of `lessor serve` for an empty store."""
+    if store == "sqlite":
+        yield ()
+    else:
+        programs = postgres.programs()
+        assert programs is not None
+        with postgres.server(programs) as host:
+            yield "--store", f"postgresql://{postgres.USER}@/{postgres.DATABASE}?host={host}"
+
+
+def report(label: str, *figures: object) -> None:
+    print(f"  {label}: {'; '.join(str(figure) for figure in figures if figure)}", flush=True)
+
+
+def megabytes(size: int) -> str:
+    return f"{size / 1e6:,.0f} MB"
+
+
+def wait_until_caught_up(cluster: LocalCluster, node: int) -> None:
+    def is_listening() -> bool:
+        time.sleep(0.1)  # faster polling would take CPU time from the node
+        return bool(cluster.status(node).responses)
+
+    cluster.wait_until(is_listening, f"node {node} to start", STEP_TIMEOUT_S)
+    cluster.wait_until_caught_up(node, STEP_TIMEOUT_S)
+
+
+def measure_restore(cluster: LocalCluster, marks: int) -> None:
+    gc.disable()  # the collector would take longer than the work
+    write_marks(path := cluster.directory / "marks.lessor", marks)
+    gc.enable()
+    gc.collect()
+    members = ",".join(f"{node}={endpoint}" for node, endpoint in cluster.endpoint_of.items())
+    seconds = time_command("restore", path, "--cluster", members, "--into", cluster.directory, "--longest-lease", 0)
+    size = (cluster.data_dir(1) / "leases.db").stat().st_size
+    report("restore", f"{seconds:.1f} s for three directories of {megabytes(size)}")
+    cluster.start()
+    for node in cluster.nodes:
+        wait_until_caught_up(cluster, node)
+    pid = cluster.pid(cluster.wait_for_leader())
+    report("memory", megabytes(memory_bytes(pid)), f"{megabytes(peak_memory_bytes(pid))} at the peak of the start")
+
+
+def measure_backup(cluster: LocalCluster) -> None:
+    path, leader = cluster.directory / "backup.lessor", cluster.wait_for_leader()
+    with run_bystander(cluster.endpoints, LOCK_INTERVAL_S) as waits:
+        seconds = time_command("backup", path, "--endpoints", cluster.endpoints)
+    peak = f"the leader's peak memory is {megabytes(peak_memory_bytes(cluster.pid(leader)))}"
+    report("backup", f"{seconds:.1f} s for {megabytes(path.stat().st_size)}", peak, waits)
+
+
+def measure_restart(cluster: LocalCluster, node: int, label: str, options: tuple[str, ...] = ()) -> None:
+    with run_bystander(cluster.endpoints, LOCK_INTERVAL_S) as waits:
+        started = time.monotonic()
+        cluster.stop(node)
+        stopped = time.monotonic()
+        cluster.start(node, options=options)
+        wait_until_caught_up(cluster, node)
+        seconds = time.monotonic() - started
+    report(f"restart {label}", f"{seconds:.1f} s, of which {stopped - started:.1f} s to stop", waits)
+
+
+def measure_replacement(cluster: LocalCluster, node: int, store: str, options: tuple[str, ...], *, busy: bool) -> None:
+    shutil.rmtree(cluster.data_dir(node))
+    port, probes = free_port(), []
+    cluster.start(node, options=("--join", "--http-port", str(port), *options))
+    cluster.wait_until(lambda: is_live(port), "the startup probe to pass")
+    traffic = run_bystander(cluster.endpoints, LOCK_INTERVAL_S) if busy else nullcontext()
+    with traffic as waits, ThreadPoolExecutor(1) as pool:
+        replacing = pool.submit(time_command, "member", "replace", node, "--endpoints", cluster.endpoints)
+        while not replacing.done():
+            probes.append(is_live(port))
+            wait([replacing], PROBE_INTERVAL_S)
+    report(
+        f"replace on {store}, {'with' if busy else 'without'} traffic",
+        f"{replacing.result():.1f} s",
+        f"{probes.count(False)} of {len(probes)} probes failed",
+        f"its peak memory is {megabytes(peak_memory_bytes(cluster.pid(node)))}",
+        waits,
     )
+    wait_until_caught_up(cluster, node)
 
 
-def longest_step_s(state: StateMachine) -> float:
-    """Return the longest CPU time of a learner for one batch, while it sends its state as a snapshot."""
-    learner = Learner(1, (1, 2, 3), state)
-    now_ms = slot = offset = total = 0
-    longest = 0.0
-    while not total or offset < total:
-        command = Command(1, 0, 0, 0, OpenSession(now_ms.to_bytes(16, "big"), HOUR_MS, ""))
-        vote = Vote(state.applied_upto + 1, TERM, encode(Batch(TERM, 1, (encode(command),))))
-        now_ms += 5
-        before = time.thread_time()  # CPU time, so that other processes do not count
-        sends = []
-        for message in (Chosen(vote), FetchSnapshot(2, slot, offset), Tick(now_ms)):
-            sends += learner.step(message).sends
-        longest = max(longest, time.thread_time() - before)
-        for chunk in [send.message for send in sends if isinstance(send.message, SnapshotChunk)]:
-            if (chunk.slot, chunk.offset) == (slot, offset) or not slot:
-                slot, total, offset = chunk.slot, chunk.total, chunk.offset + len(chunk.data)
-    return longest
-
-
-def longest_write_s(state: StateMachine, directory: Path) -> tuple[float, float]:
-    """Return a learner's longest single write after all claims have changed, and its total write time."""
-    with DataDirectory(directory, Identity("bench", 1, (1,))) as data, data.open_lease_tables() as tables:
-        tables.replace(state)
-        learner = Learner(1, (1,), state)
-        learner.step(Chosen(Vote(state.applied_upto + 1, TERM, encode(NoOp()))))
-        state.claims.changed.update(dict.fromkeys(state.claims.by_number))
-        now_ms, longest, total = limits.SAVE_EVERY_MS, 0.0, 0.0
-        while learner.saved_upto < learner.applied_upto:
-            started = time.perf_counter()
-            for write in learner.step(Tick(now_ms)).writes:
-                if isinstance(write, SaveSlice):
-                    tables.save_partial(state, write.count)
-                else:
-                    tables.save(state)
-            elapsed = time.perf_counter() - started
-            longest, total = max(longest, elapsed), total + elapsed
-            now_ms += limits.SAVE_SLICE_INTERVAL_MS
-    return longest, total
-
-
-class BusyClient:
-    """A client that acquires and releases in a tight loop, and tracks its worst latency."""
-
-    def __init__(self, endpoints: str) -> None:
-        self._endpoints = endpoints
-        self._running = True
-        self._longest = 0.0
-        self._count = 0
-        self._thread = threading.Thread(target=self._run)
-        self._thread.start()
-
-    def _run(self) -> None:
-        with lessor.connect(self._endpoints, request_timeout=60) as client:
-            while self._running:
-                started = time.perf_counter()
-                lease = client.acquire("bench")
-                acquired = time.perf_counter()
-                lease.release()
-                self._longest = max(self._longest, acquired - started, time.perf_counter() - acquired)
-                self._count += 2
-
-    def report(self) -> str:
-        """Return the number of requests and the longest wait since the last call."""
-        longest, count, self._longest, self._count = self._longest, self._count, 0.0, 0
-        return f"{count} requests, the longest wait {longest * 1000:.0f} ms"
-
-    def stop(self) -> None:
-        self._running = False
-        self._thread.join()
-
-
-def start_with(state: StateMachine, cluster: LocalCluster, nodes: tuple[int, ...], seconds: float) -> None:
-    for node in nodes:
-        identity = Identity(cluster.name, node, (1, 2, 3))
-        with DataDirectory(cluster.data_dir(node), identity) as data, data.open_lease_tables() as tables:
-            tables.replace(state)
-    cluster.start(*nodes)
-    cluster.wait_for_leader(seconds)
-
-
-def measure_cluster(state: StateMachine, directory: Path, seconds: float) -> None:
-    """Start an empty node alongside two nodes that have this state."""
-    with LocalCluster(3, directory) as cluster:
-        start_with(state, cluster, (1, 2), seconds)
-        client = BusyClient(",".join(cluster.endpoint_of[node] for node in (1, 2)))
-        try:
-            time.sleep(QUIET_S)
-            print(f"two nodes, for {QUIET_S:g} s: {client.report()}", flush=True)
-            started = time.monotonic()
-            cluster.start(3)
-            cluster.wait_until_caught_up(3, seconds)
-            print(f"the third node caught up in {time.monotonic() - started:.1f} s: {client.report()}", flush=True)
-        finally:
-            client.stop()
-
-
-def measure_expiry(claims: int, directory: Path, seconds: float) -> None:
-    """Let all leases expire at once, shortly after the cluster has started."""
-    with LocalCluster(3, directory) as cluster:
-        start_with(make_state(claims, ends_at_ms=round(QUIET_S * 1000)), cluster, (1, 2, 3), seconds)
-        for node in cluster.nodes:
-            cluster.wait_until_caught_up(node, seconds)
-        client = BusyClient(cluster.endpoints)
-        try:
-            # The client's own lease may be left.
-            cluster.wait_until(
-                lambda: any(status.held <= 1 for status in cluster.status().responses), "the leases to expire", seconds
-            )
-            print(f"all leases expired at once: {client.report()}", flush=True)
-        finally:
-            client.stop()
+def measure(marks: int, stores: list[str], phases: list[str]) -> None:
+    print(f"{marks:,} marks", flush=True)
+    with ExitStack() as database, LocalCluster(3) as cluster:
+        measure_restore(cluster, marks)
+        if "backup" in phases:
+            measure_backup(cluster)
+        if "restart" in phases:
+            measure_restart(cluster, cluster.wait_for_leader(), "the leader")
+        follower = max(set(cluster.nodes) - {cluster.wait_for_leader()})
+        for store in stores if "replace" in phases else ():
+            for busy in (False, True):
+                cluster.kill(follower)
+                database.close()
+                options = database.enter_context(open_store(store))
+                measure_replacement(cluster, follower, store, options, busy=busy)
+            if "restart" in phases:
+                measure_restart(cluster, follower, f"a follower on {store}", options)
 
 
 def main() -> int:
-    """Measure the learner, then the cluster."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--claims", type=int, default=60_000, help="the number of claims (default: 60000)")
-    parser.add_argument("--seconds", type=float, default=300, help="how long to wait for the cluster (default: 300)")
+    parser.add_argument("--marks", type=int, nargs="+", default=[100_000, 1_000_000])
+    parser.add_argument("--stores", choices=STORES, nargs="+", default=STORES)
+    parser.add_argument("--phases", choices=PHASES, nargs="*", default=PHASES)
     options = parser.parse_args()
-    state = make_state(options.claims)
-    gc.freeze()  # like a node after its start; otherwise this measures the cycle collector
-    longest = longest_step_s(state) * 1000
-    print(f"{options.claims} claims: the learner's longest step took {longest:.1f} ms", flush=True)
-    with tempfile.TemporaryDirectory(prefix="lessor-bench-") as directory:
-        longest_write, total = longest_write_s(state, Path(directory, "alone"))
-        print(
-            f"all claims changed: saved in {total:.2f} s, at most {longest_write * 1000:.0f} ms at a time", flush=True
-        )
-        try:
-            measure_cluster(state, Path(directory), options.seconds)
-            measure_expiry(options.claims, Path(directory, "expiry"), options.seconds)
-        except ClusterFailed as error:
-            print(error, file=sys.stderr)
-            return 1
+    stores = [store for store in options.stores if store == "sqlite" or postgres.programs()]
+    if len(stores) < len(options.stores):
+        print("skipping PostgreSQL, which is not installed", file=sys.stderr)
+    try:
+        for marks in options.marks:
+            measure(marks, stores, options.phases)
+    except (lessor.LessorError, subprocess.TimeoutExpired) as error:
+        print(error, file=sys.stderr)
+        return 1
     return 0
 
 

@@ -15,6 +15,11 @@ def memory_bytes(process: int | str = "self") -> int:
     return int(_read(process, "statm").split()[1]) * PAGE_BYTES
 
 
+def peak_memory_bytes(process: int) -> int:
+    """Return the largest resident set size that a process has had."""
+    return int(_read(process, "status").partition("VmHWM:")[2].split()[0]) * 1024
+
+
 def cpu_s(process: int | str = "self") -> float:
     """Return the CPU time that a process has used, in seconds with nanosecond resolution."""
     return time.process_time() if process == "self" else time.clock_gettime(~int(process) << 3 | _CPUCLOCK_SCHED)
