@@ -11,7 +11,7 @@ from unittest import mock
 
 from lessor.core import limits
 
-from . import idle_lease, mass_ending, replacement, slow_idle, slowdown, transfer
+from . import admission, idle_lease, mass_ending, replacement, slow_idle, slowdown, transfer
 from .any_order import AnyOrder
 from .failover import kill_leader_with_waiters
 from .flood import FloodPhase
@@ -98,6 +98,9 @@ ENDINGS: Final = {
     "slow_idle": Ending(1, _phase(slow_idle.SlowIdlePhase), HEALTHY, slow_idle.KINDS),
     "flood": Ending(0.6, _phase(FloodPhase), HEALTHY),
     "idle_lease": Ending(1, _phase(idle_lease.IdleLeasePhase), HEALTHY, idle_lease.KINDS),
+    "admission": Ending(
+        0.5, _phase(admission.AdmissionPhase), HEALTHY, admission.KINDS, nodes_min=3, limits=admission.admission_limits
+    ),
 }
 """By the option that selects each."""
 

@@ -111,6 +111,9 @@ class Checker:
     def transferred(self, description: str, sent_bytes: int, size: int, lost_leases: int) -> None:
         """A slow link has carried `sent_bytes` for a transfer of `size` bytes."""
 
+    def still_behind(self, for_us: int) -> None:
+        """A healthy node has been catching up under steady traffic for `for_us`."""
+
     def flooded(self, waited_us: int, lost_leases: int) -> None:
         """A grant took `waited_us` while another client flooded the leader with queries."""
 
@@ -159,6 +162,7 @@ class Hooks:
     unavailable: list[Checker]
     majority_waits: list[Checker]
     transferred: list[Checker]
+    still_behind: list[Checker]
     flooded: list[Checker]
     outlived: list[Checker]
     idle_lease_held: list[Checker]

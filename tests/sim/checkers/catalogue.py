@@ -23,6 +23,7 @@ from ..marks.checkers import (
     OneOfAPool,
     WaitersBehindMarks,
 )
+from .admission import PromptAdmission
 from .availability import Availability
 from .base import Checker
 from .bounded_work import BoundedWork
@@ -111,6 +112,7 @@ ALL: tuple[type[Checker], ...] = (
     NoInternalErrors,
     Availability,
     TransferCost,
+    PromptAdmission,
     FloodIsolation,
     NothingRefused,
     OperatorSafety,
