@@ -17,6 +17,7 @@ from ..wire import versions
 from ..wire.codec import DECODER_OPTIONS, INT_MAX, from_list
 from ..wire.events import EventOrRun, is_readable
 from .records import StateHeader, count_snapshot_tables
+from .steps import Steps
 from .timeline import ClockSample, SavedRing, parse_rows, parse_samples
 
 SavedIntervals = tuple[list[ClockSample], list[SavedRing]]
@@ -30,11 +31,11 @@ class _BufferReader:
 
     def __init__(self, data: bytes | bytearray) -> None:
         self._data = memoryview(data)
-        self._position = 0
+        self.position = 0
 
     def read(self, count: int) -> bytes:
-        start, self._position = self._position, min(self._position + count, len(self._data))
-        return bytes(self._data[start : self._position])
+        start, self.position = self.position, min(self.position + count, len(self._data))
+        return bytes(self._data[start : self.position])
 
     def readable(self) -> bool:
         return True
@@ -43,26 +44,30 @@ class _BufferReader:
         return True
 
     def seek(self, offset: int, whence: int = 0) -> int:
-        self._position = offset + (0, self._position, len(self._data))[whence]
-        return self._position
+        self.position = offset + (0, self.position, len(self._data))[whence]
+        return self.position
 
     def tell(self) -> int:
-        return self._position
+        return self.position
 
 
-def read_snapshot(data: bytes | bytearray) -> tuple[Any, list[list[Any]], list[EventOrRun], SavedIntervals]:
+def read_snapshot(data: bytes | bytearray) -> Steps[tuple[Any, list[list[Any]], list[EventOrRun], SavedIntervals]]:
     """Return the header, the record lists in `RECORD_KINDS` order, the recent events and the recent intervals.
 
-    The state does not depend on events or intervals, so missing or unreadable ones yield empty lists.
+    The steps count bytes. The state does not depend on events or intervals, so missing or unreadable ones are left out.
 
     Raises:
         Malformed: the data does not start with a header and the expected number of record lists.
     """
-    decoder = cbor2.CBORDecoder(cast(IO[bytes], _BufferReader(data)), **DECODER_OPTIONS)
+    reader = _BufferReader(data)
+    decoder = cbor2.CBORDecoder(cast(IO[bytes], reader), **DECODER_OPTIONS)
+    rows = []
     try:
         count = _read_list_header(decoder)
         header = from_list(decoder.decode())
-        rows = [_read_list(decoder) for _ in range(count - 1)]
+        for _ in range(count - 1):
+            records = yield from _read_list(decoder, reader)
+            rows.append(records)
     except Malformed:
         raise
     except Exception as error:  # noqa: BLE001 - hostile input can make the decoder raise anything (P11)
@@ -71,7 +76,7 @@ def read_snapshot(data: bytes | bytearray) -> tuple[Any, list[list[Any]], list[E
     if len(rows) != expected:
         raise Malformed(f"a snapshot must have a header and {expected} lists of records")
     try:
-        events = _read_list(decoder)
+        events = yield from _read_list(decoder, reader)
     except Exception:  # noqa: BLE001 - as above
         return header, rows, [], _NO_INTERVALS  # the decoder must not be used again after an error
     return header, rows, events if all(map(is_readable, events)) else [], _read_intervals(decoder)
@@ -93,8 +98,13 @@ def _read_ring(decoder: cbor2.CBORDecoder) -> SavedRing:
     return count, [row for _ in range(_read_list_header(decoder)) for row in parse_rows(decoder.decode())]
 
 
-def _read_list(decoder: cbor2.CBORDecoder) -> list[Any]:
-    return [from_list(decoder.decode()) for _ in range(_read_list_header(decoder))]
+def _read_list(decoder: cbor2.CBORDecoder, reader: _BufferReader) -> Steps[list[Any]]:
+    items = []
+    for _ in range(_read_list_header(decoder)):
+        start = reader.position
+        items.append(from_list(decoder.decode()))
+        yield reader.position - start
+    return items
 
 
 def _read_list_header(decoder: cbor2.CBORDecoder) -> int:

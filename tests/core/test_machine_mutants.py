@@ -155,14 +155,14 @@ def responding_changes_state(execute: Around, self: StateMachine, command: Any, 
 
 
 @patches(StateMachine, "_restore_claims")
-def restore_resets_tokens(restore: Around, self: StateMachine, claims: Any, tombstones: Any) -> None:
+def restore_resets_tokens(restore: Around, self: StateMachine, claims: Any, tombstones: Any) -> Any:
     self.header.last_token = max((record.token for record in (*claims, *tombstones)), default=0)
-    restore(self, claims, tombstones)
+    yield from restore(self, claims, tombstones)
 
 
 @patches(StateMachine, "_restore_claims")
-def restore_reorders_holders(restore: Around, self: StateMachine, claims: Any, tombstones: Any) -> None:
-    restore(self, claims, tombstones)
+def restore_reorders_holders(restore: Around, self: StateMachine, claims: Any, tombstones: Any) -> Any:
+    yield from restore(self, claims, tombstones)
     for queues in self.claims.queues.values():
         for child in queues._root.children.values():
             for number in reversed(list(child.held)):
@@ -170,8 +170,8 @@ def restore_reorders_holders(restore: Around, self: StateMachine, claims: Any, t
 
 
 @patches(StateMachine, "_restore_claims")
-def restore_drops_cached_replies(restore: Around, self: StateMachine, claims: Any, tombstones: Any) -> None:
-    restore(self, claims, tombstones)
+def restore_drops_cached_replies(restore: Around, self: StateMachine, claims: Any, tombstones: Any) -> Any:
+    yield from restore(self, claims, tombstones)
     for session in self.open_sessions.in_order():
         session.replies.clear()
 

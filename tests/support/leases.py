@@ -9,6 +9,7 @@ from lessor.core.ballot import Ballot
 from lessor.core.state.deadlines import LEASE_ENDS, LOCK_DELAY_ENDS, MARK_ENDS, SESSION_ENDS, WAIT_ENDS
 from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.state.record_checks import check_conflicts, check_records
+from lessor.core.state.steps import finish
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Revoke, Right
 from lessor.core.wire.codec import encode
@@ -293,9 +294,9 @@ def replay_log(log: Iterable[Entry], *, responding: bool = True) -> StateMachine
 
 def check_consistent(state: StateMachine) -> None:
     """Check that the records are consistent and that every index matches them."""
-    assert check_records(state.header, *(table.records() for table in state.tables.values()))
+    assert finish(check_records(state.header, *(table.records() for table in state.tables.values())))
     tables = (state.tables[name].records() for name in ("claims", "lapses", "semaphores"))
-    check_conflicts(state.header, *tables, state.marks)
+    finish(check_conflicts(state.header, *tables, state.marks))
     restored = StateMachine.restore(state.snapshot())
     assert restored.snapshot() == state.snapshot()
     assert _frozen_queues(state) == _frozen_queues(restored), "the queues are those of the records (P7, P10)"

@@ -86,8 +86,8 @@ def _failover_ends_marks(add_grace: Around, self: StateMachine) -> None:
 
 
 @_wraps(StateMachine, "_restore_claims", "a restart shortens the marks", Agreement, kill=6)
-def _restart_shortens_marks(restore_claims: Around, self: StateMachine, *args: Any) -> None:
-    restore_claims(self, *args)
+def _restart_shortens_marks(restore_claims: Around, self: StateMachine, *args: Any) -> Any:
+    yield from restore_claims(self, *args)
     for mark in self.marks.records():
         mark.ends_at_ms -= 1
 
