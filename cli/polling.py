@@ -37,10 +37,6 @@ class Progress:
         self._last_text = ""
         self._next_report_at = time.monotonic() + PROGRESS_INTERVAL_S
 
-    @property
-    def is_due(self) -> bool:
-        return time.monotonic() >= self._next_report_at
-
     def show(self, text: str) -> None:
         """Print the text at most once every `PROGRESS_INTERVAL_S`, and less often if it has not changed."""
         delay_s = REMINDER_INTERVAL_S - PROGRESS_INTERVAL_S if text == self._last_text else 0

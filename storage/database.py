@@ -264,6 +264,10 @@ class Database(ABC):
     def put_many(self, table: Table, rows: Iterable[Row]) -> None:
         """Insert or replace several rows."""
 
+    def insert_many(self, table: Table, rows: Iterable[Row]) -> None:
+        """Insert rows whose keys are not in the table, which some backends can do much faster."""
+        self.put_many(table, rows)
+
     @abstractmethod
     def delete_many(self, table: Table, keys: Iterable[int]) -> None:
         """Delete the rows with these keys, where they exist."""

@@ -22,12 +22,12 @@ from psycopg.pq import TransactionStatus
 
 from ..core.errors import ForeignDatabase, LessorError
 from .commit_marks import CommitMarks
-from .database import DISPLAY_NAMES, Owner, Schema
+from .database import DISPLAY_NAMES, Owner, Row, Schema, Table
 from .failures import StorageFailed, StorageForbidden, replacement_advice, translate_os_error
 from .migrations import column_defaults, expected_layout, is_upgraded
 from .postgresql_types import register_types
 from .postgresql_url import PostgresqlUrl
-from .sql import SqlCursor, SqlDatabase
+from .sql import SqlCursor, SqlDatabase, quote_columns
 
 LOCK_TIMEOUT_S: Final = 5
 """How long to wait for a lock, such as one held by a session that is shutting down."""
@@ -330,6 +330,19 @@ class PostgresqlDatabase(SqlDatabase):
             applied = {*self._applied_migrations(), self.pending_migration or ""}
             self.pending_migration = self.schema.next_deferred(applied)
             self._migrate(self._applied_migrations())
+
+    # --- rows --------------------------------------------------------------------------------------------------------
+
+    def insert_many(self, table: Table, rows: Iterable[Row]) -> None:
+        statement = f"COPY {table.name} ({', '.join(quote_columns(table))}) FROM STDIN (FORMAT BINARY)"
+        with self._session.cursor().copy(statement) as copy:
+            for row in rows:
+                copy.write_row(row)
+
+    def delete_many(self, table: Table, keys: Iterable[int]) -> None:
+        # Not prepared, because a plan that was made while the table was small would scan all of it.
+        statement = f'DELETE FROM {table.name} WHERE "{table.key}" = ANY(%s)'  # noqa: S608 - constants
+        self._session.execute(statement, (list(keys),), prepare=False)
 
     # --- transactions ------------------------------------------------------------------------------------------------
 

@@ -40,7 +40,7 @@ class SqlDatabase(Database):
     connection: SqlConnection
 
     def rows(self, table: Table, first: int = -INT_MAX - 1, last: int = INT_MAX) -> Rows:
-        columns, key = ", ".join(_quote_columns(table)), f'"{table.key}"'
+        columns, key = ", ".join(quote_columns(table)), f'"{table.key}"'
         query = f"SELECT {columns} FROM {table.name} WHERE {key} BETWEEN ? AND ? ORDER BY {key}"
         return self.connection.execute(query, (first, last))
 
@@ -69,13 +69,13 @@ class SqlDatabase(Database):
         self.connection.execute(f"DELETE FROM {table.name}")
 
 
-def _quote_columns(table: Table) -> list[str]:
+def quote_columns(table: Table) -> list[str]:
     return [f'"{column}"' for column in (*table.columns, "checksum")]
 
 
 @cache
 def build_upsert(table: Table) -> str:
-    names = _quote_columns(table)
+    names = quote_columns(table)
     assignments = ", ".join(f"{name} = excluded.{name}" for name in names[1:])
     return (
         f"INSERT INTO {table.name} ({', '.join(names)}) VALUES ({', '.join('?' * len(names))}) "

@@ -6,9 +6,9 @@ from dataclasses import replace
 from typing import Any, Final
 
 from ...client.ops.status import ClusterStatus, change_member, query_status
-from ...core.diagnostics.diagnosis import describe_download
 from ...core.endpoints import normalize
 from ...core.errors import BadRequest, LessorError
+from ...core.paxos.copy_progress import CopyWatch
 from ...core.wire.requests import ChangeKind, ChangeMember, MemberStatus, StatusResponse
 from ...transport.local.endpoint import find_directory
 from .. import exit_codes
@@ -26,7 +26,8 @@ member has applied the change. It is safe to retry, and succeeds if the change h
 """
 NEW_NODE_NOTES: Final = """
 The command waits for the new node to start. The change is not applied until the node has caught up and all members,
-including that node, can reach each other at the resulting addresses.
+including that node, can reach each other at the resulting addresses. The timeout starts again whenever the node's
+copy of the state advances.
 """
 UPDATE_NOTES: Final = """
 The change is not applied until the other members can reach the node at its new address.
@@ -80,6 +81,9 @@ NO_OP_REASONS: Final = {
     "replace": "is already a member with this data directory",
     "update": "already has this address",
 }
+
+WATCH_INTERVAL_S: Final = 1.0
+"""How often a new node is asked for its progress. The queries share its link with the snapshot."""
 
 
 class _MemberError(LessorError):
@@ -144,7 +148,7 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
     leader, leader_endpoint = _wait_for_leader(options.endpoints, deadline, ignore_node=options.node)
     request, initial_epoch = _build_request(options, leader, deadline, progress), leader.epoch
     endpoints = [*dict.fromkeys([*options.endpoints, leader_endpoint, *filter(None, [request.endpoint])])]
-    download = ""
+    watch, watch_at = CopyWatch(), 0.0
     while True:  # the request is idempotent, so it is safe to resend
         result = change_member(leader_endpoint, request, POLL_TIMEOUT_S, node=leader.node)
         status = result.response
@@ -159,11 +163,15 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
         else:
             leader = status
         message = leader.progress or "the membership has not changed"
-        is_overdue = time.monotonic() >= deadline
-        if request.endpoint and "catching up" in message and (progress.is_due or is_overdue):
-            download = _describe_download(request, download)
-            message = download or message
-        if is_overdue:
+        now = time.monotonic()
+        if request.kind in (ChangeKind.ADD, ChangeKind.REPLACE) and now >= min(watch_at, deadline):
+            # The leader knows only the new node's slot, which stays the same during a snapshot.
+            if watch.update(leader, query_status([request.endpoint], POLL_TIMEOUT_S).nodes[0].response):
+                deadline = time.monotonic() + options.request_timeout
+            watch_at = time.monotonic() + WATCH_INTERVAL_S
+        if watch.activity and "catching up" in message:  # anything else needs the operator's attention more
+            message = f"node {request.node} {watch.activity}"
+        if now >= deadline:
             raise _MemberError(
                 f"timed out after {options.request_timeout:g} s: {message}. "
                 "The change may still take effect; run this command again"
@@ -179,18 +187,6 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
     if is_changed and not options.json:
         print_error(command, f"{OUTCOMES[options.kind]} node {options.node}")
     return leader
-
-
-def _describe_download(request: ChangeMember, previous: str = "") -> str:
-    """Ask the new node for its progress. The leader knows only its slot, which stays the same during a snapshot.
-
-    Return `previous` if the node does not respond in time, as happens when the snapshot fills a slow link.
-    """
-    status = query_status([request.endpoint], POLL_TIMEOUT_S).nodes[0].response
-    if status is None:
-        return previous
-    download = describe_download(status)
-    return f"node {request.node} is catching up and {download}" if download else ""
 
 
 def _build_request(

@@ -197,7 +197,7 @@ def format_members(status: StatusResponse) -> str:
 
 def describe_non_members(cluster: ClusterStatus) -> list[str]:
     """Return a message, including the remedy, for each node that is not a member."""
-    kinds = (ConditionKind.WAITING_FOR_ADMISSION, ConditionKind.REMOVED)
+    kinds = (ConditionKind.WAITING_FOR_ADMISSION, ConditionKind.JOINING, ConditionKind.REMOVED)
     return [str(condition) for condition in cluster.conditions if condition.name in kinds]
 
 

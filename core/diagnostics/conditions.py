@@ -32,6 +32,8 @@ class ConditionKind(enum.StrEnum):
     DESCRIPTORS_EXHAUSTED = enum.auto()
 
     STARTING = enum.auto()
+    INSTALLING = enum.auto()
+    JOINING = enum.auto()
     REMOVED = enum.auto()
     PAUSED_AFTER_RESTORE = enum.auto()
     NO_FAULT_TOLERANCE = enum.auto()
@@ -65,6 +67,8 @@ _NOT_READY: Final = (
     ConditionKind.ROLE_UNRESPONSIVE,
     ConditionKind.WAITING_FOR_INIT,
     ConditionKind.WAITING_FOR_ADMISSION,
+    ConditionKind.INSTALLING,
+    ConditionKind.JOINING,
     ConditionKind.REMOVED,
     ConditionKind.NO_MAJORITY,
     ConditionKind.NO_LEADER,
@@ -103,6 +107,10 @@ def find_outage(conditions: Sequence[Condition], *, leader: int) -> Condition | 
     )
     if outage is None and not leader:  # none of the responding nodes is a member
         return find_condition(
-            conditions, ConditionKind.WAITING_FOR_INIT, ConditionKind.WAITING_FOR_ADMISSION, ConditionKind.REMOVED
+            conditions,
+            ConditionKind.WAITING_FOR_INIT,
+            ConditionKind.WAITING_FOR_ADMISSION,
+            ConditionKind.JOINING,
+            ConditionKind.REMOVED,
         )
     return outage

@@ -12,6 +12,7 @@ from typing import Final
 from .. import limits
 from ..ballot import quorum
 from ..effects import Role
+from ..paxos.copy_progress import CopyProgress
 from ..paxos.membership import describe_missing_cluster
 from ..value import value
 from ..wire.requests import Condition, StatusResponse
@@ -19,9 +20,8 @@ from .capacity import diagnose_capacity
 from .conditions import ConditionKind, find_condition, sort_by_severity
 
 EXIT_TIMEOUT_S: Final = 120
-"""How long a role may be unresponsive before the node exits, whether or not a supervisor checks its health. This
-matches how long peers retain their journals for a node that is installing a snapshot, which is the longest task that
-any role performs."""
+"""How long a role may be unresponsive before the node exits, whether or not a supervisor checks its health. No turn
+takes nearly this long on a working disk, not even the commit of the largest snapshot."""
 
 PEER_DISCOVERY_US: Final = 3_000_000
 """After this much uptime, a node has heard from every running peer, since peers greet each other every second."""
@@ -41,6 +41,7 @@ EMPTY_SERVER: Final = ConditionKind.WAITING_FOR_INIT.create(
 _RECOMPUTED_KINDS: Final = (
     ConditionKind.WAITING_FOR_INIT,
     ConditionKind.WAITING_FOR_ADMISSION,
+    ConditionKind.JOINING,
     ConditionKind.REMOVED,
     ConditionKind.NO_MAJORITY,
     ConditionKind.NO_LEADER,
@@ -75,6 +76,7 @@ class Observations:
     busiest_clients: tuple[str, ...] = ()  # empty unless it has recently shed load
     backlog_ms: int = 0  # how long it has been working off a backlog as the leader
     reached_quotas: tuple[tuple[str, str], ...] = ()  # (key name, quota) for which it has recently refused requests
+    is_being_admitted: bool = False  # whether a leader is checking a change that would make it a member
 
 
 # --- one node --------------------------------------------------------------------------------------------------------
@@ -84,10 +86,16 @@ def diagnose_node(status: StatusResponse, observations: Observations) -> tuple[C
     """Return the node and cluster conditions as seen by this node, most severe first."""
     node, vitals = status.node, observations.vitals
     conditions = [*diagnose_unresponsive(node, vitals.unresponsive), *diagnose_capacity(status)]
+    copy = CopyProgress.of(status)
+    if copy.snapshot_installed_slices:
+        # The write-ahead log holds the new state, which the size of the old one does not explain.
+        conditions = [condition for condition in conditions if condition.name != ConditionKind.WAL_GROWING]
+        remedy = "wait; a restart would make it start over"
+        conditions.append(ConditionKind.INSTALLING.create(node, f"node {node} {copy.describe()}", remedy))
     if vitals.starting:
         conditions.append(diagnose_starting(node))
     elif not _is_member(status, status):
-        conditions.append(_diagnose_non_voter(status, contacted=observations.contacted))
+        conditions.append(_diagnose_non_voter(status, observations))
     else:
         hung = [node] if vitals.unresponsive else []
         conditions += _check_availability([status], hung, size=len(status.members) or 1, long_outage=vitals.long_outage)
@@ -116,11 +124,16 @@ def diagnose_unresponsive(node: int, roles: Iterable[tuple[Role, int]]) -> Itera
         yield ConditionKind.ROLE_UNRESPONSIVE.create(node, cause, remedy)
 
 
-def _diagnose_non_voter(status: StatusResponse, *, contacted: bool) -> Condition:
+def _diagnose_non_voter(status: StatusResponse, observations: Observations) -> Condition:
+    if observations.is_being_admitted:
+        cause, copy = f"node {status.node} is joining the cluster", CopyProgress.of(status)
+        if copy.snapshot_total_bytes:
+            cause += f": it {copy.describe()}"
+        return ConditionKind.JOINING.create(status.node, cause, "keep it running: it gets a vote once it has caught up")
     if not _is_empty(status):
         return _diagnose_non_member(status, status)
     node = status.node
-    if contacted:  # a cluster contacts only its members' addresses, unless it is currently adding one
+    if observations.contacted:  # a cluster contacts only its members' addresses, unless it is adding one
         alternative = f" (or `lessor member add {node} ENDPOINT`, if it is not a member yet)"
         return _admission_condition(node, f"lessor member replace {node}", alternative)
     if _is_single_server(status):
@@ -134,10 +147,13 @@ def _check_progress(status: StatusResponse, observations: Observations) -> Itera
     if observations.vitals.new_leader and status.leader:
         remedy = f"wait a second; if this persists, check the ports between it and node {node}"
         yield ConditionKind.NEW_LEADER.create(node, f"node {status.leader} has only just become the leader", remedy)
-    if observations.vitals.behind:
-        applied = describe_download(status) or f"has applied {status.applied_upto} of {status.chosen_upto} slots"
+    copy = CopyProgress.of(status)
+    if observations.vitals.behind and not copy.snapshot_installed_slices:
+        activity = (
+            copy.describe() or f"is catching up and has applied {status.applied_upto} of {status.chosen_upto} slots"
+        )
         remedy = "wait; if it falls further behind, its disk or network is too slow"
-        yield ConditionKind.CATCHING_UP.create(node, f"node {node} is catching up and {applied}", remedy)
+        yield ConditionKind.CATCHING_UP.create(node, f"node {node} {activity}", remedy)
     if clients := ", ".join(observations.busiest_clients):
         cause = f"node {node} is overloaded and delays new work; most requests in flight: {clients}"
         yield ConditionKind.OVERLOADED.create(
@@ -175,21 +191,6 @@ def _explain_late_expiry(node: int, observations: Observations) -> str:
             f"so many were due at once that node {node} has been ending them for {observations.backlog_ms // 1_000} s"
         )
     return ""
-
-
-def describe_download(status: StatusResponse) -> str:
-    """Return how much of a snapshot a node has received, or "" if it is not fetching one."""
-    received, total = status.counter("snapshot_received_bytes"), status.counter("snapshot_total_bytes")
-    return f"has received {format_progress(received, total)} of a snapshot" if total else ""
-
-
-def format_progress(received_bytes: int, total_bytes: int) -> str:
-    """Format the progress of a transfer.
-
-    >>> format_progress(1_250_000, 3_100_000)
-    '40% (1.2 of 3.1 MB)'
-    """
-    return f"{100 * received_bytes // total_bytes}% ({received_bytes / 1e6:.1f} of {total_bytes / 1e6:.1f} MB)"
 
 
 def _check_configuration(status: StatusResponse, observations: Observations) -> Iterator[Condition]:
@@ -246,7 +247,12 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
         hung = [condition.node for condition in reported if condition.name == ConditionKind.ROLE_UNRESPONSIVE]
         unreachable = [endpoint for endpoint, status in responses.items() if status is None]
         if members:
-            waiting = [status.node for status in statuses if _is_empty(status) and status not in members]
+            waiting = [
+                status.node
+                for status in statuses
+                if status not in members
+                and (_is_empty(status) or find_condition(status.conditions, ConditionKind.JOINING))
+            ]
             size = len(newest.members) or len(responses)
             long_outage = any(RECOVERY_HINT in condition.remedy for condition in reported)
             availability = list(
@@ -313,7 +319,10 @@ def _collect_reported(statuses: Sequence[StatusResponse], members: Sequence[Stat
 def _diagnose_uninitialized(
     statuses: Sequence[StatusResponse], responses: Mapping[str, StatusResponse | None]
 ) -> list[Condition]:
-    awaiting_admission = [find_condition(status.conditions, ConditionKind.WAITING_FOR_ADMISSION) for status in statuses]
+    awaiting_admission = [
+        find_condition(status.conditions, ConditionKind.WAITING_FOR_ADMISSION, ConditionKind.JOINING)
+        for status in statuses
+    ]
     remedy = "create a new cluster with `lessor init`, or start the existing one"
     if None in responses.values() or len(statuses) < len(newest_status(statuses).members):
         remedy = "start and query the other nodes, which may hold an existing cluster's data"
@@ -371,6 +380,8 @@ def _latest_leader(statuses: Iterable[StatusResponse]) -> int:
 def _diagnose_non_member(status: StatusResponse, newest: StatusResponse, *, is_needed: bool = False) -> Condition:
     """`is_needed` means that the node has applied a membership change that the responding members have not."""
     node = status.node
+    if joining := find_condition(status.conditions, ConditionKind.JOINING):
+        return joining
     if is_needed:
         cause = f"node {node} is no longer a member, but no responding member has applied that change yet"
         return ConditionKind.REMOVED.create(node, cause, "keep it running until they have copied the change from it")

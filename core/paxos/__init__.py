@@ -60,6 +60,7 @@ The supporting modules
 These keep the cluster moving:
 
 - `catch_up.py` fetches the entries that a learner has missed, or a snapshot if the peers no longer have them.
+- `installation.py` installs that snapshot in slices, and `copy_progress.py` reports how far the copy has come.
 - `step_down.py` decides when a leader that makes no progress gives up, and when a node stays out of an election.
 - `progress.py` tracks which followers respond, and raises the state version once all members support the new one.
 

@@ -70,6 +70,10 @@ class CatchUp:
         """Record that `size` bytes of what was requested have arrived."""
         self._received_bytes = (self._received_bytes or 0) + size
 
+    def pause(self) -> None:
+        """Expect no ticks for a while. That time must not be mistaken for a round trip."""
+        self.wake_at_ms, self._attempts = None, 0
+
     def tick(
         self, now_ms: int, applied_upto: int, watermark: tuple[Ballot, int], membership: Membership, effects: Effects
     ) -> None:

@@ -147,6 +147,11 @@ class PeerPolicy:
         return self.settings.joined and not self.membership.is_voter
 
     @property
+    def is_being_admitted(self) -> bool:
+        """Whether a leader is checking a change that admits this node. A non-voter follows no other plan."""
+        return self.is_joining and self._planned.epoch > self.membership.epoch
+
+    @property
     def bound_cluster(self) -> int:
         """The identity of the only cluster that this node accepts packets from, or 0 if no cluster has made contact."""
         return self.cluster or self._binding.get(JOINING, 0)

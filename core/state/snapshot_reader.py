@@ -103,7 +103,7 @@ def _read_list(decoder: cbor2.CBORDecoder, reader: _BufferReader) -> Steps[list[
     for _ in range(_read_list_header(decoder)):
         start = reader.position
         items.append(from_list(decoder.decode()))
-        yield reader.position - start
+        yield reader.position - start  # the decoder may read a few kilobytes ahead
     return items
 
 

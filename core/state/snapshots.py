@@ -258,6 +258,7 @@ class SnapshotSender:
         self._job: SnapshotJob | None = None
         self._state: StateMachine | None = None  # the state that `_job` is encoding
         self._job_slot = 0  # the last applied slot when `_job` started; its snapshot is no older
+        self._job_slices = 0
         self._next_slice_ms = 0
         self._now_ms = 0
 
@@ -270,6 +271,12 @@ class SnapshotSender:
         """The snapshots being fetched, newest first."""
         by_slot = {reader.snapshot.slot: reader.snapshot for reader in self._readers.values() if reader.snapshot}
         return [by_slot[slot] for slot in sorted(by_slot, reverse=True)]
+
+    @property
+    def encoded_slices(self) -> int:
+        """How many slices have been encoded of a snapshot that a peer is waiting for, or 0 if there is none."""
+        is_awaited = any(not reader.slot and reader.backup is None for reader in self._readers.values())
+        return self._job_slices if self._job is not None and is_awaited else 0
 
     @property
     def log_needed_after(self) -> int:
@@ -374,6 +381,7 @@ class SnapshotSender:
             self._reclaim_idle_snapshots()
         if len(self.retained) < SNAPSHOTS_MAX:
             self._state, self._job, self._job_slot = state, make_snapshot(state), state.applied_upto
+            self._job_slices = 0
             self._run_slice(effects)
 
     def _reclaim_idle_snapshots(self) -> None:
@@ -388,6 +396,7 @@ class SnapshotSender:
 
     def _run_slice(self, effects: Effects) -> None:
         assert self._job is not None
+        self._job_slices += 1
         snapshot = next(self._job)
         if snapshot is None:
             return

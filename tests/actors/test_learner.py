@@ -13,6 +13,7 @@ from lessor.actors.inbox import Batch
 from lessor.actors.learner import LearnerShell
 from lessor.core import limits
 from lessor.core.effects import Effects
+from lessor.core.paxos.copy_progress import NOT_COPYING
 from lessor.core.state.machine import StateMachine
 from lessor.storage.lease_tables import LeaseTables
 
@@ -27,13 +28,13 @@ def test_a_warning_of_the_core_is_counted_once() -> None:
         state=StateMachine(),
         step=lambda _: Effects(),
         warning="a snapshot is too large",
-        download_progress=(0, 0),
+        copy_progress=NOT_COPYING,
         wake_at_ms=None,
         deferrable=(),
     )
     shell.links = SimpleNamespace(counters=SimpleNamespace(warn=lambda *args: warnings.append(args)), context=None)
     shell.inbox, shell._publish_state = SimpleNamespace(), lambda: None
-    shell._download_progress, shell.rng = (0, 0), Random(0)
+    shell._copy_progress, shell.rng = NOT_COPYING, Random(0)
     shell.on_receive(Batch([]))
     shell.on_receive(Batch([]))
     assert warnings == [("snapshots_refused", "a snapshot is too large")]

@@ -24,9 +24,12 @@ from lessor.actors.monitoring.watchdog import Watchdog
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.client.ops.status import query_status
+from lessor.core import limits
 from lessor.core.diagnostics import capacity
-from lessor.core.effects import Role
+from lessor.core.effects import Effects, Role
+from lessor.core.paxos.installation import BUILT_PERCENT, Installation
 from lessor.storage.journal import Journal
+from lessor.storage.lease_tables import LeaseTables
 
 from ..support.sockets import free_endpoints
 from ..support.waiting import until
@@ -150,6 +153,43 @@ def test_a_failed_command_gives_recovery_advice_once(deployment: Deployment, tmp
     result = until(leaderless_result, "the node to report that it has no leader")
     assert result.code == exit_codes.UNAVAILABLE
     assert result.err.count("--from-data") == 1
+
+
+@pytest.mark.slow
+def test_a_joining_node_reports_its_install_and_a_disk_that_hangs_in_it(
+    deployment: Deployment, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    may_write, is_repaired = threading.Event(), threading.Event()
+    run_slice, stage_records = Installation.run_slice, LeaseTables.stage_records
+
+    def run_until_writing(self: Installation, effects: Effects) -> Any:
+        return run_slice(self, effects) if self.percent < BUILT_PERCENT or may_write.is_set() else None
+
+    def is_dead() -> bool:
+        monitor.poll()
+        return "lease tables is hung" in monitor.live().body.decode()
+
+    deployment.bootstrap(size=1)
+    with lessor.connect(deployment.endpoints) as client:
+        client.acquire("kept", ttl=600, detached=True)
+    monkeypatch.setattr(limits, "INSTALL_SLICE_BYTES", 100)
+    monkeypatch.setattr(Installation, "run_slice", run_until_writing)
+    deployment.start(2, size=2, joins=True)
+    monkeypatch.setattr(LeaseTables, "stage_records", lambda *args: is_repaired.wait() and stage_records(*args))
+    monitor, (first, second) = deployment.running[2][1], deployment.endpoints
+    adding = lessor_process("member", "add", "2", second, "--endpoints", first)
+    try:
+        deployment.expect_condition(2, "installing", "node 2 is installing a snapshot", ready=False)
+        deployment.expect_condition(2, "joining", "keep it running", ready=False)
+        read_until(adding, "node 2 is installing a snapshot")
+        assert monitor.live().status == 200
+        may_write.set()
+        until(is_dead, "/livez to fail")
+    finally:
+        may_write.set()
+        is_repaired.set()
+    assert finish(adding).code == exit_codes.OK
+    assert query_status([second], 60).responses[0].held == 1
 
 
 @pytest.mark.deep

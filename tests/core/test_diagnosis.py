@@ -59,6 +59,13 @@ NODE_CASES = [
         "catching_up",
         "has received 25% (1.0 of 4.0 MB) of a snapshot",
     ),
+    (
+        {"vitals": Vitals(behind=True), "leases_wal_bytes": 200 * MIB}
+        | {"snapshot_installed_slices": 9, "snapshot_installed_percent": 60},
+        "installing",
+        "node 1 is installing a snapshot: 60% done",
+    ),
+    (EMPTY | {"is_being_admitted": True, "snapshot_total_bytes": 10**6}, "joining", "has received 0%"),
     (EMPTY, "waiting_for_init", "`lessor init`"),
     (EMPTY | {"members": (MemberStatus(1, "", True, (), 0, 0),)}, "waiting_for_init", "locks may still be held"),
     (EMPTY | {"contacted": True}, "waiting_for_admission", "`lessor member replace 1`"),
@@ -103,6 +110,15 @@ def test_a_removed_node_may_be_stopped_only_once_a_member_knows_of_the_change(ep
     responses = {"tcp://h1:1": status(1, size=3 - epoch, epoch=epoch), "tcp://h2:1": status(2, size=1, epoch=2)}
     (removed,) = [condition for condition in diagnose_cluster(responses) if condition.name == "removed"]
     assert removed.remedy.startswith(remedy)
+
+
+@pytest.mark.parametrize("copied", [{}, {"applied_upto": 60, "identity": 77, "epoch": 1}])
+def test_a_node_that_is_being_admitted_is_not_to_be_stopped(copied: dict[str, int]) -> None:
+    new = status(3, **EMPTY | copied, is_being_admitted=True)
+    assert all(map(prevents_readiness, new.conditions))
+    assert cluster_conditions(new) == [("joining", 3)]
+    members = status(1, unheard=(3,)), status(2, unheard=(3,))
+    assert cluster_conditions(*members, new) == [("joining", 3), ("no_fault_tolerance", 0)]
 
 
 def test_peers_are_not_reported_missing_before_they_have_had_time_to_connect() -> None:

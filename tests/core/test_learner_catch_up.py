@@ -616,7 +616,7 @@ def test_a_download_is_not_restarted_by_a_second_node_that_has_the_same_id() -> 
         assert learner.step(make_chunk(4, offset, 50)) == chunk_request(4, offset + 50)
         learner.step(Tick(1000))
         assert learner.step(make_chunk(5, 0, 50)) == []
-        assert learner.core.download_progress == (offset + 50, len(snapshot_after(4)))
+        assert learner.core.copy_progress[1:3] == (offset + 50, len(snapshot_after(4)))
     retries(learner, 1)
     assert learner.step(make_chunk(5, 0, 50)) == chunk_request(5, 50), "the first snapshot is gone"
 

@@ -28,6 +28,7 @@ FOR_RESPONSES = {
     "state.mark_queries": "LIST_SEARCH_MAX PAGE_BYTES_FOR_CLIENTS",
     "state.paging": "LIST_SEARCH_MAX PAGE_BYTES PAGE_BYTES_FOR_CLIENTS",
     "state.redaction": "LIST_PAGE_MAX",
+    "state.steps": "SNAPSHOT_SLICE_RECORDS",
     "wire.access": "LIST_PAGE_MAX",
     "wire.commands": "LIST_PAGE_MAX",
     "wire.inspection": "ACTIVITY_BUCKETS_MAX LIST_PAGE_MAX TIMELINE_INTERVALS_MAX TIMELINE_LANES_MAX "
@@ -36,7 +37,7 @@ FOR_RESPONSES = {
     "wire.results": "BLOCKERS_MAX EVENT_PAGE_MAX LIST_PAGE_MAX",
     "wire.validation": "ACTIVITY_BUCKETS_MAX EVENT_PAGE_MAX LIST_PAGE_MAX TIMELINE_LANES_MAX",
 }
-"""The tunable limits that other modules use only for queries, or for responses that are never cached."""
+"""The tunable limits that other modules use only for queries, for pacing, or for responses that are never cached."""
 
 NOT_PINNED = frozenset(
     "wire.inspection.NOT_UPGRADED wire.names.NAME_NEEDS_UPGRADE wire.reasons._HOW_TO_ALLOW "

@@ -17,8 +17,10 @@ from lessor.core.wire import versions
 from lessor.core.wire.codec import dumps, from_list, loads
 from lessor.core.wire.events import Event
 from lessor.core.wire.messages import (
+    BeginInstall,
     JournalPosition,
     ReplaceState,
+    SaveSlice,
     SaveState,
     Truncate,
     Vote,
@@ -51,6 +53,7 @@ class Disk:
     saved_upto: int = 0
     snapshot_upto: int = 0  # the end of the snapshot that the tables last started from
     failing: bool = False
+    is_installing: bool = False  # whether a transaction with part of a snapshot is open
 
     def commit(self, writes: Sequence[Any]) -> None:
         """Execute one transaction of the journal."""
@@ -85,9 +88,12 @@ class Disk:
     def write(self, state: StateMachine, writes: Iterable[Any]) -> None:
         """Apply the learner's writes. Partial saves are not durable until their transaction ends."""
         kinds = {type(write) for write in writes}
+        self.is_installing |= BeginInstall in kinds
+        assert not (self.is_installing and kinds & {SaveState, SaveSlice}), "a save would commit half of a snapshot"
         if kinds & {SaveState, ReplaceState}:
+            self.is_installing = False
             self.save(state, replaced=ReplaceState in kinds)
-        else:
+        elif SaveSlice in kinds:
             for write in writes:
                 state.take_changes(write.count)
 
@@ -106,6 +112,7 @@ class Disk:
 
     def reconcile(self) -> None:
         """Mirror `Journal.reconcile`: drop votes below a snapshot that was installed before a crash."""
+        self.is_installing = False
         if self.snapshot_upto > self.truncated_upto:
             self.commit([Truncate(self.snapshot_upto)])
 

@@ -14,8 +14,9 @@ from typing import Final
 
 from ....client.errors import KeyRefused, Unavailable
 from ....client.ops.backup import fetch_state, find_source
-from ....core.diagnostics.diagnosis import RECOVERY_HINT, format_progress
+from ....core.diagnostics.diagnosis import RECOVERY_HINT
 from ....core.errors import BadRequest, LessorError
+from ....core.paxos.copy_progress import format_progress
 from ....core.wire.requests import BackupChunk
 from ... import exit_codes
 from ...connection import connect_client

@@ -128,7 +128,7 @@ def check_identity(cluster: ProbedCluster) -> list[Finding]:
             Finding(FAULT, "identity", text, advice, node.response.node, node.endpoint, ConditionKind.TWO_CLUSTERS)
         )
     if findings or find_condition(
-        cluster.conditions, ConditionKind.WAITING_FOR_ADMISSION, ConditionKind.WAITING_FOR_INIT
+        cluster.conditions, ConditionKind.WAITING_FOR_ADMISSION, ConditionKind.WAITING_FOR_INIT, ConditionKind.JOINING
     ):
         return findings  # a node without data belongs to no cluster
     return [Finding(GOOD, "identity", f"all nodes belong to cluster {first.cluster!r}")]

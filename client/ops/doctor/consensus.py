@@ -98,7 +98,9 @@ def check_progress(cluster: ProbedCluster) -> list[Finding]:
     findings = []
     for node_id, status in cluster.statuses.items():
         lag = last_chosen - status.applied_upto
-        if lag > limits.JOURNAL_RETAIN_SLOTS and not find_condition(status.conditions, ConditionKind.CATCHING_UP):
+        if lag > limits.JOURNAL_RETAIN_SLOTS and not find_condition(
+            status.conditions, ConditionKind.CATCHING_UP, ConditionKind.INSTALLING, ConditionKind.JOINING
+        ):
             text = f"node {node_id} is {lag} log entries behind and will catch up from a snapshot"
             remedy = "check again later; if it falls further behind, its disk or network is too slow"
             findings.append(Finding(WARNING, "progress", text, remedy, node_id))

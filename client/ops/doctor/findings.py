@@ -12,6 +12,7 @@ _KINDS_BY_CHECK: Final = {
     "members": (
         ConditionKind.WAITING_FOR_INIT,
         ConditionKind.WAITING_FOR_ADMISSION,
+        ConditionKind.JOINING,
         ConditionKind.REMOVED,
         ConditionKind.MEMBER_DOWN,
     ),
@@ -25,6 +26,7 @@ _KINDS_BY_CHECK: Final = {
     ),
     "peers": (ConditionKind.ADDRESS_MISMATCH,),
     "progress": (
+        ConditionKind.INSTALLING,
         ConditionKind.CATCHING_UP,
         ConditionKind.PAUSED_AFTER_RESTORE,
         ConditionKind.STATE_FULL,

@@ -1,0 +1,88 @@
+"""A snapshot is installed in bounded slices, and the store holds the old state or the new one at all times (P1, P2)."""
+
+from collections.abc import Iterator
+from random import Random
+from types import SimpleNamespace
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from lessor.actors.learner import LearnerShell
+from lessor.core import limits
+from lessor.core.effects import Effects
+from lessor.core.errors import InvariantBroken
+from lessor.core.paxos.installation import Installation
+from lessor.core.state.machine import StateMachine
+from lessor.core.state.records import MarkRecord, StateHeader
+from lessor.core.wire import versions
+from lessor.storage.directory import DataDirectory
+from lessor.storage.lease_tables import LeaseTables
+
+from ..support.lease_tables import load
+from .histories import LeaseHistory
+from .stores import on_each_store
+
+
+@pytest.fixture(autouse=True)
+def _small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "INSTALL_SLICE_BYTES", 1_000)
+
+
+def marked(tokens: range, version: int = versions.LATEST) -> StateMachine:
+    """Return a state whose marks differ from those of any other range, even where their tokens are the same."""
+    header = StateHeader(applied_upto=tokens.stop, last_token=tokens.stop, version=version, cluster=5)
+    marks = [MarkRecord(n, "default", (str(n),), 0, 0, tokens.stop, "é\0\t\\", b"\0\n", 0, 0, "") for n in tokens]
+    return StateMachine.from_records(header, *[[]] * 7, marks)
+
+
+def install(tables: LeaseTables, new: StateMachine) -> Iterator[None]:
+    """Install a state as the learner does, and pause after each slice that writes."""
+    old = tables.load()
+    shell: Any = mock.Mock(tables=tables, core=SimpleNamespace(state=old))
+    installation = Installation(1, new.applied_upto, bytearray(new.snapshot()), old, lambda: True)
+    while (state := installation.run_slice(effects := Effects())) is None:
+        if effects.writes:
+            LearnerShell.commit(shell, effects.writes)
+            yield
+    tables.replace(state)
+
+
+@on_each_store
+def test_a_stop_after_any_slice_leaves_the_old_state(directory: DataDirectory) -> None:
+    old = marked(range(1, 20))
+    with directory.open_lease_tables() as tables:
+        tables.replace(old)
+    for slices in range(1, 100):
+        new = marked(range(slices, slices + 20))  # each attempt gets another snapshot
+        with directory.open_lease_tables() as tables:
+            if len(list(zip(range(slices), install(tables, new), strict=False))) < slices:
+                break
+        assert load(directory).snapshot() == old.snapshot()
+    assert slices > 6
+    assert load(directory).snapshot() == new.snapshot()
+
+
+@on_each_store
+def test_states_of_every_kind_replace_each_other(directory: DataDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "INSTALL_SLICE_BYTES", 300)
+    history = LeaseHistory(Random(3))
+    history.apply_some(60)
+    mixed = history.state
+    for new in (mixed, marked(range(100, 130), versions.MARKS), marked(range(120, 150)), marked(range(150, 151))):
+        with directory.open_lease_tables() as tables:
+            assert list(install(tables, new))
+        assert load(directory).snapshot() == new.snapshot()
+
+
+def test_half_of_a_snapshot_cannot_be_committed(directory: DataDirectory) -> None:
+    new = marked(range(1, 5))
+    with directory.open_lease_tables() as tables:
+        old = tables.load()
+        tables.begin_install(new.header.version)
+        tables.stage_records("marks", new.marks.records()[:2])
+        with pytest.raises(InvariantBroken):
+            tables.save(old)
+        with pytest.raises(InvariantBroken):
+            tables.replace(new)
+    assert load(directory).snapshot() == old.snapshot()
