@@ -17,8 +17,8 @@ ENTRY_POINTS = ("state.machine", "wire.validation")
 """An entry is applied by the first. The second decides what it may contain, and the first relies on that."""
 
 QUERIES_AND_METRICS = frozenset(
-    "bookkeeping histogram search state.blockers state.queries state.query_scheduler state.statistics "
-    "state.timeline_queries state.work text wire.labels".split()
+    "bookkeeping histogram search state.blockers state.mark_prefixes state.queries state.query_scheduler "
+    "state.statistics state.timeline_queries state.work text wire.labels".split()
 )
 """Modules that the state machine imports, but that never change the state. They may use any limit."""
 
