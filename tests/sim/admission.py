@@ -14,11 +14,12 @@ from .checkers.admission import BEHIND_MS_MAX
 from .clock import MS
 from .healthy import HealthyPhase
 from .member_changes import MAX_NODES
+from .node import Node
 from .single_fault import TIMEOUT_MS
 
 LIGHT, HEAVY, SNAPSHOT, RETURN = KINDS = range(1, 5)
-"""The values of `options.admission`. A new node copies the log under light or heavy traffic, or it needs a snapshot.
-In the last kind, a member returns after an outage."""
+"""The values of `options.admission`. A new node copies the log under light or heavy traffic, or it needs a snapshot,
+which it is slow to install. In the last kind, a member returns after an outage."""
 
 LIGHT_LOCKS_PER_S, HEAVY_LOCKS_PER_S = 20, 100
 TTL_MS: Final = 100
@@ -27,9 +28,20 @@ BUSY_MS: Final = (2_000, 3_000)
 """The range of time for which the node's learner is busy at first, as with a large state. It outlasts the leader's
 first round of catching up, so the node has to prove that it keeps up."""
 
+SLOW_INSTALL_LIMITS: Final = {
+    "JOURNAL_RETAIN_SLOTS": 30,
+    "INSTALL_SLICE_BYTES": 32,
+    "SNAPSHOT_LINGER_MS": 100,
+    "JOURNAL_HOLD_REMINDER_MS": 200,
+    "JOURNAL_HOLD_MS": 1_000,
+}
+"""With these, an installation outlasts the time for which a silent peer has the log retained."""
+
 
 class AdmissionPhase(HealthyPhase):
     """Reports to the checkers for how long the node has been behind."""
+
+    _slow_node: Node | None = None
 
     def run(self) -> None:
         world, changes = self.world, self.world.member_changes
@@ -53,6 +65,12 @@ class AdmissionPhase(HealthyPhase):
             node.break_machine("hangs", (Role.LEARNER,))
             self._lock_for(world.rng.randint(*BUSY_MS))
             node.repair()
+            if world.options.admission == SNAPSHOT:
+                self._slow_node = node
+                self._lock_until(lambda: is_installing(node))
+                end_us = world.now_us + TIMEOUT_MS * MS
+                while is_installing(node) and world.now_us < end_us:  # the first installation does not count
+                    self._lock()
             self._lock_until(lambda: node.up and node.acceptor.is_voter)
         self._wait_for_grants()
 
@@ -73,12 +91,21 @@ class AdmissionPhase(HealthyPhase):
         world = self.world
         self.loader.acquire(0, TTL_MS, detached=True)
         locks_per_s = HEAVY_LOCKS_PER_S if world.options.admission == HEAVY else LIGHT_LOCKS_PER_S
-        world.run_until(world.now_us + 1_000 * MS // locks_per_s)
+        end_us = world.now_us + 1_000 * MS // locks_per_s
+        while self._slow_node is not None and world.now_us < end_us:
+            if is_installing(self._slow_node):
+                self._slow_node.pause(end_us - world.now_us)  # one slice for each lock
+            world.run_until(world.now_us + MS)
+        world.run_until(end_us)
+
+
+def is_installing(node: Node) -> bool:
+    return node.up and node.learner.installation is not None
 
 
 def admission_limits(kind: int) -> dict[str, int]:
     """Return the limits of a world with this kind of admission."""
     few_records = {"TOMBSTONES_MAX": 3}  # the checkers keep comparing whole states
     if kind == SNAPSHOT:
-        return few_records | {"JOURNAL_RETAIN_SLOTS": 4}
+        return few_records | SLOW_INSTALL_LIMITS
     return few_records | {"SAVE_EVERY_MS": 20_000}  # or a node that has to wait for a save would often be lucky
