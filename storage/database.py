@@ -264,6 +264,15 @@ class Database(ABC):
     def put_many(self, table: Table, rows: Iterable[Row]) -> None:
         """Insert or replace several rows."""
 
+    def begin_rewrite(self, tables: Collection[Table]) -> None:  # noqa: B027 - optional: SQL has long transactions
+        """Announce a long transaction that replaces all rows of these tables, with `delete_many` and `insert_many`.
+
+        It does not read them. `find_leftovers` must come first, and again after a rewrite that was rolled back.
+        """
+
+    def find_leftovers(self, tables: Collection[Table]) -> None:  # noqa: B027 - as above
+        """Look for rows that an earlier process left behind when it rewrote these tables, to delete them later."""
+
     def insert_many(self, table: Table, rows: Iterable[Row]) -> None:
         """Insert rows whose keys are not in the table, which some backends can do much faster."""
         self.put_many(table, rows)

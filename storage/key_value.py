@@ -3,6 +3,9 @@
 Format 1: a row is a CBOR array under `lessor/<kind>/<table>/<key as 16 hex digits>`, and `lessor/control/` holds
 `format`, `writer` and, for each kind of database, a head with its commit number and migrations.
 
+A large snapshot would be too much for one commit, so each table has a second place, `<table>-b`. A *rewrite* fills the
+unused place in many commits, and the last one switches the head to it. Later commits delete the old rows.
+
 The interface has no locks, so a process takes over a store by writing a random `writer` ID before it loads any data.
 Every commit reads the control keys before and after it writes. If the second read still finds this process's ID, any
 successor will see the commit; otherwise, the commit fails and is never acknowledged. As with PostgreSQL, commit numbers
@@ -12,7 +15,7 @@ are also recorded in the data directory, and a store that has lost commits is re
 import os
 import secrets
 from collections import defaultdict
-from collections.abc import Generator, Iterable, Mapping
+from collections.abc import Collection, Generator, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -37,6 +40,13 @@ _AFTER_ALL: Final = b"z"
 """Appended to a prefix, this sorts after every key that lessor writes under it."""
 
 _KEY_DIGITS: Final = 16
+
+_MOVED: Final = "moved:"
+"""Precedes the name of a table that is in its second place. The head lists these among its migrations, so that a
+release that would look in the wrong place refuses the store as too new."""
+
+LEFTOVERS_PER_COMMIT: Final = 1_000
+"""How many rows a commit deletes from unused places. That takes a few milliseconds, for which votes have to wait."""
 
 
 class KeyValueBackend:
@@ -195,6 +205,10 @@ class KeyValueDatabase(Database):
         self._prefix = f"lessor/{schema.kind}/".encode()
         self._changes: defaultdict[str, dict[bytes, bytes | None]] = defaultdict(dict)  # uncommitted, by table
         self._commit_number = 0
+        self._moved: set[str] = set()  # the tables that are in their second place
+        self._rewriting: set[str] = set()  # the tables that change places when the transaction commits
+        self._replaced: dict[bytes, None] = {}  # their old rows
+        self._leftovers: dict[bytes, None] = {}  # the rows in unused places, except those of the current rewrite
 
     def load_head(self, head: bytes) -> int:
         """Restore the schema version from the stored head, and return the number of the last commit."""
@@ -202,7 +216,9 @@ class KeyValueDatabase(Database):
             case [int(number), bytes(writer_id), str(migrations), stored] if stored == checksum(
                 number, writer_id, migrations
             ):
-                self._set_migrations(set(migrations.split()))
+                names = migrations.split()
+                self._set_migrations({name for name in names if not name.startswith(_MOVED)})
+                self._moved = {name.removeprefix(_MOVED) for name in names if name.startswith(_MOVED)}
                 # Skip a number, because a commit from the previous writer may still be in flight. If it overwrites
                 # one of ours, it then lowers the commit number, which the next start detects.
                 self._commit_number = number + 1
@@ -247,16 +263,34 @@ class KeyValueDatabase(Database):
         return total
 
     def put(self, table: Table, row: Row) -> None:
-        if any(isinstance(value, int) and not -INT_MAX <= value <= INT_MAX for value in row):
-            raise OverflowError("int out of range")  # as in the SQL backends; it might not be readable again
-        self._changes[table.name][self._build_key(table, row[0])] = dumps(row)
+        self._changes[table.name][self._build_key(table, row[0])] = _encode_row(row)
 
     def put_many(self, table: Table, rows: Iterable[Row]) -> None:
         for row in rows:
             self.put(table, row)
 
+    def begin_rewrite(self, tables: Collection[Table]) -> None:
+        self._rewriting = {table.name for table in tables}
+
+    def find_leftovers(self, tables: Collection[Table]) -> None:
+        with self.reading():
+            for table in tables:
+                start, stop = (self._build_key(table, key, unused=True) for key in (0, INT_MAX + 1))
+                self._leftovers.update(dict.fromkeys(self._backend.connection.read(start, stop)))
+
+    def insert_many(self, table: Table, rows: Iterable[Row]) -> None:
+        if table.name in self._rewriting:
+            self._commit_batch({self._build_key(table, row[0], unused=True): _encode_row(row) for row in rows})
+        else:
+            self.put_many(table, rows)
+
     def delete_many(self, table: Table, keys: Iterable[int]) -> None:
-        self._changes[table.name].update({self._build_key(table, key): None for key in keys})
+        deletions = {self._build_key(table, key): None for key in keys}
+        if table.name in self._rewriting:
+            self._replaced.update(deletions)
+            self._delete_leftovers()
+        else:
+            self._changes[table.name].update(deletions)
 
     def delete_upto(self, table: Table, last: int) -> int:
         keys = self._scan(table, 0, last)
@@ -266,8 +300,9 @@ class KeyValueDatabase(Database):
     def clear(self, table: Table) -> None:
         self.delete_upto(table, INT_MAX)
 
-    def _build_key(self, table: Table, key: int) -> bytes:
-        return b"%s%s/%0*x" % (self._prefix, table.name.encode(), _KEY_DIGITS, key)
+    def _build_key(self, table: Table, key: int, *, unused: bool = False) -> bytes:
+        place = b"-b" if (table.name in self._moved) != unused else b""
+        return b"%s%s%s/%0*x" % (self._prefix, table.name.encode(), place, _KEY_DIGITS, key)
 
     def _parse_key(self, table: Table, key: bytes) -> int:
         digits = key[-_KEY_DIGITS:]
@@ -292,16 +327,34 @@ class KeyValueDatabase(Database):
         """Do nothing: the store is not involved until the commit."""
 
     def commit(self) -> None:
-        """Commit durably, and record the commit's number in the store and in the data directory."""
-        self._commit_number += 1
-        head = dumps(append_checksum((self._commit_number, self._backend.writer_id, self._migrations)))
         batch = {key: value for changes in self._changes.values() for key, value in changes.items()}
         self._changes.clear()
+        if self._rewriting:
+            while self._leftovers:  # they must not become part of the new tables
+                self._delete_leftovers()
+            self._moved ^= self._rewriting
+            self._leftovers, self._replaced, self._rewriting = self._replaced, {}, set()
+        self._commit_batch(batch)
+
+    def _delete_leftovers(self) -> None:
+        if self._leftovers:
+            self._commit_batch({})
+
+    def _commit_batch(self, batch: dict[bytes, bytes | None]) -> None:
+        """Commit durably, and record the commit's number in the store and in the data directory."""
+        if leftovers := self._leftovers:
+            for key in batch:
+                leftovers.pop(key, None)
+            batch.update(leftovers.popitem() for _ in range(min(len(leftovers), LEFTOVERS_PER_COMMIT)))
+        self._commit_number += 1
+        migrations = " ".join([self._migrations, *sorted(_MOVED + name for name in self._moved)])
+        head = dumps(append_checksum((self._commit_number, self._backend.writer_id, migrations)))
         self._backend.commit(batch, self.head_key, head)
         self._backend.marks.write(self.schema.kind, self._commit_number, sync=not self.schema.irreplaceable)
 
     def rollback(self) -> None:
         self._changes.clear()
+        self._replaced, self._rewriting = {}, set()
 
     def translate_error(self, error: BaseException, action: str, *, reading: bool) -> LessorError:  # noqa: ARG002
         if isinstance(error, LessorError):  # already translated
@@ -316,11 +369,19 @@ class KeyValueDatabase(Database):
     def probe(self) -> None:
         with self.reading():
             self._backend.check_control()
+        with self.uncommitted:
+            self._delete_leftovers()  # an idle node makes no other commits
 
     def close(self) -> None:
         """Discard the open transaction. The store itself stays open until the data directory is closed."""
         self.rollback()
         self._failure = self._failure or StorageFailed(f"{self.name} is closed")
+
+
+def _encode_row(row: Row) -> bytes:
+    if any(isinstance(value, int) and not -INT_MAX <= value <= INT_MAX for value in row):
+        raise OverflowError("int out of range")  # as in the SQL backends; it might not be readable again
+    return dumps(row)
 
 
 def _decode(value: bytes) -> list[Any]:

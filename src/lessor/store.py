@@ -40,7 +40,8 @@ class KeyValueStore(Protocol):
 
     - Keys have at most 64 bytes from `a-z`, `0-9`, `/`, `-` and `_`, and start with `lessor/`.
     - Values have up to 8 MiB, but usually a few hundred bytes.
-    - Batches usually have a few keys, but a snapshot is one batch of up to 1 GiB. Startup reads whole tables.
+    - Batches usually have a few keys, and a few thousand while a snapshot is installed. A restore, or a snapshot below
+      state version 10, is one batch of up to 1 GiB. Startup reads whole tables.
 
     Treat the data as opaque. In format 1, each row is a CBOR array under `lessor/KIND/TABLE/ID`, and `lessor/control/`
     holds the format, the current writer and the commit numbers.

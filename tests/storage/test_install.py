@@ -1,6 +1,8 @@
 """A snapshot is installed in bounded slices, and the store holds the old state or the new one at all times (P1, P2)."""
 
 from collections.abc import Iterator
+from itertools import groupby, pairwise
+from pathlib import Path
 from random import Random
 from types import SimpleNamespace
 from typing import Any
@@ -16,17 +18,20 @@ from lessor.core.paxos.installation import Installation
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import MarkRecord, StateHeader
 from lessor.core.wire import versions
+from lessor.storage import key_value
+from lessor.storage.commit_marks import CommitMarks
 from lessor.storage.directory import DataDirectory
 from lessor.storage.lease_tables import LeaseTables
 
 from ..support.lease_tables import load
-from .histories import LeaseHistory
-from .stores import on_each_store
+from .histories import ALICE, LeaseHistory
+from .stores import MemoryStore, on_each_store
 
 
 @pytest.fixture(autouse=True)
 def _small_slices(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "INSTALL_SLICE_BYTES", 1_000)
+    monkeypatch.setattr(key_value, "LEFTOVERS_PER_COMMIT", 2)
 
 
 def marked(tokens: range, version: int = versions.LATEST) -> StateMachine:
@@ -73,6 +78,46 @@ def test_states_of_every_kind_replace_each_other(directory: DataDirectory, monke
         with directory.open_lease_tables() as tables:
             assert list(install(tables, new))
         assert load(directory).snapshot() == new.snapshot()
+
+
+class RecordingStore(MemoryStore):
+    """Keeps what a kill after each commit would leave."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.versions: list[dict[bytes, bytes]] = []
+
+    def commit(self, batch: Any) -> None:
+        super().commit(batch)
+        self.versions.append(dict(self.data))
+
+
+def test_every_commit_to_a_key_value_store_is_small_and_leaves_a_whole_state(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store = RecordingStore()
+    states = [marked(range(1, 60)), marked(range(40, 61)), marked(range(55, 62))]
+    with DataDirectory(tmp_path / "data", ALICE, store=store.open) as directory, directory.open_lease_tables() as tables:
+        store.versions.clear()
+        for state in states:
+            list(install(tables, state))
+        for _ in range(10):
+            tables.probe()
+    assert sum(key.startswith(b"lessor/leases/marks") for key in store.data) == 7, "the old rows are deleted"
+    assert max(len(before.keys() ^ after.keys()) for before, after in pairwise(store.versions)) < 10
+    monkeypatch.setattr(CommitMarks, "read", lambda *_: 0)  # or going back would count as a rollback
+    found = []
+    for store.data in list(store.versions):
+        with DataDirectory(tmp_path / "data", ALICE, store=store.open) as directory:
+            found.append(load(directory).snapshot())
+    assert [snapshot for snapshot, _ in groupby(found)] == [state.snapshot() for state in (StateMachine(), *states)]
+
+
+def test_a_state_that_older_releases_can_read_stays_under_their_keys(tmp_path: Path) -> None:
+    store = MemoryStore()
+    with DataDirectory(tmp_path / "data", ALICE, store=store.open) as directory, directory.open_lease_tables() as tables:
+        list(install(tables, marked(range(1, 21), versions.MARKS)))
+    assert sum(key.startswith(b"lessor/leases/marks/") for key in store.data) == 20
 
 
 def test_half_of_a_snapshot_cannot_be_committed(directory: DataDirectory) -> None:
