@@ -13,7 +13,7 @@ ROLES: Final = (Role.GATEWAY, Role.PROPOSER, Role.ACCEPTOR, Role.LEARNER, Role.E
 
 LIVENESS_TIMEOUT_S: Final = 30
 """How long a role may be unresponsive before the node is considered dead. Waiting is cheaper than restarting: the role
-may be writing a lot to a slow disk, or installing a large snapshot."""
+may be writing a lot to a slow disk, as when it commits a large snapshot."""
 
 READINESS_TIMEOUT_S: Final = 5
 """How long a role may be unresponsive before the node is considered not ready."""

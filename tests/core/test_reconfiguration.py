@@ -216,6 +216,19 @@ def test_a_blocked_change_does_not_happen_after_its_client_has_given_up(delay_ms
     assert len(network.outcome(request).voters) == 2
 
 
+def test_a_new_node_may_catch_up_for_as_long_as_the_client_waits(monkeypatch):
+    monkeypatch.setattr(limits, "CHANGE_MS_MAX", 1_000)
+    network = Network()
+    network.start(4, 4)
+    network.copies = False
+    for _ in range(10):
+        assert not network.send(ADD).refusal
+        network.run(300)
+    assert [host for host, gateway in network.hosts.items() if gateway.policy.is_being_admitted] == [at(4)]
+    network.run(limits.CHANGE_MS_MAX + limits.CHANGE_REPORT_TIMEOUT_MS)
+    assert not network.hosts[at(4)].policy.is_being_admitted
+
+
 def test_checks_leave_the_link_to_a_node_that_is_catching_up():
     network, probes = Network(), []
     network.start(4, 4)

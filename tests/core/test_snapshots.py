@@ -209,7 +209,10 @@ class Sender:
 def test_peers_that_request_a_snapshot_while_it_is_being_built_share_it() -> None:
     sender = Sender(records=50)
     assert [sender.fetch(node) for node in (2, 3, 2, 2, 4)] == [[]] * 5
+    sender.tick()
+    assert sender.sender.encoded_slices == 2
     sent = sender.tick_until_built()
+    assert sender.sender.encoded_slices == 0
     assert sorted(sent) == [2, 3, 4]
     assert len({chunk.slot for chunk in sent.values()}) == len(sender.sender.retained) == 1
     assert sender.fetch(5)[0].slot == sent[2].slot, "a later peer gets it, too"

@@ -97,7 +97,10 @@ def test_every_commit_to_a_key_value_store_is_small_and_leaves_a_whole_state(
 ) -> None:
     store = RecordingStore()
     states = [marked(range(1, 60)), marked(range(40, 61)), marked(range(55, 62))]
-    with DataDirectory(tmp_path / "data", ALICE, store=store.open) as directory, directory.open_lease_tables() as tables:
+    with (
+        DataDirectory(tmp_path / "data", ALICE, store=store.open) as directory,
+        directory.open_lease_tables() as tables,
+    ):
         store.versions.clear()
         for state in states:
             list(install(tables, state))
@@ -107,7 +110,8 @@ def test_every_commit_to_a_key_value_store_is_small_and_leaves_a_whole_state(
     assert max(len(before.keys() ^ after.keys()) for before, after in pairwise(store.versions)) < 10
     monkeypatch.setattr(CommitMarks, "read", lambda *_: 0)  # or going back would count as a rollback
     found = []
-    for store.data in list(store.versions):
+    for data in list(store.versions):
+        store.data = data
         with DataDirectory(tmp_path / "data", ALICE, store=store.open) as directory:
             found.append(load(directory).snapshot())
     assert [snapshot for snapshot, _ in groupby(found)] == [state.snapshot() for state in (StateMachine(), *states)]
@@ -115,7 +119,10 @@ def test_every_commit_to_a_key_value_store_is_small_and_leaves_a_whole_state(
 
 def test_a_state_that_older_releases_can_read_stays_under_their_keys(tmp_path: Path) -> None:
     store = MemoryStore()
-    with DataDirectory(tmp_path / "data", ALICE, store=store.open) as directory, directory.open_lease_tables() as tables:
+    with (
+        DataDirectory(tmp_path / "data", ALICE, store=store.open) as directory,
+        directory.open_lease_tables() as tables,
+    ):
         list(install(tables, marked(range(1, 21), versions.MARKS)))
     assert sum(key.startswith(b"lessor/leases/marks/") for key in store.data) == 20
 
