@@ -90,6 +90,10 @@ MARKS_MAX: Final = 1_000_000
 """Marks per cluster, each under a kilobyte on every node. They have a limit of their own, so that they cannot use up
 `CLAIMS_MAX`. A claim that has been admitted always gets its mark, even beyond this."""
 
+RESERVE_DIVISOR: Final = 10
+"""A limit that permits have filled admits a tenth more for `once`, and one that marks have filled admits two tenths
+more for leases and jobs (`core/state/reserves.py`). With much more, the largest state would not fit in a snapshot."""
+
 SEMAPHORES_MAX: Final = 1_000_000
 """Explicitly created semaphores per cluster, as in YDB's coordination service."""
 
@@ -110,8 +114,9 @@ NAMESPACES_MAX: Final = 10_000
 
 STATE_BYTES_MAX: Final = 512 * 1024 * 1024
 """Total size of all records; beyond this, nothing can be added to the state (`core/state/size.py`). This is half of the
-largest snapshot. The other half is reserved for what must never be rejected: sessions, so that a client can clean up
-(150 MB for 100,000 with the longest descriptions), their cached responses, and the reasons for broken leases."""
+largest snapshot. The other half is for the reserves (107 MB), and for what must never be rejected: sessions, so that a
+client can clean up (150 MB for 100,000 with the longest descriptions), their cached responses, and the reasons for
+broken leases."""
 
 TOMBSTONES_MAX: Final = 1_000
 """Tombstones retained for expired and broken leases: enough to see what has just happened."""
@@ -181,7 +186,7 @@ REPLY_BYTES_TYPICAL: Final = 256
 
 ENTRY_WORK_MAX: Final = 250
 """Claims that one log entry ends or grants in each of its four phases: deadlines, sweeps, postponed grants and
-commands. That takes a few milliseconds. Later entries do the rest."""
+commands. Marks that are due get a fifth. Each takes a few milliseconds. Later entries do the rest."""
 
 COMMAND_WORK_MIN: Final = 16
 """Claims that a command may end or grant even if earlier ones have used up the entry's budget, so that an ordinary

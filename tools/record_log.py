@@ -167,6 +167,20 @@ def _long_deadlock() -> Log:
     return log
 
 
+def _crowded_marks() -> Log:
+    """Each use fills its share of a quota. Then more marks run out than an entry can end, and the last are wanted."""
+    log = Log()
+    client = log.connect()
+    log.run(client, c.CreateNamespace("default", c.NamespaceConfig(claims_max=500)))
+    mark = replace(_claim("a"), wait_ms=0, mark_ms=1_000)
+    permit = replace(mark, resources=(Resource(("api",), Mode.COUNT, 1, 600),))
+    log.run(client, *[permit] * 501)
+    log.run(client, *[replace(_claim(str(number), ttl_ms=1_000), mark_ms=1_000, once=True) for number in range(51)])
+    log.run(client, mark, replace(mark, resources=(Resource(("b",)),)), *[_claim("a")] * 49)
+    log.run(client, _claim("b"), replace(mark, resources=(Resource(("api",), Mode.COUNT, 600, 600),)), after_ms=1_000)
+    return log
+
+
 # --- random logs -----------------------------------------------------------------------------------------------------
 
 
@@ -306,6 +320,8 @@ def _random(seed: int) -> Log:
 def record() -> list[list[Any]]:
     """Return each log's entries, digest and snapshot."""
     scripts: tuple[Callable[[], Log], ...] = (_mass_expiry, _backlog, _byte_quotas, _shared_renewals, _long_deadlock)
+    if VERSION >= 10:
+        scripts += (_crowded_marks,)
     logs = [script() for script in scripts] + [_random(seed) for seed in range(RANDOM_LOGS)]
     return [[log.entries, *replay(log.entries)] for log in logs]
 

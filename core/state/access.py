@@ -230,8 +230,10 @@ class AccessControl:
     def key_info(self, name: str, number: int = 0) -> KeyInfo:
         """Return a rule together with its effective byte quota and current usage."""
         usage = self._context.size.bytes_by_owner.get(name, 0)
-        claims = self._claims.count_by_owner[name] + self._claims.marks.count_by_owner[name]
-        return KeyInfo(number, name, self.rules[name], self._context.bytes_max(name), usage, claims)
+        marks = self._context.mark_usage.of_key(name)
+        claims, (permits, *others) = self._claims.count_by_owner[name] + marks.marks, marks.counts
+        rule, bytes_max = self.rules[name], self._context.bytes_max(name)
+        return KeyInfo(number, name, rule, bytes_max, usage, claims, permits, sum(others), sum(marks.sizes))
 
 
 def _byte_quota(rule: AccessRule) -> int:

@@ -3,7 +3,7 @@
 Labels such as P1 refer to docs/guarantees.md.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from .. import limits
@@ -15,7 +15,9 @@ from ..wire.events import Event, EventOrRun, RenewalRun, expand_runs
 from ..wire.reasons import format_reason
 from ..wire.requests import Notice
 from ..wire.results import TOO_MANY, ClaimStatus, Details, Failed, Result
+from .mark_usage import MarkUsage, ScopeUsage
 from .records import ClaimRecord, StateHeader
+from .reserves import LEASES, PERMITS, add_reserve
 from .size import StateSize
 from .statistics import Statistics
 from .timeline import IntervalLog
@@ -45,6 +47,7 @@ class Context:
     header: StateHeader
     outcome: Outcome = field(default_factory=Outcome)
     size: StateSize = field(default_factory=StateSize)
+    mark_usage: MarkUsage = field(default_factory=MarkUsage)
     stats: Statistics = field(default_factory=Statistics)
     key_name: str = ""  # name of the key that authenticated the current command
     address: str = ""  # the client's address, if events should include it
@@ -108,12 +111,35 @@ class Context:
         """Return an owner's byte quota, or 0 if unlimited."""
         return self.byte_quotas.get(owner, 0) if self.header.version >= versions.BYTE_QUOTAS else 0
 
-    def check_byte_quota(self, owner: str, extra_bytes: int, *, reserve: bool) -> Failed | None:
-        """Return a refusal if `extra_bytes` would exceed an owner's quota (plus the reserve, if `reserve` is set)."""
+    def check_byte_quota(self, owner: str, extra_bytes: int, *, reserve: bool, rank: int = LEASES) -> Failed | None:
+        """Return a refusal if `extra_bytes` would exceed an owner's quota, plus `KEY_RESERVE_BYTES` with `reserve`."""
         limit, usage = self.bytes_max(owner), self.size.bytes_by_owner.get(owner, 0)
-        if not limit or usage + extra_bytes <= limit + (limits.KEY_RESERVE_BYTES if reserve else 0):
+        needed = usage + extra_bytes - (limits.KEY_RESERVE_BYTES if reserve else 0)
+        if not limit or needed <= limit:
             return None
-        return failed(TOO_MANY, "bytes_of_key", limit, usage, extra_bytes, name=(owner,))
+        marks = self.mark_usage.of_key(owner)
+        if needed <= self.limit_for(rank, limit, marks.sizes):
+            return None
+        return failed(TOO_MANY, "bytes_of_key", limit, usage, extra_bytes, *self._explain_size(marks), name=(owner,))
+
+    def check_state_size(self, rank: int = LEASES) -> Failed | None:
+        """Return a refusal if the state has no more room for this rank."""
+        marks, used = self.mark_usage.cluster, self.size.total_bytes
+        if used < limits.STATE_BYTES_MAX or used < self.limit_for(rank, limits.STATE_BYTES_MAX, marks.sizes):
+            return None
+        return failed(TOO_MANY, "state_full", limits.STATE_BYTES_MAX, *self._explain_size(marks))
+
+    def limit_for(self, rank: int, limit: int, used_by_rank: Sequence[int]) -> int:
+        """Return a limit that marks count against, including the rank's reserve."""
+        return add_reserve(limit, rank, used_by_rank) if self.header.version >= versions.RESERVES else limit
+
+    def explain_count(self, marks: ScopeUsage) -> tuple[int, ...]:
+        """Return the permits and the other marks, as the last numbers of a refusal."""
+        permits = marks.counts[PERMITS]
+        return (permits, sum(marks.counts) - permits) if self.header.version >= versions.RESERVES else ()
+
+    def _explain_size(self, marks: ScopeUsage) -> tuple[int, ...]:
+        return (sum(marks.sizes),) if any(marks.sizes) and self.header.version >= versions.RESERVES else ()
 
     # --- version gates -----------------------------------------------------------------------------------------------
     # The version is part of the replicated state, so every node switches to a new rule at the same slot (P1).

@@ -25,13 +25,30 @@ class Window:
     It stores no limit. Each claim brings its own, so a deploy can change it.
     """
 
-    __slots__ = ("permits", "units", "waiting", "waiting_units")
+    __slots__ = ("elapsed", "permits", "units", "waiting", "waiting_units")
 
     def __init__(self) -> None:
         self.permits: list[MarkRecord] = []  # in the order in which they end
         self.units = 0
+        self.elapsed = 0  # how many permits have left the window, but are still stored
         self.waiting: OrderedDict[int, None] = OrderedDict()
         self.waiting_units = 0
+
+    def slide_to(self, now_ms: int) -> None:
+        """Stop counting the permits whose time is up. Deleting their records can take many entries."""
+        if self.permits and self.permits[0].ends_at_ms <= now_ms:
+            count = bisect.bisect_right(self.permits, now_ms, key=attrgetter("ends_at_ms"))
+            is_all = count == len(self.permits)
+            self.units -= self.units if is_all else sum(map(attrgetter("units"), islice(self.permits, count)))
+            self.elapsed += count
+            del self.permits[:count]
+
+    def remove(self, permit: MarkRecord) -> None:
+        if not self.permits or _by_end(permit) < _by_end(self.permits[0]):
+            self.elapsed -= 1
+        else:
+            self.units -= permit.units
+            del self.permits[bisect.bisect_left(self.permits, _by_end(permit), key=_by_end)]
 
     def is_ready(self, claim: int, resource: Resource) -> bool:
         """Return whether a claim fits, and no earlier one is waiting (P7, P16). It does not have to be queued."""
@@ -72,7 +89,8 @@ class MarkIndex:
 
     def has_duplicates(self) -> bool:
         """Return whether a name was marked twice, which only corrupt records can cause."""
-        return len(self.by_token) != len(self.names) + sum(len(window.permits) for window in self.windows.values())
+        permits = sum(len(window.permits) + window.elapsed for window in self.windows.values())
+        return len(self.by_token) != len(self.names) + permits
 
     def tokens_after(self, path: tuple[str, ...], after: int) -> Iterator[int]:
         """Yield the tokens above `after` of the marks on and below a path, and of some others, in ascending order."""
@@ -95,9 +113,7 @@ class MarkIndex:
         del self.by_token[mark.token]
         self._prefixes.remove(mark.path if mark.units else mark.path[:-1], mark.token)
         if mark.units:
-            window = self.windows[mark.path]
-            window.units -= mark.units
-            del window.permits[bisect.bisect_left(window.permits, _by_end(mark), key=_by_end)]
+            self.windows[mark.path].remove(mark)
             self._drop_if_idle(mark.path)
         else:
             del self.names[mark.path]
@@ -121,5 +137,5 @@ class MarkIndex:
 
     def _drop_if_idle(self, path: tuple[str, ...]) -> None:
         window = self.windows[path]
-        if not (window.permits or window.waiting):
+        if not (window.permits or window.elapsed or window.waiting):
             del self.windows[path]

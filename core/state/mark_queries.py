@@ -7,6 +7,7 @@ from .. import limits
 from ..wire.commands import ListMarks
 from ..wire.results import MarkInfo, MarkPage
 from .access import Visibility, all_visible
+from .mark_usage import ScopeUsage
 from .marks import Marks
 from .records import MarkRecord
 from .size import record_bytes
@@ -16,10 +17,8 @@ from .work import ROW_COST, Meter
 def list_marks(marks: Marks, query: ListMarks, can_see: Visibility, meter: Meter) -> MarkPage:
     if not query.below:
         page = _describe_name(marks, query)
-    elif (
-        not (query.limit or query.path or query.after) and (count := _look_up_count(marks, query, can_see)) is not None
-    ):
-        page = MarkPage((), count, 0)
+    elif not (query.limit or query.path or query.after) and (usage := _look_up_usage(marks, query, can_see)):
+        page = MarkPage((), usage.marks, 0, usage.permits, usage.waiting)
     else:
         page = _scan(marks, query, can_see, meter)
     meter.work += ROW_COST * len(page.marks)
@@ -28,7 +27,7 @@ def list_marks(marks: Marks, query: ListMarks, can_see: Visibility, meter: Meter
 
 def _describe_name(marks: Marks, query: ListMarks) -> MarkPage:
     window = marks.window(query.namespace, query.path)
-    count = len(window.permits) + (marks.find(query.namespace, query.path) is not None)
+    count = len(window.permits) + (marks.find_current(query.namespace, query.path) is not None)
     rows: list[MarkInfo] = []
     size = 0
     for mark in marks.list_on(query.namespace, query.path, query.limit):
@@ -38,11 +37,11 @@ def _describe_name(marks: Marks, query: ListMarks) -> MarkPage:
     return MarkPage(tuple(rows), count, 0, window.units, len(window.waiting))
 
 
-def _look_up_count(marks: Marks, query: ListMarks, can_see: Visibility) -> int | None:
-    """Return the number of marks in one or all namespaces, unless some may be hidden from the client."""
+def _look_up_usage(marks: Marks, query: ListMarks, can_see: Visibility) -> ScopeUsage | None:
+    """Return the totals of one or all namespaces, unless some marks may be hidden from the client."""
     if not query.namespace:
-        return len(marks) if can_see is all_visible else None
-    return marks.count_in(query.namespace) if can_see(query.namespace, ()) else None
+        return marks.usage.cluster if can_see is all_visible else None
+    return marks.usage.in_namespace(query.namespace) if can_see(query.namespace, ()) else None
 
 
 def _select_tokens(marks: Marks, query: ListMarks) -> Iterator[int]:
@@ -61,7 +60,7 @@ def _scan(marks: Marks, query: ListMarks, can_see: Visibility, meter: Meter) -> 
         mark = marks.record(token)
         if mark is None or mark.path[:depth] != query.path:
             continue
-        if can_see(mark.namespace, mark.path):
+        if can_see(mark.namespace, mark.path) and not marks.has_elapsed(mark):
             count += 1
             if query.limit:
                 rows.append(_describe(mark))

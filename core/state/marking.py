@@ -6,26 +6,23 @@ Labels such as P15 refer to docs/guarantees.md.
 from .. import limits
 from ..wire import causes
 from ..wire.commands import Claim, ClearMarks
-from ..wire.results import GONE, TOO_MANY, ClaimStatus, Purged, Result, Throttled
+from ..wire.results import GONE, TOO_MANY, ClaimStatus, Failed, Purged, Result, Throttled
 from .claims import Claims, deny_for_mark
 from .context import Context, failed
 from .namespaces import Namespaces
-from .pins import Pins
 from .records import ClaimRecord, MarkRecord
+from .reserves import DONE_MARKS, rank_operation
 from .sessions import Session
 from .tombstones import Tombstones
 
 
 class Marking:
-    def __init__(
-        self, context: Context, claims: Claims, namespaces: Namespaces, tombstones: Tombstones, pins: Pins
-    ) -> None:
+    def __init__(self, context: Context, claims: Claims, namespaces: Namespaces, tombstones: Tombstones) -> None:
         self._context = context
         self._claims = claims
         self._marks = claims.marks
         self._namespaces = namespaces
         self._tombstones = tombstones
-        self._pins = pins
 
     def claim(self, operation: Claim, session: Session, *, strict: bool) -> Result:
         """Handle a claim that asks for a mark. Every limit is checked now, before any work runs (P15)."""
@@ -33,8 +30,8 @@ class Marking:
             return ClaimStatus(0, GONE, mark.token, mark.ends_at_ms, 0, cause=causes.ALREADY_MARKED)
         if self._claims.is_throttled(operation):
             return self._throttle(operation)
-        if len(self._marks) + len(operation.resources) > limits.MARKS_MAX:
-            return failed(TOO_MANY, "marks", limits.MARKS_MAX)
+        if (refusal := self._check_count(operation)) is not None:
+            return refusal
         if operation.once:
             return self._claims.claim(operation, session, strict=strict)
         config = self._namespaces.config(operation.namespace)
@@ -60,6 +57,14 @@ class Marking:
         if self._claims.can_have_permit(claim, claim.claim):
             return self._set(claim)
         return self._claims.enqueue(claim, operation.wait_ms)
+
+    def _check_count(self, claim: Claim) -> Failed | None:
+        usage = self._marks.usage.cluster
+        used_by_rank = [usage.permits, *usage.counts[DONE_MARKS:]]  # waiting claims take none of this limit
+        limit = self._context.limit_for(rank_operation(claim), limits.MARKS_MAX, used_by_rank)
+        if len(self._marks) + len(claim.resources) <= limit:
+            return None
+        return failed(TOO_MANY, "marks", limits.MARKS_MAX, *self._context.explain_count(usage))
 
     def _check_names(self, claim: ClaimRecord) -> Result | None:
         """Return a refusal if any of these exact names is marked, held or awaited."""
@@ -87,15 +92,6 @@ class Marking:
         (resource,) = lease.resources
         self._marks.add(lease, resource)
         self._claims.dismiss_duplicates(lease.namespace, resource.path)
-
-    def handle_deadline(self, token: int, deadline_ms: int) -> None:
-        """End a mark whose time is up. A pin keeps a name marked, as it keeps one held."""
-        if (mark := self._marks.record(token)) is None:
-            return
-        if mark.ends_at_ms > deadline_ms:
-            self._marks.schedule_end(token, mark.ends_at_ms)
-        elif mark.units or not self._pins.get_entities(mark.namespace, mark.path):
-            self._claims.end_mark(mark, causes.ELAPSED)
 
     def clear(self, operation: ClearMarks) -> Purged:
         """Clear the next batch of the marks on a name, or on and below a path."""

@@ -5,7 +5,6 @@ docs/decisions/0019-marks.md. Labels such as P14 refer to docs/guarantees.md.
 """
 
 import bisect
-from collections import Counter
 from collections.abc import Iterator
 from itertools import groupby, islice
 from operator import attrgetter
@@ -13,14 +12,15 @@ from typing import Final
 
 from .. import limits
 from ..permissions import find_job
+from ..wire import versions
 from ..wire.resources import COUNT, Resource
 from .context import Context
-from .deadlines import MARK_ENDS, Deadlines
 from .mark_index import MarkIndex, Window
+from .mark_usage import ScopeUsage
 from .namespaces import Namespaces
 from .paging import numbers_after
+from .pins import Pins
 from .records import ClaimRecord, MarkRecord
-from .sessions import adjust_count
 
 _IDLE: Final = Window()
 
@@ -28,15 +28,15 @@ _IDLE: Final = Window()
 class Marks:
     """All marks. Each is identified by a token that no lease has had, so a late release cannot clear it (P6)."""
 
-    def __init__(self, context: Context, deadlines: Deadlines, namespaces: Namespaces) -> None:
+    def __init__(self, context: Context, namespaces: Namespaces, pins: Pins) -> None:
         self.changed: dict[int, None] = {}
         self.by_token: dict[int, MarkRecord] = {}  # oldest first
         self.by_namespace: dict[str, MarkIndex] = {}
-        self.count_by_owner: Counter[str] = Counter()
+        self.usage = context.mark_usage
         self._by_claim: dict[int, list[MarkRecord]] = {}  # only those that their session can withdraw
         self._tokens: list[int] = []  # sorted, for pagination; may include ended marks
         self._context = context
-        self._deadlines = deadlines
+        self._pins = pins
         self._namespaces = namespaces
 
     def __len__(self) -> int:
@@ -81,25 +81,21 @@ class Marks:
             self._tokens.append(mark.token)
             if mark.session:
                 self._by_claim.setdefault(mark.claim, []).append(mark)
-            if mark.owner:
-                adjust_count(self.count_by_owner, mark.owner, 1)
-            self._context.size.add(mark)
-            self._deadlines.add(mark.ends_at_ms, MARK_ENDS, mark.token)
+            self.usage.add(mark, self._context.size.add(mark))
 
     def extend(self, mark: MarkRecord, ends_at_ms: int) -> None:
         """Postpone the end of a mark on a whole name. It is never brought forward (P14)."""
         if ends_at_ms > mark.ends_at_ms:
-            if mark.ends_at_ms <= self._context.clock_ms:  # otherwise it has a deadline, which is moved when it fires
-                self.schedule_end(mark.token, ends_at_ms)
+            self.usage.unschedule(mark)
             mark.ends_at_ms = ends_at_ms
+            self.usage.schedule(mark)
             self.changed[mark.token] = None
             self._context.emit_claim("marked", as_lease(mark), ends_at_ms)
 
-    def schedule_end(self, token: int, at_ms: int) -> None:
-        self._deadlines.add(at_ms, MARK_ENDS, token)
-
     def remove(self, mark: MarkRecord, cause: str, reason: str) -> None:
         """Delete a mark. That is never a loss, so it leaves no tombstone and no interval (P14)."""
+        if mark.units:
+            self.window(mark.namespace, mark.path)  # sliding it once is cheaper than removing each permit
         self.by_namespace[mark.namespace].remove(mark)
         self._drop_index_if_empty(mark.namespace)
         del self.by_token[mark.token]
@@ -107,10 +103,8 @@ class Marks:
             self._tokens = list(self.by_token)
         if mark.session and (others := [other for other in self._by_claim.pop(mark.claim) if other is not mark]):
             self._by_claim[mark.claim] = others
-        if mark.owner:
-            adjust_count(self.count_by_owner, mark.owner, -1)
         self._namespaces.adjust_claim_count(mark.namespace, -1)
-        self._context.size.remove(mark)
+        self.usage.remove(mark, self._context.size.remove(mark))
         self.changed[mark.token] = None
         self._context.emit_claim("unmarked", as_lease(mark), 0, cause, reason)
 
@@ -118,15 +112,17 @@ class Marks:
         """Queue a claim for a permit."""
         index = self.by_namespace.get(claim.namespace) or self._add_index(claim.namespace)
         index.enqueue(claim.claim, claim.resources[0])
+        self.usage.adjust_waiting(claim, 1)
 
     def dequeue(self, claim: ClaimRecord) -> None:
         self.by_namespace[claim.namespace].dequeue(claim.claim, claim.resources[0])
         self._drop_index_if_empty(claim.namespace)
+        self.usage.adjust_waiting(claim, -1)
 
     def on_unpinned(self, namespace: str, path: tuple[str, ...]) -> None:
         """Schedule the end of a mark that only a pin has kept."""
         if (mark := self.find(namespace, path)) is not None and mark.ends_at_ms <= self._context.clock_ms:
-            self.schedule_end(mark.token, mark.ends_at_ms)
+            self.usage.schedule(mark)
 
     def _add_index(self, namespace: str) -> MarkIndex:
         index = self.by_namespace[namespace] = MarkIndex(namespace)
@@ -143,10 +139,38 @@ class Marks:
         index = self.by_namespace.get(namespace)
         return None if index is None else index.names.get(path)
 
+    def find_current(self, namespace: str, path: tuple[str, ...]) -> MarkRecord | None:
+        """Like `find`, for a query, which cannot remove an elapsed mark first."""
+        mark = self.find(namespace, path)
+        return None if mark is None or self.has_elapsed(mark) else mark
+
+    def has_elapsed(self, mark: MarkRecord) -> bool:
+        """Return whether a mark no longer counts, and only awaits its removal."""
+        header = self._context.header
+        is_due = mark.ends_at_ms <= header.clock_ms and not self._is_pinned(mark)
+        return is_due and header.version >= versions.PROMPT_MARK_ENDS
+
+    def find_next_to_end(self, scope: ScopeUsage | None = None) -> MarkRecord | None:
+        """Return the mark that ends first, by default in the cluster. Skip those that only a pin keeps."""
+        while (token := (scope or self.usage.cluster).first_to_end()) is not None:
+            mark = self.by_token[token]
+            if mark.ends_at_ms > self._context.header.clock_ms or not self._is_pinned(mark):
+                return mark
+            self.usage.unschedule(mark)  # until `on_unpinned`
+        return None
+
+    def find_elapsed(self, scope: ScopeUsage | None = None) -> MarkRecord | None:
+        mark = self.find_next_to_end(scope)
+        return mark if mark is not None and self.has_elapsed(mark) else None
+
+    def _is_pinned(self, mark: MarkRecord) -> bool:
+        """A pin keeps a name marked, as it keeps one held."""
+        return not mark.units and bool(self._pins.get_entities(mark.namespace, mark.path))
+
     def find_job_marker(self, token: int) -> MarkRecord | None:
         """Return the mark with this token if it stands for `min_hold`. Programs may validate and extend those."""
         mark = self.by_token.get(token)
-        return mark if mark is not None and not mark.units and find_job(mark.path) is not None else None
+        return None if mark is None or mark.units or find_job(mark.path) is None or self.has_elapsed(mark) else mark
 
     def find_blocker(self, namespace: str, resources: tuple[Resource, ...]) -> MarkRecord | None:
         """Return the first mark that keeps these resources from being granted."""
@@ -156,19 +180,18 @@ class Marks:
                     return index.names[resource.path]
         return None
 
-    def count_in(self, namespace: str) -> int:
-        index = self.by_namespace.get(namespace)
-        return 0 if index is None else len(index.by_token)
-
     def window(self, namespace: str, path: tuple[str, ...]) -> Window:
-        """Return a name's permits and their queue, which the caller must not change."""
+        """Return a name's unexpired permits and their queue, which the caller must not change."""
         index = self.by_namespace.get(namespace)
-        return _IDLE if index is None else index.windows.get(path, _IDLE)
+        window = _IDLE if index is None else index.windows.get(path, _IDLE)
+        if self._context.header.version >= versions.PROMPT_MARK_ENDS:
+            window.slide_to(self._context.header.clock_ms)
+        return window
 
     def list_on(self, namespace: str, path: tuple[str, ...], count_max: int) -> list[MarkRecord]:
         """Return the mark on this exact name, followed by the permits that end first."""
         permits = self.window(namespace, path).permits[:count_max]
-        return list(islice(filter(None, (self.find(namespace, path), *permits)), count_max))
+        return list(islice(filter(None, (self.find_current(namespace, path), *permits)), count_max))
 
     def list_oldest(self, namespace: str, count_max: int) -> list[MarkRecord]:
         index = self.by_namespace.get(namespace)

@@ -191,7 +191,7 @@ class Queries:
         queues = self._claims.queues.get(namespace)
         overlapping: Iterator[int] = iter(()) if queues is None else _unique(queues.overlapping(path))
         # Older clients expect a job's marker to be a lease. To any client, the mark explains why the name is taken.
-        mark = self._claims.marks.find(namespace, path)
+        mark = self._claims.marks.find_current(namespace, path)
         marks = () if mark is None else (self.claim_info(as_lease(mark)),)
         count_max = limits.LIST_PAGE_MAX - len(marks)
         page = paginate_claims(

@@ -262,7 +262,10 @@ class Sessions:
             or session.cached_bytes >= limits.REPLIES_BYTES_PER_SESSION_MAX
             or (
                 len(replies) >= limits.REPLIES_WHEN_FULL_MAX
-                and (context.size.is_full or (record.owner and context.check_byte_quota(record.owner, 0, reserve=True)))
+                and (
+                    context.check_state_size()
+                    or (record.owner and context.check_byte_quota(record.owner, 0, reserve=True))
+                )
             )
         ):
             return _refuse_uncached(session, number)

@@ -49,21 +49,24 @@ class StateSize:
 
     @property
     def is_full(self) -> bool:
-        """Whether the state has reached its size limit. Releases and keepalives are still accepted."""
+        """Whether the state has reached its size limit, apart from any reserve. Releases are still accepted."""
         return self.total_bytes >= limits.STATE_BYTES_MAX
 
-    def add(self, record: Any) -> None:
+    def add(self, record: Any) -> int:
+        """Add a record, and return its size."""
         size = record_bytes(record)
         self.total_bytes += size
         if record.owner:
             self.charge(record.owner, size)
+        return size
 
-    def remove(self, record: Any) -> None:
-        """Subtract a record. Its size and owner must not have changed since it was added."""
+    def remove(self, record: Any) -> int:
+        """Subtract a record, and return its size. Its size and owner must not have changed since it was added."""
         size = record_bytes(record)
         self.total_bytes -= size
         if record.owner:
             self.charge(record.owner, -size)
+        return size
 
     def charge(self, owner: str, delta: int) -> None:
         """Adjust an owner's usage, but not the total. The entry is removed when it reaches zero."""

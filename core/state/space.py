@@ -29,6 +29,7 @@ from .context import Context, failed
 from .pins import Pins
 from .records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord
 from .registers import Registers
+from .reserves import rank_operation
 from .semaphores import Semaphores
 from .size import record_bytes
 from .tombstones import Tombstones
@@ -65,7 +66,7 @@ class SpaceChecker:
             grows = bool(operation.key or operation.grants) or operation.name not in self._access.rules
         else:
             grows = isinstance(operation, CreateNamespace) or self._estimate_growth(operation) > 0
-        return failed(TOO_MANY, "state_full", limits.STATE_BYTES_MAX) if grows else None
+        return self._context.check_state_size(rank_operation(operation)) if grows else None
 
     def check_quota(self, operation: object) -> Failed | None:
         """Return a refusal if the operation would exceed a byte quota."""
@@ -78,11 +79,12 @@ class SpaceChecker:
         growth = self._estimate_growth(operation)
         if growth <= 0:
             return None
-        self._tombstones.make_room(owner, growth)
+        rank = rank_operation(operation)
+        self._tombstones.make_room(owner, growth, rank)
         # Claims without data may use a reserve beyond the quota: a client at its quota needs a lease in order to erase
         # its registers.
         reserve = isinstance(operation, Claim) and not operation.data and not operation.mark_ms
-        return context.check_byte_quota(owner, growth, reserve=reserve)
+        return context.check_byte_quota(owner, growth, reserve=reserve, rank=rank)
 
     def _estimate_growth(self, operation: object) -> int:
         """Return an upper bound on the bytes that an operation adds to its key's usage."""

@@ -151,7 +151,7 @@ class TimelineQueries:
         numbers, total = ([], 0) if queues is None else queues.first_claims_on(path, count_max)
         current = self._find(numbers)
         # A job asks the timeline when its `min_hold` began by the cluster's wall clock.
-        if find_job(path) and (mark := self._claims.marks.find(namespace, path)) is not None:
+        if find_job(path) and (mark := self._claims.marks.find_current(namespace, path)) is not None:
             current.insert(0, as_lease(mark))
         rows = [
             row

@@ -22,6 +22,7 @@ from ..wire.results import Tombstone
 from .context import Context, Key
 from .paging import numbers_after
 from .records import ClaimRecord, TombstoneRecord
+from .reserves import LEASES
 
 ALL_NAMESPACES: Final = ""
 """The namespace of the global tombstone that blocks every path after a restore. Each namespace that is used during that
@@ -142,14 +143,14 @@ class Tombstones:
         """Return whether a tombstone counts against the byte quota of its lease's key."""
         return self._context.header.version >= (versions.BYTE_QUOTAS if blocking else versions.STRICT_BYTE_QUOTAS)
 
-    def make_room(self, owner: str, extra_bytes: int) -> None:
+    def make_room(self, owner: str, extra_bytes: int, rank: int = LEASES) -> None:
         """Delete a key's oldest non-blocking tombstones until `extra_bytes` fit in its quota."""
         check = self._context.check_byte_quota
-        if check(owner, extra_bytes, reserve=False) is None:
+        if check(owner, extra_bytes, reserve=False, rank=rank) is None:
             return
         for record in [self._records[number] for number in self._non_blocking if self._records[number].owner == owner]:
             self._drop(record)
-            if check(owner, extra_bytes, reserve=False) is None:
+            if check(owner, extra_bytes, reserve=False, rank=rank) is None:
                 return
 
     def clear_paths(self, namespace: str, resources: tuple[Resource, ...]) -> None:

@@ -117,7 +117,7 @@ class ListKeys:
     limit: int
 
 
-@wire(195, added=3)
+@wire(195, added=6)
 @value
 class KeyInfo:
     """A name's access rule, its effective byte quota (0 means unlimited), and its current usage."""
@@ -128,6 +128,9 @@ class KeyInfo:
     bytes_max: int = 0
     bytes_used: int = 0
     claims_used: int = 0  # including marks
+    permits: int = 0  # including the claims that wait for one
+    other_marks: int = 0
+    mark_bytes: int = 0  # of both
 
 
 @wire(196)

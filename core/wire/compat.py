@@ -12,7 +12,7 @@ from typing import Any, Final, TypeVar
 from . import versions
 from .access import AccessRule, KeyInfo, KeyPage
 from .events import Event
-from .reasons import format_reason
+from .reasons import explains_marks, format_reason
 from .requests import Notice, Response, StatusResponse
 from .results import (
     Blocker,
@@ -44,6 +44,13 @@ _VERSION_9_FAILURES: Final = ("marks_of_key", "marks_in_namespace", "marks_amend
 
 def downgrade_for_client(message: Any, version: int | None) -> Any:
     """Downgrade a message for a client. `version` is the version that it announced, or None if it has not done so."""
+    if isinstance(message, Response) and (version or 0) < versions.RESERVES:
+        match message.result:
+            case KeyPage(keys, cursor):
+                keys = tuple(replace(key, permits=0, other_marks=0, mark_bytes=0) for key in keys)
+                message = replace(message, result=KeyPage(keys, cursor))
+            case Failed(_, "", (details,)) as failed if explains_marks(details):
+                message = replace(message, result=replace(failed, message=truncate_detail(format_reason(failed))))
     if isinstance(message, Response) and (version or 0) < versions.MARKS:
         match message.result:
             case KeyPage(keys, cursor):

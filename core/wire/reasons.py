@@ -106,6 +106,26 @@ _TEMPLATES: Final = {
 }
 """The template for each `Details.kind`. `{a}` to `{d}` are the numbers; `{b_s}` is the second one as a duration."""
 
+_HOW_TO_CLEAR: Final = (
+    "`lessor ls --marks` lists them, and `lessor break NAME --marks --below --reason TEXT` clears them"
+)
+
+_MARK_TEMPLATES: Final = {
+    ("marks", 3): "the cluster has reached its limit of {a} marks, with {b} permits of rate limits and {c} marks of "
+    "`once` and jobs; keep them for less time",
+    ("marks_in_namespace", 4): "namespace {name} has reached its limit of {a} claims, with {c} permits of rate limits "
+    "and {d} marks of `once` and jobs; raise it with `lessor namespace alter --claims-max`, or keep them for less time",
+    ("marks_of_key", 4): "{name} has as many claims as its quota allows: {a}, with {c} permits of rate limits and {d} "
+    "marks of `once` and jobs; raise the quota with `lessor keys allow --claims`, or keep them for less time",
+    ("bytes_of_key", 4): _TEMPLATES["bytes_of_key"] + ". The marks of rate limits, `once` and jobs take {d} bytes",
+    ("state_full", 2): _TEMPLATES["state_full"] + ". The marks of rate limits, `once` and jobs take {b} bytes",
+}
+"""By kind and count of numbers. Since state version 10, these refusals end with how much of the limit marks take."""
+
+
+def explains_marks(details: Details) -> bool:
+    return (details.kind, len(details.numbers)) in _MARK_TEMPLATES
+
 
 def format_reason(outcome: _Outcome, format_path: _PathFormat | None = None) -> str:
     """Return why a request failed or a claim ended, or "" if there is nothing to explain.
@@ -147,6 +167,8 @@ def _format_details(optional_details: tuple[Details, ...], format_path: _PathFor
     for letter, number in zip("abcd", details.numbers, strict=False):
         values |= {letter: str(number), f"{letter}_s": format_seconds(number)}
     template = _TEMPLATES.get(details.kind) or FAILURE_MESSAGES.get(details.kind, details.kind)
+    if explains_marks(details):
+        template = f"{_MARK_TEMPLATES[details.kind, len(details.numbers)]}; {_HOW_TO_CLEAR}"
     try:
         return template.format_map(values)
     except KeyError:  # a newer server may send different details

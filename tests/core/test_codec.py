@@ -201,7 +201,7 @@ hold_until_ms chain watermark owner last_session last_attach unconfirmed mark_ms
 192 Allow name key grants quota bytes_max
 193 Revoke name key grants
 194 ListKeys after limit
-195 KeyInfo number name rule bytes_max bytes_used claims_used
+195 KeyInfo number name rule bytes_max bytes_used claims_used permits other_marks mark_bytes
 196 KeyPage keys cursor
 197 Quota sessions claims requests
 200 PurgeRegisters namespace path below version after

@@ -6,14 +6,14 @@ from random import Random
 import pytest
 
 from lessor.core import limits
-from lessor.core.state import mark_prefixes
+from lessor.core.state import mark_prefixes, sorted_set
 from lessor.core.state.mark_index import MarkIndex
 from lessor.core.state.records import MarkRecord
 from lessor.core.wire.commands import ListMarks
 from lessor.core.wire.resources import Resource
 
 from ..support.marks import mark
-from .test_marks import Marked
+from ..support.quotas import Marked
 
 
 def test_one_page_covers_a_name_however_many_other_marks_there_are(monkeypatch):
@@ -36,8 +36,9 @@ def test_one_page_covers_a_name_however_many_other_marks_there_are(monkeypatch):
 @pytest.mark.parametrize("buckets", [1, 3, 1000])
 def test_the_index_yields_each_mark_below_a_path_once_and_in_order(monkeypatch, buckets):
     monkeypatch.setattr(mark_prefixes, "_list_buckets", mark_prefixes._list_buckets.__wrapped__)
-    for name, value in {"BUCKETS": buckets, "CHUNK_SIZE": 3, "DEPTH_MAX": 2}.items():
+    for name, value in {"BUCKETS": buckets, "DEPTH_MAX": 2}.items():
         monkeypatch.setattr(mark_prefixes, name, value)
+    monkeypatch.setattr(sorted_set, "CHUNK_SIZE", 3)
     rng, index = Random(buckets), MarkIndex("n")
     for token in range(1, 400):
         path = tuple(rng.choices("ab", k=rng.randrange(5)))

@@ -9,7 +9,7 @@ from lessor.core import limits
 from lessor.core.bookkeeping import make_pool_queue
 from lessor.core.errors import BadRequest, Malformed
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.restore import build_initial_state, find_longest_lease
+from lessor.core.state.restore import find_longest_lease
 from lessor.core.wire import causes, versions
 from lessor.core.wire import commands as c
 from lessor.core.wire.access import Allow, Grant, Right
@@ -22,22 +22,7 @@ from lessor.core.wire.validation import check_operation
 
 from ..support.leases import StateDriver, check_consistent
 from ..support.marks import DAY_MS, mark, once, permit
-from ..support.quotas import Service, claim, exceeded_quota
-
-
-class Marked(Service):
-    def run(self, operation):
-        check_operation(operation)
-        return self.execute(self.admin, operation, acked_below=self.last_number)
-
-    def pop_ended(self, cause):
-        return [status.claim for status in self.pop_notices(self.admin) if status.cause == cause]
-
-    def restore(self, closed_ms):
-        new = Marked(build_initial_state(StateMachine.restore(self.state.snapshot()), 5, 10**12, closed_ms))
-        new.lead()
-        new.admin = new.session(timeout_ms=10**10)
-        return new
+from ..support.quotas import Marked, claim, exceeded_quota
 
 
 @pytest.fixture
@@ -217,7 +202,7 @@ def test_nothing_that_was_meant_for_the_lease_clears_its_mark(service):
 @pytest.mark.parametrize("limit", ["marks_of_key", "marks_in_namespace", "bytes_of_key", "state_full", "marks"])
 def test_a_limit_refuses_only_new_work(service, monkeypatch, limit):
     session = service.open("ann").session
-    leases = [service.execute_as("ann", once(name), session) for name in "ab"]
+    leases = [service.execute_as("ann", once(name), session) for name in "abd"]  # enough to fill the reserve
     {
         "marks_of_key": lambda: service.set_quota("ann", 0, 1, 0),
         "marks_in_namespace": lambda: service.run(c.CreateNamespace("default", c.NamespaceConfig(claims_max=1))),
@@ -225,19 +210,21 @@ def test_a_limit_refuses_only_new_work(service, monkeypatch, limit):
         "state_full": lambda: monkeypatch.setattr(limits, "STATE_BYTES_MAX", 1),
         "marks": lambda: monkeypatch.setattr(limits, "MARKS_MAX", 1),
     }[limit]()
-    for name, lease in zip("ab", leases, strict=True):
+    for name, lease in zip("abd", leases, strict=True):
         assert service.execute_as("ann", c.Release(lease.token, done=True), session) == Released()
         assert service.execute_as("ann", once(name), session).cause == causes.ALREADY_MARKED
     for operation in (once("c"), mark("c"), permit("c", limit=1)):
         assert exceeded_quota(service.execute_as("ann", operation, session)) == limit
 
 
-def test_an_older_client_is_told_in_words_that_marks_fill_its_quota(service):
+@pytest.mark.parametrize(("version", "words"), [(versions.MARKS, "1 of them are marks"), (versions.LATEST, "1 marks")])
+def test_an_older_client_is_told_in_words_that_marks_fill_its_quota(service, version, words):
+    service.state.header.version = version
     service.set_quota("ann", 0, 1, 0)
     session = service.open("ann").session
     service.execute_as("ann", mark("a"), session)
-    response = Response(1, 0, service.execute_as("ann", claim("b"), session))
-    assert "1 of them are marks" in downgrade_for_client(response, versions.MARKS - 1).result.message
+    response = Response(1, 0, service.execute_as("ann", mark("b"), session))
+    assert words in downgrade_for_client(response, versions.MARKS - 1).result.message
 
 
 # --- permits ---------------------------------------------------------------------------------------------------------

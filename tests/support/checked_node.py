@@ -45,7 +45,7 @@ from lessor.transport.feed import encode_event
 from .first_release import check_first_release_fields
 from .leases import check_consistent
 from .mark_rules import RULES, check_restore
-from .mark_steps import Moment, apply_in_steps, list_marks
+from .mark_steps import Moment, apply_in_steps
 from .snapshots import to_bytes
 from .timelines import EPOCH_MS
 
@@ -78,9 +78,10 @@ def check_readable(message: Any) -> None:
 
 
 def check_mark_listings(state: StateMachine) -> None:
-    """Check that the pages of `ListMarks` add up to the records."""
-    marks = list_marks(state)
-    for namespace, path in {mark.name for mark in marks.values()}:
+    """Check that the pages of `ListMarks` add up to the records that still count."""
+    moment = Moment(state)
+    marks = moment.list_current_marks()
+    for namespace, path in {mark.name for mark in moment.marks.values()}:
         units = [mark.units for mark in marks.values() if mark.name == (namespace, path)]
         page = state.queries.evaluate(ListMarks(namespace, path, False, 0, 1), all_visible)
         assert (page.count, page.units) == (len(units), sum(units))

@@ -6,7 +6,7 @@ from typing import Any
 
 from lessor.core import limits
 from lessor.core.ballot import Ballot
-from lessor.core.state.deadlines import LEASE_ENDS, LOCK_DELAY_ENDS, MARK_ENDS, SESSION_ENDS, WAIT_ENDS
+from lessor.core.state.deadlines import LEASE_ENDS, LOCK_DELAY_ENDS, SESSION_ENDS, WAIT_ENDS
 from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.state.record_checks import check_conflicts, check_records
 from lessor.core.state.steps import finish
@@ -330,10 +330,17 @@ def check_consistent(state: StateMachine) -> None:
         }
         assert (mine._by_claim, list(mine._records)) == (other._by_claim, list(other._records))
         assert (mine._non_blocking, mine.blocking_by_namespace) == (other._non_blocking, other.blocking_by_namespace)
+    assert _frozen_usage(state) == _frozen_usage(restored), "the reserves follow from the records (P1)"
     taken = state.context.size.total_bytes
     assert taken == restored.context.size.total_bytes, "the counted size follows from the records (P1)"
     assert taken + 200 >= len(state.snapshot()), "no snapshot is larger than counted, except for its header (P10)"
     check_deadlines(state)
+
+
+def _frozen_usage(state: StateMachine) -> Any:
+    usage = state.marks.usage
+    tables = {"": usage.cluster}, usage._by_namespace, usage._by_owner
+    return [{name: (scope.counts, scope.sizes, scope.waiting) for name, scope in table.items()} for table in tables]
 
 
 def _frozen_queues(state: StateMachine) -> Any:
@@ -351,7 +358,7 @@ def _frozen_queues(state: StateMachine) -> Any:
 def check_deadlines(state: StateMachine) -> None:
     """Check that every deadline that has yet to fire is in the heap."""
     heap: dict[tuple[int, int], int] = {}
-    for deadline_ms, kind, number in state._deadlines._heap:
+    for deadline_ms, kind, number in state._deadlines.heap + state._deadlines.unpruned:
         heap[kind, number] = min(deadline_ms, heap.get((kind, number), deadline_ms))
     due = {
         (SESSION_ENDS, record.session): record.expires_at_ms
@@ -367,12 +374,18 @@ def check_deadlines(state: StateMachine) -> None:
     for tombstone in state.tombstones.records():
         if tombstone.closed_until_ms:
             due[LOCK_DELAY_ENDS, tombstone.number] = tombstone.closed_until_ms
-    for record in state.marks.records():
-        is_pinned = not record.units and state.pins.get_entities(record.namespace, record.path)
-        if record.ends_at_ms > state.clock_ms or not is_pinned or (MARK_ENDS, record.token) in heap:
-            due[MARK_ENDS, record.token] = record.ends_at_ms
     for entry, deadline_ms in due.items():
         assert heap[entry] <= deadline_ms, f"{entry} is due at {deadline_ms} but the heap has a later entry"
+    usage = state.marks.usage
+    for record in state.marks.records():
+        if (
+            record.ends_at_ms > state.clock_ms
+            or record.units
+            or not state.pins.get_entities(record.namespace, record.path)
+        ):
+            due["mark", record.token], end = record.ends_at_ms, record.ends_at_ms << 64 | record.token
+            for scope in usage._ensure_scopes(record):
+                assert next(scope.ends.after(end - 1)) == end
     next_ms = state.next_deadline_ms()
     if state.header.sweeps or state.header.grant_from:
         assert next_ms == max(state.clock_ms, 1), "unfinished work is due at once"

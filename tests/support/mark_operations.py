@@ -92,7 +92,7 @@ def _draw_quota(rng: Random, state: StateMachine, namespace: str) -> Any:
     """Lift a quota, or set one that is about to be reached."""
     if rng.random() < 0.5:
         name = rng.choice(KEY_NAMES)
-        used = state.claims.count_by_owner[name] + state.marks.count_by_owner[name]
+        used = state.claims.count_by_owner[name] + state.marks.usage.of_key(name).marks
         return Allow(name, b"", (), Quota(claims=rng.choice((0, used + 1))))
     config = NamespaceConfig(claims_max=rng.choice((0, state.namespaces.claim_counts.get(namespace, 0) + 1)))
     return (AlterNamespace if state.namespaces.is_created(namespace) else CreateNamespace)(namespace, config)

@@ -4,14 +4,16 @@ The simulator and the generated commands share them. Labels such as P14 refer to
 """
 
 from collections.abc import Iterator
+from copy import copy
 from functools import reduce
+from math import ceil
 from typing import Any
 
 from lessor.core import limits
 from lessor.core.state import restore
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import ClaimRecord, Sweep
-from lessor.core.wire import causes
+from lessor.core.wire import causes, versions
 from lessor.core.wire.access import Right
 from lessor.core.wire.commands import Break, Cancel, Claim, ClearMarks, DropNamespace, Release, Withdraw
 from lessor.core.wire.events import Event
@@ -43,6 +45,29 @@ def check_lasting(step: Step) -> Iterator[str]:
         yield "a loss was counted although no lease was lost"
 
 
+def check_elapsed(step: Step) -> Iterator[str]:
+    """P13, P14: a mark whose time is up stops no claim, and marks that are due delay no other deadline."""
+    before, after, operation = step.before, step.after, step.operation
+    if before.version < versions.PROMPT_MARK_ENDS or not before.marks:
+        return
+    if isinstance(operation, Claim):
+        for mark in before.marks.values():
+            if not mark.units and mark.name in list_names(operation) and before.is_due(mark):
+                yield f"{mark} has run out, but a claim still met it"
+    if not step.is_tick:
+        return
+    if not before.grant_from:  # otherwise the search for such waiters began before some marks ran out
+        current = copy(after)
+        current.marks = after.list_current_marks()
+        yield from check_waiters(Step(current, current))
+        yield from check_windows(Step(current, current))
+    if _count_work(step) - sum(event.kind == "unmarked" for event in step.events) < limits.ENTRY_WORK_MAX:
+        for number, claim in after.claims.items():
+            is_exempt = number in after.doomed or after.pins.intersection(list_names(claim))
+            if 0 < claim.ends_at_ms <= after.clock_ms and not is_exempt:
+                yield f"claim {number} is overdue, and waits behind marks"
+
+
 def check_restore(backup: bytes, restored: Moment) -> Iterator[str]:
     """P14: a restore keeps the marks, and waits no longer than it would without them."""
     state = StateMachine.restore(backup)
@@ -67,10 +92,6 @@ def check_losses(step: Step) -> Iterator[str]:
         yield f"{lost} were reported as lost, but not all were recorded and counted"
 
 
-def _is_due(moment: Moment, mark: Mark) -> bool:
-    return mark.ends_at_ms <= moment.clock_ms and (mark.units > 0 or mark.name not in moment.pins)
-
-
 def is_dropped(sweeps: tuple[Sweep, ...], mark: Mark) -> bool:
     """Return whether an unfinished sweep of a namespace will end a mark."""
     drops = [sweep for sweep in sweeps if sweep.cause == causes.NAMESPACE_DROPPED]
@@ -80,7 +101,7 @@ def is_dropped(sweeps: tuple[Sweep, ...], mark: Mark) -> bool:
 def _may_end(step: Step, event: Event, mark: Mark) -> bool:
     match event.cause, step.operation:
         case causes.ELAPSED, _:
-            return _is_due(step.after, mark)
+            return step.after.is_due(mark)
         case causes.NAMESPACE_DROPPED, operation:
             return operation == DropNamespace(mark.name[0], force=True) or is_dropped(step.before.sweeps, mark)
         case (causes.RELEASED, Release(token)) | (causes.BROKEN, Break(token)):
@@ -108,11 +129,14 @@ def _must_have_ended(step: Step, token: int, mark: Mark) -> bool:
     drops = [event.namespace for event in step.events if event.kind == "namespace_dropped"]
     if mark.name[0] in drops or is_dropped(before.sweeps, mark):
         return not is_dropped(after.sweeps, mark)
-    if not (step.is_tick and _is_due(after, mark)):
-        return False
+    return step.is_tick and after.is_due(mark) and _count_work(step) < limits.ENTRY_WORK_MAX
+
+
+def _count_work(step: Step) -> int:
+    before, after = step.before, step.after
     detached = [n for n, claim in after.claims.items() if claim.session != before.claims[n].session]
     unblocked = [block for block in before.blocks if not any(block is other for other in after.blocks)]
-    return len(step.events) + len(detached) + len(unblocked) < limits.ENTRY_WORK_MAX
+    return len(step.events) + len(detached) + len(unblocked)
 
 
 def check_once(step: Step) -> Iterator[str]:
@@ -148,11 +172,12 @@ def _is_over_limit(result: Any) -> bool:
 def check_windows(step: Step) -> Iterator[str]:
     """P16: a permit is given exactly when it fits and its turn has come."""
     before, after, operation = step.before, step.after, step.operation
+    elapsed_ms = after.clock_ms if before.version >= versions.PROMPT_MARK_ENDS else 0
     waiting = {number: claim for number, claim in before.claims.items() if _wants_permit(claim)}
     for event, marks in step.replay():
         waiting.pop(event.claim, None)
         if event.kind == "marked" and _wants_permit(request := step.find_request(event)):
-            if not _fits(marks, request) or after.is_paused:
+            if not _fits(marks, request, elapsed_ms) or after.is_paused:
                 yield f"claim {event.claim} got a permit for {request.resources}, which does not fit"
             if any(number < event.claim for number in _list_queue(waiting, request)):
                 yield f"claim {event.claim} got a permit out of turn"
@@ -164,7 +189,7 @@ def check_windows(step: Step) -> Iterator[str]:
     if isinstance(step.result, Throttled) and not _list_queue(before.claims, operation):
         retry_ms = before.clock_ms + step.result.retry_after_ms
         is_exact = step.result.retry_after_ms > 1 and len(before.marks) <= limits.PERMITS_SCANNED_MAX
-        if _fits(before.marks, operation):
+        if _fits(before.marks, operation, elapsed_ms):
             yield f"{operation.resources} was refused although it fits"
         elif not _fits(before.marks, operation, retry_ms) or (
             is_exact and _fits(before.marks, operation, retry_ms - 1)
@@ -240,18 +265,47 @@ def _is_free(moment: Moment, name: Name, waiter: int = 0) -> bool:
 
 
 def check_quotas(step: Step) -> Iterator[str]:
-    """Marks count against the limits of the cluster, their namespace and their key."""
-    before, after, operation = step.before, step.after, step.operation
-    if not isinstance(operation, Claim) or not any(e.kind in ("queued", "granted", "marked") for e in step.events):
+    """Marks count against the limits of the cluster, their namespace and their key, but leave reserves in them."""
+    after, claim = step.after, step.operation
+    if not isinstance(claim, Claim):
         return
-    if operation.mark_ms and len(before.marks) + len(operation.resources) > limits.MARKS_MAX:
-        yield f"a claim was admitted beyond the limit of {limits.MARKS_MAX} marks"
-    records = [(claim.namespace, claim.owner) for claim in after.claims.values()]
-    namespaces, owners = zip(*records, *((mark.name[0], mark.owner) for mark in after.marks.values()), strict=True)
-    if 0 < after.claims_max.get(operation.namespace, 0) < namespaces.count(operation.namespace):
-        yield f"namespace {operation.namespace!r} has exceeded its quota"
-    if step.owner and 0 < after.rules[step.owner].quota.claims < owners.count(step.owner):
-        yield f"key {step.owner!r} has exceeded its quota"
+    is_admitted = any(event.claim > step.before.last_claim for event in step.events)
+    refusal = step.result.details[0].kind if _is_over_limit(step.result) else ""
+    if not (is_admitted or refusal):
+        return
+    marks = [
+        ("permit" if mark.units else "start" if mark.session else "done", mark.name[0], mark.owner)
+        for mark in after.marks.values()
+        if mark.claim <= step.before.last_claim
+    ]
+    records = marks + [
+        ("permit" if _wants_permit(other) else "lease", other.namespace, other.owner)
+        for number, other in after.claims.items()
+        if number <= step.before.last_claim
+    ]
+    in_namespace = [use for use, namespace, _ in records if namespace == claim.namespace]
+    if refusal:  # a lock delay may be what fills it
+        in_namespace += ["lease" for block in after.blocks if block.namespace == claim.namespace]
+    quota = after.rules[step.owner].quota.claims if step.owner else 0
+    for kind, limit, uses in (
+        ("marks", limits.MARKS_MAX if claim.mark_ms else 0, [use for use, *_ in marks]),
+        ("marks_in_namespace", after.claims_max.get(claim.namespace, 0), in_namespace),
+        ("marks_of_key", quota, [use for use, _, owner in records if owner == step.owner]),
+    ):
+        has_room = not limit or _has_room(claim, limit, uses, after.version)
+        if (is_admitted and not has_room) or (refusal == kind and has_room):
+            yield f"with {uses} against a limit of {limit} ({kind}), {claim} got {step.result}"
+
+
+def _has_room(claim: Claim, limit: int, uses: list[str], version: int) -> bool:
+    if version < versions.RESERVES or _wants_permit(claim):
+        tenths, yielding = 0, ()
+    elif claim.once:
+        tenths, yielding = 1, ("permit",)
+    else:
+        tenths, yielding = 2, ("permit", "done") if claim.mark_ms else ("permit", "done", "start")
+    total = len(uses) + (len(claim.resources) if claim.mark_ms else 1)
+    return total <= limit + tenths * ceil(limit / 10) and total - sum(map(uses.count, yielding)) <= limit
 
 
 def check_rights(step: Step) -> Iterator[str]:
@@ -271,4 +325,14 @@ def check_rights(step: Step) -> Iterator[str]:
             yield f"key {owner!r} has {event.kind} {event.path} without the right to"
 
 
-RULES = (check_lasting, check_losses, check_once, check_windows, check_waiters, check_pools, check_quotas, check_rights)
+RULES = (
+    check_lasting,
+    check_elapsed,
+    check_losses,
+    check_once,
+    check_windows,
+    check_waiters,
+    check_pools,
+    check_quotas,
+    check_rights,
+)

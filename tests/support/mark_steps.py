@@ -11,6 +11,7 @@ from typing import Any, NamedTuple
 
 from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.state.records import ClaimRecord
+from lessor.core.wire import versions
 from lessor.core.wire.commands import Claim, Command, Release
 from lessor.core.wire.entries import Batch, Entry
 from lessor.core.wire.events import Event, expand_runs
@@ -54,7 +55,7 @@ class Moment:
     def __init__(self, state: StateMachine) -> None:
         tables, header = state.tables, state.header
         self.clock_ms, self.revision, self.grant_from = header.clock_ms, header.revision, header.grant_from
-        self.sweeps = header.sweeps
+        self.sweeps, self.version, self.last_claim = header.sweeps, header.version, header.last_claim
         self.marks = list_marks(state)
         self.claims: dict[int, ClaimRecord] = {claim.claim: copy(claim) for claim in tables["claims"].records()}
         self.doomed = {number for number, claim in self.claims.items() if self.sweeps and state.claims.is_doomed(claim)}
@@ -64,6 +65,15 @@ class Moment:
         self.claims_max = {record.name: record.config.claims_max for record in tables["namespaces"].records()}
         self.rules = dict(state.access.rules)
         self.losses = sum(state.context.stats.losses.values())
+
+    def is_due(self, mark: Mark) -> bool:
+        return mark.ends_at_ms <= self.clock_ms and (mark.units > 0 or mark.name not in self.pins)
+
+    def list_current_marks(self) -> dict[int, Mark]:
+        """Return the marks that count."""
+        if self.version < versions.PROMPT_MARK_ENDS:
+            return self.marks
+        return {token: mark for token, mark in self.marks.items() if not self.is_due(mark)}
 
 
 @dataclass
@@ -129,6 +139,8 @@ def apply_in_steps(state: StateMachine, slot: int, entry: Entry, **options: bool
     def observe(command: Command, responding: bool) -> Any:  # noqa: FBT001
         if not steps:
             steps.append(Step(start, Moment(state), is_tick=is_tick))
+        elif (steps[-1].after.revision, steps[-1].after.grant_from) != (state.revision, state.header.grant_from):
+            steps.append(Step(steps[-1].after, Moment(state)))  # elapsed marks were in the command's way
         session = state.open_sessions.get(command.session)
         was_answered = session is not None and command.number in session.replies
         is_retry = was_answered and type(command.operation) in state._handlers

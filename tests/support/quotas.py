@@ -4,11 +4,13 @@ from dataclasses import replace
 from typing import Any
 
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.restore import build_initial_state
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Quota, Right
 from lessor.core.wire.commands import Claim, OpenSession, Operation
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import TOO_MANY, Failed
+from lessor.core.wire.validation import check_operation
 
 from .leases import StateDriver
 
@@ -35,6 +37,21 @@ class Service(StateDriver):
 
     def open(self, key_name: str, timeout_ms: int = 10**9) -> Any:
         return self.execute_as(key_name, OpenSession((self.last_number + 1).to_bytes(16, "big"), timeout_ms, ""))
+
+
+class Marked(Service):
+    def run(self, operation):
+        check_operation(operation)
+        return self.execute(self.admin, operation, acked_below=self.last_number)
+
+    def pop_ended(self, cause):
+        return [status.claim for status in self.pop_notices(self.admin) if status.cause == cause]
+
+    def restore(self, closed_ms):
+        new = Marked(build_initial_state(StateMachine.restore(self.state.snapshot()), 5, 10**12, closed_ms))
+        new.lead()
+        new.admin = new.session(timeout_ms=10**10)
+        return new
 
 
 def claim(name: str, ttl_ms: int = 0, wait_ms: int = 0, *, detached: bool = False) -> Claim:

@@ -54,7 +54,7 @@ class StepChecker(Checker):
 
 class LastingMarks(StepChecker):
     guarantee = "P14"
-    rules = (mark_rules.check_lasting,)
+    rules = (mark_rules.check_lasting, mark_rules.check_elapsed)
 
     def __init__(self, world: "World") -> None:
         super().__init__(world)

@@ -12,7 +12,8 @@ from lessor.client.states import Loss
 from lessor.core import limits
 from lessor.core.state import restore
 from lessor.core.state.claims import Claims
-from lessor.core.state.context import failed
+from lessor.core.state.context import Context, failed
+from lessor.core.state.elapsed_marks import ElapsedMarks
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.mark_index import Window
 from lessor.core.state.marking import Marking
@@ -40,6 +41,7 @@ from ..replacement import RESTORED
 from .registry import _mutant, _replacing
 
 BUSY: Final = {"marks": 1, "clients": 3, "think_ms": 100, "limits": ()}
+BACKLOG: Final = {"limits": (("ENTRY_WORK_MAX", 1),)}
 WORLDS: Final = 200
 
 Around = Callable[..., Any]
@@ -115,6 +117,27 @@ def _stuck_behind_mark(end_mark: Around, self: Claims, mark: MarkRecord, cause: 
 def _marks_unlimited(claim: Around, *args: Any, **kwargs: Any) -> Any:
     with mock.patch.object(limits, "MARKS_MAX", 10**6):
         return claim(*args, **kwargs)
+
+
+@_wraps(Context, "limit_for", "permits leave no reserve", MarkQuotas, marks=3)
+def _no_reserve(_: Around, _self: Context, _rank: int, limit: int, _used: Any) -> int:
+    return limit
+
+
+@_wraps(ElapsedMarks, "clear_way", "a mark that has run out still blocks its name", LastingMarks, **BACKLOG)
+def _elapsed_mark_counts(*_: Any) -> None:
+    return None
+
+
+@_wraps(Window, "slide_to", "a permit that has run out still counts", LastingMarks, **BACKLOG)
+def _elapsed_permit_counts(*_: Any) -> None:
+    return None
+
+
+@_wraps(StateMachine, "_advance_clock", "a lease expires behind the marks that are due", LastingMarks, **BACKLOG)
+def _lease_behind_marks(advance: Around, self: StateMachine, clock_ms: int) -> None:
+    with mock.patch.object(Context, "reset_budget"):
+        advance(self, clock_ms)
 
 
 @_wraps(AcquireTable, "_on_marked", "the client keeps a record of each mark", NothingKeptForMarks)

@@ -1,0 +1,54 @@
+"""A sorted set of integers in which no operation stalls a node, even with a million members (P10)."""
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from itertools import islice
+from operator import itemgetter
+from typing import Final
+
+CHUNK_SIZE: Final = 1024
+"""The members are kept in chunks, because a change to one list of a million would move megabytes."""
+
+_last: Final = itemgetter(-1)
+
+
+class SortedSet:
+    __slots__ = ("_chunks",)
+
+    def __init__(self) -> None:
+        self._chunks: list[list[int]] = []  # none is empty
+
+    def __bool__(self) -> bool:
+        return bool(self._chunks)
+
+    def first(self) -> int | None:
+        return self._chunks[0][0] if self._chunks else None
+
+    def after(self, number: int) -> Iterator[int]:
+        """Yield the members above `number` in ascending order. The set must not change meanwhile."""
+        for chunk in islice(self._chunks, bisect_right(self._chunks, number, key=_last), None):
+            yield from chunk[bisect_right(chunk, number) :]
+
+    def add(self, number: int) -> None:
+        chunks = self._chunks
+        if not chunks or chunks[-1][-1] < number:  # the usual case, since tokens and time only advance
+            if chunks and len(chunks[-1]) < CHUNK_SIZE:
+                chunks[-1].append(number)
+            else:
+                chunks.append([number])
+            return
+        chunk = chunks[index := bisect_left(chunks, number, key=_last)]
+        if chunk[position := bisect_left(chunk, number)] != number:
+            chunk.insert(position, number)
+            if len(chunk) >= 2 * CHUNK_SIZE:
+                chunks[index : index + 1] = chunk[:CHUNK_SIZE], chunk[CHUNK_SIZE:]
+
+    def discard(self, number: int) -> None:
+        chunks = self._chunks
+        if (index := bisect_left(chunks, number, key=_last)) == len(chunks):
+            return
+        chunk = chunks[index]
+        if chunk[position := bisect_left(chunk, number)] == number:
+            del chunk[position]
+            if not chunk:
+                del chunks[index]
