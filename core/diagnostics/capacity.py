@@ -4,6 +4,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from .. import limits
+from ..wire import versions
 from ..wire.requests import Condition, StatusResponse
 from .conditions import ConditionKind
 
@@ -106,14 +107,25 @@ def _check_state_size(status: StatusResponse) -> Iterator[Condition]:
         "namespaces": (status.namespaces, limits.NAMESPACES_MAX),
     }
     bytes_used = f"{format_size(size)} of {format_size(limits.STATE_BYTES_MAX)}"
-    usage = [(size > STATE_FULL_BYTES, size / limits.STATE_BYTES_MAX, bytes_used)]
+    usage = [(size > STATE_FULL_BYTES, size / limits.STATE_BYTES_MAX, bytes_used, "bytes")]
     for kind, (used, limit) in records.items():
-        usage.append((used >= limit, used / limit, f"{used} of {limit} {kind}"))
-    is_full, ratio, amount = max(usage)
+        usage.append((used >= limit, used / limit, f"{used} of {limit} {kind}", kind))
+    is_full, ratio, amount, kind = max(usage)
+    additions = "additions"
+    if kind == "marks" or (kind == "bytes" and 2 * status.counter("mark_bytes") > size):
+        amount += ", mostly marks" if kind == "bytes" else ""
+        if permits := status.counter("permits"):
+            amount += f", including {permits} permits of rate limits"
+        if kind == "marks" or status.state_version >= versions.RESERVES:
+            additions = "new marks"
+        remedy = (
+            "keep marks for less time; `lessor ls --all --marks` lists them, and "
+            "`lessor break NAME --marks --below --reason TEXT` clears them"
+        )
     if is_full:
-        yield ConditionKind.STATE_FULL.create(0, f"the state is full ({amount}); additions are rejected", remedy)
+        yield ConditionKind.STATE_FULL.create(0, f"the state is full ({amount}); {additions} are rejected", remedy)
     elif ratio > STATE_WARNING_RATIO:
-        cause = f"the state is nearly full ({amount}); once full, it rejects additions"
+        cause = f"the state is nearly full ({amount}); once full, it rejects {additions}"
         yield ConditionKind.STATE_NEARLY_FULL.create(0, cause, remedy)
 
 

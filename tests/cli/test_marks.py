@@ -187,7 +187,12 @@ def test_doctor_warns_before_each_quota_and_clearing_is_audited(
         token = run("ls", "--marks", *as_team).json["marks"][0]["token"]
         monkeypatch.setenv("LESSOR_KEY", str(cluster.key("alice")))  # --key has replaced it
         report = run("doctor", "--request-timeout", "60").out
-        for text in ("key 'team' uses 9 of its 10", "namespace 'shop' uses 9 of its 11", "(9 of 10 marks)"):
+        for text in (
+            "key 'team' uses 9 of its 10 claims and marks (9 permits of rate limits)",
+            "namespace 'shop' uses 9 of its 11 claims and marks (9 permits of rate limits)",
+            "lessor break NAME --marks --below --reason TEXT --namespace shop",
+            "(9 of 10 marks",
+        ):
             assert text in report
         assert run("break", "--token", str(token), "--reason", "ticket 1", "--yes").code == 0
         assert run("break", "api", "--marks", "--namespace", "shop", "--reason", "ticket 2", "--yes").code == 0

@@ -79,6 +79,8 @@ NODE_CASES = [
     ({"closed_until_ms": 3_500}, "paused_after_restore", "for up to 3 s"),
     ({"state_bytes": limits.STATE_BYTES_MAX - 1_000}, "state_full", "511 MiB of 512 MiB"),
     ({"state_bytes": 450 * MIB}, "state_nearly_full", "450 MiB"),
+    ({"state_bytes": 450 * MIB, "mark_bytes": 400 * MIB}, "state_nearly_full", "mostly marks"),
+    ({"marks": limits.MARKS_MAX, "permits": 900}, "state_full", "including 900 permits of rate limits"),
     ({"disk_free_bytes": 0}, "disk_full", "0 MiB left"),
     ({"disk_free_inodes": 0}, "disk_full", "0 inodes left"),
     ({"disk_free_bytes": 500 * MIB}, "disk_low", "500 MiB left"),

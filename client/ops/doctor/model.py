@@ -1,6 +1,6 @@
 """The data model of `lessor doctor`: probe results, the cluster they describe, and findings."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import Final
@@ -9,6 +9,7 @@ from ....core.diagnostics.conditions import FAULT, WARNING
 from ....core.diagnostics.diagnosis import diagnose_cluster, filter_members, newest_status
 from ....core.wire.access import KeyInfo
 from ....core.wire.requests import Condition, StatusResponse
+from ....core.wire.results import MarkPage
 from ...operations import Namespace, Pinned
 from ..blocks import Block
 from ..status import ClusterStatus, NodeStatus
@@ -32,6 +33,8 @@ class Quotas:
 
     namespaces: Sequence[Namespace] = ()
     keys: Sequence[KeyInfo] = ()
+    marks: Mapping[str, MarkPage] = field(default_factory=dict)
+    """The totals of the namespaces that are nearly full."""
 
 
 @dataclass(frozen=True, slots=True)
