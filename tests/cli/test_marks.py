@@ -191,7 +191,7 @@ def test_doctor_warns_before_each_quota_and_clearing_is_audited(
             "key 'team' uses 9 of its 10 claims and marks (9 permits of rate limits)",
             "namespace 'shop' uses 9 of its 11 claims and marks (9 permits of rate limits)",
             "lessor break NAME --marks --below --reason TEXT --namespace shop",
-            "(9 of 10 marks",
+            "(9 of 10 marks, including 9 permits of rate limits)",
         ):
             assert text in report
         assert run("break", "--token", str(token), "--reason", "ticket 1", "--yes").code == 0
