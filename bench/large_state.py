@@ -58,7 +58,7 @@ def write_marks(path: Path, count: int) -> None:
         return MarkRecord(number, "default", name, 0, 0, KEEP_MS + number, HOLDER, b"", number, 0, "")
 
     state = StateMachine(StateHeader(1, last_token=count, last_claim=count, version=versions.LATEST, cluster=1))
-    state.marks.restore([make_mark(number) for number in range(1, count + 1)])
+    state.marks.insert([make_mark(number) for number in range(1, count + 1)])
     snapshot = state.snapshot()
     header = BackupHeader("lessor", 1, 1, len(snapshot), int(time.time()), lessor.__version__)
     write_backup(path, header, [BackupChunk(0, 1, 0, len(snapshot), snapshot)], overwrite=False)

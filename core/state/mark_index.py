@@ -43,6 +43,14 @@ class Window:
             self.elapsed += count
             del self.permits[:count]
 
+    def add(self, permit: MarkRecord) -> None:
+        """Add a permit with a higher token than all others."""
+        self.units += permit.units
+        if self.permits and permit.ends_at_ms < self.permits[-1].ends_at_ms:
+            bisect.insort(self.permits, permit, key=_by_end)
+        else:
+            self.permits.append(permit)
+
     def remove(self, permit: MarkRecord) -> None:
         if not self.permits or _by_end(permit) < _by_end(self.permits[0]):
             self.elapsed -= 1
@@ -99,15 +107,15 @@ class MarkIndex:
             return tokens
         return (token for token, _ in groupby(heapq.merge([own.token], tokens)))  # the bucket may have it too
 
-    def add(self, mark: MarkRecord) -> None:
-        self.by_token[mark.token] = mark
-        self._prefixes.add(mark.path if mark.units else mark.path[:-1], mark.token)
-        if mark.units:
-            window = self._ensure_window(mark.path)
-            window.units += mark.units
-            bisect.insort(window.permits, mark, key=_by_end)
-        else:
-            self.names[mark.path] = mark
+    def add(self, marks: list[MarkRecord]) -> None:
+        self._prefixes.add([(mark.path if mark.units else mark.path[:-1], mark.token) for mark in marks])
+        for mark in marks:
+            mark.namespace = self.namespace  # share one string
+            self.by_token[mark.token] = mark
+            if mark.units:
+                self._ensure_window(mark.path).add(mark)
+            else:
+                self.names[mark.path] = mark
 
     def remove(self, mark: MarkRecord) -> None:
         del self.by_token[mark.token]

@@ -5,7 +5,8 @@ fixed number of buckets, in which a mark costs one pointer for each of its prefi
 """
 
 import zlib
-from collections.abc import Iterator
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from typing import Final
 
@@ -24,14 +25,16 @@ class PrefixIndex:
     __slots__ = ("_buckets",)
 
     def __init__(self) -> None:
-        self._buckets: dict[int, SortedSet] = {}
+        self._buckets: defaultdict[int, SortedSet] = defaultdict(SortedSet)
 
-    def add(self, path: tuple[str, ...], token: int) -> None:
-        for number in _list_buckets(path):
-            bucket = self._buckets.get(number)
-            if bucket is None:
-                bucket = self._buckets[number] = SortedSet()
-            bucket.add(token)
+    def add(self, entries: Iterable[tuple[tuple[str, ...], int]]) -> None:
+        """File paths with their tokens, which are in ascending order."""
+        added: defaultdict[int, list[int]] = defaultdict(list)
+        for path, token in entries:
+            for number in _list_buckets(path):
+                added[number].append(token)
+        for number, tokens in added.items():
+            self._buckets[number].update(tokens)
 
     def remove(self, path: tuple[str, ...], token: int) -> None:
         for number in _list_buckets(path):

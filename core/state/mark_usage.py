@@ -3,11 +3,12 @@
 Limits apply to a *scope*: the cluster, a namespace or a key. Everything here is derived from the records (P1).
 """
 
+from collections import defaultdict
 from typing import Final
 
 from .records import ClaimRecord, MarkRecord
 from .reserves import LEASES, PERMITS, rank_mark
-from .size import record_bytes
+from .size import StateSize, record_bytes
 from .sorted_set import SortedSet
 
 _TOKEN_BITS: Final = 64
@@ -51,16 +52,26 @@ class MarkUsage:
     def of_key(self, owner: str) -> ScopeUsage:
         return self._by_owner.get(owner, _UNUSED)
 
-    def add(self, mark: MarkRecord, size: int) -> None:
-        """Count a mark, and schedule its end."""
-        rank, end = rank_mark(mark), _pack_end(mark)
-        for scope in self._ensure_scopes(mark):
-            scope.counts[rank] += 1
-            scope.sizes[rank] += size
-            scope.ends.add(end)
+    def add(self, marks: list[MarkRecord], state_size: StateSize) -> None:
+        """Count marks, also in the size of the state, and schedule their ends."""
+        alike: defaultdict[tuple[str, str, int], list[MarkRecord]] = defaultdict(list)
+        for mark in marks:
+            alike[mark.namespace, mark.owner, rank_mark(mark)].append(mark)
+        ends_by_scope: defaultdict[ScopeUsage, list[int]] = defaultdict(list)
+        for (_, owner, rank), group in alike.items():
+            size, ends = sum(map(record_bytes, group)), list(map(_pack_end, group))
+            state_size.total_bytes += size
+            if owner:
+                state_size.charge(owner, size)
+            for scope in self._ensure_scopes(group[0]):
+                scope.counts[rank] += len(group)
+                scope.sizes[rank] += size
+                ends_by_scope[scope] += ends
+        for scope, ends in ends_by_scope.items():
+            scope.ends.update(sorted(ends))
 
-    def remove(self, mark: MarkRecord, size: int) -> None:
-        rank, end = rank_mark(mark), _pack_end(mark)
+    def remove(self, mark: MarkRecord, state_size: StateSize) -> None:
+        rank, end, size = rank_mark(mark), _pack_end(mark), state_size.remove(mark)
         for scope in self._ensure_scopes(mark):
             scope.counts[rank] -= 1
             scope.sizes[rank] -= size
@@ -78,7 +89,7 @@ class MarkUsage:
 
     def schedule(self, mark: MarkRecord) -> None:
         for scope in self._ensure_scopes(mark):
-            scope.ends.add(_pack_end(mark))
+            scope.ends.update([_pack_end(mark)])
 
     def unschedule(self, mark: MarkRecord) -> None:
         for scope in self._ensure_scopes(mark):

@@ -5,9 +5,9 @@ docs/decisions/0019-marks.md. Labels such as P14 refer to docs/guarantees.md.
 """
 
 import bisect
+from collections import defaultdict
 from collections.abc import Iterator
-from itertools import groupby, islice
-from operator import attrgetter
+from itertools import islice
 from typing import Final
 
 from .. import limits
@@ -61,27 +61,24 @@ class Marks:
             session=0 if was_lease else claim.session,
             owner=claim.owner,
         )
-        self._insert(mark.namespace, [mark])
+        self.insert([mark])
         self.changed[mark.token] = None
         self._context.emit_claim("marked", as_lease(mark), mark.ends_at_ms)
         return mark
 
-    def restore(self, marks: list[MarkRecord]) -> None:
-        """Fill an empty table with records that are sorted by token."""
-        for namespace, group in groupby(marks, attrgetter("namespace")):
-            self._insert(namespace, list(group))
-
-    def _insert(self, namespace: str, marks: list[MarkRecord]) -> None:
-        index = self.by_namespace.get(namespace) or self._add_index(namespace)
-        self._namespaces.adjust_claim_count(namespace, len(marks))
+    def insert(self, marks: list[MarkRecord]) -> None:
+        """Index new or restored records, in the order of their tokens. Batches shorten a restart."""
+        by_namespace: defaultdict[str, list[MarkRecord]] = defaultdict(list)
         for mark in marks:
-            mark.namespace = index.namespace  # share one string
-            index.add(mark)
+            by_namespace[mark.namespace].append(mark)
             self.by_token[mark.token] = mark
             self._tokens.append(mark.token)
             if mark.session:
                 self._by_claim.setdefault(mark.claim, []).append(mark)
-            self.usage.add(mark, self._context.size.add(mark))
+        for namespace, group in by_namespace.items():
+            (self.by_namespace.get(namespace) or self._add_index(namespace)).add(group)
+            self._namespaces.adjust_claim_count(namespace, len(group))
+        self.usage.add(marks, self._context.size)
 
     def extend(self, mark: MarkRecord, ends_at_ms: int) -> None:
         """Postpone the end of a mark on a whole name. It is never brought forward (P14)."""
@@ -104,7 +101,7 @@ class Marks:
         if mark.session and (others := [other for other in self._by_claim.pop(mark.claim) if other is not mark]):
             self._by_claim[mark.claim] = others
         self._namespaces.adjust_claim_count(mark.namespace, -1)
-        self.usage.remove(mark, self._context.size.remove(mark))
+        self.usage.remove(mark, self._context.size)
         self.changed[mark.token] = None
         self._context.emit_claim("unmarked", as_lease(mark), 0, cause, reason)
 

@@ -52,13 +52,11 @@ class StateSize:
         """Whether the state has reached its size limit, apart from any reserve. Releases are still accepted."""
         return self.total_bytes >= limits.STATE_BYTES_MAX
 
-    def add(self, record: Any) -> int:
-        """Add a record, and return its size."""
+    def add(self, record: Any) -> None:
         size = record_bytes(record)
         self.total_bytes += size
         if record.owner:
             self.charge(record.owner, size)
-        return size
 
     def remove(self, record: Any) -> int:
         """Subtract a record, and return its size. Its size and owner must not have changed since it was added."""

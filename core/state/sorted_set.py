@@ -29,14 +29,22 @@ class SortedSet:
         for chunk in islice(self._chunks, bisect_right(self._chunks, number, key=_last), None):
             yield from chunk[bisect_right(chunk, number) :]
 
-    def add(self, number: int) -> None:
+    def update(self, numbers: list[int]) -> None:
+        """Add distinct numbers that are in ascending order. Most come last, since tokens and time only advance."""
+        chunks, start = self._chunks, 0
+        if chunks:
+            start = bisect_right(numbers, chunks[-1][-1])
+            for number in numbers[:start]:
+                self._insert(number)
+            room = max(0, CHUNK_SIZE - len(chunks[-1]))
+            chunks[-1] += numbers[start : start + room]
+            start += room
+        while start < len(numbers):
+            chunks.append(numbers[start : start + CHUNK_SIZE])
+            start += CHUNK_SIZE
+
+    def _insert(self, number: int) -> None:
         chunks = self._chunks
-        if not chunks or chunks[-1][-1] < number:  # the usual case, since tokens and time only advance
-            if chunks and len(chunks[-1]) < CHUNK_SIZE:
-                chunks[-1].append(number)
-            else:
-                chunks.append([number])
-            return
         chunk = chunks[index := bisect_left(chunks, number, key=_last)]
         if chunk[position := bisect_left(chunk, number)] != number:
             chunk.insert(position, number)

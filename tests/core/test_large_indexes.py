@@ -19,9 +19,12 @@ def test_a_sorted_set_agrees_with_a_set(seed, monkeypatch):
     monkeypatch.setattr(sorted_set, "CHUNK_SIZE", 2)
     rng, actual, expected = Random(seed), sorted_set.SortedSet(), set()
     for step in range(1_000):
-        change, number = "add" if rng.randrange(800) > step else "discard", rng.randrange(40)
-        getattr(actual, change)(number)
-        getattr(expected, change)(number)
+        number = rng.randrange(40)
+        change, argument = "discard", number
+        if rng.randrange(800) > step and rng.random() < 0.3:
+            change, argument = "update", sorted(rng.sample(range(number + 6), rng.randrange(6)))
+        getattr(actual, change)(argument)
+        getattr(expected, change)(argument)
         assert list(actual.after(number - 9)) == sorted(other for other in expected if other > number - 9)
         assert (actual.first(), bool(actual)) == (min(expected, default=None), bool(expected))
         assert all(len(chunk) < 4 for chunk in actual._chunks)

@@ -43,7 +43,7 @@ def test_the_index_yields_each_mark_below_a_path_once_and_in_order(monkeypatch, 
     for token in range(1, 400):
         path = tuple(rng.choices("ab", k=rng.randrange(5)))
         rest = {"since_ms": 0, "ends_at_ms": 1, "holder": "", "data": b"", "claim": 1, "session": 0, "owner": ""}
-        index.add(MarkRecord(token=token, namespace="n", path=path, units=int(path in index.names), **rest))
+        index.add([MarkRecord(token=token, namespace="n", path=path, units=int(path in index.names), **rest)])
         if rng.random() < 0.7:
             index.remove(rng.choice(list(index.by_token.values())))
         after = rng.randrange(token)
