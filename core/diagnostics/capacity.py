@@ -5,6 +5,7 @@ from typing import Final
 
 from .. import limits
 from ..wire import versions
+from ..wire.reasons import HOW_TO_CLEAR_MARKS
 from ..wire.requests import Condition, StatusResponse
 from .conditions import ConditionKind
 
@@ -118,10 +119,7 @@ def _check_state_size(status: StatusResponse) -> Iterator[Condition]:
             amount += f", including {permits} permits of rate limits"
         if kind == "marks" or status.state_version >= versions.RESERVES:
             additions = "new marks"
-        remedy = (
-            "keep marks for less time; `lessor ls --all --marks` lists them, and "
-            "`lessor break NAME --marks --below --reason TEXT` clears them"
-        )
+        remedy = f"keep marks for less time; {HOW_TO_CLEAR_MARKS}"
     if is_full:
         yield ConditionKind.STATE_FULL.create(0, f"the state is full ({amount}); {additions} are rejected", remedy)
     elif ratio > STATE_WARNING_RATIO:

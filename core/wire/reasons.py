@@ -106,8 +106,9 @@ _TEMPLATES: Final = {
 }
 """The template for each `Details.kind`. `{a}` to `{d}` are the numbers; `{b_s}` is the second one as a duration."""
 
-_HOW_TO_CLEAR: Final = (
-    "`lessor ls --marks` lists them, and `lessor break NAME --marks --below --reason TEXT` clears them"
+HOW_TO_CLEAR_MARKS: Final = (
+    "`lessor ls --all --marks` lists the marks, and "
+    "`lessor break NAME --marks --below --reason TEXT --namespace NAMESPACE` clears them"
 )
 
 _MARK_TEMPLATES: Final = {
@@ -117,8 +118,12 @@ _MARK_TEMPLATES: Final = {
     "and {d} marks of `once` and jobs; raise it with `lessor namespace alter --claims-max`, or keep them for less time",
     ("marks_of_key", 4): "{name} has as many claims as its quota allows: {a}, with {c} permits of rate limits and {d} "
     "marks of `once` and jobs; raise the quota with `lessor keys allow --claims`, or keep them for less time",
-    ("bytes_of_key", 4): _TEMPLATES["bytes_of_key"] + ". The marks of rate limits, `once` and jobs take {d} bytes",
-    ("state_full", 2): _TEMPLATES["state_full"] + ". The marks of rate limits, `once` and jobs take {b} bytes",
+    ("bytes_of_key", 4): "{name} has stored {b} bytes, and {c} more would exceed its quota of {a}: the marks of rate "
+    "limits, `once` and jobs take {d} of them; raise the quota with `lessor keys allow --bytes`, or store fewer marks "
+    "or registers",
+    ("state_full", 2): "the state has reached its limit of {a} bytes: the marks of rate limits, `once` and jobs take "
+    "{b} of them; keep marks for less time, or erase other records with `lessor register erase --force` or "
+    "`lessor namespace drop --force`",
 }
 """By kind and count of numbers. Since state version 10, these refusals end with how much of the limit marks take."""
 
@@ -168,7 +173,7 @@ def _format_details(optional_details: tuple[Details, ...], format_path: _PathFor
         values |= {letter: str(number), f"{letter}_s": format_seconds(number)}
     template = _TEMPLATES.get(details.kind) or FAILURE_MESSAGES.get(details.kind, details.kind)
     if explains_marks(details):
-        template = f"{_MARK_TEMPLATES[details.kind, len(details.numbers)]}; {_HOW_TO_CLEAR}"
+        template = f"{_MARK_TEMPLATES[details.kind, len(details.numbers)]}; {HOW_TO_CLEAR_MARKS}"
     try:
         return template.format_map(values)
     except KeyError:  # a newer server may send different details

@@ -137,7 +137,7 @@ def test_a_refusal_names_what_fills_the_space_and_the_command_that_frees_it(limi
     refusal = downgrade_for_client(Response(1, 0, service.ask("permit")), version).result
     text = format_reason(refusal) if version == versions.LATEST else refusal.message
     assert ("rate limits" if limit in BYTE_LIMITS else "50 permits of rate limits") in text
-    assert "`lessor break NAME --marks --below --reason TEXT`" in text
+    assert "`lessor break NAME --marks --below --reason TEXT --namespace NAMESPACE`" in text
 
 
 def test_the_largest_state_fits_in_a_snapshot():

@@ -35,14 +35,18 @@ def _is_nearly_full(used: int, limit: int) -> bool:
 
 
 def _describe(usage: _Usage, endpoints: str) -> Finding:
-    options = {"namespace": usage.namespace, "endpoints": endpoints}
-    ls = format_command("ls --marks" if usage.namespace else "ls --all --marks", **options)
+    ls = format_command(
+        "ls --marks" if usage.namespace else "ls --all --marks", namespace=usage.namespace, endpoints=endpoints
+    )
     cause, effect = f"{usage.owner} uses {usage.used} of its {usage.limit} {usage.unit}", "new ones are refused"
     remedy = f"raise {usage.setting}, or use fewer; `{ls}` lists the marks"
     if usage.marks:
         cause += f" ({usage.marks})"
         effect += ", apart from a reserve for locks and jobs"
-        remedy += f", and `{format_command('break NAME --marks --below --reason TEXT', **options)}` clears them"
+        clear = format_command(
+            "break NAME --marks --below --reason TEXT", namespace=usage.namespace or "NAMESPACE", endpoints=endpoints
+        )
+        remedy += f", and `{clear}` clears them"
     return Finding(WARNING, "quotas", f"{cause}; {'at the limit, ' * (usage.used < usage.limit)}{effect}", remedy)
 
 
