@@ -9,12 +9,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 
 import lessor
 from lessor.cli import exit_codes
-from lessor.cli.commands.lock import processes, supervisor
+from lessor.cli.commands.lock import processes, supervisor, witness
 from lessor.cli.commands.lock.signals import ReceivedSignal
 
 from ..support.platforms import require_linux
@@ -146,9 +147,9 @@ def test_the_command_gets_one_sigterm_after_the_witness_was_killed(service: str,
     command = ("lock", "x", "--endpoints", service, "--ttl", "600", "--", sys.executable, "-c", STEP)
     with lessor_process(*command, stdin=subprocess.PIPE, start_new_session=True) as process:
         job = Job(process)
-        (witness,) = list_children(process.pid) - {job.step}
-        os.kill(witness, number)
-        until(lambda: list_children(process.pid) - {job.step, witness}, "there is a new witness")
+        (cat,) = list_children(process.pid) - {job.step}
+        os.kill(cat, number)
+        until(lambda: list_children(process.pid) - {job.step, cat}, "there is a new witness")
         os.kill(process.pid if target == "lessor" else -process.pid, signal.SIGTERM)
         assert job.read_signal() == "SIGTERM"
         until(lambda: not is_pending(process.pid, signal.SIGTERM), "lessor has taken the signal")
@@ -156,6 +157,16 @@ def test_the_command_gets_one_sigterm_after_the_witness_was_killed(service: str,
         assert job.read_signal() == "SIGHUP"
         assert job.has_no_more_signals()
         assert finish(process).code == 0
+
+
+def test_a_sigterm_that_reaches_the_children_first_is_still_shared(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(witness, "LEAD_S", 600)
+    tree = mock.Mock(_process=mock.Mock(returncode=None), _witness=witness.Witness())
+    os.kill(tree._witness.pid, signal.SIGTERM)
+    until(tree._witness.poll, "the witness has died")
+    processes.ProcessTree.wait_for_signal(tree, mock.Mock(next=lambda _: None), 0)
+    assert tree._witness.shares_sigterm()
+    tree._witness.close()
 
 
 class Scene:

@@ -101,7 +101,9 @@ class ProcessTree:
 
         Its end would otherwise pass for proof that a later SIGTERM has reached the command.
         """
-        if self._process.returncode is None and self._witness.has_unexplained_end():
+        if self._process.returncode is None and (left_s := self._witness.time_to_testify()) is not None:
+            if left_s:
+                return signals.next(min(timeout, left_s))
             if (pending := signals.next(0)) is not None:  # a signal to the group would have arrived by now
                 return pending
             self._witness.close()

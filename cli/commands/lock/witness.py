@@ -3,11 +3,15 @@
 import select
 import signal
 import subprocess
+import time
 from contextlib import suppress
 from typing import Final
 
 SPREAD_S: Final = 0.05
 """How long a SIGTERM may take to reach the rest of the group. `timeout` and systemd signal this process first."""
+
+LEAD_S: Final = 0.25
+"""How long a SIGTERM may take to reach this process after the rest. A script that kills a tree starts at its leaves."""
 
 ECHO_TIMEOUT_S: Final = 0.5
 """How long the witness gets to show that it is alive. It may be suspended, and the lease must still be watched."""
@@ -22,6 +26,7 @@ class Witness:
     def __init__(self) -> None:
         self._process: subprocess.Popen[bytes] | None = None
         self._has_testified = False
+        self._killed_at: float | None = None
         blocked = signal.valid_signals() - {signal.SIGTERM}
         with suppress(OSError):
             self._process = subprocess.Popen(
@@ -43,10 +48,17 @@ class Witness:
         """Return whether SIGTERM has ended the process."""
         return self._process is not None and self._process.poll() == -signal.SIGTERM
 
-    def has_unexplained_end(self) -> bool:
-        """Return whether someone has killed the process, and no SIGTERM for this process has accounted for that."""
-        was_killed = self._process is not None and self._process.poll() in (-signal.SIGTERM, -signal.SIGKILL)
-        return was_killed and not self._has_testified
+    def time_to_testify(self) -> float | None:
+        """If the process was killed, return how much longer a SIGTERM for this process may account for that."""
+        if (
+            self._has_testified
+            or self._process is None
+            or self._process.poll() not in (-signal.SIGTERM, -signal.SIGKILL)
+        ):
+            return None
+        if self._killed_at is None:
+            self._killed_at = time.monotonic()
+        return max(0.0, self._killed_at + LEAD_S - time.monotonic())
 
     def shares_sigterm(self) -> bool:
         """Return whether a SIGTERM that this process has just received has ended the witness too. True only once."""
