@@ -4,16 +4,13 @@ Marks are kept out of the trie in `queues`. They concern only their exact name, 
 """
 
 import bisect
-import heapq
 from collections import OrderedDict
-from collections.abc import Iterator
-from itertools import groupby, islice, takewhile
+from itertools import islice, takewhile
 from operator import attrgetter
 from typing import Final
 
 from .. import limits
 from ..wire.resources import Resource
-from .mark_prefixes import PrefixIndex
 from .records import MarkRecord
 
 _by_end: Final = attrgetter("ends_at_ms", "token")
@@ -90,7 +87,6 @@ class MarkIndex:
         self.by_token: dict[int, MarkRecord] = {}  # oldest first
         self.names: dict[tuple[str, ...], MarkRecord] = {}
         self.windows: dict[tuple[str, ...], Window] = {}
-        self._prefixes = PrefixIndex()  # a mark on a whole name is filed under its parent, since `names` has the rest
 
     def is_empty(self) -> bool:
         return not (self.names or self.windows)
@@ -100,15 +96,7 @@ class MarkIndex:
         permits = sum(len(window.permits) + window.elapsed for window in self.windows.values())
         return len(self.by_token) != len(self.names) + permits
 
-    def tokens_after(self, path: tuple[str, ...], after: int) -> Iterator[int]:
-        """Yield the tokens above `after` of the marks on and below a path, and of some others, in ascending order."""
-        tokens, own = self._prefixes.tokens_after(path, after), self.names.get(path)
-        if own is None or own.token <= after:
-            return tokens
-        return (token for token, _ in groupby(heapq.merge([own.token], tokens)))  # the bucket may have it too
-
     def add(self, marks: list[MarkRecord]) -> None:
-        self._prefixes.add([(mark.path if mark.units else mark.path[:-1], mark.token) for mark in marks])
         for mark in marks:
             mark.namespace = self.namespace  # share one string
             self.by_token[mark.token] = mark
@@ -119,7 +107,6 @@ class MarkIndex:
 
     def remove(self, mark: MarkRecord) -> None:
         del self.by_token[mark.token]
-        self._prefixes.remove(mark.path if mark.units else mark.path[:-1], mark.token)
         if mark.units:
             self.windows[mark.path].remove(mark)
             self._drop_if_idle(mark.path)

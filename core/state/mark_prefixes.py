@@ -6,10 +6,11 @@ fixed number of buckets, in which a mark costs one pointer for each of its prefi
 
 import zlib
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
-from functools import lru_cache
+from collections.abc import Iterator
+from itertools import groupby
 from typing import Final
 
+from .records import MarkRecord
 from .sorted_set import SortedSet
 
 BUCKETS: Final = 16_384
@@ -20,41 +21,37 @@ DEPTH_MAX: Final = 6
 
 
 class PrefixIndex:
-    """Files a token under a path and under every path above it."""
-
-    __slots__ = ("_buckets",)
+    """Files a mark under every path above it, and a permit under its own name too. `MarkIndex.names` has the rest."""
 
     def __init__(self) -> None:
         self._buckets: defaultdict[int, SortedSet] = defaultdict(SortedSet)
 
-    def add(self, entries: Iterable[tuple[tuple[str, ...], int]]) -> None:
-        """File paths with their tokens, which are in ascending order."""
-        added: defaultdict[int, list[int]] = defaultdict(list)
-        for path, token in entries:
-            for number in _list_buckets(path):
-                added[number].append(token)
-        for number, tokens in added.items():
-            self._buckets[number].update(tokens)
+    def add(self, marks: list[MarkRecord]) -> None:
+        """File marks whose tokens ascend, and are above all earlier ones."""
+        for prefix, run in groupby(marks, _longest_prefix):  # most have one of a few parents
+            tokens = [mark.token for mark in run]
+            for number in _list_buckets(*prefix):
+                self._buckets[number].update(tokens)
 
-    def remove(self, path: tuple[str, ...], token: int) -> None:
-        for number in _list_buckets(path):
-            self._buckets[number].discard(token)
+    def remove(self, mark: MarkRecord) -> None:
+        for number in _list_buckets(*_longest_prefix(mark)):
+            self._buckets[number].discard(mark.token)
             if not self._buckets[number]:
                 del self._buckets[number]
 
-    def tokens_after(self, path: tuple[str, ...], after: int) -> Iterator[int]:
+    def tokens_after(self, namespace: str, path: tuple[str, ...], after: int) -> Iterator[int]:
         """Yield the tokens that are filed under a path, and others from its bucket, in ascending order."""
-        return self._buckets.get(_find_bucket(path[:DEPTH_MAX]), SortedSet()).after(after)
+        return self._buckets.get(_list_buckets(namespace, path)[-1], SortedSet()).after(after)
 
 
-@lru_cache(256)  # most marks have one of a few parents, and a restart files them all
-def _list_buckets(path: tuple[str, ...]) -> tuple[int, ...]:
-    if not path:
-        return (_find_bucket(path),)
-    path = path[:DEPTH_MAX]
-    above, own = _list_buckets(path[:-1]), _find_bucket(path)
-    return above if own in above else (*above, own)
+def _longest_prefix(mark: MarkRecord) -> tuple[str, tuple[str, ...]]:
+    return mark.namespace, mark.path if mark.units else mark.path[:-1]
 
 
-def _find_bucket(prefix: tuple[str, ...]) -> int:
-    return zlib.crc32("\0".join(prefix).encode()) % BUCKETS  # `hash` would make pages differ between processes
+def _list_buckets(namespace: str, path: tuple[str, ...]) -> list[int]:
+    """Return the bucket of each prefix, from the empty one on. `hash` would make pages differ between processes."""
+    numbers, checksum = [], 0
+    for segment in (namespace, *path[:DEPTH_MAX]):
+        checksum = zlib.crc32(segment.encode(), checksum + 1)  # adding 1 separates the segments
+        numbers.append(checksum % BUCKETS)
+    return numbers

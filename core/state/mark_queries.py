@@ -47,8 +47,7 @@ def _look_up_usage(marks: Marks, query: ListMarks, can_see: Visibility) -> Scope
 def _select_tokens(marks: Marks, query: ListMarks) -> Iterator[int]:
     if not query.namespace:
         return marks.numbers_after(query.after)
-    index = marks.by_namespace.get(query.namespace)
-    return iter(()) if index is None else index.tokens_after(query.path, query.after)
+    return marks.tokens_below(query.namespace, query.path, query.after)
 
 
 def _scan(marks: Marks, query: ListMarks, can_see: Visibility, meter: Meter) -> MarkPage:
@@ -58,7 +57,7 @@ def _scan(marks: Marks, query: ListMarks, can_see: Visibility, meter: Meter) -> 
     for token in islice(tokens, limits.LIST_SEARCH_MAX):
         meter.work += 1
         mark = marks.record(token)
-        if mark is None or mark.path[:depth] != query.path:
+        if mark is None or query.namespace not in ("", mark.namespace) or mark.path[:depth] != query.path:
             continue
         if can_see(mark.namespace, mark.path) and not marks.has_elapsed(mark):
             count += 1

@@ -5,9 +5,10 @@ docs/decisions/0019-marks.md. Labels such as P14 refer to docs/guarantees.md.
 """
 
 import bisect
+import heapq
 from collections import defaultdict
 from collections.abc import Iterator
-from itertools import islice
+from itertools import groupby, islice
 from typing import Final
 
 from .. import limits
@@ -16,6 +17,7 @@ from ..wire import versions
 from ..wire.resources import COUNT, Resource
 from .context import Context
 from .mark_index import MarkIndex, Window
+from .mark_prefixes import PrefixIndex
 from .mark_usage import ScopeUsage
 from .namespaces import Namespaces
 from .paging import numbers_after
@@ -35,6 +37,7 @@ class Marks:
         self.usage = context.mark_usage
         self._by_claim: dict[int, list[MarkRecord]] = {}  # only those that their session can withdraw
         self._tokens: list[int] = []  # sorted, for pagination; may include ended marks
+        self._prefixes = PrefixIndex()
         self._context = context
         self._pins = pins
         self._namespaces = namespaces
@@ -78,6 +81,7 @@ class Marks:
         for namespace, group in by_namespace.items():
             (self.by_namespace.get(namespace) or self._add_index(namespace)).add(group)
             self._namespaces.adjust_claim_count(namespace, len(group))
+        self._prefixes.add(marks)
         self.usage.add(marks, self._context.size)
 
     def extend(self, mark: MarkRecord, ends_at_ms: int) -> None:
@@ -95,6 +99,7 @@ class Marks:
             self.window(mark.namespace, mark.path)  # sliding it once is cheaper than removing each permit
         self.by_namespace[mark.namespace].remove(mark)
         self._drop_index_if_empty(mark.namespace)
+        self._prefixes.remove(mark)
         del self.by_token[mark.token]
         if len(self._tokens) > 2 * len(self.by_token) + limits.STALE_ENTRIES_MIN:
             self._tokens = list(self.by_token)
@@ -201,6 +206,13 @@ class Marks:
     def numbers_after(self, token: int) -> Iterator[int]:
         """Yield the tokens above `token` in ascending order. Some may belong to ended marks."""
         return numbers_after(self._tokens, token)
+
+    def tokens_below(self, namespace: str, path: tuple[str, ...], after: int) -> Iterator[int]:
+        """Yield the tokens above `after` of the marks on and below a path, and of some others, in ascending order."""
+        tokens, own = self._prefixes.tokens_after(namespace, path, after), self.find(namespace, path)
+        if own is None or own.token <= after:
+            return tokens
+        return (token for token, _ in groupby(heapq.merge([own.token], tokens)))  # the bucket may have it too
 
     def records_down_from(self, token: int) -> Iterator[MarkRecord]:
         """Yield the marks up to `token`, newest first."""

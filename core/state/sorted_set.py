@@ -30,9 +30,12 @@ class SortedSet:
             yield from chunk[bisect_right(chunk, number) :]
 
     def update(self, numbers: list[int]) -> None:
-        """Add distinct numbers that are in ascending order. Most come last, since tokens and time only advance."""
+        """Add one or more distinct numbers, in ascending order. Most come last, since tokens and time only advance."""
         chunks, start = self._chunks, 0
         if chunks:
+            if (last := chunks[-1])[-1] < numbers[0] and len(last) + len(numbers) <= CHUNK_SIZE:
+                last += numbers
+                return
             start = bisect_right(numbers, chunks[-1][-1])
             for number in numbers[:start]:
                 self._insert(number)

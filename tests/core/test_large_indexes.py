@@ -22,7 +22,7 @@ def test_a_sorted_set_agrees_with_a_set(seed, monkeypatch):
         number = rng.randrange(40)
         change, argument = "discard", number
         if rng.randrange(800) > step and rng.random() < 0.3:
-            change, argument = "update", sorted(rng.sample(range(number + 6), rng.randrange(6)))
+            change, argument = "update", sorted(rng.sample(range(number + 6), rng.randint(1, 6)))
         getattr(actual, change)(argument)
         getattr(expected, change)(argument)
         assert list(actual.after(number - 9)) == sorted(other for other in expected if other > number - 9)

@@ -7,7 +7,8 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.state import mark_prefixes, sorted_set
-from lessor.core.state.mark_index import MarkIndex
+from lessor.core.state.access import all_visible
+from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import MarkRecord
 from lessor.core.wire.commands import ListMarks
 from lessor.core.wire.resources import Resource
@@ -35,21 +36,23 @@ def test_one_page_covers_a_name_however_many_other_marks_there_are(monkeypatch):
 
 @pytest.mark.parametrize("buckets", [1, 3, 1000])
 def test_the_index_yields_each_mark_below_a_path_once_and_in_order(monkeypatch, buckets):
-    monkeypatch.setattr(mark_prefixes, "_list_buckets", mark_prefixes._list_buckets.__wrapped__)
     for name, value in {"BUCKETS": buckets, "DEPTH_MAX": 2}.items():
         monkeypatch.setattr(mark_prefixes, name, value)
     monkeypatch.setattr(sorted_set, "CHUNK_SIZE", 3)
-    rng, index = Random(buckets), MarkIndex("n")
+    rng, state = Random(buckets), StateMachine()
+    marks = state.marks
     for token in range(1, 400):
-        path = tuple(rng.choices("ab", k=rng.randrange(5)))
-        rest = {"since_ms": 0, "ends_at_ms": 1, "holder": "", "data": b"", "claim": 1, "session": 0, "owner": ""}
-        index.add([MarkRecord(token=token, namespace="n", path=path, units=int(path in index.names), **rest)])
+        namespace, path = rng.choice("mn"), tuple(rng.choices("ab", k=rng.randrange(5)))
+        units = int(marks.find(namespace, path) is not None)
+        marks.insert([MarkRecord(token, namespace, path, units, 0, 1, "", b"", 1, 0, "")])
         if rng.random() < 0.7:
-            index.remove(rng.choice(list(index.by_token.values())))
+            marks.remove(rng.choice(marks.records()), "", "")
         after = rng.randrange(token)
-        below = [each.token for each in index.by_token.values() if each.path[: len(path)] == path]
-        found = [each for each in index.tokens_after(path, after) if each in below]
-        assert found == [each for each in below if each > after]
-    for record in list(index.by_token.values()):
-        index.remove(record)
-    assert not index._prefixes._buckets
+        below = [
+            each.token for each in marks.records() if (each.namespace, each.path[: len(path)]) == (namespace, path)
+        ]
+        page = state.queries.evaluate(ListMarks(namespace, path, True, after, 400), all_visible)
+        assert [each.token for each in page.marks] == [each for each in below if each > after]
+    for record in marks.records():
+        marks.remove(record, "", "")
+    assert not marks._prefixes._buckets
