@@ -90,9 +90,12 @@ MARKS_MAX: Final = 1_000_000
 """Marks per cluster, each under a kilobyte on every node. They have a limit of their own, so that they cannot use up
 `CLAIMS_MAX`. A claim that has been admitted always gets its mark, even beyond this."""
 
-RESERVE_DIVISOR: Final = 10
-"""A limit that permits have filled admits a tenth more for `once`, and one that marks have filled admits two tenths
-more for leases and jobs (`core/state/reserves.py`). With much more, the largest state would not fit in a snapshot."""
+RESERVE_PERCENTS: Final = (0, 10, 15, 20)
+"""How far permits, `once`, the marks of jobs and leases may exceed a limit that those before them have filled
+(`core/state/reserves.py`). With much more, the largest state would not fit in a snapshot."""
+
+JOB_RESERVE_MIN: Final = 3
+"""However small a limit is, `once` leaves this much of its reserve: a job needs a lock and up to two marks."""
 
 SEMAPHORES_MAX: Final = 1_000_000
 """Explicitly created semaphores per cluster, as in YDB's coordination service."""
@@ -186,7 +189,7 @@ REPLY_BYTES_TYPICAL: Final = 256
 
 ENTRY_WORK_MAX: Final = 250
 """Claims that one log entry ends or grants in each of its four phases: deadlines, sweeps, postponed grants and
-commands. Marks that are due get a fifth. Each takes a few milliseconds. Later entries do the rest."""
+commands. That takes a few milliseconds. Marks that are due get a budget of their own. Later entries do the rest."""
 
 COMMAND_WORK_MIN: Final = 16
 """Claims that a command may end or grant even if earlier ones have used up the entry's budget, so that an ordinary
@@ -194,6 +197,10 @@ release or close is never postponed."""
 
 CLAIMS_SCANNED_PER_WORK: Final = 50
 """Checking this many claims for a postponed grant costs about as much as ending one."""
+
+MARK_WAITERS_SCAN_MS: Final = 250
+"""While more marks are due than an entry can end, this is how often many claims are searched for those that wait for
+such a mark. Searching in every entry would take far longer than ending the marks."""
 
 SWEEPS_MAX: Final = 1000
 """Unfinished session ends and forced deletions. Every save writes the whole list, so any more are completed at once."""

@@ -5,7 +5,6 @@ exceed a limit by as much as the lower ranks take of it, up to its reserve. No u
 """
 
 from collections.abc import Sequence
-from typing import Final
 
 from .. import limits
 from ..wire.commands import Claim
@@ -15,9 +14,6 @@ from .records import MarkRecord
 PERMITS, DONE_MARKS, JOB_STARTS, LEASES = range(4)
 """The ranks. A claim that waits for a permit counts as one. `LEASES` includes whatever else their holders need, such as
 sessions and registers."""
-
-_RESERVES: Final = (0, 1, 2, 2)
-"""The reserve of each rank, in multiples of the limit divided by `RESERVE_DIVISOR`."""
 
 
 def rank_operation(operation: object) -> int:
@@ -31,5 +27,10 @@ def rank_mark(mark: MarkRecord) -> int:
 
 
 def add_reserve(limit: int, rank: int, used_by_rank: Sequence[int]) -> int:
-    """Return the total usage up to which a rank is admitted. A reserve is rounded up, so a small quota has one too."""
-    return limit + min(sum(used_by_rank[:rank]), _RESERVES[rank] * -(-limit // limits.RESERVE_DIVISOR))
+    """Return the total usage up to which a rank is admitted."""
+    least = _size_reserve(limit, DONE_MARKS) + limits.JOB_RESERVE_MIN if rank > DONE_MARKS else 0
+    return limit + min(sum(used_by_rank[:rank]), max(least, _size_reserve(limit, rank)))
+
+
+def _size_reserve(limit: int, rank: int) -> int:
+    return (limit * limits.RESERVE_PERCENTS[rank] + 99) // 100  # rounded up, so that a small quota has one too

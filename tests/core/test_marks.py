@@ -202,7 +202,7 @@ def test_nothing_that_was_meant_for_the_lease_clears_its_mark(service):
 @pytest.mark.parametrize("limit", ["marks_of_key", "marks_in_namespace", "bytes_of_key", "state_full", "marks"])
 def test_a_limit_refuses_only_new_work(service, monkeypatch, limit):
     session = service.open("ann").session
-    leases = [service.execute_as("ann", once(name), session) for name in "abd"]  # enough to fill the reserve
+    leases = [service.execute_as("ann", once(name), session) for name in "abdef"]  # enough to fill the reserve
     {
         "marks_of_key": lambda: service.set_quota("ann", 0, 1, 0),
         "marks_in_namespace": lambda: service.run(c.CreateNamespace("default", c.NamespaceConfig(claims_max=1))),
@@ -210,7 +210,7 @@ def test_a_limit_refuses_only_new_work(service, monkeypatch, limit):
         "state_full": lambda: monkeypatch.setattr(limits, "STATE_BYTES_MAX", 1),
         "marks": lambda: monkeypatch.setattr(limits, "MARKS_MAX", 1),
     }[limit]()
-    for name, lease in zip("abd", leases, strict=True):
+    for name, lease in zip("abdef", leases, strict=True):
         assert service.execute_as("ann", c.Release(lease.token, done=True), session) == Released()
         assert service.execute_as("ann", once(name), session).cause == causes.ALREADY_MARKED
     for operation in (once("c"), mark("c"), permit("c", limit=1)):

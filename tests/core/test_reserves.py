@@ -70,8 +70,8 @@ def test_each_use_alone_stops_where_it_did_without_reserves(limit, use, monkeypa
     "admitted",
     [
         {"permit": 50, "once": 5, "lock": 5, "start": 0},
-        {"waiting permit": 50, "once": 5, "start": 5, "lock": 0},
-        {"once": 50, "permit": 0, "start": 10},
+        {"waiting permit": 50, "once": 5, "start": 3, "lock": 2},
+        {"once": 50, "permit": 0, "start": 8, "lock": 2},
         {"start": 50, "permit": 0, "once": 0, "lock": 10},
         {"lock": 50, "permit": 0, "once": 0, "start": 0},
     ],
@@ -82,9 +82,18 @@ def test_the_reserves_of_a_count(limit, admitted, monkeypatch):
     assert {use: service.fill(use) for use in admitted} == admitted
 
 
+@pytest.mark.parametrize("quota", [3, 10, 21])
+def test_a_job_can_start_although_marks_fill_a_small_quota(quota, monkeypatch):
+    service = Limited("key", monkeypatch)
+    service.set_quota("ann", 0, quota, 0)
+    assert service.fill("permit") == quota
+    assert service.fill("once")
+    assert not any(exceeded_quota(service.ask(use)) for use in ("lock", "start", "start"))
+
+
 def test_the_reserves_of_the_marks_of_a_cluster(monkeypatch):
     service = Limited("marks", monkeypatch)
-    assert [service.fill(use) for use in ("permit", "once", "start")] == [50, 5, 5]
+    assert [service.fill(use) for use in ("permit", "once", "start")] == [50, 5, 3]
     assert service.ask("lock").phase == HELD
 
 
@@ -96,13 +105,12 @@ def test_the_reserve_of_the_claims_of_a_cluster_is_only_for_waiting_permits(monk
     assert service.fill("lock") == 50
 
 
-@pytest.mark.parametrize("last", ["start", "lock"])
 @pytest.mark.parametrize("first", ["permit", "waiting permit"])
 @pytest.mark.parametrize("limit", BYTE_LIMITS)
-def test_the_reserves_of_a_size(limit, first, last, monkeypatch):
+def test_the_reserves_of_a_size(limit, first, monkeypatch):
     service = Limited(limit, monkeypatch)
     size = service.state.context.size
-    for use, share in ((first, 1), ("once", 1.1), (last, 1.2)):
+    for use, share in ((first, 1), ("once", 1.1), ("start", 1.15), ("lock", 1.2)):
         assert service.fill(use)
         used = size.bytes_by_owner["ann"] if limit == "bytes of key" else size.total_bytes
         assert used == pytest.approx(share * BYTES, abs=500)
@@ -141,6 +149,6 @@ def test_a_refusal_names_what_fills_the_space_and_the_command_that_frees_it(limi
 
 
 def test_the_largest_state_fits_in_a_snapshot():
-    records = limits.STATE_BYTES_MAX + 2 * limits.STATE_BYTES_MAX // limits.RESERVE_DIVISOR
+    records = limits.STATE_BYTES_MAX * (100 + max(limits.RESERVE_PERCENTS)) // 100
     sessions_and_responses = 350_000_000  # see `STATE_BYTES_MAX` and `REPLIES_WHEN_FULL_MAX`
     assert records + sessions_and_responses + 3 * snapshots.EVENTS_BYTES_MAX < limits.SNAPSHOT_BYTES_MAX

@@ -56,7 +56,8 @@ def check_elapsed(step: Step) -> Iterator[str]:
                 yield f"{mark} has run out, but a claim still met it"
     if not step.is_tick:
         return
-    if not before.grant_from:  # otherwise the search for such waiters began before some marks ran out
+    is_time_to_search = len({moment.clock_ms // limits.MARK_WAITERS_SCAN_MS for moment in (before, after)}) > 1
+    if is_time_to_search and not before.grant_from:  # an unfinished search began before some marks ran out
         current = copy(after)
         current.marks = after.list_current_marks()
         yield from check_waiters(Step(current, current))
@@ -299,13 +300,15 @@ def check_quotas(step: Step) -> Iterator[str]:
 
 def _has_room(claim: Claim, limit: int, uses: list[str], version: int) -> bool:
     if version < versions.RESERVES or _wants_permit(claim):
-        tenths, yielding = 0, ()
+        reserve, yielding = 0, ()
     elif claim.once:
-        tenths, yielding = 1, ("permit",)
+        reserve, yielding = ceil(limit / 10), ("permit",)
+    elif claim.mark_ms:
+        reserve, yielding = ceil(max(limit * 3 / 20, limit / 10 + 3)), ("permit", "done")
     else:
-        tenths, yielding = 2, ("permit", "done") if claim.mark_ms else ("permit", "done", "start")
+        reserve, yielding = ceil(max(limit / 5, limit / 10 + 3)), ("permit", "done", "start")
     total = len(uses) + (len(claim.resources) if claim.mark_ms else 1)
-    return total <= limit + tenths * ceil(limit / 10) and total - sum(map(uses.count, yielding)) <= limit
+    return total <= limit + reserve and total - sum(map(uses.count, yielding)) <= limit
 
 
 def check_rights(step: Step) -> Iterator[str]:

@@ -65,7 +65,7 @@ class ResourceBounds(Checker):
         for_permits = sum(claim.wants_permit for claim in state.claims.by_number.values())
         self._check_limit("claims for permits", for_permits, limits.CLAIMS_MAX)
         self._check_limit("claims for leases", len(claims) - for_permits, limits.CLAIMS_MAX)
-        self._check_limit("claims, with the reserve", len(claims), limits.CLAIMS_MAX + 2 * -(-limits.CLAIMS_MAX // 10))
+        self._check_limit("claims, with the reserve", len(claims), limits.CLAIMS_MAX * 6 // 5 + 4)
         self._check_limit("sessions", len(sessions), limits.SESSIONS_MAX)
         self._check_limit(
             "deadlines", len(state._deadlines), 2 * (len(claims) + len(sessions) + len(state.tombstones)) + 1000
