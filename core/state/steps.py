@@ -22,7 +22,7 @@ def finish(steps: Steps[T]) -> T:
 
 
 def in_batches(items: list[T], handle: Callable[[list[T]], object]) -> Steps[None]:
-    """Pass consecutive parts of a list to `handle`, one in each step."""
-    for start in range(0, len(items), limits.SNAPSHOT_SLICE_RECORDS):
-        handle(batch := items[start : start + limits.SNAPSHOT_SLICE_RECORDS])
+    """Pass consecutive parts of a list to `handle`, one in each step. A step does as much as a log entry may."""
+    for start in range(0, len(items), limits.ENTRY_WORK_MAX):
+        handle(batch := items[start : start + limits.ENTRY_WORK_MAX])
         yield len(batch)

@@ -526,6 +526,9 @@ class SuspendedMachine:
     def close(self) -> None:
         pass
 
+    def wait_for_signal(self, signals: "SuspendedMachine", timeout: float) -> None:
+        signals.next(timeout)
+
     def next(self, timeout: float) -> None:
         """Advance the clock. The first call also suspends the machine."""
         self._now += timeout + self._asleep_s

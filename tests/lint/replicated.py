@@ -28,7 +28,6 @@ FOR_RESPONSES = {
     "state.mark_queries": "LIST_SEARCH_MAX PAGE_BYTES_FOR_CLIENTS",
     "state.paging": "LIST_SEARCH_MAX PAGE_BYTES PAGE_BYTES_FOR_CLIENTS",
     "state.redaction": "LIST_PAGE_MAX",
-    "state.steps": "SNAPSHOT_SLICE_RECORDS",
     "wire.access": "LIST_PAGE_MAX",
     "wire.commands": "LIST_PAGE_MAX",
     "wire.inspection": "ACTIVITY_BUCKETS_MAX LIST_PAGE_MAX TIMELINE_INTERVALS_MAX TIMELINE_LANES_MAX "
