@@ -115,12 +115,14 @@ _MARK_TEMPLATES: Final = {
     ("marks", 3): "the cluster has reached its limit of {a} marks, with {b} permits of rate limits and {c} marks of "
     "`once` and jobs; keep them for less time",
     ("marks_in_namespace", 4): "namespace {name} has reached its limit of {a} claims, with {c} permits of rate limits "
-    "and {d} marks of `once` and jobs; raise it with `lessor namespace alter --claims-max`, or keep them for less time",
+    "and {d} marks of `once` and jobs; raise it with `lessor namespace alter NAMESPACE --claims-max N`, "
+    "or keep them for less time",
     ("marks_of_key", 4): "{name} has as many claims as its quota allows: {a}, with {c} permits of rate limits and {d} "
-    "marks of `once` and jobs; raise the quota with `lessor keys allow --claims`, or keep them for less time",
+    "marks of `once` and jobs; raise the quota with `lessor keys allow {name} --claims N`, "
+    "or keep them for less time",
     ("bytes_of_key", 4): "{name} has stored {b} bytes, and {c} more would exceed its quota of {a}: the marks of rate "
-    "limits, `once` and jobs take {d} of them; raise the quota with `lessor keys allow --bytes`, or store fewer marks "
-    "or registers",
+    "limits, `once` and jobs take {d} of them; raise the quota with `lessor keys allow {name} --bytes N`, "
+    "or store fewer marks or registers",
     ("state_full", 2): "the state has reached its limit of {a} bytes: the marks of rate limits, `once` and jobs take "
     "{b} of them; keep marks for less time, or erase other records with `lessor register erase --force` or "
     "`lessor namespace drop --force`",

@@ -184,6 +184,7 @@ def test_doctor_warns_before_each_quota_and_clearing_is_audited(
         as_team = ("--namespace", "shop", "--key", str(key), "--json")
         assert run("ls", *as_team).json["mark_count"] == 9
         assert run("show", "api.started", *as_team).json["mark"] is None
+        assert "quotas of keys were not checked" in run("doctor", "--key", str(key), "--request-timeout", "60").out
         token = run("ls", "--marks", *as_team).json["marks"][0]["token"]
         monkeypatch.setenv("LESSOR_KEY", str(cluster.key("alice")))  # --key has replaced it
         report = run("doctor", "--request-timeout", "60").out

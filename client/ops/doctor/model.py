@@ -35,6 +35,7 @@ class Quotas:
     keys: Sequence[KeyInfo] = ()
     marks: Mapping[str, MarkPage] = field(default_factory=dict)
     """The totals of the namespaces that are nearly full."""
+    are_keys_hidden: bool = False
 
 
 @dataclass(frozen=True, slots=True)

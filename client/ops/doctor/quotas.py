@@ -7,7 +7,7 @@ from ....core.diagnostics.capacity import STATE_WARNING_RATIO
 from ....core.diagnostics.conditions import WARNING
 from ....core.text import format_command
 from ...operations import Namespace
-from .model import Finding, ProbedCluster
+from .model import GOOD, Finding, ProbedCluster
 
 
 class _Usage(NamedTuple):
@@ -27,7 +27,10 @@ def is_crowded(namespace: Namespace) -> bool:
 def check_quotas(cluster: ProbedCluster) -> list[Finding]:
     """Even a full quota is only a warning, because the cluster still serves everyone else."""
     endpoints = ",".join(cluster.probe.user_endpoints)
-    return [_describe(usage, endpoints) for usage in _list_usage(cluster) if _is_nearly_full(usage.used, usage.limit)]
+    findings = [_describe(each, endpoints) for each in _list_usage(cluster) if _is_nearly_full(each.used, each.limit)]
+    if cluster.probe.quotas.are_keys_hidden:
+        findings.append(Finding(GOOD, "quotas", "the quotas of keys were not checked; that needs an operator's key"))
+    return findings
 
 
 def _is_nearly_full(used: int, limit: int) -> bool:
@@ -42,7 +45,7 @@ def _describe(usage: _Usage, endpoints: str) -> Finding:
     remedy = f"raise {usage.setting}, or use fewer; `{ls}` lists the marks"
     if usage.marks:
         cause += f" ({usage.marks})"
-        effect += ", apart from a reserve for locks and jobs"
+        effect += ", except that locks and jobs may exceed it by up to a fifth"
         clear = format_command(
             "break NAME --marks --below --reason TEXT", namespace=usage.namespace or "NAMESPACE", endpoints=endpoints
         )
@@ -53,16 +56,18 @@ def _describe(usage: _Usage, endpoints: str) -> Finding:
 def _list_usage(cluster: ProbedCluster) -> Iterator[_Usage]:
     quotas, claims = cluster.probe.quotas, "claims and marks"
     for namespace in quotas.namespaces:
-        name, setting = namespace.name, "--claims-max with `lessor namespace alter`"
+        name, setting = namespace.name, "--claims-max with `lessor namespace alter NAMESPACE`"
         totals = quotas.marks.get(name)
         marks = "" if totals is None else _format_counts(totals.units + totals.waiting, totals.count - totals.units)
         yield _Usage(f"namespace {name!r}", namespace.claims, namespace.claims_max, claims, setting, marks, name)
     for key in quotas.keys:
         owner, marks = f"key {key.name!r}", _format_counts(key.permits, key.other_marks)
-        yield _Usage(owner, key.claims_used, key.rule.quota.claims, claims, "--claims with `lessor keys allow`", marks)
+        yield _Usage(
+            owner, key.claims_used, key.rule.quota.claims, claims, "--claims with `lessor keys allow KEY`", marks
+        )
         marks = marks and f"{key.mark_bytes} for {marks}"
         yield _Usage(
-            owner, key.bytes_used, key.bytes_max, "bytes for records", "--bytes with `lessor keys allow`", marks
+            owner, key.bytes_used, key.bytes_max, "bytes for records", "--bytes with `lessor keys allow KEY`", marks
         )
 
 
