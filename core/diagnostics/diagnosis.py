@@ -76,7 +76,8 @@ class Observations:
     busiest_clients: tuple[str, ...] = ()  # empty unless it has recently shed load
     backlog_ms: int = 0  # how long it has been working off a backlog as the leader
     reached_quotas: tuple[tuple[str, str], ...] = ()  # (key name, quota) for which it has recently refused requests
-    is_being_admitted: bool = False  # whether a leader is checking a change that would make it a member
+    is_being_admitted: bool = False  # whether a change that makes it a member is being checked, or was just applied
+    is_removed: bool = False  # whether it is known to have had a vote and lost it
 
 
 # --- one node --------------------------------------------------------------------------------------------------------
@@ -130,6 +131,8 @@ def _diagnose_non_voter(status: StatusResponse, observations: Observations) -> C
         if copy.snapshot_total_bytes:
             cause += f": it {copy.describe()}"
         return ConditionKind.JOINING.create(status.node, cause, "keep it running: it gets a vote once it has caught up")
+    if observations.is_removed:
+        return _removal_condition(status, status)
     if not _is_empty(status):
         return _diagnose_non_member(status, status)
     node = status.node
@@ -247,12 +250,7 @@ def diagnose_cluster(responses: Mapping[str, StatusResponse | None]) -> tuple[Co
         hung = [condition.node for condition in reported if condition.name == ConditionKind.ROLE_UNRESPONSIVE]
         unreachable = [endpoint for endpoint, status in responses.items() if status is None]
         if members:
-            waiting = [
-                status.node
-                for status in statuses
-                if status not in members
-                and (_is_empty(status) or find_condition(status.conditions, ConditionKind.JOINING))
-            ]
+            waiting = [status.node for status in statuses if status not in members and _awaits_admission(status)]
             size = len(newest.members) or len(responses)
             long_outage = any(RECOVERY_HINT in condition.remedy for condition in reported)
             availability = list(
@@ -359,6 +357,12 @@ def _is_empty(status: StatusResponse) -> bool:
     return bool(status.joined_as) and not status.applied_upto
 
 
+def _awaits_admission(status: StatusResponse) -> bool:
+    """Return whether a non-member shows no sign of ever having had a vote. A new node copies the state without one."""
+    was_member = _is_member(status, status) or find_condition(status.conditions, ConditionKind.REMOVED)
+    return _is_empty(status) or (bool(status.joined_as) and not was_member)
+
+
 def _may_be_restored(status: StatusResponse) -> bool:
     """A single server's revisions are as high, but it has no endpoint until its members change."""
     return status.revision >= limits.RESTORE_COUNTER_GAP and status.epoch <= 1 and not _is_single_server(status)
@@ -385,11 +389,26 @@ def _diagnose_non_member(status: StatusResponse, newest: StatusResponse, *, is_n
     if is_needed:
         cause = f"node {node} is no longer a member, but no responding member has applied that change yet"
         return ConditionKind.REMOVED.create(node, cause, "keep it running until they have copied the change from it")
-    is_listed = any(member.node == node for member in newest.members)
-    admit_command = f"lessor member replace {node}" if is_listed else f"lessor member add {node} ENDPOINT"
+    if not _awaits_admission(status):
+        return _removal_condition(status, newest)
+    command = _format_admit_command(node, newest)
     if _is_empty(status):
-        return _admission_condition(node, admit_command)
-    if status.joined_as:  # may also be a new node whose admission failed after it started catching up
+        return _admission_condition(node, command)
+    return ConditionKind.WAITING_FOR_ADMISSION.create(
+        node,
+        f"node {node} has a copy of the state, but no vote",
+        f"keep it running and run `{command}` again, unless you removed it on purpose",
+    )
+
+
+def _format_admit_command(node: int, newest: StatusResponse) -> str:
+    is_listed = any(member.node == node for member in newest.members)
+    return f"lessor member replace {node}" if is_listed else f"lessor member add {node} ENDPOINT"
+
+
+def _removal_condition(status: StatusResponse, newest: StatusResponse) -> Condition:
+    node, admit_command = status.node, _format_admit_command(status.node, newest)
+    if status.joined_as:  # up to 0.8.0, a new node also reports `removed` once it has started catching up
         remedy = f"stop it; or, if it is new and its admission has failed, run `{admit_command}` again"
     else:
         remedy = f"stop it; to bring it back, start it with --join on an empty directory, and run `{admit_command}`"

@@ -113,7 +113,7 @@ class PeerPolicy:
         self.clock_ms = 0  # the lease clock
         self._inherited = False  # the state comes from a backup or an earlier release
         self._binding = {JOINING: self.roster[JOINING]} if JOINING in self.roster else {}
-        self.was_voter = False  # whether this node has been a voting member at any time since it started
+        self._was_voter = False  # whether this node has been a voting member at any time since it started
         self._planned = Members()
         self._former_incarnations: dict[int, int] = {}  # the incarnations of the members before the last change
         self._view: tuple[Membership, dict[int, int]] = (Membership(0, (), is_voter=False), {})
@@ -129,7 +129,7 @@ class PeerPolicy:
         """Adopt the membership in the saved lease state."""
         self._former_incarnations = {node: self.incarnation_of(node) for node in self.membership.nodes}
         self._view = new, {voter.node: voter.incarnation for voter in resolve_voters(new, {})}
-        self.was_voter |= new.is_voter
+        self._was_voter |= new.is_voter
 
     def plan(self, members: Members) -> None:
         """Allow the new node in a planned change to copy the log. Passing `Members()` revokes this."""
@@ -150,6 +150,11 @@ class PeerPolicy:
     def is_being_admitted(self) -> bool:
         """Whether a leader is checking a change that admits this node. A non-voter follows no other plan."""
         return self.is_joining and self._planned.epoch > self.membership.epoch
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether this node is known to have lost its vote. One that has joined forgets this when it restarts."""
+        return self._was_voter and not self.membership.is_voter
 
     @property
     def bound_cluster(self) -> int:

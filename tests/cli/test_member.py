@@ -7,12 +7,15 @@ from pathlib import Path
 import pytest
 
 import lessor
+from lessor.actors.monitoring.monitor import Monitor
 from lessor.actors.node import Node, NodeConfig
 from lessor.cli import exit_codes
 from lessor.cli.polling import Progress
 from lessor.client.ops.status import query_status, transfer_leadership
 from lessor.core.ballot import Ballot
 from lessor.core.endpoints import parse
+from lessor.core.paxos.peer_policy import PeerPolicy
+from lessor.core.wire.messages import Membership
 from lessor.core.wire.requests import StatusResponse
 from lessor.transport.security.keys import make_key
 
@@ -196,6 +199,27 @@ def test_a_node_joins_and_leaves(members: Members, caplog: pytest.LogCaptureFixt
     until(lambda: "node 4 is no longer a member and can be stopped" in caplog.text, "the removal to be logged")
     members.endpoints[4] = endpoint
     assert "node 4 is no longer a member and can be stopped" in members.status()
+
+
+def test_a_node_is_joining_until_its_status_shows_the_admission(
+    members: Members, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (endpoint,) = free_endpoints(1).values()
+    members.nodes[4] = members.start_node(4, endpoint=endpoint, joins=True)
+    monitor = Monitor(members.nodes[4])
+    monitor.poll()
+    until(lambda: all(condition.name != "starting" for condition in monitor.conditions()), "node 4 to start")
+    change_members, names = PeerPolicy.change_members, set[str]()
+
+    def change_and_diagnose(policy: PeerPolicy, membership: Membership) -> None:
+        change_members(policy, membership)
+        if policy.settings.node == 4 and membership.is_voter:
+            names.update([condition.name for condition in monitor.conditions()])
+
+    monkeypatch.setattr(PeerPolicy, "change_members", change_and_diagnose)
+    assert members.run("add", "4", endpoint).code == exit_codes.OK
+    until(lambda: names, "node 4 to apply its admission")
+    assert "joining" in names
 
 
 @pytest.mark.deep

@@ -70,7 +70,7 @@ NODE_CASES = [
     (EMPTY | {"members": (MemberStatus(1, "", True, (), 0, 0),)}, "waiting_for_init", "locks may still be held"),
     (EMPTY | {"contacted": True}, "waiting_for_admission", "`lessor member replace 1`"),
     (EMPTY | {"contacted": True}, "waiting_for_admission", "`lessor member add 1 ENDPOINT`"),
-    ({"node": 4}, "removed", "`lessor member add 4 ENDPOINT`"),
+    ({"node": 4, "is_removed": True}, "removed", "`lessor member add 4 ENDPOINT`"),
     ({"mismatch_reported_by": 2}, "incarnation_mismatch", "node 2 has a different data directory on record for node 1"),
     ({"configured": ((2, "tcp://new:1"),)}, "address_mismatch", "`lessor member update 2 tcp://new:1`"),
     ({"configured": ((1, ""),)}, "address_mismatch", "restart it with --node-id 1 --cluster 1=tcp://h1:1,2="),
@@ -109,7 +109,10 @@ def test_healthy_nodes_have_no_conditions() -> None:
 
 @pytest.mark.parametrize(("epoch", "remedy"), [(1, "keep it running"), (2, "stop it")])
 def test_a_removed_node_may_be_stopped_only_once_a_member_knows_of_the_change(epoch: int, remedy: str) -> None:
-    responses = {"tcp://h1:1": status(1, size=3 - epoch, epoch=epoch), "tcp://h2:1": status(2, size=1, epoch=2)}
+    responses = {
+        "tcp://h1:1": status(1, size=3 - epoch, epoch=epoch),
+        "tcp://h2:1": status(2, size=1, epoch=2, is_removed=True),
+    }
     (removed,) = [condition for condition in diagnose_cluster(responses) if condition.name == "removed"]
     assert removed.remedy.startswith(remedy)
 
@@ -121,6 +124,20 @@ def test_a_node_that_is_being_admitted_is_not_to_be_stopped(copied: dict[str, in
     assert cluster_conditions(new) == [("joining", 3)]
     members = status(1, unheard=(3,)), status(2, unheard=(3,))
     assert cluster_conditions(*members, new) == [("joining", 3), ("no_fault_tolerance", 0)]
+
+
+@pytest.mark.parametrize("starting", [False, True])
+@pytest.mark.parametrize(("node", "command"), [(3, "replace 3"), (4, "add 4 ENDPOINT")])
+def test_a_failed_admission_is_to_be_repeated(node: int, command: str, *, starting: bool) -> None:
+    new = status(node, joined_as=99, incarnation=99, vitals=Vitals(starting=starting))
+    conditions = diagnose_cluster({"a": status(1, unheard=(node,)), "b": status(2, unheard=(node,)), "c": new})
+    assert f"keep it running and run `lessor member {command}` again" in conditions[0].remedy
+    assert starting or new.conditions == conditions[:1]
+    assert not {"removed", "member_down"} & {condition.name for condition in conditions}
+
+
+def test_a_replaced_node_that_still_lists_itself_can_be_stopped() -> None:
+    assert cluster_conditions(status(1, epoch=2), status(4, size=4)) == [("removed", 4)]
 
 
 def test_peers_are_not_reported_missing_before_they_have_had_time_to_connect() -> None:

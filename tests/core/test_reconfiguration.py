@@ -251,6 +251,36 @@ def test_a_new_node_that_becomes_unresponsive_is_not_to_be_emptied():
     assert "empty" not in refusal
 
 
+@pytest.mark.parametrize("gives_up", [False, True])
+def test_the_client_decides_how_long_a_new_node_may_stall(gives_up):
+    network = Network()
+    network.start(4, 4)
+    network.copies = False
+    network.outcome(ADD, 1_000)
+    stalled = network.hosts.pop(at(4))
+    for _ in range(2 * limits.CHANGE_BLOCKED_MS // 1_000):
+        network.run(1_000)
+        assert not network.send(ADD).refusal
+    network.hosts[at(4)], network.copies = stalled, True
+    if gives_up:
+        network.run(2 * limits.CHANGE_ABANDONED_MS)
+        assert not network.to_proposer
+    assert isinstance(network.outcome(ADD), Members)
+
+
+def test_a_node_that_never_responds_is_refused_with_a_remedy():
+    assert Network().outcome(ADD).endswith("Then run this command again")
+
+
+def test_no_port_is_blamed_for_a_node_that_stalls_before_its_probes_arrive():
+    network = Network()
+    network.start(4, 4)
+    network.outcome(ADD, 50)
+    del network.hosts[at(4)]
+    for _ in range(10):
+        assert "open the port" not in network.outcome(ADD, 300)
+
+
 def test_a_change_ends_with_the_term():
     network = Network()
     network.send(ADD)
