@@ -82,6 +82,8 @@ NO_OP_REASONS: Final = {
     "update": "already has this address",
 }
 
+UNKNOWN_OUTCOME: Final = "The change may still take effect; run this command again"
+
 WATCH_INTERVAL_S: Final = 1.0
 """How often a new node is asked for its progress. The queries share its link with the snapshot."""
 
@@ -122,7 +124,14 @@ def _parse_endpoint(text: str) -> str:
 
 
 def run(options: argparse.Namespace) -> int:
-    status = _fetch_membership(options) if options.kind == "list" else _change_membership(options)
+    if options.kind == "list":
+        status = _fetch_membership(options)
+    else:
+        try:
+            status = _change_membership(options)
+        except KeyboardInterrupt:
+            print_error(f"member {options.kind}", f"interrupted. {UNKNOWN_OUTCOME}")
+            raise
     if find_directory(options.endpoints):  # clients reach its node through the directory, whatever the log records
         members = tuple(replace(member, endpoint=options.endpoints[0]) for member in status.members)
         status = replace(status, members=members)
@@ -172,10 +181,7 @@ def _change_membership(options: argparse.Namespace) -> StatusResponse:
         if watch.activity and "catching up" in message:  # anything else needs the operator's attention more
             message = f"node {request.node} {watch.activity}"
         if now >= deadline:
-            raise _MemberError(
-                f"timed out after {options.request_timeout:g} s: {message}. "
-                "The change may still take effect; run this command again"
-            )
+            raise _MemberError(f"timed out after {options.request_timeout:g} s: {message}. {UNKNOWN_OUTCOME}")
         progress.show(message)
         time.sleep(POLL_INTERVAL_S)
     is_changed = status.epoch != initial_epoch

@@ -176,6 +176,7 @@ def _format_state_summary(cluster: ClusterStatus) -> str:
     """Format the object counts and state version reported by the most up-to-date node."""
     latest = max(cluster.responses, key=lambda status: status.applied_upto)
     counts = ", ".join(pluralize(getattr(latest, name), name.removesuffix("s")) for name in OBJECT_COUNTS)
+    counts += f", {pluralize(latest.counter('marks'), 'mark')}"
     version = f"state version {latest.state_version}"
     if latest.state_version < versions.LATEST:
         version += f", will upgrade to {versions.LATEST} once every node supports it"

@@ -182,7 +182,8 @@ def _check_quotas(node: int, reached: Sequence[tuple[str, str]]) -> Iterator[Con
         yield ConditionKind.QUOTA_REACHED.create(
             node,
             f"node {node} has recently refused requests: {quotas}",
-            "check the application for a leak or a busy loop, or raise the quota with `lessor keys allow`",
+            "run `lessor doctor` to see whether marks fill the quota; otherwise check the application for a leak or a "
+            "busy loop, or raise the quota with `lessor keys allow`",
         )
 
 

@@ -59,7 +59,10 @@ def test_status_counts_everything_that_is_stored(service: str, client: lessor.Cl
         return [node[name] for name in ("namespaces", "semaphores", "pins", "registers", "lapsed")] == [1] * 5
 
     until(is_counted, "each was counted")
-    assert "1 namespace, 1 semaphore, 1 pin, 1 register\n1 lease lapsed" in run("status", "--endpoints", service).out
+    assert (
+        "1 namespace, 1 semaphore, 1 pin, 1 register, 0 marks\n1 lease lapsed"
+        in run("status", "--endpoints", service).out
+    )
 
 
 def test_status_reports_the_size_of_the_state(service: str, client: lessor.Client, run: Run) -> None:

@@ -83,3 +83,16 @@ def test_a_membership_change_times_out_only_when_progress_stops(
 def test_a_node_that_gets_nowhere_times_out(monkeypatch: pytest.MonkeyPatch, readings: Readings, text: str) -> None:
     with pytest.raises(LessorError, match=text):
         add_member(monkeypatch, readings)
+
+
+def test_an_interrupted_change_may_still_happen(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def interrupt(now: int) -> dict[str, int]:
+        if now:
+            raise KeyboardInterrupt
+        return {}
+
+    with pytest.raises(KeyboardInterrupt):
+        add_member(monkeypatch, interrupt)
+    assert "interrupted. The change may still take effect" in capsys.readouterr().err

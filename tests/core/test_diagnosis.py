@@ -52,6 +52,7 @@ NODE_CASES = [
     ({"busiest_clients": ("batch (900)",)}, "overloaded", "batch"),
     ({"vitals": Vitals(expiry_lag_ms=200)}, "expiry_lagging", "200 ms/s"),
     ({"reached_quotas": (("shop", "claims"),)}, "quota_reached", "key 'shop' has reached its --claims quota"),
+    ({"reached_quotas": (("shop", "claims"),)}, "quota_reached", "`lessor doctor` to see whether marks"),
     ({"backlog_ms": 3_500}, "expiry_lagging", "ending them for 3 s"),
     ({"vitals": Vitals(behind=True), "applied_upto": 60}, "catching_up", "60 of 70 slots"),
     (
