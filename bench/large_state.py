@@ -11,7 +11,7 @@ memory. The phases follow, while a bystander takes 20 locks a second:
   node uses each of `--stores` in turn, and its peers stay on SQLite. Its `/livez` is probed with Kubernetes' timeout,
   ten times as often as the manifests ask for. With `restart`, the last new node of each store is restarted as well.
 
-A million marks need about 6 GB of memory. PostgreSQL is skipped unless it is installed.
+A million marks need about 1 GB of memory for each node. PostgreSQL is skipped unless it is installed.
 """
 
 import argparse
