@@ -283,6 +283,9 @@ class ClaimsModel:
                 self.emit("queued", claim)
         return replace(self.status(claim), units=resources[0].count if all_free else 0)
 
+    def has_room(self, request: Claim, limit: int, used: int) -> bool:
+        return used < limit
+
     def check_claim(self, request: Claim, *, strict: bool) -> str:
         namespace, config = request.namespace, self.config(request.namespace)
         if strict and namespace not in self.configs:
@@ -291,10 +294,12 @@ class ClaimsModel:
             return "ttl_too_long"
         closed = [tombstone for tombstone in self.tombstones if tombstone.closed_until_ms]
         counted = [*self.claims, *closed, *self.marks]
-        if config.claims_max and sum(w.namespace == namespace for w in counted) >= config.claims_max:
+        if config.claims_max and not self.has_room(
+            request, config.claims_max, sum(w.namespace == namespace for w in counted)
+        ):
             return "too_many"
         for resource in request.resources:
-            if resource.mode != Mode.COUNT:
+            if resource.mode != Mode.COUNT or request.mark_ms:
                 continue
             created, _ = self.semaphores.get((namespace, resource.path), (0, b""))
             declared = self.capacity(namespace, resource.path)

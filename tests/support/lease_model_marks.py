@@ -10,6 +10,7 @@ from lessor.core.wire.results import ClaimStatus, Denied, MarkInfo, MarkPage, Pu
 from .history_generator import NAMESPACES, PATHS, HistoryGenerator
 from .lease_model import GONE, ModelClaim, failed
 from .lease_model_full import LeaseModel
+from .mark_rules import has_room
 
 
 class MarksModel(LeaseModel):
@@ -17,6 +18,13 @@ class MarksModel(LeaseModel):
 
     def marks_on(self, namespace, path, mode=Mode.WRITE):
         return [mark for mark in self.marks_below(namespace, path) if mark.resources == (Resource(path, mode),)]
+
+    def has_room(self, request, limit, used):
+        uses = [
+            "done" if mark.request.once else "permit" if mark.resources[0].mode == Mode.COUNT else "start"
+            for mark in self.marks_below(request.namespace, ())
+        ]
+        return has_room(request, limit, uses + ["lease"] * (used - len(uses)), self.version)
 
     def marks_below(self, namespace, path):
         return [m for m in self.marks if m.namespace == namespace and m.resources[0].path[: len(path)] == path]
@@ -41,7 +49,7 @@ class MarksModel(LeaseModel):
             unit_ends = sorted(mark.ends_at_ms for mark in marks for _ in range(mark.request.resources[0].count))
             if (excess := len(unit_ends) + resource.count - resource.limit) > 0:
                 return Throttled(unit_ends[excess - 1] - self.clock_ms)
-        if refusal := self.check_claim(replace(request, resources=()), strict=strict):
+        if refusal := self.check_claim(request, strict=strict):
             return failed(refusal)
         claim = ModelClaim(self.last_claim + 1, request, request.resources, session.number, 0, False, 0, self.clock_ms)
         if not resource.count and (marks or self.claims_on(namespace, resource.path)):

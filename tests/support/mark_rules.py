@@ -293,12 +293,12 @@ def check_quotas(step: Step) -> Iterator[str]:
         ("marks_in_namespace", after.claims_max.get(claim.namespace, 0), in_namespace),
         ("marks_of_key", quota, [use for use, _, owner in records if owner == step.owner]),
     ):
-        has_room = not limit or _has_room(claim, limit, uses, after.version)
-        if (is_admitted and not has_room) or (refusal == kind and has_room):
+        fits = not limit or has_room(claim, limit, uses, after.version)
+        if (is_admitted and not fits) or (refusal == kind and fits):
             yield f"with {uses} against a limit of {limit} ({kind}), {claim} got {step.result}"
 
 
-def _has_room(claim: Claim, limit: int, uses: list[str], version: int) -> bool:
+def has_room(claim: Claim, limit: int, uses: list[str], version: int) -> bool:
     if version < versions.RESERVES or _wants_permit(claim):
         reserve, yielding = 0, ()
     elif claim.once:

@@ -8,7 +8,17 @@ from typing import TYPE_CHECKING, Any
 from lessor.core.effects import Address, ClientConnection, DirectAddress, Effects, Role, Send
 from lessor.core.gateway import ClientMessage, StatusUpdate
 from lessor.core.wire.events import expand_runs
-from lessor.core.wire.messages import Events, InboundPositionQuery, LaterEpoch, PeerLost, PositionQuery, Tick
+from lessor.core.wire.messages import (
+    BeginInstall,
+    DropRecords,
+    Events,
+    InboundPositionQuery,
+    LaterEpoch,
+    PeerLost,
+    PositionQuery,
+    StageRecords,
+    Tick,
+)
 
 from ..checkers.base import Checker
 
@@ -26,6 +36,8 @@ NON_MEMBER_COUNTERS = frozenset("packets_foreign packets_of_strangers called_a_s
 """Counters that also rise during membership changes, because future and former members keep sending.
 `PeerPolicyMonitor` then checks each packet instead."""
 
+STAGED_WRITES = (BeginInstall, DropRecords, StageRecords)
+"""These join a transaction that a later turn commits."""
 
 MAX_IDLE_TURNS = 10
 """The number of turns without any effect that a role may take in one millisecond of its clock."""
@@ -130,7 +142,7 @@ class ActorContract(Checker):
 
     def before_commit(self, node: "ShellNode", turn: Turn, writes: Sequence[Any]) -> None:
         """Check a role that is about to commit."""
-        turn.commits += 1
+        turn.commits += not any(isinstance(write, STAGED_WRITES) for write in writes)
         turn.committed += writes
         if turn.sent:
             raise self._violation(node, turn, f"sends before it commits: {turn.sent[0].message}")
@@ -141,7 +153,9 @@ class ActorContract(Checker):
         """Check that every request was fulfilled once and in order."""
         if turn.ticks > 1 or (turn.stepped and not turn.ticks):
             raise self._violation(node, turn, f"ticks {turn.ticks} times for one batch")
-        if bool(turn.writes) != bool(turn.commits) or (turn.role is Role.ACCEPTOR and turn.writes != turn.committed):
+        staged = [write for write in turn.writes if isinstance(write, STAGED_WRITES)]
+        expected = {Role.ACCEPTOR: turn.writes, Role.LEARNER: staged}.get(turn.role, turn.committed)
+        if (turn.writes != staged) != bool(turn.commits) or expected != turn.committed:
             raise self._violation(node, turn, f"was asked to write {turn.writes}, but wrote {turn.committed}")
         assert node.production is not None
         allowed = NON_MEMBER_COUNTERS if self.world.options.members else frozenset()

@@ -1,11 +1,13 @@
 """The real data directory of a simulated node, wrapped to inject commit failures and to detect lost commits."""
 
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from lessor.core.effects import Role
 from lessor.core.state.machine import StateMachine
+from lessor.core.wire.messages import BeginInstall, DropRecords, StageRecords
 from lessor.storage.directory import DataDirectory, Identity
 from lessor.storage.journal import Journal, JournalContents
 from lessor.storage.lease_tables import LeaseTables
@@ -47,6 +49,19 @@ class WatchedTables(LeaseTables):
     def save_partial(self, state: StateMachine, count: int) -> None:
         save_some = super().save_partial
         self.node.commit(Role.LEARNER, (), lambda: save_some(state, count))
+
+    def begin_install(self, version: int) -> None:
+        self.node.commit(Role.LEARNER, [BeginInstall(version)], partial(super().begin_install, version))
+
+    def drop_records(self, count: int) -> None:
+        self.node.commit(Role.LEARNER, [DropRecords(count)], partial(super().drop_records, count))
+
+    def stage_records(self, table: str, records: Any) -> None:
+        stage = partial(super().stage_records, table, records)
+        if self.is_installing or self.node.dying:
+            self.node.commit(Role.LEARNER, [StageRecords(table, records)], stage)
+        else:
+            stage()  # `replace` is writing a small state in one go
 
     def replace(self, state: StateMachine) -> None:
         replace = super().replace

@@ -380,7 +380,7 @@ class ShellNode(Node):
         write()
         if replaced and options.crash_at_install and world.faults_enabled:
             crash = min(crash, world.random() / options.crash_at_install)
-        turn.crashes = crash < 1.0
+        turn.crashes |= crash < 1.0
 
     # --- sending -----------------------------------------------------------------------------------------------------
 
