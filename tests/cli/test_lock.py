@@ -146,6 +146,9 @@ class SlowStart:
         until(lambda: lease.remaining() < 29.5, "half a second has passed")
         self._stopped = False
 
+    def wait_for_signal(self, signals: Any, timeout: float) -> None:
+        signals.next(timeout)
+
     def poll(self) -> int | None:
         return 0 if self._stopped else None
 
