@@ -6,7 +6,7 @@ import pytest
 
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
-from lessor.core.wire import causes
+from lessor.core.wire import causes, versions
 from lessor.core.wire import commands as c
 from lessor.core.wire.access import Allow
 from lessor.core.wire.resources import OBSERVE, Resource
@@ -132,3 +132,16 @@ def test_it_gives_up_its_place_in_a_quota(service, limit):
     service.advance(1_000)
     assert service.execute_as("ann", permit("b", limit=1), session).cause == causes.MARKED
     assert not any(event.who for event in service.events if event.kind == "unmarked"), "nobody has cleared them"
+
+
+def test_it_counts_until_its_turn_while_an_older_node_may_apply_the_same_log(service):  # P1
+    service.state.header.version = versions.PROMPT_MARK_ENDS - 1
+    service.run(mark("a", keep_ms=1_000))
+    service.run(permit("a", limit=1))
+    service.run(claim("b", ttl_ms=900))
+    service.advance(1_000)
+    assert service.run(once("a")).cause == causes.ALREADY_MARKED
+    assert (service.run(permit("a", limit=1)), service.state.held) == (Throttled(1), 1)
+    service.state.header.version = versions.PROMPT_MARK_ENDS
+    assert (service.run(permit("a", limit=1)).cause, service.state.held) == (causes.MARKED, 0)
+    assert service.run(once("a")).phase == HELD
