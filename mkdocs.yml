@@ -163,3 +163,4 @@ nav:
           - decisions/0017-renewals-name-their-leases.md
           - decisions/0018-an-engine-for-each-api.md
           - decisions/0019-marks.md
+          - decisions/0020-waiting.md
