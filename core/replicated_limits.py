@@ -36,6 +36,10 @@ LOCK_DELAY_MS_MAX: Final = 60_000
 SESSION_GRACE_MS_MAX: Final = 60_000
 """Longest grace period that a leader change may add to a session. YDB's coordination service allows 30 s."""
 
+ABSENCE_GRACE_MS: Final = 500
+"""How long a session that seems to have gone keeps its turn. A live client reconnects or responds well within that, and
+a dead one delays the other waiters by less than a second."""
+
 MAX_HOLD_MS_MAX: Final = 366 * 24 * 3600 * 1000
 """Upper bound on the maximum hold time that a claim can request: a year. An unlimited hold uses a sentinel value."""
 
@@ -58,6 +62,20 @@ CLAIM_PATHS_BYTES_MAX: Final = 8192
 
 RESOURCES_PER_CLAIM_MAX: Final = 64
 """Resources per claim. All of them are rechecked whenever one of them may have become free."""
+
+POOL_NAMES_MAX: Final = 1024
+"""The most names that one claim can choose from. Every waiter sends them all through the log, and each node checks them
+in a single step."""
+
+POOL_BYTES_MAX: Final = 64 * 1024
+"""The total size of those names in UTF-8. It is small enough for several such claims to fit in a batch."""
+
+POOL_SEGMENTS_MAX: Final = 8192
+"""The total number of segments in those names. Indexing a pool takes a step for each."""
+
+POOL_NAMES_SHOWN: Final = 16
+"""How many names of its pool an event or a listing gives for a waiter. All of them would multiply the pool's size by
+the number of its waiters, and released clients decode at most `RESOURCES_PER_CLAIM_MAX`."""
 
 NAMESPACE_BYTES_MAX: Final = 255
 """Longest namespace name, in UTF-8."""

@@ -17,6 +17,7 @@ from .requests import Notice, Response, StatusResponse
 from .results import (
     Blocker,
     Blockers,
+    ClaimInfo,
     ClaimPage,
     ClaimStatus,
     Declined,
@@ -29,9 +30,11 @@ from .results import (
     RecordPage,
     RegisterInfo,
     SearchPage,
+    SessionOpened,
     Tombstone,
     TombstoneInfo,
     Transacted,
+    Valid,
     truncate_detail,
 )
 
@@ -44,6 +47,8 @@ _VERSION_9_FAILURES: Final = ("marks_of_key", "marks_in_namespace", "marks_amend
 
 def downgrade_for_client(message: Any, version: int | None) -> Any:
     """Downgrade a message for a client. `version` is the version that it announced, or None if it has not done so."""
+    if (version or 0) < versions.POOL_WAITS:
+        message = _downgrade_claims(message)
     if isinstance(message, Response) and (version or 0) < versions.RESERVES:
         match message.result:
             case KeyPage(keys, cursor):
@@ -70,6 +75,34 @@ def downgrade_for_client(message: Any, version: int | None) -> Any:
             case Failed(_, _, (details,)) if details.kind in _VERSION_4_FAILURES:
                 message = replace(message, result=downgrade_to_v1(message.result))
     return downgrade_to_v1(message) if version is None else message
+
+
+def _downgrade_claims(item: Any) -> Any:
+    """Remove what state version 10 has added to the claims in a message."""
+    match item:
+        case Response():
+            result = _downgrade_claims(item.result)
+            return item if result is item.result else replace(item, result=result)
+        case ClaimStatus():
+            return replace(item, paths=()) if item.paths else item
+        case Notice():
+            return replace(item, status=_downgrade_claims(item.status)) if item.status.paths else item
+        case ClaimInfo() if item.orphaned or item.unresponsive_since_ms or item.passed_over or item.pool_size:
+            return _convert_claim_info(item)
+        case Pong() | ClaimPage() | SessionOpened() | Blocker() if item.claims:
+            return replace(item, claims=tuple(map(_downgrade_claims, item.claims)))
+        case Valid():
+            return Valid(_downgrade_claims(item.claim))
+        case SearchPage():
+            return replace(item, rows=tuple(map(_downgrade_claims, item.rows)))
+        case Blockers():
+            return Blockers(_downgrade_claims(item.claim), tuple(map(_downgrade_claims, item.blockers)), item.complete)
+        case _:
+            return item
+
+
+def _convert_claim_info(info: ClaimInfo) -> ClaimInfo:
+    return replace(info, orphaned=False, unresponsive_since_ms=0, passed_over=False, pool_size=0, pool_count=0)
 
 
 def _strip_byte_quota(info: KeyInfo) -> KeyInfo:
@@ -110,7 +143,7 @@ def _convert_event(event: Event) -> Event:
 
 
 def _convert_claim_status(status: ClaimStatus) -> ClaimStatus:
-    if not (status.cause or status.taken_over_by or status.pinned or status.units):
+    if not (status.cause or status.taken_over_by or status.pinned or status.units or status.paths):
         return status
     timing = (status.expires_at_ms, status.waiters_ahead, status.ttl_ms, status.hold_until_ms)
     return ClaimStatus(status.claim, status.phase, status.token, *timing, format_reason(status))
@@ -146,9 +179,7 @@ def _convert_path_info(info: PathInfo) -> PathInfo:
 
 
 def _convert_claim_page(page: ClaimPage) -> ClaimPage:
-    if not page.path_info:
-        return page
-    return ClaimPage(page.claims, page.waiting, page.cursor, page.revision, _convert_all(page.path_info))
+    return ClaimPage(_convert_all(page.claims), page.waiting, page.cursor, page.revision, _convert_all(page.path_info))
 
 
 _CONVERTERS: Final[dict[type, Callable[[Any], Any]]] = {
@@ -167,11 +198,14 @@ _CONVERTERS: Final[dict[type, Callable[[Any], Any]]] = {
     Tombstone: _convert_tombstone,
     TombstoneInfo: lambda info: replace(info, tombstone=_convert_tombstone(info.tombstone)),
     PathInfo: _convert_path_info,
+    ClaimInfo: _convert_claim_info,
+    Valid: lambda valid: Valid(_convert_claim_info(valid.claim)),
+    SessionOpened: lambda opened: replace(opened, claims=_convert_all(opened.claims)),
     ClaimPage: _convert_claim_page,
     RegisterInfo: lambda info: replace(info, data=b"") if info.data else info,
     RecordPage: lambda page: RecordPage(_convert_all(page.records), page.cursor),
     SearchPage: lambda page: replace(page, rows=_convert_all(page.rows)),
-    Blocker: lambda blocker: replace(blocker, tombstones=_convert_all(blocker.tombstones)),
-    Blockers: lambda result: replace(result, blockers=_convert_all(result.blockers)),
+    Blocker: lambda item: replace(item, claims=_convert_all(item.claims), tombstones=_convert_all(item.tombstones)),
+    Blockers: lambda item: Blockers(_convert_claim_info(item.claim), _convert_all(item.blockers), item.complete),
 }
 """All other types are unchanged since version 1. A test checks every type against that format."""

@@ -59,6 +59,7 @@ TRAITS: Final[dict[type, Traits]] = {
     c.Ping:                  Traits(v.FIRST,                Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N),
     c.KeepAlive:             Traits(v.FIRST,                Kind.CONTROL, Resend.LOCAL,    _N, _N, _N, _N, _N),
     c.Claim:                 Traits(v.FIRST,                Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N),
+    c.ClaimAny:              Traits(v.POOL_WAITS,           Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N),
     c.Cancel:                Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _Y, _N, _N),
     c.Withdraw:              Traits(v.WITHDRAWALS,          Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N),
     c.Amend:                 Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _Y, _N, _N, _N, _Y),

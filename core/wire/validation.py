@@ -4,7 +4,8 @@ Every `check_*` function raises `BadRequest` with a message that names the viola
 """
 
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
+from itertools import pairwise
 from typing import Any, Final
 
 from .. import limits
@@ -25,6 +26,7 @@ from .commands import (
     Cancel,
     Check,
     Claim,
+    ClaimAny,
     ClearMarks,
     CloseSession,
     CreateNamespace,
@@ -84,6 +86,8 @@ def check_operation(operation: Operation) -> None:
             _check_number("token", operation.token)
             if operation.loss:
                 _check_choice("loss", operation.loss, REPORTABLE)
+        case ClaimAny():
+            _check_claim_any(operation)
         case Adopt() | Validate():
             _check_number("token", operation.token)
         case Renew():
@@ -302,6 +306,53 @@ def _check_claim(claim: Claim) -> None:
         _check_combination(claim.resources)
     if wants_all_free and (count > 1 or claim.wait_ms):
         raise BadRequest("a claim for all free units must have one resource and must not wait")
+    _check_terms(claim)
+    if claim.mark_ms or claim.once:
+        _check_mark(claim)
+    if claim.any_of and (claim.wait_ms or claim.mark_ms or any(item.mode != WRITE for item in claim.resources)):
+        raise BadRequest("a claim for any one of its names must be exclusive, and can neither wait nor leave a mark")
+
+
+def _check_claim_any(claim: ClaimAny) -> None:
+    check_namespace(claim.namespace)
+    for resource in claim.resources:
+        check_resource(resource)
+        if resource.mode != WRITE:
+            raise BadRequest("the names of a pool can only be claimed exclusively")
+    paths = [resource.path for resource in claim.resources]
+    if not paths or not fits_in_pool(paths):
+        raise BadRequest(
+            f"a pool must have 1 to {limits.POOL_NAMES_MAX} names, with at most {limits.POOL_SEGMENTS_MAX} segments "
+            f"and {limits.POOL_BYTES_MAX} bytes in total"
+        )
+    if any(first >= second for first, second in pairwise(paths)):
+        raise BadRequest("the names of a pool must be distinct and sorted")
+    check_pool_count(paths, claim.count)
+    _check_terms(claim)
+
+
+def fits_in_pool(paths: Sequence[tuple[str, ...]]) -> bool:
+    """Return whether one `ClaimAny` can carry all these valid paths."""
+    return (
+        len(paths) <= limits.POOL_NAMES_MAX
+        and sum(map(len, paths)) <= limits.POOL_SEGMENTS_MAX
+        and len("".join(map("".join, paths)).encode()) <= limits.POOL_BYTES_MAX
+    )
+
+
+def check_pool_count(paths: Sequence[tuple[str, ...]], count: int) -> None:
+    """Require that any `count` of these valid paths fit in one lease."""
+    _check_range("count", count, 1, min(len(paths), limits.RESOURCES_PER_CLAIM_MAX))
+    if count > 1:
+        size = sum(sorted(len("".join(path).encode()) for path in paths)[-count:])
+        if size > limits.CLAIM_PATHS_BYTES_MAX:
+            raise BadRequest(
+                f"any {count} names of the pool must have at most {limits.CLAIM_PATHS_BYTES_MAX} bytes in total, "
+                f"got {size}"
+            )
+
+
+def _check_terms(claim: Claim | ClaimAny) -> None:
     check_holder(claim.holder)
     _check_data(claim.data)
     check_flag("detached", claim.detached)
@@ -314,10 +365,6 @@ def _check_claim(claim: Claim) -> None:
     if claim.max_hold_ms:
         _check_duration("maximum hold", claim.max_hold_ms, limits.TTL_MS_MIN, limits.MAX_HOLD_MS_MAX)
     _check_number("chain", claim.chain)
-    if claim.mark_ms or claim.once:
-        _check_mark(claim)
-    if claim.any_of and (claim.wait_ms or claim.mark_ms or any(item.mode != WRITE for item in claim.resources)):
-        raise BadRequest("a claim for any one of its names must be exclusive, and can neither wait nor leave a mark")
 
 
 def _check_mark(claim: Claim) -> None:
