@@ -150,5 +150,11 @@ def format_resources(resources: Iterable[Resource]) -> str:
     return ", ".join(format_name(resource.path) for resource in resources)
 
 
+def format_pool(resources: Sequence[Resource], count: int) -> str:
+    """Format a request for `count` names of a pool, which may be far too large to list."""
+    others = f" and {len(resources) - 2} more" if len(resources) > 2 else ""
+    return f"{'one' if count == 1 else f'a set of {count}'} of {format_resources(resources[:2])}{others}"
+
+
 def _is_non_string_iterable(value: object) -> TypeGuard[Iterable[Any]]:
     return isinstance(value, Iterable) and not isinstance(value, str | bytes)

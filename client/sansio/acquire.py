@@ -5,6 +5,7 @@ Invariants:
 - An acquire's failure is reported as definite only if none of its claims can still be granted (P9).
 - A queue position is given up only if the grant definitely arrived too late to be used (P7).
 - A grant that may still end with its session is not returned until its confirmation has been chosen (P3, P4).
+- A grant from a pool is not returned until the service has said which names it has (P3).
 
 An *observer* is a claim that only waits for a name to become free. An *orphan* is a grant from an earlier attempt that
 may still exist in the service, although the client no longer tracks it.
@@ -18,7 +19,7 @@ from ...core import limits
 from ...core.errors import LessorError
 from ...core.text import format_name
 from ...core.wire import causes, versions
-from ...core.wire.commands import FOREVER, Cancel, Claim, Ping, Release
+from ...core.wire.commands import FOREVER, Cancel, Claim, ClaimAny, Ping, Release
 from ...core.wire.inspection import ListBlockers
 from ...core.wire.reasons import format_cause, format_reason
 from ...core.wire.resources import OBSERVE
@@ -29,16 +30,19 @@ from ...core.wire.results import (
     Blockers,
     Cancelled,
     ClaimStatus,
+    Denied,
     NotHeld,
     Picked,
     Pong,
     Renewed,
 )
 from ..errors import AcquireTimeout, ClientClosed, DirectoryUnusable, Unavailable, to_error
+from ..resources import format_pool
 from ..states import LeaseState, Loss
 from .calls import Callback, ResultOrError, ignore_result
 from .causes import QUEUED, describe_blockers
 from .held_leases import HeldLeases
+from .pool_requests import PoolRequests
 from .records import (
     Acquire,
     AcquireCallback,
@@ -74,7 +78,13 @@ class AcquireTable:
     """The pending acquires of one client."""
 
     def __init__(
-        self, requests: RequestTable, session: SessionManager, leases: HeldLeases, *, on_stale: Callable[[int], None]
+        self,
+        requests: RequestTable,
+        session: SessionManager,
+        leases: HeldLeases,
+        *,
+        random: Callable[[], float],
+        on_stale: Callable[[int], None],
     ) -> None:
         """`on_stale` is called with each waiting claim that may be stale and should be polled soon."""
         self.waiting: dict[int, Acquire] = {}  # queued acquires, by claim number
@@ -84,6 +94,7 @@ class AcquireTable:
         self._timers = requests.timers
         self._leases = leases
         self._session = session
+        self._random = random
         self._on_stale = on_stale
         self._pending: dict[int, Acquire] = {}
         self._max_unknown_claim = 0  # the highest reported claim number that was not found in `waiting`
@@ -93,7 +104,7 @@ class AcquireTable:
         return list(self._pending.values())
 
     def begin(
-        self, operation: Claim, terms: LeaseTerms, *, on_done: AcquireCallback, deadline_ms: int | None
+        self, operation: Claim | ClaimAny, terms: LeaseTerms, *, on_done: AcquireCallback, deadline_ms: int | None
     ) -> Acquire:
         if operation.wait_ms and operation.resources[0].mode == OBSERVE:
             # Without a server-side timeout, the claim can end only because the name became free.
@@ -104,6 +115,8 @@ class AcquireTable:
         grace_ms = min(RESPONSE_GRACE_MS, self._requests.request_timeout_ms)
         grace_until_ms = self._timers.now_ms + grace_ms if operation.wait_ms else 0
         acquire = Acquire(operation, on_done, deadline_ms, terms, grace_until_ms, self._timers.now_ms)
+        if isinstance(operation, ClaimAny):
+            acquire.pool = PoolRequests(operation, self._random)
         self._pending[id(acquire)] = acquire
         self._timers.wake_by(deadline_ms)
         self._enqueue(acquire)
@@ -161,10 +174,13 @@ class AcquireTable:
                 acquire.call.useful_until_ms = acquire.deadline_ms
 
     def tick(self) -> None:
-        """Time out the acquires that have reached their deadline."""
+        """Time out the acquires that have reached their deadline, and resume the sweeps that are due."""
         for acquire in self.list_pending():
             if (at_ms := self._get_timeout_at_ms(acquire)) is not None and self._timers.now_ms >= at_ms:
-                self._time_out(acquire)
+                if acquire.call is not None:
+                    self._time_out(acquire)
+                elif not acquire.finished:
+                    self._continue_pool(acquire)
         if self.waiting and (at_ms := self._get_ask_at_ms()) is not None and self._timers.now_ms >= at_ms:
             self._ask_for_blockers(min(self.waiting.values(), key=_get_due_ms))
 
@@ -260,7 +276,9 @@ class AcquireTable:
         self._stop_confirming(acquire)
         acquire.claim, acquire.token, acquire.unconfirmed = 0, 0, False
         acquire.call = self._session.call(
-            acquire.operation, on_done=lambda result: self._on_claim_response(acquire, result)
+            acquire.operation,
+            on_done=lambda result: self._on_claim_response(acquire, result),
+            choose=None if acquire.pool is None else acquire.pool.choose,
         )
         if acquire.deadline_ms is not None and not acquire.finished:
             acquire.call.useful_until_ms, acquire.call.give_up = acquire.deadline_ms, lambda: self._time_out(acquire)
@@ -269,7 +287,7 @@ class AcquireTable:
         if isinstance(result, Picked):
             acquire.picked, result = result.index, result.status
         if isinstance(result, ClaimStatus):
-            if result.phase == GONE and acquire.operation.mark_ms:
+            if result.phase == GONE and _mark_cause(acquire):
                 self._on_marked(acquire, result)
             elif result.phase == GONE:
                 # Only observers get here: either the name is free, or the claim was not allowed to wait.
@@ -279,21 +297,9 @@ class AcquireTable:
             elif result.phase == HELD:
                 self._on_granted(acquire, result)
             else:
-                acquire.claim, acquire.began_ms = result.claim, None
-                acquire.waiters_ahead = result.waiters_ahead
-                self.waiting[result.claim] = acquire
-                acquire.ask_at_ms = self._timers.now_ms + (ASK_OTHERS_MS if result.waiters_ahead else ASK_FIRST_MS)
-                if self.on_blocked is not None:
-                    self._timers.wake_by(max(acquire.ask_at_ms, self._may_ask_at_ms))
-                call = acquire.call
-                assert call is not None
-                acquire.unconfirmed = call.extended_copies > 0 and result.ttl_ms > acquire.operation.confirm_above_ms
-                if result.claim <= self._max_unknown_claim or call.copies_sent > 1:
-                    # The claim may have been granted since this response was produced: either the notice overtook the
-                    # response, or the notice was lost with the old leader and a retry got the cached response.
-                    self._on_stale(result.claim)
-                if acquire.on_queued is not None:
-                    acquire.on_queued()
+                self._on_queued(acquire, result)
+        elif isinstance(result, Denied) and acquire.pool is not None and self._move_on(acquire, acquire.pool):
+            pass
         elif acquire.may_have_orphan:
             self._finish(
                 acquire, Unavailable(f"{_format_name(acquire)}: the session ended during the acquire", indefinite=True)
@@ -303,6 +309,52 @@ class AcquireTable:
         if acquire.claim and acquire.deadline_ms is not None:  # the deadline may have passed during the grace
             self._timers.wake_by(max(acquire.deadline_ms, self._timers.now_ms))
         self._session.resume_close()
+
+    def _on_queued(self, acquire: Acquire, status: ClaimStatus) -> None:
+        acquire.claim, acquire.began_ms = status.claim, None
+        acquire.waiters_ahead = status.waiters_ahead
+        self.waiting[status.claim] = acquire
+        acquire.ask_at_ms = self._timers.now_ms + (ASK_OTHERS_MS if status.waiters_ahead else ASK_FIRST_MS)
+        if self.on_blocked is not None:
+            self._timers.wake_by(max(acquire.ask_at_ms, self._may_ask_at_ms))
+        call = acquire.call
+        assert call is not None
+        has_asked = call.extended_copies > 0 or acquire.pool is not None  # only a `Claim` can be sent without the field
+        acquire.unconfirmed = has_asked and status.ttl_ms > acquire.operation.confirm_above_ms > 0
+        if status.claim <= self._max_unknown_claim or call.copies_sent > 1:
+            # The claim may have been granted since this response was produced: either the notice overtook the
+            # response, or the notice was lost with the old leader and a retry got the cached response.
+            self._on_stale(status.claim)
+        if acquire.on_queued is not None:
+            acquire.on_queued()
+
+    def _move_on(self, acquire: Acquire, pool: PoolRequests) -> bool:
+        """Follow up a denial for a pool, or return False if it is the outcome. No timeout skips an untried name."""
+        if acquire.finished or acquire.withdrawing or acquire.request is acquire.operation:
+            return False
+        now_ms, deadline_ms = self._timers.now_ms, acquire.deadline_ms
+        pause_ms = pool.record_refusal(acquire.request, self._requests.version)
+        if pool.has_swept and not acquire.operation.wait_ms:
+            return False
+        acquire.call, acquire.began_ms = None, None
+        if pool.has_swept and deadline_ms is not None and now_ms >= deadline_ms:
+            self._finish(acquire, _timeout_error(acquire, indefinite=False))
+        elif pause_ms:
+            acquire.resume_at_ms = now_ms + pause_ms if deadline_ms is None else min(now_ms + pause_ms, deadline_ms)
+            self._timers.wake_by(acquire.resume_at_ms)
+        else:
+            self._continue_pool(acquire)
+        return True
+
+    def _continue_pool(self, acquire: Acquire) -> None:
+        """Send a pool's next request, with as much time for its response as the first had."""
+        now_ms, timeout_ms = self._timers.now_ms, self._requests.request_timeout_ms
+        if acquire.operation.wait_ms:
+            acquire.grace_until_ms = now_ms + min(RESPONSE_GRACE_MS, timeout_ms)
+        elif acquire.deadline_ms is not None:
+            acquire.deadline_ms = max(acquire.deadline_ms, now_ms + timeout_ms)
+        self._enqueue(acquire)
+        self._timers.wake_by(self._get_timeout_at_ms(acquire))
 
     def update(self, status: ClaimStatus) -> None:
         """Apply the new state of a claim, which may belong to another client."""
@@ -318,7 +370,7 @@ class AcquireTable:
                 # The session is alive and the claim has no timeout, so the name must have become free, even if the
                 # notice that said so was lost.
                 self._finish(acquire, replace(status, reason=FREE_REASON))
-            elif acquire.operation.mark_ms and format_reason(status) == format_cause(_mark_cause(acquire), ""):
+            elif (cause := _mark_cause(acquire)) and format_reason(status) == format_cause(cause, ""):
                 self._on_marked(acquire, status)
             elif acquire.withdrawing or (
                 acquire.deadline_ms is not None and self._timers.now_ms >= acquire.deadline_ms
@@ -331,19 +383,21 @@ class AcquireTable:
 
     def _on_marked(self, acquire: Acquire, status: ClaimStatus) -> None:
         """Finish a claim that has set its mark or, with `once`, found one."""
-        if (acquire.finished or acquire.withdrawing) and not acquire.operation.once:
+        if (acquire.finished or acquire.withdrawing) and _mark_cause(acquire) == causes.MARKED:
             self._withdraw_claim(acquire, status.claim)
         else:
             self._finish(acquire, replace(status, cause=_mark_cause(acquire)))
 
-    def _poll_claim(self, claim: int) -> None:
-        """Poll one claim now, without waiting for the regular pings to reach it."""
+    def _poll_grant(self, acquire: Acquire, status: ClaimStatus) -> None:
+        """Ask again about a grant that cannot be used yet, without waiting for the regular pings to reach it."""
 
         def done(result: ResultOrError) -> None:
             if isinstance(result, Pong):
                 self.on_pong(result)
 
-        self._session.call(Ping((claim,)), on_done=done)
+        acquire.claim, acquire.token = status.claim, status.token
+        self.waiting[status.claim] = acquire
+        self._session.call(Ping((status.claim,)), on_done=done)
 
     def _on_granted(self, acquire: Acquire, status: ClaimStatus) -> None:
         self.waiting.pop(status.claim, None)
@@ -352,6 +406,11 @@ class AcquireTable:
             return
         if status.contended:
             acquire.contended_token = status.token
+        if acquire.pool is not None and not status.paths and isinstance(acquire.request, ClaimAny):
+            # The node has missed this client's `Announce`, so it has left out the names.
+            self._requests.tracker.reannounce(self._requests.selector.target)
+            self._poll_grant(acquire, status)
+            return
         lease = record_from_grant(acquire, status, self._requests.session, self._requests.attach)
         if acquire.unconfirmed:
             acquire.token = status.token
@@ -366,9 +425,7 @@ class AcquireTable:
             # a notice does not update it, and a response is anchored to the time its request was first sent. A fresh
             # request may yield a better anchor and preserve the queue position (P7). This cannot loop forever: either a
             # response arrives within the remaining time, or the lease clock advances past the expiry.
-            acquire.claim, acquire.token = status.claim, status.token
-            self.waiting[status.claim] = acquire
-            self._poll_claim(status.claim)
+            self._poll_grant(acquire, status)
         else:
             # The grant arrived too late to be used: release it and queue again.
             self._leases.end(lease, LeaseState.LOST, "it expired before the client learned of the grant", Loss.EXPIRED)
@@ -401,10 +458,11 @@ class AcquireTable:
             acquire.confirmation = None
 
     def _get_timeout_at_ms(self, acquire: Acquire) -> int | None:
-        """Return when to stop waiting: for the grant if the claim is queued, and otherwise for a response."""
+        """Return when to stop waiting: for the next sweep, for the grant of a queued claim, or for a response."""
+        if acquire.call is None:
+            return acquire.resume_at_ms
         if acquire.deadline_ms is None or (acquire.claim and not acquire.withdrawing):
             return acquire.deadline_ms
-        assert acquire.call is not None
         at_ms = self._requests.search.get_deadline_ms(acquire.call, max(acquire.deadline_ms, acquire.grace_until_ms))
         return max(at_ms or 0, acquire.deadline_ms) if acquire.operation.wait_ms else at_ms
 
@@ -432,6 +490,8 @@ class AcquireTable:
             self._session.withdraw_request(
                 acquire.call, on_done=lambda: self._finish(acquire, _timeout_error(acquire, indefinite=False))
             )
+        else:
+            self._finish(acquire, _timeout_error(acquire, indefinite=False))
 
     def _withdraw_claim(self, acquire: Acquire, claim: int) -> None:
         def done(result: ResultOrError) -> None:
@@ -469,7 +529,9 @@ def _timeout_error(acquire: Acquire, *, indefinite: bool) -> LessorError:
 
 
 def _mark_cause(acquire: Acquire) -> str:
-    """Return how a claim for a mark succeeds. A node that has missed the client's `Announce` sends only its text."""
+    """Return how a claim for a mark succeeds, or "". A node that has missed the `Announce` sends only its text."""
+    if isinstance(acquire.operation, ClaimAny) or not acquire.operation.mark_ms:
+        return ""
     return causes.ALREADY_MARKED if acquire.operation.once else causes.MARKED
 
 
@@ -477,4 +539,6 @@ _get_due_ms = attrgetter("ask_at_ms")
 
 
 def _format_name(acquire: Acquire) -> str:
+    if isinstance(acquire.operation, ClaimAny):
+        return format_pool(acquire.operation.resources, acquire.operation.count)
     return format_name(acquire.operation.resources[0].path)

@@ -35,6 +35,7 @@ class Call:
     operation: Operation
     on_done: ResultCallback
     deadline_ms: int | None = None
+    choose: Callable[[int], Operation] | None = None  # picks the operation, once a session has shown the state version
     number: int = 0  # assigned when it is admitted to the window
     first_sent_ms: int | None = None
     sent_ms: int = 0

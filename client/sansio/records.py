@@ -6,11 +6,12 @@ from typing import Final, TypeAlias
 
 from ...core.value import value
 from ...core.wire import causes
-from ...core.wire.commands import Claim, Release, Renew
+from ...core.wire.commands import Claim, ClaimAny, Release, Renew
 from ...core.wire.resources import Mode, Resource
 from ...core.wire.results import ClaimInfo, ClaimStatus, Result
 from ..states import LeaseState, Loss
 from .calls import Call, Callback
+from .pool_requests import PoolRequests
 
 _ENDED_STATES: Final = (LeaseState.LOST, LeaseState.RELEASED)
 
@@ -138,7 +139,7 @@ AcquireCallback: TypeAlias = Callback[AcquireResult]
 class Acquire:
     """An acquire in progress."""
 
-    operation: Claim
+    operation: Claim | ClaimAny
     on_done: AcquireCallback
     deadline_ms: int | None
     terms: LeaseTerms
@@ -148,6 +149,8 @@ class Acquire:
     claim: int = 0  # set once the claim is queued
     call: Call | None = None
     on_queued: Callable[[], object] | None = None  # called each time the claim joins a queue
+    pool: PoolRequests | None = None  # for a `ClaimAny`
+    resume_at_ms: int = 0  # when its next sweep begins; until then, it has no `call`
     picked: int = 0  # for an `any_of` claim, the index of the resource that was granted
     waiters_ahead: int = 0
     ask_at_ms: int = 0  # when to ask what it is waiting for
@@ -162,6 +165,13 @@ class Acquire:
     may_have_orphan: bool = False  # an earlier claim may have left a grant that lasts until its TTL runs out
 
     @property
+    def request(self) -> Claim | ClaimAny:
+        """What was sent last. For a pool, that may be a try of some of its names."""
+        assert self.call is not None
+        assert isinstance(self.call.operation, Claim | ClaimAny)
+        return self.call.operation
+
+    @property
     def is_observer(self) -> bool:
         """Whether this acquire is only waiting for the name to become free."""
         return self.operation.resources[0].mode == Mode.OBSERVE
@@ -173,7 +183,7 @@ class Waiting:
 
     `waiters_ahead` counts the claims queued before it on any of its paths, excluding holders. The count is capped when
     a client is waiting in many long queues: 1000 means either that there are at least that many or that they were not
-    counted.
+    counted. For `lock_any`, `resources` is the whole pool, and `name` and `path` are its first.
     """
 
     name: str
@@ -195,15 +205,17 @@ class Waiting:
         return self.waiters_ahead + 1
 
 
-def outlives_close(claim: Claim) -> bool:
+def outlives_close(claim: Claim | ClaimAny) -> bool:
     """Return whether closing the session would leave what a claim has got: a detached lease, or a mark."""
-    return claim.detached or (claim.mark_ms > 0 and not claim.once)
+    return claim.detached or (isinstance(claim, Claim) and claim.mark_ms > 0 and not claim.once)
 
 
 def record_from_grant(acquire: Acquire, status: ClaimStatus, session: int, attach: int) -> LeaseRecord:
     """Build the record of a lease that was granted to this client."""
-    claim = acquire.operation
-    if claim.any_of:
+    claim = acquire.operation if acquire.pool is None else acquire.request
+    if isinstance(claim, ClaimAny):
+        claim = replace(claim, resources=tuple(map(Resource, status.paths)))
+    elif claim.any_of:
         claim = replace(claim, resources=(claim.resources[acquire.picked],))
     lease = LeaseRecord(  # positional arguments are twice as fast
         claim.namespace,

@@ -8,6 +8,7 @@ from ...core.pacing import Window
 from ...core.wire.commands import (
     REQUEST_NUMBERS_PER_ATTACH,
     Claim,
+    ClaimAny,
     Operation,
     Transact,
 )
@@ -45,6 +46,9 @@ RETRIED_CLAIMS_MAX = 4
 
 HOPELESS_MS = 1_000
 """A claim with less time left than this is unlikely to get an overloaded leader's response before its deadline."""
+
+_BYTES_PER_RESOURCE, _BYTES_PER_SEGMENT = 10, 3
+"""The most that the encoding adds to the text of a pool's names."""
 
 _URGENT, _UPKEEP, _NEW_WORK = range(3)
 _PRIORITIES = {
@@ -186,7 +190,7 @@ class SendWindow:
         queue = self._queues[_NEW_WORK]
         if self._work_count - len(self._deferred) + 1 > self._work_limit:
             return
-        newest = next((call for call in reversed(queue) if type(call.operation) is Claim), None)
+        newest = next((call for call in reversed(queue) if type(call.operation) in (Claim, ClaimAny)), None)
         if newest is None or self._is_hopeless(newest):
             return
         refused = self._deferred.values() if len(self._deferred) > RETRIED_CLAIMS_MAX else ()
@@ -242,4 +246,8 @@ class SendWindow:
 def _count_data_bytes(operation: Operation) -> int:
     if type(operation) is Transact:
         return sum(len(getattr(step, "data", b"")) for step in operation.steps)
+    if type(operation) is ClaimAny:  # its names can outweigh any data
+        segments = [segment for resource in operation.resources for segment in resource.path]
+        framing = _BYTES_PER_RESOURCE * len(operation.resources) + _BYTES_PER_SEGMENT * len(segments)
+        return len(operation.data) + len("".join(segments).encode()) + framing
     return len(getattr(operation, "data", b""))

@@ -16,6 +16,7 @@ from ...core.wire.commands import (
     AttachSession,
     Cancel,
     Claim,
+    ClaimAny,
     CloseSession,
     Describe,
     ListClaims,
@@ -121,9 +122,16 @@ class SessionManager:
 
     # --- requests ----------------------------------------------------------------------------------------------------
 
-    def call(self, operation: Operation, *, on_done: ResultCallback, deadline_ms: int | None = None) -> Call:
-        """Start a request. `on_done` is called exactly once."""
-        call = Call(operation, on_done, deadline_ms)  # positional arguments are twice as fast
+    def call(
+        self,
+        operation: Operation,
+        *,
+        on_done: ResultCallback,
+        deadline_ms: int | None = None,
+        choose: Callable[[int], Operation] | None = None,
+    ) -> Call:
+        """Start a request. `on_done` is called exactly once. For `choose`, see `Call`."""
+        call = Call(operation, on_done, deadline_ms, choose)  # positional arguments are twice as fast
         call.started_ms = self._timers.now_ms
         if type(operation) is Describe:  # as for `Lock.locked`
             self.fail_fast(call, deadline_ms)
@@ -330,7 +338,7 @@ class SessionManager:
 
     def _must_defer_close(self) -> bool:
         calls = (*self._requests.list_pending(), *self.withdrawals.list_calls())
-        claims = (call.operation for call in calls if isinstance(call.operation, Claim))
+        claims = (call.operation for call in calls if isinstance(call.operation, Claim | ClaimAny))
         return bool(self._unconfirmed_releases) or any(outlives_close(claim) for claim in claims)
 
     # --- expiry ------------------------------------------------------------------------------------------------------
@@ -390,7 +398,7 @@ class SessionManager:
             if self.closed or call.abandoned or not _can_resend(call):
                 call.on_done(_result_after_reset(call, reason))
                 continue
-            if isinstance(call.operation, Claim):
+            if isinstance(call.operation, Claim | ClaimAny):
                 call.outcome_unknown = call.indefinite
             call.reset()
             self._submit(call)

@@ -65,11 +65,10 @@ from ..wire.routing import ToGateway, to_proposer
 from ..wire.traits import (
     AUDITED_OPERATIONS,
     INSPECTIONS,
-    NEEDS_VERSION_9,
     SCANS,
     SESSIONLESS,
+    find_needed_upgrade,
     has_unicode_name,
-    needs_version_9,
     required_version,
 )
 from ..wire.validation import check_operation
@@ -388,8 +387,8 @@ class Gateway:
             is_upgrade_overdue = is_caught_up and self._now_ms - self._term_began_ms >= limits.UPGRADE_WAIT_MS
             if is_caught_up and isinstance(operation, INSPECTIONS):
                 self._reject(connection, number, Refusal.UPGRADE_PENDING, NOT_UPGRADED, effects)
-            elif is_upgrade_overdue and needs_version_9(operation):
-                self._reject(connection, number, Refusal.UPGRADE_PENDING, NEEDS_VERSION_9, effects)
+            elif is_upgrade_overdue and (upgrade := find_needed_upgrade(operation)):
+                self._reject(connection, number, Refusal.UPGRADE_PENDING, upgrade[1], effects)
             elif is_upgrade_overdue and version < versions.UNICODE_NAMES and has_unicode_name(operation):
                 self._reject(connection, number, Refusal.UPGRADE_PENDING, NAME_NEEDS_UPGRADE, effects)
             else:

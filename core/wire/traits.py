@@ -167,11 +167,15 @@ def has_unicode_name(operation: Any) -> bool:
 NEEDS_VERSION_9: Final = "this needs lessor 0.8.0 on every node; `lessor status` shows what they run"
 
 
-def needs_version_9(operation: c.Operation) -> bool:
-    """Return whether an older cluster rejects an operation, so that its caller learns why before any work runs."""
-    if isinstance(operation, c.Claim):
-        return operation.mark_ms > 0 or operation.any_of
-    return TRAITS[type(operation)].since == v.MARKS
+def find_needed_upgrade(operation: c.Operation) -> tuple[int, str] | None:
+    """Return the version below which a cluster rejects an operation, so that no work runs, and the reason it gives."""
+    if isinstance(operation, c.ClaimAny):
+        return (
+            v.POOL_WAITS,
+            "this needs a release after lessor 0.8.0 on every node; `lessor status` shows what they run",
+        )
+    is_new_claim = isinstance(operation, c.Claim) and (operation.mark_ms > 0 or operation.any_of)
+    return (v.MARKS, NEEDS_VERSION_9) if is_new_claim or TRAITS[type(operation)].since == v.MARKS else None
 
 
 def required_version(operation: c.Operation, *, restricted: bool) -> int:
