@@ -40,7 +40,7 @@ The core makes the next checks. They are in `gateway.py`, and use the module tha
 13. Arguments (`core/wire/validation.py`). An invalid name, size or duration gets `Rejected`.
 14. State version (`core/wire/traits.py`). An operation that needs a later version than the cluster has gets `Busy`. An
     operator's query that has an older substitute gets `Rejected` instead once the leader has caught up. So does a
-    Unicode name, once the cluster has had the time to raise its version.
+    Unicode name, a mark or a pool, once the cluster has had the time to raise its version.
 15. Size and room. A session's ping that names no claims leaves the path here, to be merged with others (`pings.py`),
     and gets `Busy` if too many pings are unanswered. Any other request is encoded as a command. It gets `Rejected` if
     it is too large for a log entry, and then `Busy` if the commands in flight are at their limit in number or bytes.
@@ -63,6 +63,7 @@ Guarantees
   pile up (P12). Retries of merged pings, and of claims that a backlog holds back, are answered separately.
 - A submitted request is reported as failed only if it certainly had no effect (P9).
 - A claim is not submitted before an earlier, conflicting claim that was refused on the same connection (P7).
+- A closed connection is reported after all its requests, and before those of the session's next connection (P7).
 - The node of a local directory submits no request until its first `HostReport` has been applied (P3, P4).
 - Requests in flight never exceed the limits (P10), and leave room for renewals and pings, which overtake them.
 
@@ -71,11 +72,13 @@ Off the path of a request
 
 - `operators.py` serves operators: status, `lessor init`, membership changes, transfers of leadership, and backups.
 - `status.py` builds the node's status.
-- `clients.py` has the tables that remember each session's connection and each client's version.
+- `connections.py` remembers each session's connection, and decides when the log is told that it has closed.
+- `clients.py` has the bounded table behind that, and remembers each client's version.
 - `refusals.py` counts the refusals by their reason, for the metrics.
 """
 
+from .connections import ConnectionClosed
 from .gateway import ClientMessage, Gateway
 from .status import StatusUpdate
 
-__all__ = ["ClientMessage", "Gateway", "StatusUpdate"]
+__all__ = ["ClientMessage", "ConnectionClosed", "Gateway", "StatusUpdate"]

@@ -40,13 +40,16 @@ class ClientTable(Generic[K, V]):
         self._entries[key] = item, self._sweep_count
         self._entries.move_to_end(key)
         if len(self._entries) > limits.CONNECTIONS_TRACKED_MAX:
-            self._entries.popitem(last=False)
+            self.remove(next(iter(self._entries)))
+
+    def remove(self, key: K) -> None:
+        self._entries.pop(key, None)
 
     def sweep(self) -> None:
         self._sweep_count += 1
         expired = self._sweep_count - limits.CONNECTION_IDLE_SWEEPS
         while self._entries and next(iter(self._entries.values()))[1] <= expired:
-            self._entries.popitem(last=False)
+            self.remove(next(iter(self._entries)))
 
 
 class ClientVersions(ClientTable[bytes, int]):

@@ -13,7 +13,7 @@ class DeferredRequests:
     """
 
     def __init__(self) -> None:
-        self._requests: list[tuple[ClientConnection, Request]] = []
+        self.requests: list[tuple[ClientConnection, Request]] = []
         self.is_open = False
         self.deadline_ms: int | None = None  # set by the first tick after `start`
 
@@ -23,9 +23,9 @@ class DeferredRequests:
     def add(self, connection: ClientConnection, request: Request) -> bool:
         """Defer a request. Return False if it needs an immediate response."""
         is_small = len(getattr(request.operation, "data", b"")) <= limits.DEFERRED_DATA_BYTES_MAX
-        accepted = self.is_open and is_small and len(self._requests) < limits.DEFERRED_REQUESTS_MAX
+        accepted = self.is_open and is_small and len(self.requests) < limits.DEFERRED_REQUESTS_MAX
         if accepted:
-            self._requests.append((connection, request))
+            self.requests.append((connection, request))
         return accepted
 
     def tick(self, now_ms: int) -> list[tuple[ClientConnection, Request]]:
@@ -36,6 +36,6 @@ class DeferredRequests:
 
     def drain(self) -> list[tuple[ClientConnection, Request]]:
         """Stop deferring, and return the buffered requests in arrival order."""
-        requests, self._requests = self._requests, []
+        requests, self.requests = self.requests, []
         self.is_open, self.deadline_ms = False, None
         return requests

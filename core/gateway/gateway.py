@@ -4,6 +4,7 @@ The package's docstring lists the checks on a request in order, and the guarante
 """
 
 from collections import defaultdict
+from collections.abc import Container
 from dataclasses import replace
 from operator import itemgetter
 from typing import assert_never
@@ -19,7 +20,9 @@ from ..value import value
 from ..wire import versions
 from ..wire.codec import INT_MAX, encode
 from ..wire.commands import (
+    AttachSession,
     Claim,
+    ClaimAny,
     Command,
     Ping,
     Renew,
@@ -58,6 +61,7 @@ from ..wire.results import (
     Failed,
     KeepAliveResult,
     Result,
+    SessionClosed,
     SessionOpened,
     truncate_detail,
 )
@@ -72,7 +76,8 @@ from ..wire.traits import (
     required_version,
 )
 from ..wire.validation import check_operation
-from .clients import ClientTable, ClientVersions
+from .clients import ClientVersions
+from .connections import ConnectionClosed, SessionConnections
 from .deferred import DeferredRequests
 from .host_reports import HostReport, HostReports
 from .members import MemberDirectory
@@ -104,6 +109,7 @@ class _PendingRequest:
     command: bytes
     is_scan: bool
     is_expedited: bool
+    attaches: int  # the session that the operation takes over, or 0
 
 
 _NOT_ATTACHED = (SESSION_EXPIRED, SESSION_STOLEN)
@@ -113,13 +119,13 @@ _AUDITED_TYPES, _SESSIONLESS_TYPES = dict.fromkeys(AUDITED_OPERATIONS), dict.fro
 _SCAN_TYPES = dict.fromkeys(SCANS)
 _RENEWAL_TYPES = dict.fromkeys((Renew, RenewMany, Ping))
 """They only keep something alive, so they may overtake even the earlier requests of their own client."""
-_SPECIAL_RESULTS = dict.fromkeys((SessionOpened, Failed, Declined, DeadlockDetected))
+_SPECIAL_RESULTS = dict.fromkeys((SessionOpened, SessionClosed, Failed, Declined, DeadlockDetected))
 
 
 class GatewayTerm:
     """The state that a gateway discards when the leader changes."""
 
-    def __init__(self) -> None:
+    def __init__(self, closed: Container[bytes]) -> None:
         self.pending: dict[int, _PendingRequest] = {}  # by command tag
         self.pending_by_number: dict[tuple[bytes, int], _PendingRequest] = {}  # by connection identity and number
         self.pending_bytes = 0
@@ -131,8 +137,7 @@ class GatewayTerm:
         self.commands: list[bytes] = []
         self.expedited: list[int] = []  # indexes into `commands`
         self.expedited_counts: defaultdict[bytes, int] = defaultdict(int)  # of pending requests, by connection identity
-        # Notifications for a session go to the connection that carried its last valid request.
-        self.connections: ClientTable[int, ClientConnection] = ClientTable()
+        self.connections = SessionConnections(closed)
 
 
 class Gateway:
@@ -150,7 +155,8 @@ class Gateway:
     ) -> None:
         self.settings = settings
         self.policy = policy or PeerPolicy(settings)
-        self._term = GatewayTerm()
+        self._closed: dict[bytes, None] = {}  # until their requests are answered, which may be in the next term
+        self._term = GatewayTerm(self._closed)
         self._proposer = to_proposer(settings.node)
         self._started_ms: int | None = None
         self.leadership = Leadership("follower", NO_BALLOT, 0)
@@ -200,10 +206,12 @@ class Gateway:
         """How long this leader has been working off a backlog. Safe to read from any thread."""
         return self._term.pacer.backlog_ms if self.is_leader else 0
 
-    def step(self, message: ToGateway | ClientMessage | StatusUpdate | HostReport | Tick) -> Effects:
+    def step(self, message: ToGateway | ClientMessage | ConnectionClosed | StatusUpdate | HostReport | Tick) -> Effects:
         effects = Effects()
         match message:
             case ClientMessage() if type(message.message) is Request:  # a nested pattern is several times slower
+                if self._closed:
+                    self._closed.pop(message.connection.identity, None)
                 self._handle_request(message.connection, message.message, effects)
             case Applied():
                 self._handle_applied(message, effects)
@@ -221,6 +229,8 @@ class Gateway:
                 self._handle_leadership(message, effects)
             case Membership():
                 self._members.update(message)
+            case ConnectionClosed(identity):
+                self._closed[identity] = None
             case HostReport():
                 self._reports.add(message)
             case StatusUpdate():
@@ -264,6 +274,8 @@ class Gateway:
             self._term.pacer.tick(now_ms)
         if self._term.pings.merge_at_ms is not None:
             self._submit_pings()
+        if self._closed or self._term.connections.unreported:
+            self._report_disconnects(effects)
         self._term.shedder.tick(now_ms, tick.busy_ms, self._last_tag if self._term.commands else 0)
         if (term := self._term).commands:
             effects.send(self._proposer, Submit(self.leadership.ballot, tuple(term.commands), tuple(term.expedited)))
@@ -312,6 +324,39 @@ class Gateway:
         if (report := self._reports.take(self.summary, self._leading, self._last_tag + 1)) is not None:
             self._last_tag += 1
             self._term.commands.append(encode(Command(self._last_tag, 0, 0, 0, report)))
+
+    def _report_disconnects(self, effects: Effects) -> None:
+        term, unanswered = self._term, self._list_unanswered()
+        busy = dict(unanswered)
+        for identity in [identity for identity in self._closed if identity not in busy]:
+            del self._closed[identity]
+            for successor in dict.fromkeys(term.connections.close(identity)):
+                self._ask_to_poll(successor, effects)
+        if self.summary.version < versions.ABSENCES:
+            term.connections.unreported.clear()
+        elif report := term.connections.take_report({session: None for _, session in unanswered}, self._last_tag + 1):
+            self._last_tag += 1
+            term.expedited.append(len(term.commands))
+            term.commands.append(encode(Command(self._last_tag, 0, 0, 0, report)))
+
+    def _list_unanswered(self) -> list[tuple[bytes, int]]:
+        """Return the connection and the session of every request that may yet be applied as a sign of life."""
+        term, deferred = self._term, self._deferred.requests + self._reordered.requests + self._before_report.requests
+        pending = [item for item in term.pending.values() if not item.is_scan]
+        return [
+            *[(item.connection.identity, item.session or item.attaches) for item in pending],
+            *[(ping.connection.identity, ping.session) for ping in term.pings.list_unanswered()],
+            *[(connection.identity, request.session) for connection, request in deferred],
+        ]
+
+    def _ask_to_poll(self, connection: ClientConnection, effects: Effects) -> None:
+        """Make a client of any release poll its claims at once, which also shows that it is alive.
+
+        A redirect without a number says that notices may have been missed. The `Busy` refuses nothing, but without it,
+        a client that is looking for the leader would conclude that this node has stepped down.
+        """
+        self._redirect(connection, 0, effects, indefinite=False)
+        effects.send(connection, Busy(0))
 
     def _defer_until_report(self, connection: ClientConnection, request: Request, effects: Effects) -> None:
         if self._before_report.deadline_ms is None:
@@ -418,7 +463,10 @@ class Gateway:
             return
         self._last_tag = tag
         session, is_scan = 0 if kind in _SESSIONLESS_TYPES else request.session, kind in _SCAN_TYPES
-        pending = _PendingRequest(connection, session, number, tag, request.acked_below, command, is_scan, is_expedited)
+        attaches = operation.session if type(operation) is AttachSession else 0
+        pending = _PendingRequest(
+            connection, session, number, tag, request.acked_below, command, is_scan, is_expedited, attaches
+        )
         term.pending[tag] = term.pending_by_number[connection.identity, number] = pending
         if is_scan:
             term.scans.add(connection, 1)
@@ -426,7 +474,7 @@ class Gateway:
             term.expedited_counts[connection.identity] += 1
             term.expedited.append(len(term.commands))
         term.pending_bytes += size
-        if kind is Claim and term.pacer.is_active:
+        if term.pacer.is_active and kind in (Claim, ClaimAny):
             term.pacer.held[tag] = command
         else:
             term.commands.append(command)
@@ -512,6 +560,8 @@ class Gateway:
                     self._respond_to_pings(tag, result, applied, effects)
                 elif tag and tag == self._reports.tag:  # an `Upgrade` has tag 0
                     self._on_report_applied(effects)
+                elif tag == self._term.connections.report_tag:
+                    self._term.connections.report_tag = 0
                 continue
             connection = pending.connection
             self._term.pending_by_number.pop((connection.identity, pending.number), None)
@@ -528,7 +578,7 @@ class Gateway:
             if type(result) in _SPECIAL_RESULTS:
                 self._handle_special_result(pending, result, effects)
             elif pending.session:
-                self._term.connections.put(pending.session, connection)
+                self._term.connections.bind(pending.session, connection)
         for notice in applied.notices:
             if (recipient := self._term.connections.get(notice.session)) is not None:
                 self._announced.send(
@@ -539,14 +589,17 @@ class Gateway:
         connection, connections = pending.connection, self._term.connections
         if isinstance(result, SessionOpened):
             previous = connections.get(result.session)
-            connections.put(result.session, connection)
+            connections.attach(result.session, result.attach, connection)
             if result.attach and previous is not None and previous != connection:
                 effects.send(previous, SessionStolen(result.session, result.attach))
+            return
+        if isinstance(result, SessionClosed):
+            connections.remove(pending.session)
             return
         assert isinstance(result, Failed | Declined | DeadlockDetected)
         is_attached = not (isinstance(result, Failed) and result.code in _NOT_ATTACHED)
         if pending.session and is_attached:
-            connections.put(pending.session, connection)
+            connections.bind(pending.session, connection)
         if pending.session or is_attached:  # a client probes for the leader with a ping that has no session
             self.refusals.add_result(result, connection.key_name, self._now_ms)
 
@@ -556,7 +609,7 @@ class Gateway:
             if isinstance(result, Failed):
                 self.refusals.add_result(result, ping.connection.key_name, self._now_ms)
             else:
-                self._term.connections.put(ping.session, ping.connection)
+                self._term.connections.bind(ping.session, ping.connection)
             self._respond(ping.connection, ping.number, result, applied, effects)
 
     def _handle_leadership(self, leadership: Leadership, effects: Effects) -> None:
@@ -574,7 +627,7 @@ class Gateway:
             for connection in dict.fromkeys(self._term.connections.values()):
                 if connection not in redirected:
                     self._redirect(connection, 0, effects, indefinite=False)
-            self._term, self._term_began_ms = GatewayTerm(), self._now_ms
+            self._term, self._term_began_ms = GatewayTerm(self._closed), self._now_ms
             self._operators.on_term_ended()
             self._reports.on_term_ended()
             self._reports.observe(self.summary, self._leading)

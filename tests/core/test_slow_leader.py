@@ -56,6 +56,17 @@ def test_p13_renewals_overtake_other_commands_without_starving_them(monkeypatch,
     assert proposed.count(b"release") == 100
 
 
+@pytest.mark.parametrize("queued", [0, 1, 9])
+@pytest.mark.parametrize("own", [0, 3])
+def test_p7_nothing_that_is_submitted_later_overtakes_an_expedited_command(queued, own):
+    term = leader().core.term
+    term.submit((b"claim",) * queued)
+    term.submit((b"claim", b"report"), (1,))
+    term.submit_first([b"own"] * own)
+    term.submit((b"ping",), (0,))
+    assert term.pending.index(b"report") < term.pending.index(b"ping")
+
+
 def test_p13_the_clock_runs_even_if_every_tick_is_late():
     clock = TermClock()
     for _ in range(11):
