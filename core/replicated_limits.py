@@ -216,6 +216,9 @@ release or close is never postponed."""
 CLAIMS_SCANNED_PER_WORK: Final = 50
 """Checking this many claims for a postponed grant costs about as much as ending one."""
 
+MOVES_PER_WORK: Final = 8
+"""How many resources of waiters can be passed over, or put back, for one unit of work. A move publishes no event."""
+
 MARK_WAITERS_SCAN_MS: Final = 250
 """While more marks are due than an entry can end, this is how often many claims are searched for those that wait for
 such a mark. Searching in every entry would take far longer than ending the marks."""
@@ -238,6 +241,9 @@ PERMITS_SCANNED_MAX: Final = 1_000
 
 DEADLOCK_SEARCH_MAX: Final = 1_000
 """Claims visited by one deadlock search. A longer cycle goes undetected, and ends when one of its waits times out."""
+
+POOL_DEADLOCK_SEARCH_MAX: Final = 10_000
+"""Replaces `DEADLOCK_SEARCH_MAX` once the search meets a pool, because it must then account for each of its names."""
 
 DEADLOCK_LINKS_MAX: Final = 100
 """Links of a deadlock cycle reported in a response. The response is cached for retries, and nobody would read a longer

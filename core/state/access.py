@@ -86,15 +86,15 @@ class _StateLookup(Lookup):
         session = self._sessions.get(session_id)
         if session is None or session.record.owner == self._key_name:
             return ()
-        claims = self.claims_of(session_id) if among is None else self._records(among)
-        return (claim for claim in claims if claim.session == session_id and claim.owner != self._key_name)
+        numbers = sorted(session.claims) if among is None else filter(session.claims.__contains__, among)
+        return (claim for claim in self._records(numbers) if claim.owner != self._key_name)
 
     def namespace_of(self, session_id: int, /) -> Iterable[str]:
         session = self._sessions.get(session_id)
         return () if session is None else (session.record.namespace,)
 
     def _records(self, numbers: Iterable[int]) -> Iterable[ClaimRecord]:
-        return filter(None, map(self._claims.by_number.get, numbers))
+        return self._claims.pools.expand_once(filter(None, map(self._claims.by_number.get, numbers)))
 
 
 class AccessControl:

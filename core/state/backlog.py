@@ -191,6 +191,7 @@ class Backlog:
                 if can_pause and context.budget <= 0:
                     claims.sweeps[target_of(sweep)] = replace(sweep, last_claim=claim.claim)
                     return False
+                context.budget -= claims.pools.scan_cost(claim)
                 if claims.is_revoked(claim):
                     claims.end(claim, "cancelled", sweep.cause, notify=True)
                 else:

@@ -7,6 +7,7 @@ the lock delay.
 """
 
 from collections.abc import Callable, Iterator
+from itertools import chain, islice
 
 from .. import limits
 from ..wire.labels import split_label
@@ -17,6 +18,7 @@ from .claims import Claims
 from .marks import as_lease
 from .paging import claim_bytes
 from .pins import Pins
+from .queues import NO_BLOCKER
 from .records import ClaimRecord, TombstoneRecord
 from .sessions import Sessions
 from .tombstones import ALL_NAMESPACES, Tombstones, describe_tombstone
@@ -67,7 +69,7 @@ class BlockerSearch:
         conflicts = self._find_conflicts(claim)
         self._seen |= dict.fromkeys(record.claim for record, _ in conflicts)
         has_hidden = False
-        mark = self._claims.marks.find_blocker(claim.namespace, claim.resources)
+        mark = self._claims.marks.find_blocker(claim.namespace, self._list_names(claim))
         if mark is not None and not 0 < claim.watermark < mark.token:
             has_hidden = not self._is_visible(lease := as_lease(mark))
             if not has_hidden:
@@ -94,28 +96,37 @@ class BlockerSearch:
         """Return the unreported records that block a claim, each with the resource on which it does so."""
         queues = self._claims.queues[claim.namespace]
         conflicts: dict[int, tuple[ClaimRecord | TombstoneRecord, Resource]] = {}
-        for resource in claim.resources:
-            numbers, examined = queues.list_conflicts(claim.claim, resource, self._budget + 1)
-            self._complete &= examined <= self._budget
-            self._budget = max(0, self._budget - examined)
-            for number in numbers:
+        names = self._list_names(claim)
+        by_name = ((name, queues.conflicts(claim.claim, name, claim.pool)) for name in names)
+        ahead = [(names[0], queues.ahead_in_pool(claim.claim, claim.pool))] if claim.pool else []
+        for resource, items in chain(by_name, ahead):
+            numbers = list(islice(items, self._budget + 1))
+            if (cost := max(len(numbers), bool(claim.pool))) > self._budget:
+                self._complete = False
+            self._budget = max(0, self._budget - cost)
+            for number in filter(NO_BLOCKER.__ne__, numbers):
                 record = self._claims.by_number.get(number) or self._tombstones.for_claim(number)
                 assert record is not None, "the queues contain only claims and blocking tombstones"
                 if number not in self._seen and (not claim.watermark or _delays_observer(record, claim)):
                     conflicts.setdefault(number, (record, resource))
+            if claim.pool and not self._complete:
+                break
         return list(conflicts.values())
+
+    def _list_names(self, record: ClaimRecord | TombstoneRecord) -> tuple[Resource, ...]:
+        return self._claims.pools.names_of(record) if isinstance(record, ClaimRecord) else record.resources
 
     def _is_visible(self, record: ClaimRecord | TombstoneRecord) -> bool:
         # After a restore from backup, a tombstone without a token blocks the whole namespace. It belongs to no client,
         # so there is nothing to hide.
         if isinstance(record, TombstoneRecord) and not record.token:
             return True
-        return any(self._can_see(record.namespace, resource.path) for resource in record.resources)
+        return any(self._can_see(record.namespace, resource.path) for resource in self._list_names(record))
 
     def _build_blocker(
         self, record: ClaimRecord | TombstoneRecord, wanted: Resource, waiter: ClaimRecord, depth: int
     ) -> Blocker:
-        overlapping = [resource for resource in record.resources if overlaps(resource.path, wanted.path)]
+        overlapping = [resource for resource in self._list_names(record) if overlaps(resource.path, wanted.path)]
         resource = next((other for other in overlapping if other.mode == WRITE), overlapping[0])
         if isinstance(record, TombstoneRecord):
             return Blocker(depth, waiter.claim, "lock_delay", resource.path, tombstones=(describe_tombstone(record),))

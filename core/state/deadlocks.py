@@ -3,20 +3,27 @@
 A task that acquires claims one at a time holds the earlier ones while it waits for the next. A single claim on several
 resources cannot deadlock by itself, because it joins all of its queues atomically.
 
+A cycle through a pool proves nothing, because another of its names may become free. The search then works out which
+tasks can finish instead. Waiters that are passed over count as blockers, since nothing is checked when they return.
+
 A claim is a request for a lease; it gets a fencing token when it is granted. Its `chain` is the ID of the task that
 made it. An observer is a claim that waits for a path to become free without acquiring it. Only observers have a
 `watermark`: the last token issued before they arrived.
 """
 
 import itertools
+from collections.abc import Iterable, Iterator
 
 from .. import limits
 from ..wire import versions
+from ..wire.resources import Resource
 from ..wire.results import ChainLink, DeadlockDetected
 from .claims import Claims
 from .context import Context
+from .queues import Queues
 from .records import ClaimRecord
 from .size import STRING_HEADER_BYTES
+from .wait_graph import Task, WaitGraph
 
 
 class DeadlockDetector:
@@ -41,19 +48,18 @@ class DeadlockDetector:
         budget = limits.DEADLOCK_SEARCH_MAX
         while stack and budget >= 0:
             waiter = stack.pop()
-            blockers, cost = claims.ensure_queues(waiter.namespace).blockers(waiter.claim, waiter.resources, budget)
+            if waiter.pool:
+                return self._find_with_pools(claim)
+            blockers, cost = self._select_blockers(waiter, self._conflicts(waiter, waiter.resources), budget)
             budget -= cost
-            for number in blockers:
-                blocker = claims.by_number.get(number)
-                if blocker is None or not blocker.chain or self._is_ignored(blocker):
-                    continue
-                task = (blocker.session, blocker.chain)
-                if task in visited or (waiter.watermark and not _is_waiting_for(waiter, blocker)):
+            for blocker in blockers:
+                number, task = blocker.claim, (blocker.session, blocker.chain)
+                if task in visited:
                     continue
                 visited[task] = None
                 predecessors[number] = waiter.claim
                 if task == origin:
-                    return self._describe_cycle(number, claim.claim, predecessors)
+                    return self._describe_cycle(_walk_back(number, claim.claim, predecessors))
                 newest_first = reversed(claims.by_task.get(task, {}))  # a task blocks on its newest claim
                 for other in itertools.islice(newest_first, max(0, budget)):
                     other_claim = claims.by_number[other]
@@ -64,16 +70,79 @@ class DeadlockDetector:
                         stack.append(other_claim)
         return None
 
+    def _find_with_pools(self, claim: ClaimRecord) -> DeadlockDetected | None:
+        """Build the graph of what a claim waits for. A task that the budget does not reach is assumed to finish."""
+        claims, origin = self._claims, (claim.session, claim.chain)
+        graph, budget = WaitGraph(), limits.POOL_DEADLOCK_SEARCH_MAX
+        visited: dict[Task, None] = {origin: None}
+        waiters = [claim]
+        for waiter in waiters:  # it grows meanwhile
+            for count, conflicts_by_name in self._list_needs(waiter):
+                choices = []
+                for conflicts in conflicts_by_name:
+                    blockers, cost = self._select_blockers(waiter, conflicts, budget)
+                    if (budget := budget - max(1, cost)) < 0:
+                        return self._report(graph, origin)
+                    choices.append({(item.session, item.chain): item.claim for item in blockers})
+                graph.add_need((waiter.session, waiter.chain), count, choices)
+                for task in itertools.filterfalse(visited.__contains__, itertools.chain.from_iterable(choices)):
+                    visited[task] = None
+                    numbers = itertools.islice(reversed(claims.by_task.get(task, {})), budget)
+                    newest = [claims.by_number[number] for number in numbers]
+                    budget -= len(newest)
+                    waiters += [other for other in newest if not other.token and not self._is_ignored(other)]
+        return self._report(graph, origin)
+
+    def _report(self, graph: WaitGraph, origin: Task) -> DeadlockDetected | None:
+        cycle = graph.find_deadlock(origin)
+        return self._describe_cycle(cycle) if cycle else None
+
+    def _list_needs(self, waiter: ClaimRecord) -> Iterator[tuple[int, Iterable[Iterable[int]]]]:
+        """Yield groups of conflicts, with how many of the groups must clear for a waiter to be granted."""
+        if waiter.pool:
+            ahead = [queues.ahead_in_pool(waiter.claim, waiter.pool) for queues in self._list_queues(waiter)]
+            yield 1, [itertools.chain(*ahead)]
+            names = self._claims.pools.names_of(waiter)
+            yield len(waiter.resources), (self._conflicts(waiter, (name,)) for name in names)
+        else:
+            yield 1, [self._conflicts(waiter, waiter.resources)]
+
+    def _list_queues(self, waiter: ClaimRecord) -> list[Queues]:
+        queues = self._claims.ensure_queues(waiter.namespace)
+        return [queues] if queues.passed_over is None else [queues, queues.passed_over]
+
+    def _conflicts(self, waiter: ClaimRecord, resources: tuple[Resource, ...]) -> Iterator[int]:
+        for queues in self._list_queues(waiter):
+            for resource in resources:
+                yield from queues.conflicts(waiter.claim, resource, waiter.pool)
+
+    def _select_blockers(
+        self, waiter: ClaimRecord, conflicts: Iterable[int], budget: int
+    ) -> tuple[list[ClaimRecord], int]:
+        """Return the conflicts that only their own tasks can end, in order, and the number of items examined.
+
+        Beyond `budget` items, none is returned, because a partial result could differ between replicas (P1).
+        """
+        items = list(itertools.islice(conflicts, budget + 1))
+        numbers = sorted(dict.fromkeys(items)) if len(items) <= budget else []
+        return [
+            blocker
+            for blocker in filter(None, map(self._claims.by_number.get, numbers))
+            if blocker.chain
+            and not self._is_ignored(blocker)
+            and (not waiter.watermark or _is_waiting_for(waiter, blocker))
+        ], len(items)
+
     def _is_ignored(self, claim: ClaimRecord) -> bool:
         """Return whether a sweep will end a claim whatever its task does, so that it cannot be part of a deadlock."""
         claims, version = self._claims, self._context.header.version
         return bool(claims.sweeps) and version >= versions.DEADLOCKS_IGNORE_DOOMED and claims.is_doomed(claim)
 
-    def _describe_cycle(self, last: int, first: int, predecessors: dict[int, int]) -> DeadlockDetected:
-        """Walk back from `last` to `first` and list the grants along the way, truncated to fit in a response."""
+    def _describe_cycle(self, last_first: Iterable[int]) -> DeadlockDetected:
+        """List the grants among the claims of a cycle, truncated to fit in a response."""
         links: list[ChainLink] = []
-        number, size, omitted = last, 0, 0
-        while number != first:
+        size = omitted = 0
+        for number in last_first:
             claim = self._claims.by_number[number]
             if claim.token or not links:
                 link = ChainLink(claim.holder, claim.namespace, claim.resources[0].path, claim.token)
@@ -83,8 +152,13 @@ class DeadlockDetector:
                     links.append(link)
                 else:
                     omitted += 1
-            number = predecessors[number]
         return DeadlockDetected(tuple(reversed(links)), omitted)
+
+
+def _walk_back(number: int, first: int, predecessors: dict[int, int]) -> Iterator[int]:
+    while number != first:
+        yield number
+        number = predecessors[number]
 
 
 def _is_waiting_for(observer: ClaimRecord, other: ClaimRecord) -> bool:

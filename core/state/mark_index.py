@@ -5,13 +5,15 @@ Marks are kept out of the trie in `queues`. They concern only their exact name, 
 
 import bisect
 from collections import OrderedDict
-from itertools import islice, takewhile
+from collections.abc import MutableMapping
+from itertools import accumulate, islice, takewhile
 from operator import attrgetter
 from typing import Final
 
 from .. import limits
 from ..wire.resources import Resource
-from .records import MarkRecord
+from .records import ClaimRecord, MarkRecord
+from .sorted_queue import SortedQueue
 
 _by_end: Final = attrgetter("ends_at_ms", "token")
 
@@ -22,14 +24,15 @@ class Window:
     It stores no limit. Each claim brings its own, so a deploy can change it.
     """
 
-    __slots__ = ("elapsed", "permits", "units", "waiting", "waiting_units")
+    __slots__ = ("elapsed", "hopeless", "permits", "units", "waiting", "waiting_units")
 
     def __init__(self) -> None:
         self.permits: list[MarkRecord] = []  # in the order in which they end
         self.units = 0
         self.elapsed = 0  # how many permits have left the window, but are still stored
-        self.waiting: OrderedDict[int, None] = OrderedDict()
+        self.waiting: MutableMapping[int, ClaimRecord] = OrderedDict()
         self.waiting_units = 0
+        self.hopeless: SortedQueue[ClaimRecord] | None = None  # the waiters that have stepped out of the queue
 
     def slide_to(self, now_ms: int) -> None:
         """Stop counting the permits whose time is up. Deleting their records can take many entries."""
@@ -62,21 +65,42 @@ class Window:
     def count_ahead(self, claim: int, count_max: int) -> int:
         return len(list(takewhile(claim.__gt__, islice(self.waiting, count_max))))
 
-    def estimate_ready_ms(self, resource: Resource, duration_ms: int, now_ms: int) -> int:
+    def fits_in_time(self, claim: ClaimRecord) -> tuple[bool, int]:
+        """Return whether a waiter fits beside the permits that outlast its timeout, and how many were examined."""
+        (resource,), permits = claim.resources, self.permits
+        excess = self.units + resource.count - resource.limit
+        ending = bisect.bisect_right(permits, claim.ends_at_ms, key=attrgetter("ends_at_ms"))
+        if not claim.ends_at_ms or ending >= min(excess, len(permits)):  # each permit has at least one unit
+            return True, 0
+        return sum(map(attrgetter("units"), islice(permits, ending))) >= excess, ending
+
+    def estimate_ready_ms(self, resource: Resource, duration_ms: int, now_ms: int, *, knows_timeouts: bool) -> int:
         """Return when a new claim would fit, on the lease clock.
 
         That is exact if nobody is waiting, unless more than `PERMITS_SCANNED_MAX` permits have to end first. Waiters
-        are assumed to have the same limit and duration, and to use every unit as soon as it is free.
+        are assumed to have the same limit and duration, and to use every unit as soon as it is free. With
+        `knows_timeouts`, those of the first `WAITERS_COUNTED_MAX` that would time out before their turn are left out.
         """
-        windows, last_unit = divmod(self.waiting_units + resource.count - 1, resource.limit)
-        excess, ready_ms = self.units + last_unit + 1 - resource.limit, now_ms
-        for permit in islice(self.permits, limits.PERMITS_SCANNED_MAX):
-            if excess <= 0:
-                break
-            excess, ready_ms = excess - permit.units, permit.ends_at_ms
-        if excess > 0:  # each permit has at least one unit, so this is late enough
-            ready_ms = self.permits[min(len(self.permits), limits.PERMITS_SCANNED_MAX + excess) - 1].ends_at_ms
-        return ready_ms + windows * duration_ms
+        permits, limit, wanted = self.permits, resource.limit, self.waiting_units + resource.count
+        scanned = min(limits.PERMITS_SCANNED_MAX, max(0, self.units + wanted - limit))
+        freed = list(accumulate(map(attrgetter("units"), islice(permits, scanned))))
+
+        def find_time(units: int) -> int:
+            windows, last_unit = divmod(units - 1, limit)
+            if (excess := self.units + last_unit + 1 - limit) <= 0:
+                return now_ms + windows * duration_ms
+            if (index := bisect.bisect_left(freed, excess)) == len(freed):
+                index = min(len(permits), index + excess - freed[-1]) - 1  # late enough, at one unit for each permit
+            return permits[index].ends_at_ms + windows * duration_ms
+
+        served = 0
+        for waiter in islice(self.waiting.values(), limits.WAITERS_COUNTED_MAX if knows_timeouts else 0):
+            units = waiter.resources[0].count
+            if waiter.ends_at_ms and waiter.ends_at_ms < find_time(served + units):
+                wanted -= units
+            else:
+                served += units
+        return find_time(wanted)
 
 
 class MarkIndex:
@@ -113,15 +137,26 @@ class MarkIndex:
         else:
             del self.names[mark.path]
 
-    def enqueue(self, claim: int, resource: Resource) -> None:
+    def enqueue(self, claim: ClaimRecord) -> None:
+        (resource,) = claim.resources
         window = self._ensure_window(resource.path)
-        window.waiting[claim] = None
-        window.waiting_units += resource.count
+        if claim.hopeless:
+            window.hopeless = window.hopeless or SortedQueue()
+            window.hopeless[claim.claim] = claim
+        else:
+            window.waiting = SortedQueue.accepting(claim.claim, window.waiting)
+            window.waiting[claim.claim] = claim
+            window.waiting_units += resource.count
 
-    def dequeue(self, claim: int, resource: Resource) -> None:
+    def dequeue(self, claim: ClaimRecord) -> None:
+        (resource,) = claim.resources
         window = self.windows[resource.path]
-        del window.waiting[claim]
-        window.waiting_units -= resource.count
+        if claim.hopeless:
+            assert window.hopeless is not None
+            del window.hopeless[claim.claim]
+        else:
+            del window.waiting[claim.claim]
+            window.waiting_units -= resource.count
         self._drop_if_idle(resource.path)
 
     def _ensure_window(self, path: tuple[str, ...]) -> Window:
@@ -132,5 +167,5 @@ class MarkIndex:
 
     def _drop_if_idle(self, path: tuple[str, ...]) -> None:
         window = self.windows[path]
-        if not (window.permits or window.elapsed or window.waiting):
+        if not (window.permits or window.elapsed or window.waiting or window.hopeless):
             del self.windows[path]

@@ -34,7 +34,7 @@ def _describe_name(marks: Marks, query: ListMarks) -> MarkPage:
         if size < limits.PAGE_BYTES_FOR_CLIENTS:
             rows.append(_describe(mark))
             size += record_bytes(mark)
-    return MarkPage(tuple(rows), count, 0, window.units, len(window.waiting))
+    return MarkPage(tuple(rows), count, 0, window.units, len(window.waiting) + len(window.hopeless or ()))
 
 
 def _look_up_usage(marks: Marks, query: ListMarks, can_see: Visibility) -> ScopeUsage | None:

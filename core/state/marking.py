@@ -4,7 +4,7 @@ Labels such as P15 refer to docs/guarantees.md.
 """
 
 from .. import limits
-from ..wire import causes
+from ..wire import causes, versions
 from ..wire.commands import Claim, ClearMarks
 from ..wire.results import GONE, TOO_MANY, ClaimStatus, Failed, Purged, Result, Throttled
 from .claims import Claims, deny_for_mark
@@ -72,7 +72,7 @@ class Marking:
             return deny_for_mark(mark)
         queues = self._claims.queues.get(claim.namespace)
         for resource in claim.resources:
-            if queues is not None and queues.is_claimed(resource.path):
+            if queues is not None and queues.is_taken(resource.path):
                 return self._claims.deny(queues, claim.namespace, claim.claim, (resource,))
         return None
 
@@ -83,7 +83,9 @@ class Marking:
 
     def _throttle(self, claim: Claim) -> Throttled:
         (resource,), now_ms = claim.resources, self._context.clock_ms
-        ready_ms = self._marks.window(claim.namespace, resource.path).estimate_ready_ms(resource, claim.mark_ms, now_ms)
+        window = self._marks.window(claim.namespace, resource.path)
+        knows_timeouts = self._context.header.version >= versions.HOPELESS_PERMITS
+        ready_ms = window.estimate_ready_ms(resource, claim.mark_ms, now_ms, knows_timeouts=knows_timeouts)
         wait_ms = max(ready_ms, self._tombstones.all_blocked_until_ms) - now_ms
         return Throttled(min(max(1, wait_ms), limits.MARK_MS_MAX))
 

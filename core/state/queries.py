@@ -34,7 +34,7 @@ from ..wire.commands import (
 from ..wire.events import count_events
 from ..wire.inspection import ListBlockers, QueueInfo, ReadActivity, ReadTimeline, Search, SortKey
 from ..wire.labels import split_label
-from ..wire.resources import ALL_UNITS, Mode, overlaps
+from ..wire.resources import ALL_UNITS, Mode, Resource, overlaps
 from ..wire.results import (
     ClaimInfo,
     ClaimPage,
@@ -104,6 +104,7 @@ class Queries:
         self._meter = Meter()
         self._timelines = TimelineQueries(context.intervals, claims, self._meter)
         self._can_see: Visibility = all_visible
+        self._visible_name = self._make_name_finder(all_visible)
 
     def evaluate(self, query: Query | Inspection, can_see: Visibility = all_visible) -> Result:
         """Return the result of a query, omitting anything that the client may not see.
@@ -124,6 +125,7 @@ class Queries:
         slices = self._evaluate(query, visibility)
         while True:
             self._can_see, meter.work = visibility, 0
+            self._visible_name = self._make_name_finder(visibility)
             try:
                 next(slices)
             except StopIteration as stop:
@@ -178,7 +180,23 @@ class Queries:
             case ReadActivity():
                 return (yield from self._timelines.read_activity(query, can_see))
 
+    def _make_name_finder(self, matches: Visibility) -> Callable[[int], Resource | None]:
+        """Return a function that finds a matching name in a pool. It searches once for all the pool's waiters."""
+        pools, meter = self._claims.pools, self._meter
+        found: dict[int, Resource | None] = {0: None}
+
+        def find(number: int) -> Resource | None:
+            if number not in found:
+                pool = pools[number]
+                meter.work += len(pool.resources) // 4
+                found[number] = next((name for name in pool.resources if matches(pool.namespace, name.path)), None)
+            return found[number]
+
+        return find
+
     def _is_claim_visible(self, claim: ClaimRecord) -> bool:
+        if claim.pool:
+            return self._visible_name(claim.pool) is not None
         return any(self._can_see(claim.namespace, resource.path) for resource in claim.resources)
 
     def _find_claim(self, number: int) -> ClaimRecord | None:
@@ -194,9 +212,12 @@ class Queries:
         mark = self._claims.marks.find_current(namespace, path)
         marks = () if mark is None else (self.claim_info(as_lease(mark)),)
         count_max = limits.LIST_PAGE_MAX - len(marks)
-        page = paginate_claims(
-            overlapping, self._find_claim, "", count_max, self.claim_info, self._meter, is_listing=False
-        )
+        find_name = self._make_name_finder(lambda _, name: overlaps(name, path))
+
+        def describe(claim: ClaimRecord) -> ClaimInfo:
+            return self.claim_info(claim, find_name(claim.pool))
+
+        page = paginate_claims(overlapping, self._find_claim, "", count_max, describe, self._meter, is_listing=False)
         waiting = 0 if queues is None else queues.count_waiters(path)
         tombstone = self._tombstones.find(namespace, path)
         semaphore = self._semaphores.table.lookup((namespace, path))
@@ -219,8 +240,14 @@ class Queries:
         page = paginate_claims(numbers, self._claims.by_number.get, "", limits.LIST_PAGE_MAX, self.claim_info, Meter())
         return replace(response, claims=page.claims, cursor=page.cursor)
 
-    def claim_info(self, claim: ClaimRecord) -> ClaimInfo:
-        """Describe a claim in full, for operators and tools."""
+    def claim_info(self, claim: ClaimRecord, first_name: Resource | None = None) -> ClaimInfo:
+        """Describe a claim for operators and tools. For `first_name`, see `Pools.abridge`."""
+        session, pools, pool_size, pool_count = self._sessions.get(claim.session), self._claims.pools, 0, 0
+        if claim.pool:
+            pool_size, pool_count = len(pools.names_of(claim)), len(self._claims.by_number[claim.claim].resources)
+            claim = pools.abridge(claim, first_name)
+        is_left_alone = claim.token and claim.detached and not claim.orphaned  # its client is free to go
+        client = claim if session is None or is_left_alone else session.record
         self._meter.work += ROW_COST + PATH_COST * len(claim.resources)
         return ClaimInfo(
             claim=claim.claim,
@@ -237,6 +264,11 @@ class Queries:
             data=claim.data,
             resources=claim.resources,
             hold_until_ms=claim.hold_until_ms,
+            orphaned=claim.orphaned and session is None,
+            unresponsive_since_ms=client.unresponsive_since_ms,
+            passed_over=claim.passed_over or claim.hopeless,
+            pool_size=pool_size,
+            pool_count=pool_count,
         )
 
     def _expires_at_ms(self, claim: ClaimRecord) -> int:
@@ -428,7 +460,7 @@ class Queries:
         for row in selected[: query.limit]:
             if size >= limits.PAGE_BYTES:
                 break
-            page.append(self.claim_info(row) if query.kind == "claims" else row)
+            page.append(self.claim_info(row, row.resources[0]) if query.kind == "claims" else row)
             size += claim_bytes(page[-1]) if query.kind == "claims" else _row_bytes(row)
             size += len(getattr(row, "description", "").encode())
         keys = tuple([SortKey(*get_key(row)) for row in selected[: len(page)]])
@@ -457,7 +489,18 @@ class Queries:
                     waiters = [claim for claim in waiters if listing.shows_claim(claim.namespace, claim.resources)]
                 return self._find_queues(waiters), cursor, len(waiters)
             case _:
-                return claims, cursor, 0
+                return self._name_pool_waiters(claims, query.text.lower()), cursor, 0
+
+    def _name_pool_waiters(self, claims: list[ClaimRecord], text: str) -> list[ClaimRecord]:
+        """Give each waiter of a pool the name to filter and sort it by: the first that has the text, if any does."""
+        if not (pools := self._claims.pools).table:
+            return claims
+        find_name = self._make_name_finder(lambda _, name: text in "/".join(name).lower())
+        self._meter.work += sum(1 for claim in claims if claim.pool)
+        return [
+            replace(claim, resources=(find_name(claim.pool) or pools.names_of(claim)[0],)) if claim.pool else claim
+            for claim in claims
+        ]
 
     def _scan_claims(self, query: Search) -> tuple[list[ClaimRecord], int]:
         sees_all = self._can_see is all_visible  # permission checks dominate the cost of a scan
@@ -466,8 +509,11 @@ class Queries:
         claims = list(filter(None, map(self._claims.by_number.get, numbers)))
         self._meter.work += len(numbers) // 4
         examines_every_path = query.text or query.kind != "claims" or not sees_all
-        if examines_every_path and len(fewer := limit_by_paths(claims, count)) < len(claims):
-            claims, cursor = fewer, fewer[-1].claim
+        if examines_every_path:
+            pools = self._claims.pools
+            fewer = limit_by_paths(list(pools.expand_once(claims)) if pools.table else claims, count)
+            if len(fewer) < len(claims):
+                claims, cursor = claims[: len(fewer)], fewer[-1].claim
         return claims if sees_all else list(filter(self._is_claim_visible, claims)), cursor
 
     def _list_candidates(self, query: Search, count_max: int) -> list[int]:
@@ -511,7 +557,7 @@ class Queries:
         """Return the queues whose first waiter is among these claims, so that each appears in only one slice."""
         return [
             QueueInfo(claim.namespace, resource.path, queues.count_waiters(resource.path), claim.since_ms)
-            for claim in waiters
+            for claim in self._claims.pools.expand_once(waiters)
             for queues in [self._claims.queues[claim.namespace]]
             for resource in claim.resources
             if queues.first_waiter(resource.path) == claim.claim and self._can_see(claim.namespace, resource.path)

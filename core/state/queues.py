@@ -8,17 +8,24 @@ identified by their numbers, which increase in arrival order.
 A claim is a request for a lease on one or more paths. An observer is a claim that waits for a path to become free
 without acquiring it; its watermark is the last fencing token issued before it arrived.
 
+Two kinds of waiter are kept beside the trie. Those that wait for a pool are in a `PoolIndex`, and block others as if
+they were in it. Those that are passed over are in a second `Queues`, which blocks nobody.
+
 Labels such as P3 refer to docs/guarantees.md.
 """
 
+import heapq
 import itertools
 from collections import OrderedDict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping, MutableMapping
 from typing import Any, Final
 
 from .. import limits
 from ..wire.codec import INT_MAX
 from ..wire.resources import ALL_UNITS, COUNT, OBSERVE, READ, WRITE, Resource
+from .pool_index import PoolIndex
+from .records import PoolRecord
+from .sorted_queue import SortedQueue
 
 ResourceByClaim = OrderedDict[int, Resource]
 
@@ -64,7 +71,7 @@ class _Node:
         self.children: dict[str, _Node] = {}
         self.active: dict[str, _Node] = _EMPTY  # children with waiters or observers in their subtree
         self.held: ResourceByClaim = OrderedDict()
-        self.waiting: ResourceByClaim = _EMPTY
+        self.waiting: MutableMapping[int, Resource] = _EMPTY
         self.observers: ResourceByClaim = _EMPTY
         self.units = 0  # units held by READ and COUNT claims
         self.shared = 0  # number of readers in `held`
@@ -75,7 +82,7 @@ class _Node:
         self.below_shared = 0
         self.below_observers = 0
         self.below_writers = 0
-        self.below_waiting: OrderedDict[int, int] = _EMPTY  # how many descendants each claim is waiting for
+        self.below_waiting: MutableMapping[int, int] = _EMPTY  # how many descendants each claim is waiting for
 
 
 NodePath = list[_Node]
@@ -88,6 +95,8 @@ class Queues:
     def __init__(self) -> None:
         self.limits: dict[tuple[str, ...], int] = {}
         """The limits of persistent semaphores, by path."""
+        self.passed_over: Queues | None = None
+        self._pools: PoolIndex | None = None
         self._root = _Node("")
         self._observer_count = 0
 
@@ -107,6 +116,25 @@ class Queues:
                 ancestor.below_waiting[claim] = ancestor.below_waiting.get(claim, 0) + 1
             _mark_active(nodes)
 
+    def insert(self, claim: int, resources: tuple[Resource, ...]) -> None:
+        """Like `enqueue`, for a claim that may belong ahead of others."""
+        for resource in resources:
+            *ancestors, node = self._ensure_nodes(resource.path)
+            node.waiting = SortedQueue.accepting(claim, node.waiting)
+            for ancestor in ancestors:
+                ancestor.below_waiting = SortedQueue.accepting(claim, ancestor.below_waiting)
+        self.enqueue(claim, resources)
+
+    def join_pool(self, claim: int, pool: PoolRecord) -> None:
+        self._pools = self._pools or PoolIndex()
+        self._pools.add(claim, pool, self.is_locked)
+
+    def leave_pool(self, claim: int, pool: int) -> None:
+        assert self._pools is not None
+        self._pools.remove(claim, pool)
+        if self._pools.is_empty():
+            self._pools = None
+
     def dequeue(self, claim: int, resources: tuple[Resource, ...]) -> None:
         """Remove a waiting claim from all of its queues."""
         for resource in resources:
@@ -124,6 +152,8 @@ class Queues:
             node = nodes[-1]
             node.held[claim] = resource
             _count_held(nodes, resource, 1)
+            if self._pools is not None:
+                self._pools.set_locked(resource.path, is_locked=_is_locked(node))
             if resource.limit:
                 node.claim_limits[claim] = resource.limit
                 node.limited_held += 1
@@ -132,6 +162,8 @@ class Queues:
         """Block the entire namespace until `claim` is released, even if the root already has holders."""
         self.hold(claim, (Resource((), WRITE),), waited=False)
         self._root.held.move_to_end(claim, last=False)  # the first holder's mode decides whether a path can be shared
+        if self._pools is not None:
+            self._pools.set_locked((), is_locked=True)
 
     def release(self, claim: int, resources: tuple[Resource, ...]) -> bool:
         """Release a claim's resources, and return whether any waiter or observer may be affected."""
@@ -142,6 +174,9 @@ class Queues:
             node = nodes[-1]
             del node.held[claim]
             _count_held(nodes, resource, -1)
+            if self._pools is not None:
+                self._pools.set_locked(resource.path, is_locked=_is_locked(node))
+                affects_others = True
             if resource.limit:
                 del node.claim_limits[claim]
                 node.limited_held -= 1
@@ -181,19 +216,37 @@ class Queues:
             _count_waiting(nodes, new, 1)
         entries = node.held if held else node.waiting
         entries[claim] = new
+        if self._pools is not None:
+            self._pools.set_locked(old.path, is_locked=_is_locked(node))
 
     # --- queries -----------------------------------------------------------------------------------------------------
 
     def is_empty(self) -> bool:
         root = self._root
-        return not (root.children or root.held or root.waiting or root.observers or self.limits)
+        has_claims = root.children or root.held or root.waiting or root.observers or self._pools or self.passed_over
+        return not (has_claims or self.limits)
 
     def is_ready(self, claim: int, resources: tuple[Resource, ...]) -> bool:
         """Return whether a claim can be granted now. The claim does not have to be queued."""
-        for resource in resources:  # noqa: SIM110 - `all` with a generator is twice as slow
+        for resource in resources:
             if not self._is_ready_on(claim, resource):
                 return False
+            if self._pools is not None and self._pools.first_overlapping(resource.path) < claim:
+                return False
         return True
+
+    def is_locked(self, path: tuple[str, ...]) -> bool:
+        """Return whether a writer holds this exact path."""
+        node = self._find(path)
+        return node is not None and _is_locked(node)
+
+    def first_in_pool(self, pool: int) -> int:
+        """Return the earliest waiter of a pool, or 0 if it has none."""
+        return 0 if self._pools is None else next(self._pools.waiters_of(pool), 0)
+
+    def list_open_names(self, claim: int, pool: int) -> tuple[Resource, ...]:
+        """Return the names that a pool's waiter may get or keep from others. A writer or a waiter blocks the rest."""
+        return self._pools.list_unlocked(pool) if self._pools is not None and self.first_in_pool(pool) == claim else ()
 
     def is_free(self, path: tuple[str, ...], watermark: int, tokens: dict[int, int]) -> bool:
         """Return whether every grant on or above the path with a token up to `watermark` has ended.
@@ -219,16 +272,24 @@ class Queues:
         if limit is not None:
             return limit, True
         node = self._find(path)
-        return (_ephemeral_limit(node) if node is not None else ALL_UNITS), False
+        if node is not None and node.claim_limits:
+            return _ephemeral_limit(node), False
+        return (ALL_UNITS, False) if self.passed_over is None else self.passed_over.capacity(path)
 
     def units_held(self, path: tuple[str, ...]) -> int:
         node = self._find(path)
         return node.units if node is not None else 0
 
+    def is_taken(self, path: tuple[str, ...]) -> bool:
+        """Return whether this exact path has a holder, or a waiter that is not passed over."""
+        node = self._find(path)
+        if node is not None and (node.held or node.waiting):
+            return True
+        return self._pools is not None and any(self._pools.queues_on(path))
+
     def is_claimed(self, path: tuple[str, ...]) -> bool:
         """Return whether this exact path has a holder or a waiter."""
-        node = self._find(path)
-        return node is not None and bool(node.held or node.waiting)
+        return self.is_taken(path) or (self.passed_over is not None and self.passed_over.is_taken(path))
 
     def is_held(self, path: tuple[str, ...]) -> bool:
         """Return whether any overlapping path is held."""
@@ -245,40 +306,47 @@ class Queues:
     def claims_on(self, path: tuple[str, ...]) -> list[int]:
         """Return the holders of this exact path, followed by its waiters."""
         node = self._find(path)
-        return [] if node is None else [*node.held, *node.waiting]
+        return [*(() if node is None else node.held), *sorted(itertools.chain.from_iterable(self.queues_on(path)))]
 
     def first_claims_on(self, path: tuple[str, ...], count: int) -> tuple[list[int], int]:
         """Return the first `count` items of `claims_on`, and their total number, without copying the rest."""
         node = self._find(path)
-        if node is None:
-            return [], 0
-        first = itertools.islice(itertools.chain(node.held, node.waiting), count)
-        return list(first), len(node.held) + len(node.waiting)
+        held = () if node is None else node.held
+        first = itertools.islice(itertools.chain(held, self._merge_waiters(path)), count)
+        return list(first), len(held) + self.count_waiters(path)
+
+    def queues_on(self, path: tuple[str, ...]) -> Iterator[Mapping[int, Any]]:
+        """Yield all the waiters of this exact path, in several queues."""
+        if (node := self._find(path)) is not None:
+            yield node.waiting
+        if self._pools is not None:
+            yield from self._pools.queues_on(path)
+        if self.passed_over is not None:
+            yield from self.passed_over.queues_on(path)
 
     def count_waiters(self, path: tuple[str, ...]) -> int:
         """Return the number of claims waiting for this exact path."""
-        node = self._find(path)
-        return 0 if node is None else len(node.waiting)
+        return sum(map(len, self.queues_on(path)))
 
     def first_waiter(self, path: tuple[str, ...]) -> int:
         """Return the earliest claim that is waiting for this exact path, which must have one."""
-        node = self._find(path)
-        assert node is not None
-        return _head(node.waiting)
+        return min(map(_head, self.queues_on(path)))
 
-    def claims_with_limit(self, path: tuple[str, ...]) -> Iterable[int]:
-        """Return the claims that keep the ephemeral semaphore on a path in existence."""
-        node = self._find(path)
-        return () if node is None else node.claim_limits
+    def claims_with_limit(self, path: tuple[str, ...]) -> Iterator[int]:
+        """Yield the claims that keep the ephemeral semaphore on a path in existence."""
+        if (node := self._find(path)) is not None:
+            yield from node.claim_limits
+        if self.passed_over is not None:
+            yield from self.passed_over.claims_with_limit(path)
 
     def waiters(self, path: tuple[str, ...]) -> Iterator[int]:
         """Yield the waiting claims that overlap the path, possibly more than once."""
-        return itertools.chain.from_iterable(self._overlapping_queues(path))
+        passed_over = () if self.passed_over is None else self.passed_over.waiters(path)
+        return itertools.chain(itertools.chain.from_iterable(self._overlapping_queues(path)), passed_over)
 
     def max_units_requested(self, path: tuple[str, ...]) -> int:
         """Return the largest number of units that a single waiter on this path has requested."""
-        node = self._find(path)
-        return 0 if node is None else max((resource.count for resource in node.waiting.values()), default=0)
+        return max((item.count for queue in self.queues_on(path) for item in queue.values() if item), default=0)
 
     def resolve_all_free(self, resource: Resource) -> Resource:
         """Convert a request for all free units to a specific count. The count is at least 1, even if none are free."""
@@ -299,12 +367,16 @@ class Queues:
             node = node.children.get(segment)
             if node is None:
                 break
-        if node is not None:
-            yield from itertools.chain(node.held, node.waiting, node.observers)
+        held, observers = ((), ()) if node is None else (node.held, node.observers)
+        yield from itertools.chain(held, self._merge_waiters(path), observers)
         for ancestor in reversed(ancestors):
             yield from itertools.chain(ancestor.held, ancestor.waiting)
         if node is not None:
             yield from _claims_below(node)
+        if self._pools is not None:
+            yield from heapq.merge(*self._pools.queues_overlapping(path))
+        if self.passed_over is not None:
+            yield from self.passed_over.waiters(path)
 
     def count_ahead(self, claim: int, resources: tuple[Resource, ...], count_max: int) -> int:
         """Return the number of waiters ahead of a claim, capped at `count_max`."""
@@ -319,25 +391,20 @@ class Queues:
                         return count_max
         return len(waiters)
 
-    def blockers(self, claim: int, resources: tuple[Resource, ...], budget: int) -> tuple[list[int], int]:
-        """Return the sorted numbers of the claims that block this one, and the number of items examined.
+    def conflicts(self, claim: int, resource: Resource, own_pool: int = 0) -> Iterator[int]:
+        """Yield the claims that block this one on a resource, and `NO_BLOCKER` for every other item examined.
 
-        If the search exceeds `budget` items, no blockers are returned. The traversal order can differ between
-        replicas, so a partial result would not be deterministic (P1).
+        Their order can differ between replicas, so a partial result must not affect the state (P1). The waiters of
+        `own_pool` are left to `ahead_in_pool`, because they are the same for all its names.
         """
-        conflicts = (other for resource in resources for other in self._conflicts(claim, resource))
-        items = list(itertools.islice(conflicts, budget + 1))
-        blockers = dict.fromkeys(items if len(items) <= budget else ())
-        blockers.pop(NO_BLOCKER, None)
-        return sorted(blockers), len(items)
+        yield from self._conflicts(claim, resource)
+        if self._pools is not None:
+            for queue in self._pools.queues_overlapping(resource.path, own_pool):
+                yield NO_BLOCKER
+                yield from itertools.takewhile(claim.__gt__, queue)
 
-    def list_conflicts(self, claim: int, resource: Resource, count_max: int) -> tuple[list[int], int]:
-        """Examine up to `count_max` items. Return those that block a claim on a resource, and the number examined.
-
-        Unlike `blockers`, this may return a partial result, so it is only suitable for queries.
-        """
-        items = list(itertools.islice(self._conflicts(claim, resource), count_max))
-        return [other for other in items if other != NO_BLOCKER], len(items)
+    def ahead_in_pool(self, claim: int, pool: int) -> Iterable[int]:
+        return () if self._pools is None else itertools.takewhile(claim.__gt__, self._pools.waiters_of(pool))
 
     def first_blocker(self, claim: int, resources: tuple[Resource, ...]) -> int:
         """Return one claim that blocks this one, or 0 if all blockers are below its paths.
@@ -362,6 +429,8 @@ class Queues:
                 return next(iter(node.held))
             if node is not None and _head(node.waiting) < claim:
                 return _head(node.waiting)
+            if self._pools is not None and (first := self._pools.first_overlapping(resource.path)) < claim:
+                return first
         return 0
 
     # --- contention --------------------------------------------------------------------------------------------------
@@ -373,6 +442,8 @@ class Queues:
             for segment in resource.path:
                 node, above = node.children[segment], _demand_on(node, above)
             if self._demand(node, resource.path, above) > (_READERS if resource.mode == READ else _NOBODY):
+                return True
+            if self._pools is not None and self._pools.first_overlapping(resource.path) < INT_MAX:
                 return True
         return False
 
@@ -441,6 +512,12 @@ class Queues:
             else:
                 descend = not (ended and resource.mode == READ and (ancestor_held or node.held))
                 yield from _heads(node, earliest, descend=descend)
+        if self._pools is not None:
+            heads: dict[int, None] = {}  # checking one takes a step for each of its names, so repeat none
+            for resource in resources:
+                holders = self._find(resource.path)
+                heads |= dict.fromkeys(self._pools.heads(resource.path, descend=holders is None or not holders.held))
+            yield from heads
 
     def observer_candidates(self, resources: tuple[Resource, ...]) -> Iterator[int]:
         """Yield the observers that may be affected when a grant on these resources ends."""
@@ -458,6 +535,9 @@ class Queues:
                     yield from ancestor.observers
 
     # --- internals ---------------------------------------------------------------------------------------------------
+
+    def _merge_waiters(self, path: tuple[str, ...]) -> Iterator[int]:
+        yield from heapq.merge(*self.queues_on(path))
 
     def _ancestors(self, path: tuple[str, ...]) -> Iterator[_Node]:
         node = self._root
@@ -498,7 +578,6 @@ class Queues:
         return persistent_limit or resource.limit or (_ephemeral_limit(node) if node.limited_held else ALL_UNITS)
 
     def _conflicts(self, claim: int, resource: Resource) -> Iterator[int]:
-        """Yield the claims that block this one on a resource, and `NO_BLOCKER` for every other item examined."""
         is_reader = resource.mode == READ
         node = self._root
         for segment in resource.path:
@@ -519,7 +598,9 @@ class Queues:
             return False
         return node.units + resource.units <= self._effective_limit(node, resource)
 
-    def _overlapping_queues(self, path: tuple[str, ...]) -> Iterator[OrderedDict[int, Any]]:
+    def _overlapping_queues(self, path: tuple[str, ...]) -> Iterator[Mapping[int, Any]]:
+        if self._pools is not None:
+            yield from self._pools.queues_overlapping(path)
         node = self._root
         for segment in path:
             yield node.waiting
@@ -551,7 +632,7 @@ class Queues:
         return nodes
 
 
-def _head(queue: OrderedDict[int, Any]) -> int:
+def _head(queue: Mapping[int, Any]) -> int:
     """Return the earliest claim in a queue, or `INT_MAX` if the queue is empty."""
     return next(iter(queue), INT_MAX)
 
@@ -638,6 +719,10 @@ def _claims_below(node: _Node) -> Iterator[int]:
     for child in node.children.values():
         yield from itertools.chain(child.held, child.waiting)
         yield from _claims_below(child)
+
+
+def _is_locked(node: _Node) -> bool:
+    return bool(node.held) and next(iter(node.held.values())).mode == WRITE
 
 
 def _is_held_exclusively(node: _Node) -> bool:

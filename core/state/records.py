@@ -24,6 +24,7 @@ from ..wire.commands import (
     Key,
     Namespace,
     NamespaceConfig,
+    PoolResources,
     Reason,
     Resources,
 )
@@ -61,7 +62,7 @@ class StateHeader:
 
     `base_ms` is the lease clock's value when the leader of `term` took over, and is the base for that leader's batch
     timestamps. Reported downtime moves both forward. `last_item` is the last number assigned to a semaphore, pin,
-    register, namespace or tombstone.
+    register, namespace, tombstone or pool.
 
     `version` selects the rules in force (see `versions`). `cluster` is the random cluster ID, or 0 until one is
     assigned. `members` is the most recent membership.
@@ -104,7 +105,7 @@ class CachedReply:
     result: Result
 
 
-@wire(122, added=1)
+@wire(122, added=3)
 @dataclass(slots=True)
 class SessionRecord:
     """A client session, charged to the key that opened it.
@@ -112,6 +113,9 @@ class SessionRecord:
     `replies` is only brought up to date when the record is read. `refused_below` is one more than the number of the
     last request that was refused because the reply cache was full; lower-numbered requests are no longer executed.
     `attach` is the sequence number of the latest `AttachSession`, or 0 if there has been none.
+
+    `unresponsive_since_ms` is 0 unless there is evidence that the client has gone. Its waiters then keep their turns
+    until `grace_ends_ms`, which is 0 before and afterwards. See `absences`.
     """
 
     session: int
@@ -125,9 +129,15 @@ class SessionRecord:
     namespace: Namespace = DEFAULT_NAMESPACE
     attach: int = 0
     owner: KeyName = ""
+    unresponsive_since_ms: int = 0
+    grace_ends_ms: int = 0
+
+    @property
+    def is_absent(self) -> bool:
+        return self.unresponsive_since_ms > 0 and not self.grace_ends_ms
 
 
-@wire(123, added=5)
+@wire(123, added=11)
 @dataclass(slots=True)
 class ClaimRecord:
     """A request for a lease. Its fencing token is 0 while it is waiting, and nonzero once it has been granted.
@@ -145,6 +155,12 @@ class ClaimRecord:
         last_attach: the attachment number of that session when it ended.
         unconfirmed: whether the grant ends with its session despite its TTL; see `Claim.confirm_above_ms`.
         mark_ms: the duration of the mark that it is to become, or 0.
+        pool: the pool that it is waiting for, or 0. Its `resources` then only stand in for as many names as it wants.
+        picked: whether the service chose its names, and so has to tell the client.
+        passed_over: whether it has left its queues because its session is absent.
+        hopeless: whether it has left its queue because its permit cannot fit before its timeout.
+        orphaned: whether it became `detached` by outliving its session.
+        unresponsive_since_ms: for such a lease, when its client was last known to be there, or 0 if it has come back.
     """
 
     claim: int
@@ -167,11 +183,28 @@ class ClaimRecord:
     last_attach: int = 0
     unconfirmed: bool = False
     mark_ms: int = 0
+    pool: int = 0
+    picked: bool = False
+    passed_over: bool = False
+    hopeless: bool = False
+    orphaned: bool = False
+    unresponsive_since_ms: int = 0
 
     @property
     def wants_permit(self) -> bool:
         """Whether the claim waits in a rate limit's queue, rather than in those for leases."""
         return self.mark_ms > 0 and self.resources[0].mode == COUNT
+
+
+@wire(214)
+@dataclass(slots=True)
+class PoolRecord:
+    """The names that some waiting claims choose from, as in `ClaimAny`."""
+
+    number: int
+    namespace: Namespace
+    resources: PoolResources
+    owner: KeyName
 
 
 @wire(211)
@@ -277,10 +310,11 @@ RECORD_KINDS: Final[dict[str, type]] = {
     "registers": RegisterRecord,
     "namespaces": NamespaceRecord,
     "marks": MarkRecord,
+    "pools": PoolRecord,
 }
 """Every record type except the header, keyed by table name, in snapshot order."""
 
 
 def count_snapshot_tables(version: int) -> int:
-    """Return how many of `RECORD_KINDS` a snapshot has. Older releases would reject a table of marks."""
-    return len(RECORD_KINDS) - (version < versions.MARKS)
+    """Return how many of `RECORD_KINDS` a snapshot has. Older releases would reject the later tables."""
+    return len(RECORD_KINDS) - (version < versions.MARKS) - (version < versions.POOL_WAITS)

@@ -16,7 +16,7 @@ from .. import limits
 from ..permissions import list_requirements
 from ..wire import causes
 from ..wire.access import ALL_NAMESPACES
-from ..wire.commands import Claim
+from ..wire.commands import Claim, ClaimAny
 from ..wire.results import (
     NOT_ALLOWED,
     ChainLink,
@@ -64,7 +64,7 @@ class Redactor:
             # client, so there is nothing to hide.
             after_restore = any(info.cause == causes.RESTORED and not info.token for info in denial.tombstones)
             return after_restore or any(can_see(denial.namespace, path) for path in denial.paths)
-        if not isinstance(operation, Claim):  # the client reused a claim's request number for another operation
+        if not isinstance(operation, Claim | ClaimAny):  # the client reused a claim's number for another operation
             return False
         # A cached reply may not match this operation, because the client may have reused the number for another claim.
         if can_see(ALL_NAMESPACES, ()):
@@ -75,10 +75,9 @@ class Redactor:
         if queues is None:
             return False
         numbers = (number for resource in operation.resources for number in queues.overlapping(resource.path))
-        claims = map(self._claims.by_number.get, islice(numbers, limits.LIST_PAGE_MAX))
-        return any(
-            claim is not None and claim.holder == denial.holder and _is_visible(claim, can_see) for claim in claims
-        )
+        claims = filter(None, map(self._claims.by_number.get, islice(numbers, limits.LIST_PAGE_MAX)))
+        namesakes = self._claims.pools.expand_once(claim for claim in claims if claim.holder == denial.holder)
+        return any(_is_visible(claim, can_see) for claim in namesakes)
 
     def _is_link_visible(self, link: ChainLink, can_see: Visibility) -> bool:
         return can_see(link.namespace, link.path) or _is_visible(self._claims.find_grant(link.token), can_see)

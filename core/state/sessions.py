@@ -27,8 +27,9 @@ from ..wire.traits import TRAITS
 from .context import Context, failed
 from .deadlines import SESSION_ENDS, Deadlines
 from .paging import numbers_after
-from .records import CachedReply, SessionRecord
+from .records import CachedReply, ClaimRecord, SessionRecord
 from .size import record_bytes, reply_bytes
+from .sorted_set import SortedSet
 
 
 @dataclass(slots=True)
@@ -38,6 +39,8 @@ class Session:
     record: SessionRecord
     replies: dict[int, Result] = field(default_factory=dict)
     claims: dict[int, None] = field(default_factory=dict)
+    waiters: dict[int, ClaimRecord] = field(default_factory=dict)
+    """The claims that wait for a lease or a permit, oldest first."""
     cached_bytes: int = 0
     has_ended: bool = False
     """Whether the session only remains until a sweep has dealt with its claims."""
@@ -78,6 +81,10 @@ def _refuse_uncached(session: Session, number: int) -> Result:
     return failed(TOO_MANY, "answers", len(session.replies), session.cached_bytes)
 
 
+def _grace_key(record: SessionRecord) -> int:
+    return record.grace_ends_ms << 64 | record.session
+
+
 class Sessions:
     """All open sessions, indexed by number and by key."""
 
@@ -88,16 +95,19 @@ class Sessions:
         self._cached_bytes_by_owner: Counter[str] = Counter()
         self._context = context
         self._deadlines = deadlines
-        self._sessions: dict[int, Session] = {}
+        self.by_number: dict[int, Session] = {}
         self._by_key: dict[bytes, int] = {}
         self._numbers: list[int] = []  # sorted, for pagination; may include ended sessions
-        self.get: Callable[[int], Session | None] = self._sessions.get
+        self.get: Callable[[int], Session | None] = self.by_number.get
+        self.unresponsive: dict[int, None] = {}
+        self.on_return: Callable[[Session], None] = lambda _: None
+        self._in_grace = SortedSet()
 
     def __len__(self) -> int:
-        return len(self._sessions)
+        return len(self.by_number)
 
     def __getitem__(self, number: int) -> Session:
-        return self._sessions[number]
+        return self.by_number[number]
 
     def numbers_after(self, number: int) -> Iterator[int]:
         """Yield the session numbers above `number` in ascending order. Some may belong to ended sessions."""
@@ -105,7 +115,7 @@ class Sessions:
 
     def in_order(self) -> Iterator[Session]:
         """Yield all sessions, sorted by number."""
-        return (self._sessions[number] for number in sorted(self._sessions))
+        return (self.by_number[number] for number in sorted(self.by_number))
 
     # --- opening and attaching ---------------------------------------------------------------------------------------
 
@@ -114,7 +124,7 @@ class Sessions:
         context = self._context
         number = self._by_key.get(operation.key)
         if number is None:
-            if len(self._sessions) >= limits.SESSIONS_MAX:
+            if len(self.by_number) >= limits.SESSIONS_MAX:
                 return failed(TOO_MANY, "sessions", limits.SESSIONS_MAX)
             if refusal := context.check_count_quota("sessions_of_key", context.sessions_max, self.count_by_owner):
                 return refusal
@@ -139,13 +149,13 @@ class Sessions:
             context.emit(
                 "session_opened", session=number, namespace=operation.namespace, expires_at_ms=record.expires_at_ms
             )
-        session = self._sessions[number]
+        session = self.by_number[number]
         self.touch(session, 0)
         return SessionOpened(number, session.record.expires_at_ms, session.record.attach)
 
     def attach(self, operation: AttachSession) -> Result:
         """Hand a session over to a client that knows its key. As in YDB, a sequence number orders the handovers."""
-        session = self._sessions.get(operation.session)
+        session = self.by_number.get(operation.session)
         if session is None or session.has_ended:
             return failed(SESSION_EXPIRED)
         record = session.record
@@ -189,7 +199,7 @@ class Sessions:
     def add(self, session: Session) -> None:
         """Add a session. Its number must be higher than all previous ones."""
         record = session.record
-        self._sessions[record.session] = session
+        self.by_number[record.session] = session
         self._by_key[record.key] = record.session
         self._numbers.append(record.session)
         self.count_by_namespace[record.namespace] += 1
@@ -199,13 +209,17 @@ class Sessions:
             self.cache_reply(session, number, result)
         self.changed[record.session] = None
         self._deadlines.add(record.expires_at_ms, SESSION_ENDS, record.session)
+        if record.unresponsive_since_ms:
+            self._index_unresponsive(record)
 
     def remove(self, session: Session) -> None:
         record = session.record
-        del self._sessions[record.session]
+        if record.unresponsive_since_ms:
+            self.mark_responsive(session)
+        del self.by_number[record.session]
         del self._by_key[record.key]
-        if len(self._numbers) > 2 * len(self._sessions) + limits.STALE_ENTRIES_MIN:
-            self._numbers = sorted(self._sessions)
+        if len(self._numbers) > 2 * len(self.by_number) + limits.STALE_ENTRIES_MIN:
+            self._numbers = sorted(self.by_number)
         self.count_by_namespace[record.namespace] -= 1
         if not self.count_by_namespace[record.namespace]:
             del self.count_by_namespace[record.namespace]
@@ -227,10 +241,13 @@ class Sessions:
             record.acked_below = acked_below
             self._evict_replies(session, [number for number in session.replies if number < acked_below])
         self.changed[record.session] = None
+        if record.unresponsive_since_ms:
+            self.mark_responsive(session)
+            self.on_return(session)
 
     def add_grace(self, grace_ms: dict[str, int]) -> None:
         """Restart the timeout of every session in these namespaces, and add their grace period, as in YDB."""
-        for session in self._sessions.values() if grace_ms else ():
+        for session in self.by_number.values() if grace_ms else ():
             record = session.record
             if record.namespace in grace_ms:
                 expires_at_ms = self._context.clock_ms + record.timeout_ms + grace_ms[record.namespace]
@@ -239,12 +256,49 @@ class Sessions:
 
     def keep_alive(self, session_id: int, number: int, acked_below: int, proof: int) -> int:
         """Handle one ping in a `KeepAlive`. Return the new expiry, 0 if the session has ended, or 1 if stolen."""
-        session = self._sessions.get(session_id)
+        session = self.by_number.get(session_id)
         error_code = SESSION_EXPIRED if session is None else session.authenticate(number, proof)
         if session is None or error_code:
             return int(error_code == SESSION_STOLEN)
         self.touch(session, acked_below)
         return session.record.expires_at_ms
+
+    # --- signs that a client has gone --------------------------------------------------------------------------------
+
+    def suspect(self, number: int, since_ms: int = 0) -> None:
+        """Mark a session as unresponsive, by default since it was last heard from. Its leases are not affected (P4)."""
+        session, header = self.by_number.get(number), self._context.header
+        if session is None or number in self.unresponsive or header.version < versions.ABSENCES:
+            return
+        record = session.record
+        record.unresponsive_since_ms = since_ms or self.last_heard_ms(record)
+        record.grace_ends_ms = header.clock_ms + limits.ABSENCE_GRACE_MS if session.waiters else 0
+        self._index_unresponsive(record)
+        self.changed[number] = None
+
+    def last_heard_ms(self, record: SessionRecord) -> int:
+        """Return when the session's timeout last started. It is never 0, which would mean that nothing is wrong."""
+        return max(1, min(record.expires_at_ms - record.timeout_ms, self._context.clock_ms))
+
+    def first_in_grace(self) -> Session | None:
+        """Return the unresponsive session that is the next to become absent."""
+        key = self._in_grace.first()
+        return None if key is None else self.by_number[key & INT_MAX]
+
+    def end_grace(self, session: Session) -> None:
+        self._in_grace.discard(_grace_key(session.record))
+        session.record.grace_ends_ms = 0
+        self.changed[session.record.session] = None
+
+    def mark_responsive(self, session: Session) -> None:
+        self.end_grace(session)
+        session.record.unresponsive_since_ms = 0
+        del self.unresponsive[session.record.session]
+
+    def _index_unresponsive(self, record: SessionRecord) -> None:
+        self.unresponsive[record.session] = None
+        if record.grace_ends_ms:
+            self._in_grace.update([_grace_key(record)])
 
     # --- reply cache -------------------------------------------------------------------------------------------------
 
@@ -323,7 +377,7 @@ class Sessions:
 
     def record(self, number: int) -> SessionRecord | None:
         """Return a session's record with its `replies` up to date, or None if the session has ended."""
-        session = self._sessions.get(number)
+        session = self.by_number.get(number)
         if session is None:
             return None
         session.record.replies = tuple(CachedReply(key, session.replies[key]) for key in sorted(session.replies))
@@ -331,4 +385,4 @@ class Sessions:
 
     def records(self) -> list[SessionRecord]:
         """Return all session records, sorted by number."""
-        return [record for number in sorted(self._sessions) if (record := self.record(number)) is not None]
+        return [record for number in sorted(self.by_number) if (record := self.record(number)) is not None]

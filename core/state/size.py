@@ -19,6 +19,7 @@ from .records import (
     MarkRecord,
     NamespaceRecord,
     PinRecord,
+    PoolRecord,
     RegisterRecord,
     SemaphoreRecord,
     SessionRecord,
@@ -91,14 +92,16 @@ def record_bytes(record: Any) -> int:
         return ROW_BYTES + _str_bytes(record.name)
     size = ROW_BYTES + _str_bytes(record.namespace) + _optional_str_bytes(record.owner)
     if kind is TombstoneRecord:
-        size += sum(FRAME_BYTES + _tuple_bytes(resource.path) for resource in record.resources)
+        size += sum(FRAME_BYTES + path_bytes(resource.path) for resource in record.resources)
         return size + _str_bytes(record.holder) + _str_bytes(record.why) + _optional_str_bytes(record.cause)
+    if kind is PoolRecord:
+        return size + sum(FRAME_BYTES + path_bytes(resource.path) for resource in record.resources)
     if kind is SessionRecord:
         return size + _str_bytes(record.description)
     if kind is SemaphoreRecord or kind is RegisterRecord:
-        return size + _tuple_bytes(record.path) + len(record.data)
+        return size + path_bytes(record.path) + len(record.data)
     assert kind is PinRecord, f"{kind.__name__} is not a state record"
-    return size + _tuple_bytes(record.path) + _tuple_bytes(record.entities)
+    return size + path_bytes(record.path) + path_bytes(record.entities)
 
 
 def reply_bytes(result: Result) -> int:
@@ -106,6 +109,8 @@ def reply_bytes(result: Result) -> int:
     if type(result) is Released:
         return _RELEASED_BYTES
     if type(result) is ClaimStatus and not result.reason and not result.cause:
+        if result.paths:
+            return _STATUS_BYTES + sum(FRAME_BYTES + path_bytes(path) for path in result.paths)
         return _STATUS_BYTES
     fixed = _FIXED_BYTES.get(type(result))
     if (
@@ -128,8 +133,8 @@ def _optional_str_bytes(text: str) -> int:
     return _str_bytes(text) if text else 0
 
 
-def _tuple_bytes(texts: tuple[str, ...]) -> int:
-    return sum(map(_str_bytes, texts))
+def path_bytes(texts: tuple[str, ...]) -> int:
+    return STRING_HEADER_BYTES * len(texts) + len("".join(texts).encode())
 
 
 def _str_bytes(text: str) -> int:

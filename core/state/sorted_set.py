@@ -2,7 +2,7 @@
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
-from itertools import islice
+from itertools import chain, islice
 from operator import itemgetter
 from typing import Final
 
@@ -20,6 +20,9 @@ class SortedSet:
 
     def __bool__(self) -> bool:
         return bool(self._chunks)
+
+    def __iter__(self) -> Iterator[int]:
+        return chain.from_iterable(self._chunks)
 
     def first(self) -> int | None:
         return self._chunks[0][0] if self._chunks else None

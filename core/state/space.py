@@ -14,6 +14,7 @@ from ..wire.access import Allow
 from ..wire.commands import (
     Amend,
     Claim,
+    ClaimAny,
     CreateNamespace,
     CreateSemaphore,
     Pin,
@@ -27,9 +28,10 @@ from .access import AccessControl
 from .claims import Claims
 from .context import Context, failed
 from .pins import Pins
-from .records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord
+from .pools import choose_stand_ins
+from .records import ClaimRecord, PinRecord, PoolRecord, RegisterRecord, SemaphoreRecord
 from .registers import Registers
-from .reserves import rank_operation
+from .reserves import LEASES, rank_operation
 from .semaphores import Semaphores
 from .size import record_bytes
 from .tombstones import Tombstones
@@ -83,7 +85,7 @@ class SpaceChecker:
         self._tombstones.make_room(owner, growth, rank)
         # Claims without data may use a reserve beyond the quota: a client at its quota needs a lease in order to erase
         # its registers.
-        reserve = isinstance(operation, Claim) and not operation.data and not operation.mark_ms
+        reserve = isinstance(operation, Claim | ClaimAny) and not operation.data and rank == LEASES
         return context.check_byte_quota(owner, growth, reserve=reserve, rank=rank)
 
     def _estimate_growth(self, operation: object) -> int:
@@ -102,6 +104,11 @@ class SpaceChecker:
                         for paths in records
                     ]
                 )
+            case ClaimAny(namespace, names, holder, data):
+                largest = choose_stand_ins(names, operation.count)
+                size = record_bytes(ClaimRecord(0, namespace, largest, holder, data, 0, False, 0, 0, 0, 0, owner=owner))
+                adds_pool = operation.wait_ms and self._claims.pools.find(namespace, names) is None
+                return size + (record_bytes(PoolRecord(0, namespace, names, owner)) if adds_pool else 0)
             case Amend(number, replace_data=True, data=data) if number in self._claims.by_number:
                 return len(data) - len(self._claims.by_number[number].data)
             case PutRegister(namespace, path, _, _, data):

@@ -1,7 +1,10 @@
 """An index of the unfinished sweeps, which tells whether a claim is about to be ended by one. See `backlog`."""
 
+from collections.abc import Callable
+
 from ..wire import causes
 from ..wire.access import RULES_NAMESPACE
+from ..wire.resources import Resource
 from .records import ClaimRecord, Sweep
 
 Target = int | str | tuple[str, tuple[str, ...]]
@@ -17,10 +20,14 @@ def target_of(sweep: Sweep) -> Target:
 class Sweeps(dict[Target, Sweep]):
     """The unfinished sweeps, in the order in which they get their next turn."""
 
+    def __init__(self, names_of: Callable[[ClaimRecord], tuple[Resource, ...]]) -> None:
+        super().__init__()
+        self._names_of = names_of
+
     def find_deletion(self, claim: ClaimRecord) -> Sweep | None:
         """Return the forced deletion that covers a claim, if any."""
         if self:
-            resources = () if claim.watermark or claim.wants_permit else claim.resources  # these use no semaphore
+            resources = () if claim.watermark or claim.wants_permit else self._names_of(claim)  # these use no semaphore
             targets: list[Target] = [(claim.namespace, item.path) for item in resources]
             for target in (*targets, claim.namespace):
                 if (sweep := self.get(target)) is not None and claim.claim <= sweep.last_claim:

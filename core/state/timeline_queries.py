@@ -15,7 +15,7 @@ from .. import limits
 from ..bookkeeping import READY_PATH, Listing
 from ..permissions import find_job
 from ..wire.inspection import Activity, Bucket, Interval, Lane, ReadActivity, ReadTimeline, Scope, Timeline, TimeRange
-from ..wire.resources import Mode, overlaps
+from ..wire.resources import Mode, Resource, overlaps
 from .access import Visibility, all_visible
 from .claims import Claims
 from .context import Key
@@ -258,7 +258,7 @@ class TimelineQueries:
             self._meter.work += 1 + len(claim.resources)
             times = (self._log.start_ms(claim, is_hold=claim.token > 0), now_ms, "")
             identity = (claim.claim, claim.token, claim.session, claim.holder)
-            for resource in claim.resources:
+            for resource in (Resource(path),) if claim.pool and path is not None else claim.resources:
                 if path is None or resource.path == path:
                     yield (claim.namespace, resource.path, *times, *identity, resource.mode, resource.count, "", "")
 

@@ -14,6 +14,7 @@ from .access import AccessRule, KeyInfo, KeyPage
 from .events import Event
 from .reasons import explains_marks, format_reason
 from .requests import Notice, Response, StatusResponse
+from .resources import Resource
 from .results import (
     Blocker,
     Blockers,
@@ -89,8 +90,12 @@ def _downgrade_claims(item: Any) -> Any:
             return replace(item, status=_downgrade_claims(item.status)) if item.status.paths else item
         case ClaimInfo() if item.orphaned or item.unresponsive_since_ms or item.passed_over or item.pool_size:
             return _convert_claim_info(item)
+        case Blocker(claims=(info,)) if info.pool_size:  # an older client would think that it needs all the names
+            only = replace(info, path=item.path, resources=(Resource(item.path),))
+            return replace(item, claims=(_convert_claim_info(only),))
         case Pong() | ClaimPage() | SessionOpened() | Blocker() if item.claims:
-            return replace(item, claims=tuple(map(_downgrade_claims, item.claims)))
+            claims: Any = tuple(map(_downgrade_claims, item.claims))
+            return replace(item, claims=claims)
         case Valid():
             return Valid(_downgrade_claims(item.claim))
         case SearchPage():

@@ -63,6 +63,7 @@ _TEMPLATES: Final = {
     "keep marks for less time, or raise the limit",
     "marks_of_key": "{name} has as many claims as its quota allows: {a}, and {b} of them are marks; "
     "keep marks for less time, or raise the quota with `lessor keys allow --claims`",
+    "pool_amended": "a claim that is waiting for a pool cannot be changed to a read claim",
     "marks_amended": "a claim that is to become a mark cannot be shared or made smaller",
     "semaphores": "there are {a} semaphores: no more are allowed",
     "registers": "there are {a} registers: no more are allowed",

@@ -295,8 +295,8 @@ def replay_log(log: Iterable[Entry], *, responding: bool = True) -> StateMachine
 def check_consistent(state: StateMachine) -> None:
     """Check that the records are consistent and that every index matches them."""
     assert finish(check_records(state.header, *(table.records() for table in state.tables.values())))
-    tables = (state.tables[name].records() for name in ("claims", "lapses", "semaphores"))
-    finish(check_conflicts(state.header, *tables, state.marks))
+    tables = (state.tables[name].records() for name in ("sessions", "claims", "lapses", "semaphores"))
+    finish(check_conflicts(state.header, *tables, state.marks, state.claims.pools))
     restored = StateMachine.restore(state.snapshot())
     assert restored.snapshot() == state.snapshot()
     assert _frozen_queues(state) == _frozen_queues(restored), "the queues are those of the records (P7, P10)"
@@ -311,6 +311,11 @@ def check_consistent(state: StateMachine) -> None:
     for number in sessions:
         owned = [record.claim for record in claims if record.session == number]
         assert sorted(state.open_sessions[number].claims) == owned, "a session knows its claims"
+        assert list(state.open_sessions[number].waiters) == list(restored.open_sessions[number].waiters)
+    assert state.claims.pools._waiter_counts == Counter(record.pool for record in claims if record.pool)
+    assert state.open_sessions.unresponsive == restored.open_sessions.unresponsive
+    unmoved = {key: list(filter(state.claims.record, stack)) for key, stack in state._absences.unmoved.items()}
+    assert {key: stack for key, stack in unmoved.items() if stack} == restored._absences.unmoved
     chains = [{task: list(chain) for task, chain in machine.claims.by_task.items()} for machine in (state, restored)]
     assert chains[0] == chains[1], "a bounded search gives the same result (P1)"
     assert state.namespaces.claim_counts == restored.namespaces.claim_counts
@@ -352,7 +357,25 @@ def _frozen_queues(state: StateMachine) -> Any:
         limits = (sorted(node.claim_limits.items()), node.limited_held)
         return queues, counts, writers, children, sorted(node.active), limits
 
-    return {name: (freeze(queues._root), queues.limits) for name, queues in state.claims.queues.items()}
+    def freeze_pools(index: Any) -> Any:
+        lines = [
+            {path: (line.first(), sorted(line.pools)) for path, line in table.items()}
+            for table in (index._names, index._ancestors)
+        ]
+        return lines, {
+            number: (list(pool.waiters), index.list_unlocked(number)) for number, pool in index._pools.items()
+        }
+
+    def freeze_all(queues: Any) -> Any:
+        pools = queues._pools and freeze_pools(queues._pools)
+        return freeze(queues._root), queues.limits, pools, queues.passed_over and freeze_all(queues.passed_over)
+
+    windows = {
+        (namespace, path): (list(window.waiting), window.waiting_units, list(window.hopeless or ()))
+        for namespace, index in state.marks.by_namespace.items()
+        for path, window in index.windows.items()
+    }
+    return {name: freeze_all(queues) for name, queues in state.claims.queues.items()}, windows
 
 
 def check_deadlines(state: StateMachine) -> None:
@@ -386,8 +409,9 @@ def check_deadlines(state: StateMachine) -> None:
             due["mark", record.token], end = record.ends_at_ms, record.ends_at_ms << 64 | record.token
             for scope in usage._ensure_scopes(record):
                 assert next(scope.ends.after(end - 1)) == end
+    due |= {("grace", item.session): item.grace_ends_ms for item in state.open_sessions.records() if item.grace_ends_ms}
     next_ms = state.next_deadline_ms()
-    if state.header.sweeps or state.header.grant_from:
+    if state.header.sweeps or state.header.grant_from or state._absences.unmoved:
         assert next_ms == max(state.clock_ms, 1), "unfinished work is due at once"
         return
     first_ms = min(due.values(), default=0)

@@ -1,0 +1,170 @@
+"""The claims of one namespace that wait for pools, by name.
+
+Each of them is in the queue of every name of its pool. Only the pool is indexed, so that adding or serving a waiter
+costs the same however many there are. `Queues` combines this with the holders and the other waiters.
+"""
+
+import heapq
+from collections.abc import Callable, Iterator
+
+from ..wire.codec import INT_MAX
+from ..wire.resources import Resource
+from .records import PoolRecord
+from .sorted_queue import SortedQueue
+
+Path = tuple[str, ...]
+
+
+class _Line:
+    """The pools that want a path, or something below it."""
+
+    __slots__ = ("heap", "pools")
+
+    def __init__(self) -> None:
+        self.pools: dict[int, _Pool] = {}
+        self.heap: list[tuple[int, int]] = []  # a lower bound on each pool's first waiter, and the pool's number
+
+    def first(self) -> int:
+        """Return the earliest waiter. The heap is corrected only here, so that a grant need not visit every name."""
+        while True:
+            bound, number = self.heap[0]
+            if (pool := self.pools.get(number)) is None:
+                heapq.heappop(self.heap)
+            elif bound == pool.first:
+                return bound
+            else:
+                pool.bound_max = pool.first
+                heapq.heapreplace(self.heap, (pool.first, number))
+
+    def reset_bound(self, number: int) -> None:
+        heapq.heappush(self.heap, (0, number))
+        if len(self.heap) > 2 * len(self.pools):
+            self.heap = [(0, number) for number in sorted(self.pools)]
+
+
+class _Name(_Line):
+    __slots__ = ("is_locked", "resource")
+
+    def __init__(self, resource: Resource, *, is_locked: bool) -> None:
+        super().__init__()
+        self.resource = resource
+        self.is_locked = is_locked  # whether a writer holds this exact name
+
+
+class _Ancestor(_Line):
+    __slots__ = ("names",)
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.names: dict[_Name, None] = {}
+
+
+class _Pool:
+    __slots__ = ("bound_max", "first", "lines", "names", "waiters")
+
+    def __init__(self) -> None:
+        self.names: list[_Name] = []
+        self.lines: dict[_Line, None] = {}  # those of its names and of their ancestors
+        self.waiters: SortedQueue[None] = SortedQueue()
+        self.first = INT_MAX
+        self.bound_max = INT_MAX  # every line has a bound for this pool that is no higher
+
+
+class PoolIndex:
+    def __init__(self) -> None:
+        self._pools: dict[int, _Pool] = {}
+        self._names: dict[Path, _Name] = {}
+        self._ancestors: dict[Path, _Ancestor] = {}
+
+    def is_empty(self) -> bool:
+        return not self._pools
+
+    # --- updates -----------------------------------------------------------------------------------------------------
+
+    def add(self, claim: int, record: PoolRecord, is_locked: Callable[[Path], bool]) -> None:
+        pool = self._pools.get(record.number) or self._add_pool(record, is_locked)
+        pool.waiters[claim] = None
+        pool.first = min(pool.first, claim)
+        if claim < pool.bound_max:
+            pool.bound_max = 0
+            for line in pool.lines:
+                line.reset_bound(record.number)
+
+    def remove(self, claim: int, number: int) -> None:
+        pool = self._pools[number]
+        del pool.waiters[claim]
+        pool.first = next(iter(pool.waiters), INT_MAX)
+        if not pool.waiters:
+            self._remove_pool(number)
+
+    def set_locked(self, path: Path, *, is_locked: bool) -> None:
+        if (name := self._names.get(path)) is not None:
+            name.is_locked = is_locked
+
+    def _add_pool(self, record: PoolRecord, is_locked: Callable[[Path], bool]) -> _Pool:
+        pool = self._pools[record.number] = _Pool()
+        for resource in record.resources:
+            path = resource.path
+            if (name := self._names.get(path)) is None:
+                name = self._names[path] = _Name(resource, is_locked=is_locked(path))
+            pool.names.append(name)
+            pool.lines[name] = None
+            for depth in range(len(path)):
+                if (ancestor := self._ancestors.get(path[:depth])) is None:
+                    ancestor = self._ancestors[path[:depth]] = _Ancestor()
+                ancestor.names[name] = pool.lines[ancestor] = None
+        for line in pool.lines:
+            line.pools[record.number] = pool
+        return pool
+
+    def _remove_pool(self, number: int) -> None:
+        pool = self._pools.pop(number)
+        for line in pool.lines:
+            del line.pools[number]
+        for name in pool.names:
+            if not name.pools:
+                del self._names[path := name.resource.path]
+                for depth in range(len(path)):
+                    del (names := self._ancestors[path[:depth]].names)[name]
+                    if not names:
+                        del self._ancestors[path[:depth]]
+
+    # --- queries -----------------------------------------------------------------------------------------------------
+
+    def waiters_of(self, number: int) -> Iterator[int]:
+        """Yield the waiters of a pool in order."""
+        return iter(self._pools[number].waiters if number in self._pools else ())
+
+    def list_unlocked(self, number: int) -> tuple[Resource, ...]:
+        return tuple([name.resource for name in self._pools[number].names if not name.is_locked])
+
+    def first_overlapping(self, path: Path) -> int:
+        """Return the earliest claim that waits for a name on, above or below a path, or `INT_MAX`."""
+        return min([line.first() for line in self._find_lines(path)], default=INT_MAX)
+
+    def heads(self, path: Path, *, descend: bool) -> Iterator[int]:
+        """Yield the first waiter of each unlocked name on or above a path and, with `descend`, below it."""
+        for line in self._find_lines(path):
+            if isinstance(line, _Name):
+                if not line.is_locked:
+                    yield line.first()
+            elif descend:
+                yield from [name.first() for name in line.names if not name.is_locked]
+
+    def queues_on(self, path: Path) -> Iterator[SortedQueue[None]]:
+        """Yield the waiters of each pool that has this exact name. The order of the pools differs between replicas."""
+        if (name := self._names.get(path)) is not None:
+            yield from (pool.waiters for pool in name.pools.values())
+
+    def queues_overlapping(self, path: Path, skipped_pool: int = 0) -> Iterator[SortedQueue[None]]:
+        """Like `queues_on`, for the names above and below too. A pool may be yielded more than once."""
+        for line in self._find_lines(path):
+            yield from (pool.waiters for number, pool in line.pools.items() if number != skipped_pool)
+
+    def _find_lines(self, path: Path) -> Iterator[_Name | _Ancestor]:
+        for depth in range(len(path) + 1):
+            if (name := self._names.get(prefix := path[:depth])) is not None:
+                yield name
+            if prefix not in self._ancestors:
+                return
+        yield self._ancestors[path]
