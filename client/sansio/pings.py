@@ -4,6 +4,7 @@ Invariants:
 - Every ping polls waiting claims. Every `FULL_PING_INTERVAL`-th ping also polls held leases, so the client learns that
   a lease was broken or taken over even if the notice was lost.
 - After a reconnect, a leader change or an ignored notice, all claims are polled immediately, in consecutive pings.
+- When a lease expires while claims wait, a ping follows at once, or the service would pass them over (P7).
 - A lease that is watched for contention is polled at once, and then by every ping, even if it outlived its session.
 - With `auto_ping` off, no ping is sent automatically unless a claim is waiting.
 """
@@ -70,6 +71,11 @@ class PingScheduler:
         """Poll a waiting claim soon, since its state may be stale."""
         self._stale[claim] = None
         self._expedite()
+
+    def show_life(self) -> None:
+        """Ping soon if any claim is waiting. A ping that is already in flight may have been executed too early."""
+        if self._acquires.waiting:
+            self.poll_soon(next(iter(self._acquires.waiting)))
 
     def watch_contention(self, lease: LeaseRecord) -> None:
         """Poll a lease for contention, which may predate this client's record of it or be reported by a lost notice."""

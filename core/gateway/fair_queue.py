@@ -28,6 +28,9 @@ class FairQueue(Generic[T]):
         self._sizes: dict[bytes, int] = {}  # by connection
         self._is_shortest_first = False
 
+    def __contains__(self, connection: object) -> bool:
+        return connection in self._packets
+
     @property
     def is_full(self) -> bool:
         """Whether further packets must stay in the socket."""

@@ -579,11 +579,17 @@ class Gateway:
                 self._handle_special_result(pending, result, effects)
             elif pending.session:
                 self._term.connections.bind(pending.session, connection)
+        expired: dict[ClientConnection, None] = {}
         for notice in applied.notices:
             if (recipient := self._term.connections.get(notice.session)) is not None:
                 self._announced.send(
                     recipient, Notice(notice.session, notice.clock_ms, notice.status, applied.cluster), effects
                 )
+                if notice.status.cause and notice.status.has_expired:
+                    expired[recipient] = None
+        for connection in expired:  # older clients do not respond to an expiry by themselves
+            if (self._announced.get(connection.identity) or 0) < versions.ABSENCES <= self.summary.version:
+                self._ask_to_poll(connection, effects)
 
     def _handle_special_result(self, pending: _PendingRequest, result: Result, effects: Effects) -> None:
         connection, connections = pending.connection, self._term.connections

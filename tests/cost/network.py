@@ -29,6 +29,10 @@ class Frame(NamedTuple):
     bytes: bytes
     more: bool
 
+    def get(self, option: int) -> int:
+        assert option == zmq.SRCFD
+        return -1  # the connection has no descriptor
+
 
 class Socket(Descriptor):
     """As in ZeroMQ, the descriptor signals arrivals, and any use of the socket resets it."""

@@ -99,6 +99,7 @@ class ClientIngress:
         self._guard = SimpleNamespace(
             iter_messages=partial(iter_messages, cast(Any, self.port)), sender=None, address="", is_drained=bool
         )
+        self._closures = SimpleNamespace(closing={})
         self._backlog: FairQueue[Any] = FairQueue()
         self.inbox = SimpleNamespace(mark_used=lambda _: None)
         self.core = node.running_roles[Role.GATEWAY].core

@@ -347,7 +347,7 @@ def test_long_checks_are_frequent_enough_while_a_suspect_connection_sends(
 
 
 def test_without_suspects_messages_are_read_normally(port: GuardedPort, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(IngressGuard, "_iter_inspected_messages", None)
+    monkeypatch.setattr(IngressGuard, "_inspect", None)
     with port.peer() as peer:
         peer.send(zmtp_frame(b"hello") * 3)
         count = 0

@@ -52,6 +52,10 @@ class SimFrame:
     bytes: bytes
     more: bool
 
+    def get(self, option: int) -> int:
+        assert option == zmq.SRCFD
+        return -1  # the connection has no descriptor
+
 
 class SimSocket:
     """The subset of `zmq.Socket` that lessor uses, on top of the simulated network."""
