@@ -126,8 +126,8 @@ class Checker:
     def idle_refused(self, busy: Busy) -> None:
         """A slow but idle cluster has refused a request."""
 
-    def idle_call_ended(self, op: "Op", commit_us: int, *, granted: bool) -> None:
-        """A call for a free name has ended in an idle cluster whose commits take `commit_us` on average."""
+    def idle_call_ended(self, op: "Op", took_us: int, commit_us: int, *, granted: bool) -> None:
+        """A call in an idle cluster has ended, `took_us` after it could be sent. `commit_us` is the average commit."""
 
     def finished(self) -> None:
         """The world has converged, and every client has closed."""

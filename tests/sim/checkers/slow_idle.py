@@ -23,8 +23,8 @@ class NothingRefused(Checker):
     def idle_refused(self, busy: Busy) -> None:
         raise self.fail(f"a leader with nearly empty slots answered {busy}")
 
-    def idle_call_ended(self, op: "Op", commit_us: int, *, granted: bool) -> None:
+    def idle_call_ended(self, op: "Op", took_us: int, commit_us: int, *, granted: bool) -> None:
         if not granted:
             raise self.fail(f"a call for a free name failed in an idle cluster: {op}")
-        if (took_us := op.end_us - op.start_us) > COMMITS_MAX * commit_us:
+        if took_us > COMMITS_MAX * commit_us:
             raise self.fail(f"a call took {took_us // MS} ms in an idle cluster with commits of {commit_us // MS} ms")
