@@ -139,13 +139,16 @@ class Application:
             self.holding[outcome.token] = (op, outcome)
         elif claim.detached and world.random() < 0.4:
             # another application has the ticket now, and this one forgets the lease
-            self.client.protocol.leases.pop(outcome.token, None)
-            self.client.protocol._leases._active.pop(outcome, None)
+            self.forget(outcome)
             world.tickets.append((op.name, op.token, op.ttl_ms))
             world.mark("a ticket handed over")
         else:
             self.holding[outcome.token] = (op, outcome)
             self._schedule_release(int(world.options.hold_ms * MS * 2 * world.random()), outcome.token)
+
+    def forget(self, lease: LeaseRecord) -> None:
+        self.client.protocol.leases.pop(lease.token, None)
+        self.client.protocol._leases._active.pop(lease, None)
 
     def _on_lease_changed(self, record: LeaseRecord) -> None:
         """Handle a lease that was lost or released, or that entered or left jeopardy."""

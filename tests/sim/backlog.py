@@ -3,13 +3,16 @@
 Other checkers ask here what may still be unfinished. `BoundedWork` checks that the state had the right to leave it.
 """
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import ClaimRecord, Sweep
 from lessor.core.wire import causes, versions
 from lessor.core.wire.events import Event
+
+if TYPE_CHECKING:
+    from .waiting.turns import Turns
 
 ENDINGS: Final = ("released", "expired", "broken", "cancelled", "timed_out")
 SESSION_ENDINGS: Final = ("session_closed", "session_expired")
@@ -54,7 +57,7 @@ def list_due(state: StateMachine, clock_ms: int) -> list[tuple[int, str, int]]:
         for claim in state.claims.by_number.values()
         if 0 < claim.ends_at_ms <= clock_ms
         and not (claim.token and is_pinned(state, claim))
-        and not any(covers(sweep, claim) for sweep in sweeps if not sweep.session)
+        and not any(covers(sweep, state.claims.pools.expand(claim)) for sweep in sweeps if not sweep.session)
     ]
     due += [
         (record.expires_at_ms, "session", record.session)
@@ -83,6 +86,7 @@ class Backlog:
         self.work = 0
         self.is_exhausted = False  # the last batch did enough to have used up the budget of a phase
         self._grant_from = 0
+        self._awaits_batch = False  # a new leader has discarded evidence, and only a batch can grant
         self._must_serve = False  # this slot is a batch that has ended nobody's wait
         self._postponed_before: dict[int, None] = {}
         self._postponed: dict[int, None] = {}
@@ -90,10 +94,11 @@ class Backlog:
         self._waiting: dict[int, None] = {}
         self._delays: dict[int, None] = {}
 
-    def record(self, state: StateMachine, events: list[Event], *, is_batch: bool) -> None:
+    def record(self, state: StateMachine, events: list[Event], turns: "Turns", *, is_batch: bool) -> None:
         """Follow a slot. Only a batch of the current term does any work."""
         self.sweeps_before, self.sweeps = self.sweeps, state.header.sweeps
         self._grant_from = state.header.grant_from
+        self._awaits_batch = not is_batch and (self._awaits_batch or turns.has_discarded)
         self._postponed_before, self._postponed = self._postponed, {}
         self._waiting |= {event.claim: None for event in events if event.kind == "queued"}
         served = [event for event in events if event.kind == "granted" and event.claim in self._waiting]
@@ -104,11 +109,12 @@ class Backlog:
             number: claim.token
             for sweep in self.sweeps
             for number, claim in claims.items()
-            if covers(sweep, claim) and not _survives(state, sweep, claim)
+            if covers(sweep, state.claims.pools.expand(claim)) and not _survives(state, sweep, claim)
         }
         if is_batch:
             self.work = (
                 len(served)
+                + turns.work
                 + sum(event.kind in (*ENDINGS, *SESSION_ENDINGS, "unmarked") for event in events)
                 + self._count_detached(state, events)
                 + self._count_deletions(events)
@@ -146,7 +152,7 @@ class Backlog:
             return True
         self._postponed[claim.claim] = None
         is_neglected = self._must_serve and claim.claim in self._postponed_before
-        return self.is_exhausted and 0 < self._grant_from <= claim.claim and not is_neglected
+        return (self.is_exhausted or self._awaits_batch) and 0 < self._grant_from <= claim.claim and not is_neglected
 
     def was_broken(self, claim: ClaimRecord) -> bool:
         """Return whether an operator ended a claim in an earlier slot, and the sweep was unfinished."""

@@ -41,6 +41,7 @@ class SimClient:
         self.alive = True
         self.generation = 0
         self.paused_until_us = 0
+        self.offline_until_us = 0  # no connection succeeds until then
         self.suspended = False  # and the engine has not noticed yet
         self.clock = Clock.draw(world.rng, world.now_us, world.drift_ppm)
         if world.clients_slewed:
@@ -57,15 +58,21 @@ class SimClient:
 
     def _new_protocol(self) -> Protocol:
         world = self.world
+        self._keys: dict[bytes, None] = {}  # of the sessions of this process
         protocol = Protocol(
             [world.nodes[node].endpoint for node in self._known_nodes()],
-            generate_key=lambda: world.rng.randbytes(16),
+            generate_key=self._generate_key,
             session_timeout_ms=world.options.session_timeout_ms,
             description=f"c{self.number}",
             random=world.random,
         )
         protocol.now_ms = self.now_ms
         return protocol
+
+    def _generate_key(self) -> bytes:
+        key = self.world.rng.randbytes(16)
+        self._keys[key] = None
+        return key
 
     def _known_nodes(self) -> list[int]:
         """Return the nodes whose endpoints the user configured: some of them, in any order."""
@@ -95,12 +102,14 @@ class SimClient:
             if self.world.clocks_sleep:
                 self.clock.suspend(for_us)
 
-    def die(self) -> None:
-        """Crash: all connections break, and the application forgets everything except its tokens."""
+    def die(self, *, silently: bool = False) -> None:
+        """Crash, and forget everything except the tokens. The kernel closes the connections, unless it has died too."""
         self.alive = False
         self.generation += 1
         for link in self.links.values():
             self.world.connections.pop(link.connection.identity, None)
+            if not silently:
+                self._close(link)
         self.links = {}
         self.frames, self.changes = [], []
         self.scheduled_us = self.alarm_us = None
@@ -225,7 +234,7 @@ class SimClient:
         if self.links.get(target) is not link or link.node is not None:
             return
         world = self.world
-        node = world.hosts.get(target)
+        node = world.hosts.get(target) if world.now_us >= self.offline_until_us else None
         # a second cluster may grant until it is contacted, so no guarantee holds for its clients
         if node is not None and node.up and not node.stray and world.network.reachable(self.number, node.number):
             link.node, link.boot = node, node.boot
@@ -234,6 +243,21 @@ class SimClient:
         else:
             self._report_connection(target, up=False)
             world.call_at(world.now_us + RECONNECT_MS * MS, self._connect, target, link)
+
+    def drop_connections(self, for_us: int) -> None:
+        """Close every connection at both ends, as the restart of a proxy does, and allow no new one for a while."""
+        self.offline_until_us = self.world.now_us + for_us
+        for link in list(self.links.values()):
+            self._close(link)
+            self.on_disconnect(link.connection)
+
+    def _close(self, link: Link) -> None:
+        """Tell the node, after the packets that are on time. Like any packet, the news can be lost or late."""
+        world, node = self.world, link.node
+        if node is not None:
+            world.disconnected_keys |= self._keys
+            packet = (self.number, node.number, node.lose_client, link.boot, link.connection.identity)
+            world.call_at(world.now_us + world.options.jitter_us, world.network.send, *packet)
 
     def on_disconnect(self, connection: ClientConnection) -> None:
         """Handle a connection that the node has closed or reset."""

@@ -20,6 +20,7 @@ from .options import Options
 from .repair import Repair
 from .single_fault import SingleFaultPhase
 from .slewing import run_with_slewed_clocks
+from .waiting import departure
 
 if TYPE_CHECKING:
     from .world import World
@@ -101,6 +102,7 @@ ENDINGS: Final = {
     "admission": Ending(
         0.5, _phase(admission.AdmissionPhase), HEALTHY, admission.KINDS, nodes_min=3, limits=admission.admission_limits
     ),
+    "departure": Ending(3, _phase(departure.DeparturePhase), HEALTHY, departure.KINDS),
 }
 """By the option that selects each."""
 

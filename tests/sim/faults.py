@@ -45,6 +45,7 @@ class Faults:
             self._stall_client: options.stall_client,
             self._suspend_client: options.suspend_client,
             self._kill_client: options.kill_client,
+            self._disconnect_client: options.disconnect_client,
         }
         self.kinds = [kind for kind, weight in weights.items() for _ in range(weight)]
 
@@ -284,12 +285,17 @@ class Faults:
         self.world.count_fault("a client suspended")
         client.pause(self._draw_pause_us(), suspend=True)
 
+    def _disconnect_client(self) -> None:
+        self.world.count_fault("a client's connections closed")
+        self.world.rng.choice(self.world.clients).drop_connections(self._draw_pause_us())
+
     def _kill_client(self) -> None:
         world = self.world
         client = world.rng.choice(world.clients)
         if client.alive:
-            world.count_fault("a client died")
-            client.die()
+            silently = world.random() < 0.4
+            world.count_fault("a client's host went silent" if silently else "a client died")
+            client.die(silently=silently)
             world.call_at(world.now_us + int(world.random() * 1000 * MS), self._revive, client.number)
 
     def _revive(self, number: int) -> None:

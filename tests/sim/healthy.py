@@ -1,14 +1,16 @@
 """The start of the phases that put load on a healthy world, in which a short lease must survive."""
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from lessor.client.sansio.records import LeaseRecord, LeaseTerms
-from lessor.core.wire.commands import Claim
+from lessor.core.wire.commands import Claim, ClaimAny
 from lessor.core.wire.resources import Resource
 
 from .application import NAMESPACE, Application
 from .clock import MS
+from .history import Op
 from .single_fault import TIMEOUT_MS, ProbeClient, is_settled
 
 if TYPE_CHECKING:
@@ -26,21 +28,29 @@ class Loader(Application):
     def acquire(
         self, data_bytes: int, ttl_ms: int = 0, *, name: str = "", wait_ms: int = 0, detached: bool = False
     ) -> None:
+        resources = (Resource((name or f"bulk{len(self.world.history.ops)}",)),)
+        self.request(Claim(NAMESPACE, resources, "", bytes(data_bytes), ttl_ms, wait_ms, detached))
+
+    def request(self, claim: Claim | ClaimAny) -> Op:
+        """Send a claim for one name, with a holder that identifies the call."""
         client = self.client
         client.protocol.now_ms = client.now_ms
-        op = self._begin("acquire", name or f"bulk{len(self.world.history.ops)}", ttl_ms=ttl_ms, wait_ms=wait_ms)
+        op = self._begin("acquire", claim.resources[0].path[0], ttl_ms=claim.ttl_ms, wait_ms=claim.wait_ms)
         op.holder = f"c{client.number}#{op.number}"
         self.world.history.acquires[op.holder] = op
-        claim = Claim(NAMESPACE, (Resource((op.name,)),), op.holder, bytes(data_bytes), ttl_ms, wait_ms, detached)
-        terms = LeaseTerms(auto_renew=not detached)
+        claim = replace(claim, holder=op.holder)
+        terms = LeaseTerms(auto_renew=not claim.detached)
         client.protocol.acquire(claim, on_done=lambda outcome: self._on_acquired(op, claim, outcome), terms=terms)
         client.wake()
+        return op
 
-    def _on_acquired(self, op: Any, claim: Claim, outcome: Any) -> None:
+    def _on_acquired(self, op: Any, claim: Claim | ClaimAny, outcome: Any) -> None:
         self._end(op, outcome)
         if isinstance(outcome, LeaseRecord):
             op.token, outcome.on_change = outcome.token, self._on_lease_changed
             self.holding[outcome.token] = (op, outcome)
+            if self.draining:
+                self._schedule_release(0, outcome.token)
 
 
 class HealthyPhase:

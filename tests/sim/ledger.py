@@ -5,13 +5,14 @@ from typing import TYPE_CHECKING
 
 from lessor.core.state.machine import Outcome
 from lessor.core.wire.commands import Cancel, Command, Release
-from lessor.core.wire.entries import Batch, Entry
+from lessor.core.wire.entries import Batch, Entry, Lead
 from lessor.core.wire.events import Event
 from lessor.core.wire.results import HELD, Cancelled, Released
 
 from .backlog import ENDINGS, Backlog
 from .checkers.base import Checker
 from .decoding import decode_cached
+from .waiting.turns import Turns
 
 if TYPE_CHECKING:
     from .world import World
@@ -44,6 +45,7 @@ class Ledger(Checker):
         self.commands: list[Command] = []  # of the current slot, if it has an effect
         self._reports: list[Release | Cancel] = []  # those of its commands that ended a lease as lost
         self.backlog = Backlog()
+        self.turns = Turns()
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         state, events = self.world.referee.state, outcome.events
@@ -56,7 +58,15 @@ class Ledger(Checker):
         ]
         for event in events:
             self._record(event)
-        self.backlog.record(state, events, is_batch=batch is not None)
+        turns = self.turns
+        if batch is None:
+            turns.follow_other(begins_term=isinstance(entry, Lead) and entry.ballot == state.header.term)
+        else:
+            turns.follow_batch(state.clock_ms, self.world.referee.executions, events)
+        self.backlog.record(state, events, turns, is_batch=batch is not None)
+        turns.settle(state, is_exhausted=self.backlog.is_exhausted)
+        for goal in turns.reached:
+            self.world.mark(goal)
 
     def is_report(self, event: Event) -> bool:
         """Return whether an event of the current slot is a loss that a client reported, and not the work of a timer."""

@@ -13,7 +13,7 @@ from lessor.core import limits
 from lessor.core.effects import Address, ClientConnection, DirectAddress, Role, Send
 from lessor.core.errors import Malformed
 from lessor.core.expiry_timer import ExpiryTimer
-from lessor.core.gateway import ClientMessage, Gateway
+from lessor.core.gateway import ClientMessage, ConnectionClosed, Gateway
 from lessor.core.paxos.learner import Learner
 from lessor.core.paxos.peer_policy import NodeSettings, PeerPolicy
 from lessor.core.paxos.proposer import Proposer, Stage
@@ -294,6 +294,11 @@ class Node:
                 raise self.world.violation_error("P11", f"a client sent a {type(message).__name__}")
             running.inbox.append(ClientMessage(connection, message))
         self._wake_now(running)
+
+    def lose_client(self, boot: int, identity: bytes) -> None:
+        """Notice that a client's connection has closed."""
+        if boot == self.boot:
+            self.arrive(Role.GATEWAY, [ConnectionClosed(identity)])
 
     def lose_peer(self, peer: int) -> None:
         """Notice that the connection to a peer broke."""

@@ -18,6 +18,7 @@ from .checkers.base import Checker
 from .decoding import decode_cached
 from .full_model.sometimes import FULL_MODEL_SOMETIMES
 from .marks.sometimes import MARK_SOMETIMES
+from .waiting.sometimes import WAITING_SOMETIMES
 
 if TYPE_CHECKING:
     from .client import SimClient
@@ -104,10 +105,11 @@ COMMON: Final = (
 SMALL_SWARM: Final = 100
 """Enough worlds to reach every common state, so that a small swarm can fail, too."""
 
-ALL_STATES: Final = (*SOMETIMES, *FULL_MODEL_SOMETIMES, *MARK_SOMETIMES)
+ALL_STATES: Final = (*SOMETIMES, *FULL_MODEL_SOMETIMES, *MARK_SOMETIMES, *WAITING_SOMETIMES)
 """All required states, including those of full-model worlds and of worlds with marks."""
 
 RARE: Final = (
+    "a cycle through a pool that is no deadlock",
     "a lease whose session an operator has ended",
     "a pinned lease that outlived its session",
     "an overdue lease that ended with its pin",

@@ -60,6 +60,8 @@ class SimFrame:
 class SimSocket:
     """The subset of `zmq.Socket` that lessor uses, on top of the simulated network."""
 
+    on_unroutable: Callable[[bytes], None]  # of the gateway's port
+
     def __init__(self, node: "ShellNode", kind: int) -> None:
         self.node = node
         self.kind = kind

@@ -478,6 +478,12 @@ class ShellNode(Node):
             self.world.contract.arrived(self, Role.GATEWAY, messages, local=False)
         self.ports[Role.GATEWAY].arrive([connection.identity, frame])
 
+    def lose_client(self, boot: int, identity: bytes) -> None:
+        """Close a client's connection. It has no descriptor here, so the node finds out as if a send had failed."""
+        if self.up and boot == self.boot:
+            self.ports[Role.GATEWAY].on_unroutable(identity)
+            self.schedule_turn(Role.GATEWAY, self.world.now_us)
+
     def arrive(self, role: Role, messages: Sequence[Any]) -> None:
         """Report broken peer connections. All other messages arrive as packets."""
         for message in messages:

@@ -129,6 +129,12 @@ class Checker:
     def idle_call_ended(self, op: "Op", took_us: int, commit_us: int, *, granted: bool) -> None:
         """A call in an idle cluster has ended, `took_us` after it could be sent. `commit_us` is the average commit."""
 
+    def behind_dead_waiter(self, for_us: int, held_ttl_ms: int) -> None:
+        """A call still waits `for_us` after the death of the process ahead, which may also have held the lock."""
+
+    def live_waiters_served(self, first: "Op", second: "Op") -> None:
+        """One of two calls for a lock has ended, after a disturbance that must not change their order."""
+
     def finished(self) -> None:
         """The world has converged, and every client has closed."""
 
@@ -168,6 +174,8 @@ class Hooks:
     idle_lease_held: list[Checker]
     idle_refused: list[Checker]
     idle_call_ended: list[Checker]
+    behind_dead_waiter: list[Checker]
+    live_waiters_served: list[Checker]
     finished: list[Checker]
 
     def __init__(self, checkers: Sequence[Checker]) -> None:

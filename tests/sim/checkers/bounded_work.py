@@ -56,7 +56,7 @@ class BoundedWork(Checker):
             number: claim.session
             for sweep in backlog.sweeps
             for number, claim in claims.items()
-            if covers(sweep, claim)
+            if covers(sweep, state.claims.pools.expand(claim))
         }
 
     def _check_progress(self, slot: int, state: StateMachine) -> None:

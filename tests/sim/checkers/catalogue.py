@@ -23,6 +23,7 @@ from ..marks.checkers import (
     OneOfAPool,
     WaitersBehindMarks,
 )
+from ..waiting.checkers import AbsentWaiters, DisturbedWaiters, PermitQueues, PoolGrants
 from .admission import PromptAdmission
 from .availability import Availability
 from .base import Checker
@@ -116,6 +117,10 @@ ALL: tuple[type[Checker], ...] = (
     FloodIsolation,
     NothingRefused,
     OperatorSafety,
+    AbsentWaiters,
+    DisturbedWaiters,
+    PoolGrants,
+    PermitQueues,
     *FULL_MODEL,
     *MARKS,
 )

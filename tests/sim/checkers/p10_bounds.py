@@ -61,7 +61,7 @@ class ResourceBounds(Checker):
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
         """Measure the replicated state."""
         state = self.world.referee.state
-        claims, sessions = state.claims.by_number, state.open_sessions._sessions
+        claims, sessions = state.claims.by_number, state.open_sessions.by_number
         for_permits = sum(claim.wants_permit for claim in state.claims.by_number.values())
         self._check_limit("claims for permits", for_permits, limits.CLAIMS_MAX)
         self._check_limit("claims for leases", len(claims) - for_permits, limits.CLAIMS_MAX)
@@ -126,6 +126,8 @@ class ResourceBounds(Checker):
             leftovers: dict[str, Any] = {
                 "queues": state.claims.queues,
                 "keys": state.open_sessions._by_key,
+                "pools": state.tables["pools"].records(),
+                "unresponsive sessions": state.open_sessions.unresponsive,
                 "tokens": state.claims.by_token,
                 "indexes of marks": state.marks.by_namespace or state.marks._by_claim,
             }

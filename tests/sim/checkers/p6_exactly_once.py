@@ -8,6 +8,7 @@ from lessor.core.state.machine import Outcome
 from lessor.core.wire.commands import (
     Cancel,
     Claim,
+    ClaimAny,
     CloseSession,
     Command,
     Release,
@@ -86,13 +87,13 @@ class ExactlyOnce(Checker):
 
     def _check_result(self, command: Command, result: Result) -> int:
         """Compare a result with the first one for this request. Return 1 if it may have created a claim."""
-        if isinstance(command.operation, IDEMPOTENT) or isinstance(result, Failed):
+        if not command.session or isinstance(command.operation, IDEMPOTENT) or isinstance(result, Failed):
             return 0
         key = (command.session, command.number)
         first = self.first_results.get(key)
         if first is None:
             self.first_results[key] = result
-            return int(isinstance(command.operation, Claim) and isinstance(result, ClaimStatus | Picked))
+            return int(isinstance(command.operation, Claim | ClaimAny) and isinstance(result, ClaimStatus | Picked))
         self.world.mark("a retry that found its stored response")
         if first != result:
             raise self.fail(f"{command} returned {first}, and later {result}")

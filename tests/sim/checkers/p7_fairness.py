@@ -1,4 +1,4 @@
-"""P7: conflicting claims are granted in order of arrival, as soon as possible, and nobody overtakes."""
+"""P7: conflicting claims are granted in order of arrival, as soon as possible, and overtake only absent waiters."""
 
 from typing import TYPE_CHECKING
 
@@ -23,15 +23,16 @@ class Fairness(Checker):
         super().__init__(world)
         self.queues: dict[str, list[int]] = {}
         self.granted: dict[int, None] = {}
-        self.postponed: dict[str, None] = {}  # free names whose first waiter a later batch has to serve
 
     def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
-        touched, self.postponed = self.postponed, {}
+        turns = self.world.ledger.turns
+        for event, ahead in turns.list_overtakings():
+            if event.namespace != MARKS:
+                raise self.fail(f"claim {event.claim} on {event.path} is granted before claim {ahead}")
         for event in outcome.events:
             if not event.claim or event.namespace == MARKS:  # see `WaitersBehindMarks`
                 continue
             name = "/".join(event.path)
-            touched[name] = None
             queue = self.queues.setdefault(name, [])
             if event.kind == "queued":
                 queue.append(event.claim)
@@ -40,23 +41,21 @@ class Fairness(Checker):
                     queue.append(event.claim)
                 elif len(queue) > 1:
                     self.world.mark("a turn that came in a longer queue")
-                if queue[0] != event.claim:
-                    raise self.fail(f"claim {event.claim} on {name!r} is granted before claim {queue[0]}")
+                if holders := [claim for claim in queue if claim in self.granted]:
+                    raise self.fail(f"claim {event.claim} on {name!r} is granted before claim {holders[0]} has ended")
                 self.granted[event.claim] = None
             elif event.kind in ENDINGS:
                 if event.claim not in queue:
                     raise self.fail(f"claim {event.claim} on {name!r} ended ({event.kind}) a second time")
                 queue.remove(event.claim)
-        if self._is_closed():
-            self.postponed = touched
-            return
-        for name in touched:
-            queue = self.queues[name]
-            if queue and queue[0] not in self.granted:
-                claim = self.world.referee.state.claims.record(queue[0])
+                if not queue:
+                    del self.queues[name]
+        for name, queue in self.queues.items() if turns.waiters and not self._is_closed() else ():
+            first = next((claim for claim in queue if not turns.is_passed_over(claim)), 0)
+            if first and not turns.is_withheld(first) and not any(claim in self.granted for claim in queue):
+                claim = self.world.referee.state.claims.record(first)
                 if claim is None or not self.world.ledger.backlog.may_wait(claim):
-                    raise self.fail(f"claim {queue[0]} is first in the queue of {name!r} but still waits")
-                self.postponed[name] = None
+                    raise self.fail(f"claim {first} is first in the queue of {name!r} but still waits")
 
     def _is_closed(self) -> bool:
         """Return whether a restore still blocks all names. Like any deadline, its end can wait for a later batch."""

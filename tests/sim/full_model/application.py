@@ -1,6 +1,6 @@
 """The workload of a full-model world: every operation of the lease model, on a few names."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any
@@ -16,6 +16,7 @@ from lessor.core.wire.commands import (
     AttachSession,
     Break,
     Claim,
+    ClaimAny,
     CreateNamespace,
     CreateSemaphore,
     DeleteSemaphore,
@@ -52,7 +53,7 @@ from ..clock import MS
 from ..history import Op, Verdict
 from .end_session import maybe_end_session
 from .intruder import draw_stale_attach, intrude
-from .shared_state import ACTIONS, NAMESPACES, PATHS, SEMAPHORES, SharedState, Ticket
+from .shared_state import ACTIONS, NAMESPACES, PATHS, POOLS, SEMAPHORES, SharedState, Ticket
 from .tasks import Task, start_task
 
 if TYPE_CHECKING:
@@ -69,7 +70,7 @@ class _Grant:
     """What the application knows about one of its leases."""
 
     op: Op
-    claim: Claim
+    claim: Claim | ClaimAny
     record: LeaseRecord
     chain: Task | None = field(default=None)
 
@@ -217,7 +218,11 @@ class FullModelApplication(Application):
         world.history.acquires[op.holder] = op
         if chain is not None:
             self.shared.tasks[op.holder] = chain.serial
-        claim = Claim(
+        kind: Any = Claim
+        if options.pool_share and rng.random() < options.pool_share:
+            resources = tuple(map(Resource, rng.choice(POOLS)))
+            kind = partial(ClaimAny, count=rng.choice((1, 1, 1, 2, len(resources))))
+        claim = kind(
             namespace,
             resources,
             op.holder,
@@ -238,7 +243,7 @@ class FullModelApplication(Application):
         if op.verdict is Verdict.PENDING:
             self.acquiring[op.number] = (op, acquire)
 
-    def _on_claim_result(self, op: Op, claim: Claim, chain: Task | None, outcome: Any) -> None:
+    def _on_claim_result(self, op: Op, claim: Claim | ClaimAny, chain: Task | None, outcome: Any) -> None:
         self.acquiring.pop(op.number, None)
         world = self.world
         if isinstance(outcome, DeadlockDetected):
@@ -248,6 +253,8 @@ class FullModelApplication(Application):
         if not isinstance(outcome, LeaseRecord):
             self._end(op, outcome, Verdict.NOT_DONE if isinstance(outcome, Denied | DeadlockDetected) else None)
             return
+        if isinstance(claim, ClaimAny):
+            claim = replace(claim, resources=outcome.resources)
         op.token = outcome.token
         self._end(op, outcome, Verdict.DONE)
         outcome.on_change = self._on_lease_changed

@@ -61,7 +61,7 @@ class Sweeper:
         app, world = self.app, self.world
 
         def others_ended() -> bool:  # with them, late copies of their requests
-            return world.referee.state.open_sessions._sessions.keys() <= {self.client.protocol._requests.session}
+            return world.referee.state.open_sessions.by_number.keys() <= {self.client.protocol._requests.session}
 
         world.wait_until("every other session ends", others_ended, timeout_ms)
         world.wait_until("the operator is done", lambda: not app.open_calls, timeout_ms)

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final
 
 from lessor.client.sansio.session import SessionTicket
+from lessor.core import limits
 from lessor.core.wire.resources import Resource
 
 NAMESPACES: Final = ("default", "default", "n")
@@ -21,6 +22,17 @@ PATHS: Final[tuple[tuple[str, ...], ...]] = (
 )
 SEMAPHORES: Final[tuple[tuple[str, ...], ...]] = (("s",), ("e",))
 """An explicitly created semaphore and an ephemeral one."""
+
+POOLS: Final[tuple[tuple[tuple[str, ...], ...], ...]] = (
+    (("x", "1"), ("x", "2")),
+    (("x", "1"), ("x", "2")),
+    (("x", "2"), ("y", "1")),
+    (("x", "1"), ("x", "2"), ("y",)),
+    (("x",), ("y",)),
+    (("s",), ("y", "1"), ("y", "2")),
+    (*(("x", f"{index:02}") for index in range(limits.POOL_NAMES_SHOWN)), ("y", "1")),
+)
+"""They overlap with each other and with `PATHS`. The last has a name that the events of its waiters leave out."""
 
 WEIGHTS: Final[dict[str, tuple[int, ...]]] = {
     "acquire": (8, 16),

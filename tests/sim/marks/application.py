@@ -7,7 +7,7 @@ from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseTerms
 from lessor.client.shared.periods import Period, find_period
 from lessor.client.states import LeaseState
 from lessor.core.wire import causes
-from lessor.core.wire.commands import FOREVER, Claim, ClearMarks, ListMarks
+from lessor.core.wire.commands import FOREVER, Claim, ClaimAny, ClearMarks, ListMarks
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus, Denied, Throttled
 
@@ -27,6 +27,7 @@ SKEWS_MS: Final = (0, 150, 400)
 POOL: Final = ("gpu1", "gpu2", EVENTS[0])
 LIMITED: Final = ("api", "api", EVENTS[0])
 MARKS_MS: Final = (100, 400, 400, 1500, 3000)
+SHORT_WAITS_MS: Final = (100, 300, 600)
 PENDING_MAX: Final = 4
 
 WEIGHTS: Final = {
@@ -35,6 +36,7 @@ WEIGHTS: Final = {
     "period": 3,
     "names": 2,
     "pool": 2,
+    "pool wait": 2,
     "lock": 1,
     "abandon": 1,
     "clear": 0.4,
@@ -98,13 +100,15 @@ class MarkApplication(Application):
             self._start(self._draw_claim(action), find_period(PERIOD_MS, self._wall_ms) if action == "period" else None)
         self._schedule_marking()
 
-    def _draw_claim(self, action: str) -> Claim:
+    def _draw_claim(self, action: str) -> Claim | ClaimAny:
         options, rng = self.world.options, self.world.rng
         wait_ms = 0 if rng.random() < options.try_share else rng.choice(options.waits_ms)
         wait_ms, mark_ms = FOREVER if wait_ms < 0 else wait_ms, rng.choice(MARKS_MS)
         claim = Claim(NAMESPACE, _to_resources([rng.choice(EVENTS)]), "", b"", 0, wait_ms, detached=False)
         if action == "permit":
             units = Resource((rng.choice(LIMITED),), Mode.COUNT, rng.choice((1, 1, 2)), rng.choice((2, 3, 3)))
+            if rng.random() < 0.25:  # it needs the whole window, which is rarely empty so soon
+                units, claim = replace(units, count=units.limit), replace(claim, wait_ms=rng.choice(SHORT_WAITS_MS))
             return replace(claim, resources=(units,), mark_ms=min(mark_ms, 800))  # so that a queue drains in time
         if action == "period":
             period = find_period(PERIOD_MS, self._wall_ms)
@@ -114,13 +118,16 @@ class MarkApplication(Application):
             names = rng.sample((*JOBS, EVENTS[0]), rng.randint(1, 2))
             return replace(claim, resources=_to_resources(names), wait_ms=0, mark_ms=mark_ms)
         claim = replace(claim, ttl_ms=rng.choice(options.ttls_ms), max_hold_ms=rng.choice((0, 0, 0, 200)))
+        if action == "pool wait":
+            resources = _to_resources(sorted(rng.sample((*POOL, EVENTS[1]), 2)))
+            return ClaimAny(NAMESPACE, resources, "", b"", claim.ttl_ms, wait_ms, False, claim.max_hold_ms)
         if action == "pool":
             return replace(claim, resources=_to_resources(rng.sample(POOL, len(POOL))), wait_ms=0, any_of=True)
         return replace(claim, mark_ms=mark_ms, once=True) if action == "once" else claim
 
-    def _start(self, claim: Claim, period: Period | None) -> None:
+    def _start(self, claim: Claim | ClaimAny, period: Period | None) -> None:
         client, world, rng = self.client, self.world, self.world.rng
-        kind = "mark" if claim.mark_ms and not claim.once else "acquire"
+        kind = "mark" if isinstance(claim, Claim) and claim.mark_ms and not claim.once else "acquire"
         promised_ms = 0 if claim.max_hold_ms else claim.ttl_ms
         op = self._begin(kind, claim.resources[0].path[-1], ttl_ms=promised_ms, wait_ms=claim.wait_ms)
         op.holder = f"c{client.number}#{op.number}"
@@ -136,12 +143,12 @@ class MarkApplication(Application):
         if op.verdict is Verdict.PENDING:
             self.marking[op] = acquire
 
-    def _on_result(self, op: Op, claim: Claim, period: Period | None, outcome: Any) -> None:
+    def _on_result(self, op: Op, claim: Claim | ClaimAny, period: Period | None, outcome: Any) -> None:
         self.marking.pop(op, None)
         if isinstance(outcome, LeaseRecord):
             op.name = outcome.path[0]
             self._on_acquired(op, claim, outcome)
-            if claim.once and self.world.random() < 0.8:
+            if isinstance(claim, Claim) and claim.once and self.world.random() < 0.8:
                 self._later(self.world.options.hold_ms * self.world.random(), self._succeed, op, outcome)
         else:
             if period and isinstance(outcome, ClaimStatus) and not period.is_over(self._wall_ms):

@@ -155,6 +155,11 @@ class WaitersBehindMarks(StepChecker):
     guarantee = "P7"
     rules = (mark_rules.check_waiters,)
 
+    def check(self, step: Step) -> Iterator[str]:
+        for event, ahead in self.world.ledger.turns.list_overtakings():
+            if event.namespace == NAMESPACE:
+                yield f"claim {event.claim} is granted before claim {ahead}"
+
 
 class MarkQuotas(StepChecker):
     guarantee = "P10"

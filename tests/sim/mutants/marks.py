@@ -18,6 +18,7 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.state.mark_index import Window
 from lessor.core.state.marking import Marking
 from lessor.core.state.marks import Marks, as_lease
+from lessor.core.state.pool_claims import PoolClaims
 from lessor.core.state.records import MarkRecord
 from lessor.core.wire import causes
 from lessor.core.wire.commands import Claim, Release
@@ -47,7 +48,14 @@ WORLDS: Final = 200
 Around = Callable[..., Any]
 
 
-def _wraps(owner: Any, name: str, description: str, checker: type[Checker], **changes: Any) -> Around:
+def _wraps(
+    owner: Any,
+    name: str,
+    description: str,
+    checker: type[Checker],
+    also: tuple[type[Checker], ...] = (),
+    **changes: Any,
+) -> Around:
     """Register a mutant that is called in place of a function, with that function and its arguments."""
 
     def register(around: Around) -> None:
@@ -56,7 +64,7 @@ def _wraps(owner: Any, name: str, description: str, checker: type[Checker], **ch
                 yield
 
         patch.__name__ = around.__name__
-        _mutant(description, checker, WORLDS, changes=BUSY | changes)(patch)
+        _mutant(description, checker, WORLDS, changes=BUSY | changes, also=also)(patch)
 
     return register
 
@@ -96,7 +104,7 @@ def _restart_shortens_marks(restore_claims: Around, self: StateMachine, *args: A
 
 @_mutant("a restore drops the marks", LastingMarks, WORLDS, changes=BUSY | {"replaced": RESTORED})
 def _restore_drops_marks() -> Iterator[None]:
-    without_marks = mock.Mock(from_records=lambda *rows: StateMachine.from_records(*rows[:-1]))
+    without_marks = mock.Mock(from_records=lambda *rows: StateMachine.from_records(*rows[:-2]))
     with mock.patch.object(restore, "StateMachine", without_marks):
         yield
 
@@ -236,9 +244,9 @@ def _retry_too_early(estimate: Around, *args: Any) -> int:
     return estimate(*args) - 1
 
 
-@_wraps(Claims, "claim_any", "a claim for one name of a pool takes all of them", OneOfAPool)
-def _whole_pool_taken(claim_any: Around, self: Claims, operation: Claim, session: Any, *, strict: bool) -> Any:
-    result = self.claim(operation, session, strict=strict)
+@_wraps(PoolClaims, "claim_first_free", "a claim for one name of a pool takes all of them", OneOfAPool)
+def _whole_pool_taken(claim_any: Around, self: PoolClaims, operation: Claim, session: Any, *, strict: bool) -> Any:
+    result = self._claims.claim(operation, session, strict=strict)
     return Picked(0, result) if hasattr(result, "phase") else claim_any(self, operation, session, strict=strict)
 
 

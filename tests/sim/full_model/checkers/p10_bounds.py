@@ -78,6 +78,7 @@ class FullModelBounds(Checker):
         expected: list[tuple[str, str, tuple[str, ...], int]] = []
         for claim in view.claims.values():
             kind = "observers" if is_observer(claim) else "held" if claim.token else "waiting"
+            kind += " but passed over" * claim.passed_over
             expected += [(claim.namespace, kind, resource.path, claim.claim) for resource in claim.resources]
         for tombstone in view.tombstones:
             if tombstone.closed_until_ms:
@@ -85,13 +86,7 @@ class FullModelBounds(Checker):
                     (tombstone.namespace, "held", resource.path, tombstone.claim) for resource in tombstone.resources
                 ]
         queues = self.world.referee.state.claims.queues
-        actual = [
-            (namespace, kind, path, claim)
-            for namespace, queue in queues.items()
-            for path, node in _walk(queue._root, ())
-            for kind in ("held", "waiting", "observers")
-            for claim in getattr(node, kind)
-        ]
+        actual = [(namespace, *place) for namespace, queue in queues.items() for place in _list_places(queue)]
         self._check_equal("places in queues", actual, expected)
         for namespace, queue in queues.items():
             if queue.is_empty():
@@ -108,6 +103,9 @@ class FullModelBounds(Checker):
         claims = state.claims
         self._check_equal("tokens", claims.by_token, [record.token for record in view.claims.values() if record.token])
         self._check_equal("tokens of claims", claims._tokens, [record.claim for record in view.held])
+        pools = {(claim.namespace, claim.resources): None for claim in view.waiting if claim.claim in view.counts}
+        stored = [(pool.namespace, pool.resources) for pool in state.tables["pools"].records()]
+        self._check_equal("pools", [*map(str, stored)], [*map(str, pools)])
         chains = [number for chain in claims.by_task.values() for number in chain]
         self._check_equal(
             "claims of chains",
@@ -118,6 +116,15 @@ class FullModelBounds(Checker):
             number = session.record.session
             own = [record.claim for record in view.claims.values() if record.session == number]
             self._check_equal(f"claims of session {number}", session.claims, own)
+
+
+def _list_places(queues: Any) -> Iterator[tuple[str, tuple[str, ...], int]]:
+    for path, node in _walk(queues._root, ()):
+        yield from ((kind, path, claim) for kind in ("held", "waiting", "observers") for claim in getattr(node, kind))
+    for path in queues._pools._names if queues._pools else ():
+        yield from (("waiting", path, claim) for queue in queues._pools.queues_on(path) for claim in queue)
+    if queues.passed_over:
+        yield from ((f"{kind} but passed over", path, claim) for kind, path, claim in _list_places(queues.passed_over))
 
 
 def _walk(node: Any, path: tuple[str, ...]) -> "Iterator[tuple[tuple[str, ...], Any]]":

@@ -3,7 +3,7 @@
 from typing import TYPE_CHECKING
 
 from lessor.core.state.machine import Outcome
-from lessor.core.wire.commands import AlterNamespace, Claim, CreateNamespace, DropNamespace
+from lessor.core.wire.commands import AlterNamespace, Claim, ClaimAny, CreateNamespace, DropNamespace
 from lessor.core.wire.entries import Entry, Lead
 from lessor.core.wire.results import ClaimStatus
 
@@ -36,7 +36,11 @@ class NamespaceSettings(Checker):
         changed = {request.name for request, _ in executed if isinstance(request, CHANGES)}
         for request, result in executed:
             # a namespace may be dropped and created again in one slot, with a claim in between
-            if isinstance(request, Claim) and isinstance(result, ClaimStatus) and request.namespace not in changed:
+            if (
+                isinstance(request, Claim | ClaimAny)
+                and isinstance(result, ClaimStatus)
+                and request.namespace not in changed
+            ):
                 self._check_claim(request, result.claim, after)
         for claim in after.claims.values():
             if claim.token and claim.max_hold_ms:
@@ -59,7 +63,7 @@ class NamespaceSettings(Checker):
                 if grace_ms:
                     self.world.mark("a session with grace")
 
-    def _check_claim(self, request: Claim, number: int, after: View) -> None:
+    def _check_claim(self, request: Claim | ClaimAny, number: int, after: View) -> None:
         claim = after.claims.get(number)
         config = after.configs.get(request.namespace)
         if claim is not None:

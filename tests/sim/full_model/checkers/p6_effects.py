@@ -25,6 +25,7 @@ from lessor.core.wire.commands import (
     PutRegister,
     RegisterHasVersion,
     Release,
+    ReportDisconnects,
     TokenHeld,
     Transact,
     Unpin,
@@ -173,7 +174,7 @@ class TargetedEffects(Checker):
         before, after = slot_views(self.world)
         for claim in after.claims.values():
             old = before.claims.get(claim.claim)
-            if old is not None and old.resources != claim.resources:
+            if old is not None and not old.pool and old.resources != claim.resources:
                 self._check_shrunk(old, claim)
         for event in outcome.events:
             old = before.claims.get(event.claim)
@@ -239,7 +240,7 @@ class SessionTakeover(Checker):
                 for index, alive in enumerate(result.expires_at_ms):
                     session, number, _, proof = operation.pings[4 * index : 4 * index + 4]
                     self._check_owner(session, number, proof, operation, served=alive > 1)
-            elif not isinstance(operation, SESSIONLESS):
+            elif not isinstance(operation, (*SESSIONLESS, ReportDisconnects)):
                 refused = isinstance(result, Failed) and result.code in (SESSION_EXPIRED, SESSION_STOLEN)
                 self._check_owner(command.session, command.number, command.proof, command, served=not refused)
 

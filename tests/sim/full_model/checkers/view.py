@@ -1,13 +1,13 @@
 """Copies of the lease state's records, and a naive reference implementation of the lease model's rules."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass, field, fields
+from dataclasses import dataclass, field, fields, replace
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.state.records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, TombstoneRecord
-from lessor.core.wire.commands import Command
+from lessor.core.wire.commands import ClaimAny, Command
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import Failed, Result
 from lessor.core.wire.traits import IDEMPOTENT
@@ -54,6 +54,8 @@ class View:
     pins: dict[PathKey, tuple[str, ...]] = field(default_factory=dict)
     registers: dict[PathKey, RegisterRecord] = field(default_factory=dict)
     configs: dict[str, Any] = field(default_factory=dict)
+    counts: dict[int, int] = field(default_factory=dict)
+    """How many names each waiter for a pool needs. Its copy lists the whole pool, as its request did."""
 
     @classmethod
     def capture(cls, state: StateMachine) -> "View":
@@ -198,6 +200,14 @@ def find_blockers(view: View, claim: ClaimRecord) -> list[Held]:
     return blockers
 
 
+def list_choices(view: View, claim: ClaimRecord) -> tuple[int, list[list[Held]]]:
+    """Return how many of its choices a waiter needs, and the blockers of each. Only a pool offers more than one."""
+    if claim.claim not in view.counts:
+        return 1, [find_blockers(view, claim)]
+    choices = [find_blockers(view, replace(claim, resources=(name,))) for name in claim.resources]
+    return view.counts[claim.claim], choices
+
+
 def _pairs(first: Any, second: Any) -> Iterator[tuple[Resource, Resource]]:
     return ((ours, theirs) for ours in first.resources for theirs in second.resources)
 
@@ -216,7 +226,11 @@ def slot_views(world: "World") -> tuple[View, View]:
     upto = world.referee.state.applied_upto
     if world.shared.cached_views is None or world.shared.cached_views[0] != upto:
         before = world.shared.cached_views[2] if world.shared.cached_views is not None else View()
-        world.shared.cached_views = (upto, before, View.capture(world.referee.state))
+        after = View.capture(world.referee.state)
+        for number, waiter in world.ledger.turns.waiters.items():
+            if isinstance(waiter.request, ClaimAny) and number in after.claims:
+                after.claims[number].resources, after.counts[number] = waiter.request.resources, waiter.request.count
+        world.shared.cached_views = (upto, before, after)
     _, before, after = world.shared.cached_views
     return before, after
 

@@ -1,0 +1,317 @@
+"""Whose turn it is, by the rules of docs/decisions/0020-waiting.md. The checkers of P7 and P16 ask here.
+
+The model follows the commands and events of the log. It reads a waiter's record only after a batch that has used up its
+budget, to learn which of the moves that were due have been left to the next batch.
+"""
+
+from collections import deque
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any, Final, NamedTuple
+
+from lessor.core import limits
+from lessor.core.state.machine import StateMachine
+from lessor.core.wire import causes, versions
+from lessor.core.wire.commands import FOREVER, PING_FIELD_COUNT, Claim, ClaimAny, Command, ReportDisconnects, Upgrade
+from lessor.core.wire.events import Event
+from lessor.core.wire.resources import Mode
+from lessor.core.wire.results import SESSION_EXPIRED, SESSION_STOLEN, Failed, KeepAliveResult, SessionOpened, Throttled
+from lessor.core.wire.traits import SESSIONLESS
+
+from ...support.mark_steps import Name, list_names
+from ..backlog import ENDINGS, SESSION_ENDINGS
+from ..full_model.checkers.view import paths_overlap
+
+GRACE_MS: Final = 500
+"""As documented. The production constant could change unnoticed."""
+
+DEADLINE_CAUSES: Final = (causes.EXPIRED, causes.HELD_TOO_LONG, causes.UNPINNED)
+
+
+class Execution(NamedTuple):
+    """A command, with the revisions just before and after it."""
+
+    command: Command
+    result: Any
+    start: int
+    end: int
+
+
+@contextmanager
+def record_executions(state: StateMachine) -> Iterator[list[Execution]]:
+    """Note where each command falls among the events, which an outcome does not say."""
+    executions, execute = [], state._execute
+
+    def observe(command: Command, responding: bool) -> Any:  # noqa: FBT001
+        start = state.revision
+        result = execute(command, responding)
+        executions.append(Execution(command, result, start, state.revision))
+        return result
+
+    state._execute = observe
+    try:
+        yield executions
+    finally:
+        vars(state).pop("_execute", None)
+
+
+@dataclass(slots=True)
+class Waiter:
+    claim: int
+    session: int
+    request: Claim | ClaimAny
+    timeout_ms: int  # on the lease clock, or 0
+    is_passed_over: bool = False
+    is_hopeless: bool = False  # it steps out as soon as it comes first
+    is_moving: bool = False  # to where those two say; only an exhausted budget can delay that
+
+
+class Turn(NamedTuple):
+    """The circumstances of a grant or a permit."""
+
+    event: Event
+    request: Claim | ClaimAny
+    is_unresponsive: bool
+    ahead: list[int]  # the earlier waiters for an overlapping name that have to be served first
+    returning: list[int]  # more of them, unless the budget was too small to put them back
+
+
+class Permit(NamedTuple):
+    name: Name
+    units: int
+    ends_at_ms: int
+
+
+def wants_permit(request: Claim | ClaimAny) -> bool:
+    return isinstance(request, Claim) and request.mark_ms > 0 and request.resources[0].mode == Mode.COUNT
+
+
+class Turns:
+    def __init__(self) -> None:
+        self.waiters: dict[int, Waiter] = {}
+        self.grace_ends_ms: dict[int, int] = {}  # by unresponsive session; 0 once it is absent
+        self._permits: dict[int, Permit] = {}
+        self._version = self._clock_ms = 0
+        self._begin_slot()
+
+    def _begin_slot(self) -> None:
+        self.served: list[Turn] = []
+        self.timed_out: list[Waiter] = []
+        self.refusals: list[tuple[Throttled, int]] = []  # those that had nobody ahead, with the exact time to wait
+        self.reached: list[str] = []  # coverage goals
+        self.has_discarded = False  # a new leader has discarded evidence
+        self.work = 0  # an upper bound on the steps that have no event
+        self._graces_due: dict[int, int] = {}
+        self._is_exhausted = False
+
+    # --- questions about the last slot -------------------------------------------------------------------------------
+
+    def is_passed_over(self, claim: int) -> bool:
+        return claim in self.waiters and self.waiters[claim].is_passed_over
+
+    def is_withheld(self, claim: int) -> bool:
+        """Return whether a waiter must not be served, even if nothing blocks it."""
+        waiter = self.waiters.get(claim)
+        return waiter is not None and (waiter.is_passed_over or waiter.session in self.grace_ends_ms)
+
+    def list_overtakings(self, *, permits: bool = False) -> Iterator[tuple[Event, int]]:
+        """Yield each grant or permit that came too early, with a claim that was ahead of it."""
+        for turn in self.served:
+            ahead = turn.ahead + ([] if self._is_exhausted else turn.returning)
+            if ahead and wants_permit(turn.request) == permits:
+                yield turn.event, ahead[0]
+
+    def list_ahead(self, request: Claim | ClaimAny, claim: int, names: Iterable[Name] = ()) -> list[Waiter]:
+        """Return every earlier waiter that competes for these names, by default all that the request lists."""
+        is_permit, names = wants_permit(request), names or list_names(request)
+        return [
+            waiter
+            for waiter in self.waiters.values()
+            if waiter.claim < claim
+            and (waiter.request.namespace, wants_permit(waiter.request)) == (request.namespace, is_permit)
+            and any(
+                path == other.path if is_permit else paths_overlap(path, other.path)
+                for _, path in names
+                for other in waiter.request.resources
+            )
+        ]
+
+    def find_fit_ms(self, request: Claim | ClaimAny) -> int:
+        """Return the first time at which a permit fits beside those that have been given."""
+        (name,), (resource,) = list_names(request), request.resources
+        room = resource.limit - resource.count
+        for permit in sorted(self._permits.values(), key=lambda permit: -permit.ends_at_ms):
+            if permit.name == name and (room := room - permit.units) < 0:
+                return permit.ends_at_ms
+        return 0
+
+    # --- following the log -------------------------------------------------------------------------------------------
+
+    def follow_other(self, *, begins_term: bool) -> None:
+        """Follow an entry that is not a batch of the current term."""
+        self._begin_slot()
+        if begins_term:
+            if any(self.grace_ends_ms.get(waiter.session) for waiter in self.waiters.values()):
+                self.has_discarded = True
+                self.reached.append("a change of leader during a grace")
+            self.grace_ends_ms = {session: 0 for session, ends_ms in self.grace_ends_ms.items() if not ends_ms}
+
+    def follow_batch(self, clock_ms: int, executions: list[Execution], events: list[Event]) -> None:
+        self._begin_slot()
+        self._clock_ms, pending = clock_ms, deque(events)
+        self._count_moves([waiter for waiter in self.waiters.values() if waiter.is_moving])
+        for waiter in self.waiters.values():
+            if waiter.is_moving:
+                waiter.is_passed_over = self.grace_ends_ms.get(waiter.session) == 0
+        for execution in executions:
+            while pending and pending[0].revision <= execution.start:
+                self._follow_event(pending.popleft())
+            self._follow_command(execution, pending)
+        self._end_graces()
+        for event in pending:
+            self._follow_event(event)
+        self.work += sum(waiter.is_hopeless for waiter in self.waiters.values())
+
+    def settle(self, state: StateMachine, *, is_exhausted: bool) -> None:
+        """Finish a slot. If its budget was exhausted, let the moves that it has not made remain due."""
+        self._version, self._is_exhausted = state.header.version, is_exhausted
+        for number, ends_ms in list(self._graces_due.items())[1:] if is_exhausted else ():  # the first always ends
+            if (session := state.open_sessions.get(number)) and session.record.grace_ends_ms:
+                self.grace_ends_ms[number] = ends_ms
+        for waiter in self.waiters.values():
+            was_moving, waiter.is_moving = waiter.is_moving, False
+            if was_moving and is_exhausted and (record := state.claims.record(waiter.claim)):
+                waiter.is_passed_over = record.passed_over
+                is_absent = self.grace_ends_ms.get(waiter.session) == 0
+                waiter.is_moving = record.passed_over != is_absent or record.hopeless > waiter.is_hopeless
+        self._permits = {  # a restore brings permits that the log does not show
+            mark.token: Permit((mark.namespace, mark.path), mark.units, mark.ends_at_ms)
+            for mark in state.marks.records()
+            if mark.units
+        }
+
+    def _follow_command(self, execution: Execution, pending: deque[Event]) -> None:
+        operation, result = execution.command.operation, execution.result
+        heard = deque(session for session in _list_senders(execution) if session in self.grace_ends_ms)
+        if heard:
+            self._on_heard(heard.popleft())
+        while pending and pending[0].revision <= execution.end:
+            event = pending.popleft()
+            while event.claim in self.waiters and self.waiters[event.claim].session in heard:
+                self._on_heard(heard.popleft())  # merged pings run one after another
+            self._follow_event(event, operation)
+        for session in heard:
+            self._on_heard(session)
+        if isinstance(operation, Upgrade):
+            self._version = max(self._version, operation.version)
+        elif isinstance(operation, ReportDisconnects):
+            for session in operation.sessions:
+                self._suspect(session, "a waiter whose connection has closed")
+        elif isinstance(result, Throttled):
+            ahead = self.list_ahead(operation, FOREVER)
+            if all((waiter.is_passed_over or waiter.is_hopeless) and not waiter.is_moving for waiter in ahead):
+                self.refusals.append((result, self.find_fit_ms(operation) - self._clock_ms))
+
+    def _follow_event(self, event: Event, operation: Any = None) -> None:
+        waiter = self.waiters.get(event.claim)
+        request = waiter.request if waiter else operation
+        if event.kind == "queued":
+            timeout_ms = 0 if request.wait_ms == FOREVER else event.clock_ms + request.wait_ms
+            self.waiters[event.claim] = Waiter(event.claim, event.session, request, timeout_ms)
+            self._review_hopes()
+        elif event.kind == "granted":
+            self._on_served(event, request, waiter)
+        elif event.kind == "marked" and wants_permit(request):
+            self._on_served(event, request, waiter)
+            name, ends_at_ms = (event.namespace, event.path), event.clock_ms + request.mark_ms
+            self._permits[event.token] = Permit(name, request.resources[0].count, ends_at_ms)
+            self._review_hopes()
+        elif event.kind == "unmarked":
+            if self._permits.pop(event.token, None) and event.cause != causes.ELAPSED:
+                self._review_hopes(may_revive=True)
+        elif event.kind in ENDINGS and waiter:
+            self._remove(waiter)
+            if event.kind == "timed_out":
+                self.timed_out.append(waiter)
+        elif event.kind == "expired":
+            if event.cause in DEADLINE_CAUSES and not getattr(operation, "loss", ""):
+                self._suspect(event.session, "a waiter whose lease has expired")
+        elif event.kind in SESSION_ENDINGS:
+            self.grace_ends_ms.pop(event.session, None)
+
+    def _on_served(self, event: Event, request: Claim | ClaimAny, waiter: Waiter | None) -> None:
+        names = [(event.namespace, path) for path in (event.path, *event.others)]
+        turn = Turn(event, request, waiter is not None and waiter.session in self.grace_ends_ms, [], [])
+        self.served.append(turn)
+        for other in self.list_ahead(request, event.claim, names):
+            if other.is_passed_over:
+                self.reached.append("a waiter overtaken while absent")
+            elif other.is_hopeless:
+                self.reached.append("a hopeless permit overtaken")
+            else:
+                (turn.returning if other.is_moving else turn.ahead).append(other.claim)
+        if waiter:
+            self._remove(waiter)
+            if isinstance(request, ClaimAny):
+                self.reached.append("a pool after a wait" if request.count == 1 else "several names after a wait")
+
+    def _remove(self, waiter: Waiter) -> None:
+        del self.waiters[waiter.claim]
+        self.work += waiter.is_hopeless + len(waiter.request.resources) // limits.MOVES_PER_WORK
+
+    def _review_hopes(self, *, may_revive: bool = False) -> None:
+        for waiter in self.waiters.values() if self._version >= versions.HOPELESS_PERMITS else ():
+            if waiter.timeout_ms and wants_permit(waiter.request):
+                self.work += may_revive and waiter.is_hopeless
+                if self.find_fit_ms(waiter.request) > waiter.timeout_ms:
+                    waiter.is_hopeless = True
+                elif may_revive and waiter.is_hopeless:
+                    waiter.is_hopeless, waiter.is_moving = False, True
+
+    # --- sessions ----------------------------------------------------------------------------------------------------
+
+    def _suspect(self, session: int, goal: str) -> None:
+        # Without waiters it makes no difference, since the next claim is a sign of life.
+        if self._version >= versions.ABSENCES and self._list_waiters(session):
+            self.grace_ends_ms.setdefault(session, self._clock_ms + GRACE_MS)
+            self.reached.append(goal)
+
+    def _end_graces(self) -> None:
+        for ends_ms, session in sorted((ends_ms, session) for session, ends_ms in self.grace_ends_ms.items()):
+            if 0 < ends_ms <= self._clock_ms:
+                self._graces_due[session], self.grace_ends_ms[session] = ends_ms, 0
+                self.work += 1
+                self._count_moves(waiters := self._list_waiters(session))
+                for waiter in waiters:
+                    waiter.is_passed_over = waiter.is_moving = True
+
+    def _on_heard(self, session: int) -> None:
+        self.grace_ends_ms.pop(session, None)
+        self._count_moves(waiters := self._list_waiters(session))
+        moved = 0
+        for waiter in waiters:
+            if waiter.is_passed_over or waiter.is_moving:
+                self.reached.append("a waiter back in its place")
+                waiter.is_moving |= moved >= limits.MOVES_PER_WORK  # the oldest return whatever the budget
+                waiter.is_passed_over = False
+                moved += getattr(waiter.request, "count", len(waiter.request.resources))
+
+    def _count_moves(self, waiters: list[Waiter]) -> None:
+        """Each name leaves one index, and is then looked at or put into another."""
+        self.work += 2 * (sum(len(waiter.request.resources) for waiter in waiters) // limits.MOVES_PER_WORK)
+
+    def _list_waiters(self, session: int) -> list[Waiter]:
+        return [waiter for waiter in self.waiters.values() if waiter.session == session]
+
+
+def _list_senders(execution: Execution) -> Iterable[int]:
+    """Return the sessions that a command has authenticated."""
+    command, result = execution.command, execution.result
+    if isinstance(result, KeepAliveResult):
+        pings = zip(command.operation.pings[::PING_FIELD_COUNT], result.expires_at_ms, strict=True)
+        return dict.fromkeys(session for session, expires_at_ms in pings if expires_at_ms > 1)
+    if isinstance(result, SessionOpened):
+        return [result.session]
+    is_refused = isinstance(result, Failed) and result.code in (SESSION_EXPIRED, SESSION_STOLEN)
+    return [] if is_refused or isinstance(command.operation, SESSIONLESS) else [command.session]
