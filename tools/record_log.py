@@ -181,6 +181,21 @@ def _crowded_marks() -> Log:
     return log
 
 
+def _long_absence() -> Log:
+    """A session has more waiters than an entry can move. It returns before all of them have been passed over."""
+    log = Log()
+    holder, absent = log.connect(), log.connect()
+    names = tuple(Resource(("a", f"{number:02}")) for number in range(64))
+    pool = c.ClaimAny("default", names, "holder", b"", 0, c.FOREVER, False)
+    log.run(holder, _claim("a"))
+    log.run(absent, *[replace(_claim(""), resources=names), pool] * 40)
+    log.run(holder, pool, c.Release(1))
+    log.batch([c.Command(0, 0, 0, 0, c.ReportDisconnects((absent.session,)))])
+    log.batch(after_ms=500)
+    log.run(absent, c.Release(2))
+    return log
+
+
 # --- random logs -----------------------------------------------------------------------------------------------------
 
 
@@ -265,6 +280,10 @@ def _draw_operation(rng: Random, log: Log, client: Client) -> Any:
             c.Release(pick(list(log.state.marks.by_token) or [token]), loss="held_too_long"),
             c.ClearMarks(namespace, path, flag, "a replay"),
         ]
+    if VERSION >= 10:
+        names = tuple(map(Resource, sorted(set(rng.sample(PATHS, 3)))))
+        terms = new_claim.holder, data, ttl_ms, new_claim.wait_ms, new_claim.detached
+        choices += [c.ClaimAny(namespace, names, *terms, chain=new_claim.chain, count=pick((1, 1, 2)))] * 8
     return pick(choices)
 
 
@@ -314,6 +333,8 @@ def _random(seed: int) -> Log:
         log.batch(retries + commands, rng.choice((0, 10, 100, 600)))
         if rng.random() < 0.15:
             _interrupt(rng, log, rng.choice(clients))
+        if VERSION >= 10 and rng.random() < 0.2:
+            log.batch([c.Command(0, 0, 0, 0, c.ReportDisconnects((rng.choice(clients).session,)))])
     return log
 
 
@@ -321,7 +342,7 @@ def record() -> list[list[Any]]:
     """Return each log's entries, digest and snapshot."""
     scripts: tuple[Callable[[], Log], ...] = (_mass_expiry, _backlog, _byte_quotas, _shared_renewals, _long_deadlock)
     if VERSION >= 10:
-        scripts += (_crowded_marks,)
+        scripts += (_crowded_marks, _long_absence)
     logs = [script() for script in scripts] + [_random(seed) for seed in range(RANDOM_LOGS)]
     return [[log.entries, *replay(log.entries)] for log in logs]
 

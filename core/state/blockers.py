@@ -63,6 +63,8 @@ class BlockerSearch:
 
     def _visit(self, claim: ClaimRecord, depth: int) -> Iterator[Blocker]:
         """Yield holders first, then waiters in queue order, so that the search reaches a holder quickly."""
+        if not claim.watermark and (claim.passed_over or claim.session in self._sessions.unresponsive):
+            yield Blocker(depth, claim.claim, "unresponsive")
         if claim.wants_permit:
             yield self._explain_rate_limit(claim, depth)
             return

@@ -101,7 +101,8 @@ def _downgrade_claims(item: Any) -> Any:
         case SearchPage():
             return replace(item, rows=tuple(map(_downgrade_claims, item.rows)))
         case Blockers():
-            return Blockers(_downgrade_claims(item.claim), tuple(map(_downgrade_claims, item.blockers)), item.complete)
+            known = [blocker for blocker in item.blockers if blocker.reason != "unresponsive"]
+            return Blockers(_downgrade_claims(item.claim), tuple(map(_downgrade_claims, known)), item.complete)
         case _:
             return item
 

@@ -379,7 +379,7 @@ TAMPERED = [
 @pytest.mark.parametrize("tamper", mostly_slow(TAMPERED))
 def test_inconsistent_records_are_refused(tamper: Callable[[Records], None]) -> None:  # P11
     state = populated_state()
-    records = [state.header, *(table.records() for table in state.tables.values() if table is not state.marks)]
+    records = [state.header, *[table.records() for table in state.tables.values()][:7]]  # those of version 1
     assert StateMachine.restore(pack(records)).snapshot() == state.snapshot()
     tamper(records)
     with pytest.raises(Malformed):

@@ -123,8 +123,8 @@ def test_only_the_head_of_a_long_queue_is_examined() -> None:
     assert list(queues.grant_candidates((Resource(("a",)),))) == [2], "claims below it came later"
     assert queues.count_ahead(1001, (Resource(("a",)),), 1000) == 999
     assert queues.count_ahead(1001, (Resource(("a",)),), 10) == 10
-    assert queues.blockers(1001, (Resource(("a",)),), 100) == ([], 101), "there are more than the limit"
-    assert queues.blockers(2, (Resource(("a",)),), 100) == ([1], 1), "later claims are not examined"
+    assert next(queues.conflicts(1001, Resource(("a",)))) == 1, "the caller can stop at its limit"
+    assert list(queues.conflicts(2, Resource(("a",)))) == [1], "later claims are not examined"
 
 
 class NonIterableDict(dict[str, Any]):
@@ -179,10 +179,9 @@ def test_examined_claims_that_do_not_block_count_towards_the_limit() -> None:  #
     queues.enqueue(51, (Resource(("a",)),))
     for number in range(52, 102):
         queues.enqueue(number, (Resource(("a", str(number)), R),))
-    assert queues.blockers(60, (Resource(("a", "60"), R),), 100) == ([51], 51), "readers do not block each other"
-    assert queues.blockers(60, (Resource(("a", "60"), R),), 50) == ([], 51)
+    assert sorted(queues.conflicts(60, Resource(("a", "60"), R))) == [0] * 50 + [51], "readers do not block each other"
     queues.hold(102, (Resource(("a", "b", "c"), R),), waited=False)
-    assert queues.blockers(51, (Resource(("a",), R),), 100) == ([], 50 + 2), "the paths below it count, too"
+    assert list(queues.conflicts(51, Resource(("a",), R))) == [0] * (50 + 2), "the paths below it count, too"
 
 
 def test_sibling_paths_do_not_block_each_other() -> None:

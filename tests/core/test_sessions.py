@@ -308,7 +308,7 @@ def test_a_leader_change_iterates_the_sessions_once_for_any_number_of_namespaces
     for number in range(namespaces):
         leases.execute(operator, CreateNamespace(f"n{number}", NamespaceConfig(session_grace_ms=1000 * (number + 1))))
         leases.execute(0, OpenSession(bytes([number]) * 16, 1000, "", f"n{number}"))
-    leases.state.open_sessions._sessions = found = CountingDict(leases.state.open_sessions._sessions)
+    leases.state.open_sessions.by_number = found = CountingDict(leases.state.open_sessions.by_number)
     leases.lead()
     assert found.passes == min(namespaces, 1)
     ends_ms = [record.expires_at_ms for record in leases.state.open_sessions.records()[1:]]

@@ -37,6 +37,7 @@ def service_with_events() -> Service:
     service.acquire("observer", Resource(("x",), Mode.OBSERVE))
     for _ in range(3):
         service.advance(1_000)
+        service.ping(service.admin)  # they share a session, which must answer the expiry
     service.execute(service.admin, Break(2, "stuck"))
     service.acquire("dora", "x")
     service.advance(1_000)

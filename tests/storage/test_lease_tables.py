@@ -90,6 +90,9 @@ def test_each_migration_waits_for_its_state_version(directory: DataDirectory) ->
         assert tables._database.pending_migration == "m012_marks"
         state.header.version = 9
         tables.save(state)
+        assert tables._database.pending_migration == "m013_waiting"
+        state.header.version = 10
+        tables.save(state)
         assert tables._database.pending_migration is None
     assert load(directory).snapshot() == state.snapshot()
 
@@ -166,7 +169,7 @@ def test_every_kind_of_record_is_saved_and_loaded_byte_for_byte(directory: DataD
             kinds.update(name for name, table in state.tables.items() if len(table))
             loaded = tables.load()
             assert loaded.snapshot() == state.snapshot(), f"seed {seed}"
-    assert {*kinds, "marks"} == set(RECORD_KINDS), "every record type was covered, here or in the next test"
+    assert {*kinds, "marks", "pools"} == set(RECORD_KINDS), "every record type was covered, here or in the next test"
 
 
 @on_each_store

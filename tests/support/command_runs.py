@@ -24,6 +24,7 @@ from lessor.core.wire.commands import (
     REQUEST_NUMBERS_PER_ATTACH,
     AttachSession,
     Claim,
+    ClaimAny,
     CloseSession,
     Command,
     CreateNamespace,
@@ -34,6 +35,7 @@ from lessor.core.wire.commands import (
     OpenSession,
     PutRegister,
     RenewMany,
+    ReportDisconnects,
     Transact,
     Upgrade,
     derive_proof,
@@ -47,7 +49,7 @@ from lessor.storage.directory import DataDirectory, Identity
 
 from .checked_node import CLIENT_VERSIONS, CheckedNode
 from .mark_operations import draw_mark_operation
-from .odd_operations import KEY_NAMES, OPERATIONS, PATHS, RESOURCE_KINDS, OddOperations
+from .odd_operations import KEY_NAMES, OPERATIONS, PATHS, POOLS, RESOURCE_KINDS, OddOperations
 
 SMALL_LIMITS = {
     "BLOCKERS_MAX": 2, "CLAIMS_MAX": 25, "CLAIMS_SCANNED_PER_WORK": 1, "CLAIMS_SEARCH_MAX": 3,
@@ -62,11 +64,21 @@ SMALL_LIMITS = {
     "SNAPSHOT_CHUNK_BYTES": 1_000, "SNAPSHOT_SLICE_RECORDS": 2, "STATE_BYTES_MAX": 20_000, "SWEEPS_MAX": 1,
     "STALE_ENTRIES_MIN": 0, "MARKS_MAX": 6, "CLEAR_MARKS_MAX": 2, "PERMITS_SCANNED_MAX": 1,
     "TIMELINE_CLAIMS_MAX": 2, "TIMELINE_INTERVALS_MAX": 4, "TIMELINE_MARKERS_MAX": 1, "TIMELINE_SIBLING_LANES_MAX": 1,
-    "TOMBSTONES_MAX": 2, "TOMBSTONE_RETENTION_MS": 2_000, "WAITERS_COUNTED_MAX": 2,
+    "TOMBSTONES_MAX": 2, "TOMBSTONE_RETENTION_MS": 2_000, "WAITERS_COUNTED_MAX": 2, "MOVES_PER_WORK": 1,
+    "ABSENCE_GRACE_MS": 1, "POOL_DEADLOCK_SEARCH_MAX": 6, "POOL_NAMES_SHOWN": 1,
 }  # fmt: skip
 """Values that a short run can reach. Each run uses some of them."""
 
-FREQUENCIES = {Claim: 10, Transact: 8, Allow: 2, RenewMany: 2, AttachSession: 0.5, CloseSession: 0.3, EndSession: 0.3}
+FREQUENCIES = {
+    Claim: 10,
+    ClaimAny: 4,
+    Transact: 8,
+    Allow: 2,
+    RenewMany: 2,
+    AttachSession: 0.5,
+    CloseSession: 0.3,
+    EndSession: 0.3,
+}
 """How many times more often than the others an operation is sent."""
 
 FURNITURE = (
@@ -167,6 +179,8 @@ class _Run:
             if rng.random() < self._commit_share:
                 node.now_ms += int(self._pace * rng.choice((0, 0, 1, 20, 100, 400)))
                 node.commit()
+            if self._version >= versions.ABSENCES and rng.random() < 0.06:
+                self._disconnect()
             if rng.random() < 0.015:
                 node.start_snapshot()
             if rng.random() < 0.025:
@@ -328,6 +342,14 @@ class _Run:
                 self._fill_queues()
                 node.start_snapshot()
 
+    def _disconnect(self) -> None:
+        sessions = tuple(client.session for client in self._rng.sample(self._clients, 2))
+        self.node.commit()
+        self.node.queue.append(encode(Command(INT_MAX, 0, 0, 0, ReportDisconnects(sessions))))
+        self.node.commit()
+        self.node.now_ms += self._rng.choice((0, limits.ABSENCE_GRACE_MS))
+        self.node.commit()
+
     def _fill_queues(self) -> Client:
         """Let two clients make many claims on a few paths, in a few modes. Return one of them."""
         rng, clients = self._rng, self._rng.sample(self._clients, 2)
@@ -339,6 +361,11 @@ class _Run:
             resource = Resource(rng.choice(self._busy_paths), *map(int, rng.choice(kinds)))
             ttl_ms, chain = rng.choice((0, 500, 60_000)), rng.choice((0, 1, 2))
             self._send(rng.choice(clients), Claim("default", (resource,), "h2", b"", ttl_ms, FOREVER, False, 0, chain))
+            if self._version >= versions.POOL_WAITS and rng.random() < 0.3:
+                terms = "h2", b"", ttl_ms, FOREVER, False, 0, chain
+                self._send(
+                    rng.choice(clients), ClaimAny("default", rng.choice(POOLS), *terms, count=rng.choice((1, 2)))
+                )
         self.node.commit()
         return clients[0]
 

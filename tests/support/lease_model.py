@@ -43,6 +43,8 @@ class ModelSession:
     acked_below: int = 0
     refused_below: int = 0
     responses: dict[int, Result] = field(default_factory=dict)
+    unresponsive_since_ms: int = 0
+    grace_ends_ms: int = 0
 
 
 @dataclass
@@ -66,6 +68,9 @@ class ModelClaim:
     reason: str = ""
     cause: str = ""
     last_holder: tuple[int, int] | None = None  # the session and attach number of a claim that has outlived its session
+    passed_over: bool = False
+    orphaned: bool = False
+    unresponsive_since_ms: int = 0
 
     @property
     def namespace(self) -> str:
@@ -145,8 +150,14 @@ class ClaimsModel:
             claim for claim in self.claims if not claim.token and not claim.is_observer and claim.namespace == namespace
         ]
 
+    def queued(self, namespace: str) -> list[ModelClaim]:
+        return [claim for claim in self.waiters(namespace) if not claim.passed_over]
+
     def blockers(self, claim: ModelClaim) -> list[ModelClaim]:
-        """Return the claims that block this one."""
+        return [other for other in self.conflicts(claim) if not other.passed_over]
+
+    def conflicts(self, claim: ModelClaim) -> list[ModelClaim]:
+        """Return the claims that block this one, or would if none were passed over."""
         return [
             other
             for other in (*self.holders(claim.namespace), *self.waiters(claim.namespace))
@@ -219,7 +230,7 @@ class ClaimsModel:
             )
         ahead = 0
         if not claim.is_observer:
-            for other in self.waiters(claim.namespace):
+            for other in self.queued(claim.namespace):
                 pairs = [(a, b) for a in claim.resources for b in other.resources]
                 ahead += other.number < claim.number and any(overlap(a.path, b.path) for a, b in pairs)
         return ClaimStatus(claim.number, WAITING, 0, 0, ahead, claim.ttl_ms)
@@ -233,7 +244,7 @@ class ClaimsModel:
 
         if not claim.token or self.version < 5:
             return 0
-        wanted = [resource for waiter in self.waiters(claim.namespace) for resource in waiter.resources]
+        wanted = [resource for waiter in self.queued(claim.namespace) for resource in waiter.resources]
         return sum(any(conflicts(held, resource) for resource in wanted) for held in claim.resources)
 
     def with_contention(self, status: ClaimStatus, claim: ModelClaim | None) -> ClaimStatus:
@@ -272,16 +283,19 @@ class ClaimsModel:
         self.last_claim += 1
         contended_before = [(holder, self.count_contended(holder)) for holder in self.claims]
         self.claims.append(claim)
-        for holder, count in contended_before:
-            if blockers and self.count_contended(holder) > count:
-                self.push(holder, self.with_contention(self.status(holder), holder))
         if not blockers:
             self.grant(claim)
         else:
+            self.notify_contended(contended_before)
             claim.ends_at_ms = 0 if request.wait_ms == FOREVER else self.clock_ms + request.wait_ms
             if not claim.is_observer:
                 self.emit("queued", claim)
         return replace(self.status(claim), units=resources[0].count if all_free else 0)
+
+    def notify_contended(self, before: list[tuple[ModelClaim, int]]) -> None:
+        for holder, count in before:
+            if self.count_contended(holder) > count:
+                self.push(holder, self.with_contention(self.status(holder), holder))
 
     def has_room(self, request: Claim, limit: int, used: int) -> bool:
         return used < limit
@@ -337,7 +351,7 @@ class ClaimsModel:
             return False
         pending = [claim]
         while pending:
-            for blocker in self.blockers(pending.pop()):
+            for blocker in self.conflicts(pending.pop()):
                 task = self.task_id(blocker) if blocker in self.claims else None
                 if task == own:
                     return True
@@ -402,6 +416,7 @@ class ClaimsModel:
         max_ms = self.config(claim.namespace).ttl_max_ms
         if max_ms and ttl_ms > max_ms:
             return failed("ttl_too_long")
+        claim.unresponsive_since_ms = 0
         ends_at_ms = min(self.clock_ms + (ttl_ms or claim.ttl_ms), claim.hold_until_ms or FOREVER)
         if ends_at_ms > claim.ends_at_ms:
             claim.ends_at_ms = ends_at_ms
@@ -413,6 +428,7 @@ class ClaimsModel:
         claim = self.find_grant(token)
         if claim is None:
             return NotHeld()
+        claim.unresponsive_since_ms = 0
         if claim.session != session.number:
             text = f"it was taken over by session {session.number}"
             old = ClaimStatus(claim.number, GONE, token, 0, 0, reason=text)
@@ -476,6 +492,8 @@ class ClaimsModel:
 
     def end(self, claim: ModelClaim, kind: str, cause: str = "", *, notify: bool = False, reason: str = "") -> None:
         cause = cause or kind
+        if kind == "expired" and cause != "session_expired":
+            self.suspect(self.find_session(claim.session))
         self.claims.remove(claim)
         gone = self.gone(claim.number, claim.token, cause, reason)
         if notify:
@@ -506,7 +524,8 @@ class ClaimsModel:
 
     def release_names(self, claim: ModelClaim) -> None:
         """Release a claim's names and grant them to waiters."""
-        self.grant_ready(claim.namespace)
+        if not claim.passed_over:
+            self.grant_around(claim)
         if not claim.token:
             return
         for observer in [
@@ -517,9 +536,56 @@ class ClaimsModel:
 
     def grant_ready(self, namespace: str) -> None:
         """Grant every claim that nothing blocks."""
-        while free := [claim for claim in self.waiters(namespace) if not self.blockers(claim)]:
-            self.grant(free[0])
-            self.push(free[0], self.with_contention(self.status(free[0]), free[0]))
+        while free := list(filter(self.is_grantable, self.waiters(namespace))):
+            self.serve(free[0])
+
+    def is_grantable(self, claim: ModelClaim) -> bool:
+        return not (claim.token or self.blockers(claim) or self.find_session(claim.session).unresponsive_since_ms)
+
+    def serve(self, claim: ModelClaim) -> None:
+        self.grant(claim)
+        self.push(claim, self.with_contention(self.status(claim), claim))
+
+    # --- absences ----------------------------------------------------------------------------------------------------
+
+    def waiters_of(self, session: ModelSession) -> list[ModelClaim]:
+        return [c for c in self.claims if c.session == session.number and not c.token and not c.is_observer]
+
+    def last_heard(self, session: ModelSession) -> int:
+        return session.unresponsive_since_ms or max(1, min(session.expires_at_ms - session.timeout_ms, self.clock_ms))
+
+    def suspect(self, session: ModelSession | None) -> None:
+        if session and not session.unresponsive_since_ms and self.version >= versions.ABSENCES:
+            session.unresponsive_since_ms = self.last_heard(session)
+            session.grace_ends_ms = self.clock_ms + 500 if self.waiters_of(session) else 0
+
+    def pass_over_absent(self) -> None:
+        for session in sorted(self.sessions, key=lambda session: session.grace_ends_ms):
+            if 0 < session.grace_ends_ms <= self.clock_ms:
+                session.grace_ends_ms = 0
+                for claim in reversed(self.waiters_of(session)):
+                    claim.passed_over = True
+                    self.grant_ready(claim.namespace)
+
+    def welcome_back(self, session: ModelSession) -> None:
+        session.unresponsive_since_ms = session.grace_ends_ms = 0
+        for claim in self.waiters_of(session):
+            before = [(holder, self.count_contended(holder)) for holder in self.claims]
+            claim.passed_over = False
+            self.notify_contended(before)
+        for claim in filter(self.is_grantable, self.waiters_of(session)):
+            self.grant_around(claim)
+
+    def grant_around(self, claim: ModelClaim) -> None:
+        """Grant what overlaps a claim, then what overlaps those, and so on."""
+        paths = [resource.path for resource in claim.resources]
+        while free := [
+            other
+            for other in filter(self.is_grantable, self.waiters(claim.namespace))
+            if any(overlap(resource.path, path) for resource in other.resources for path in paths)
+        ]:
+            self.serve(free[0])
+            paths += [resource.path for resource in free[0].resources]
 
     # --- time --------------------------------------------------------------------------------------------------------
 
@@ -567,6 +633,8 @@ class ClaimsModel:
             if claim.detached or (expired and (claim.ttl_ms or self.is_pinned(claim))):
                 if not claim.ttl_ms:
                     claim.ends_at_ms = min(claim.ends_at_ms or self.clock_ms, self.clock_ms)
+                if self.version >= versions.ABSENCES and (claim.orphaned or not claim.detached):
+                    claim.orphaned, claim.unresponsive_since_ms = True, self.last_heard(session)
                 claim.detached, claim.session = True, 0
                 if self.version >= versions.HOLDER_IDENTITY:
                     claim.last_holder = session.number, session.attach

@@ -100,14 +100,21 @@ class LeaseModel(ClaimsModel):
         self.outcome = ModelOutcome()
         if isinstance(entry, Lead) and entry.ballot > self.term:
             self.term, self.base_ms = entry.ballot, self.clock_ms
+            for session in self.sessions:
+                if session.grace_ends_ms:
+                    session.unresponsive_since_ms = session.grace_ends_ms = 0
             self.extend_grace()
         elif isinstance(entry, Batch) and entry.term == self.term:
             self.clock_ms, self.wall_ms = self.base_ms + entry.elapsed_ms, entry.wall_ms
             self.handle_deadlines()
+            for claim in self.claims:  # after a change of leader, some may be ready
+                if not claim.is_observer and self.is_grantable(claim):
+                    self.serve(claim)
             self.sweep()
             for data, (_, self.actual) in zip(entry.commands, outcome.responses, strict=True):
                 command = decode_command(data)
                 self.outcome.responses.append((command.tag, self.respond(command)))
+            self.pass_over_absent()
         return self.outcome
 
     def extend_grace(self) -> None:
@@ -168,6 +175,8 @@ class LeaseModel(ClaimsModel):
         session.responses = {
             number: cached for number, cached in session.responses.items() if number >= session.acked_below
         }
+        if session.unresponsive_since_ms:
+            self.welcome_back(session)
         return session.expires_at_ms
 
     def keep_alive_many(self, pings: tuple[int, ...]) -> Result:
@@ -556,6 +565,7 @@ class LeaseModel(ClaimsModel):
         return any(overlap(resource.path, path) for resource in claim.resources)
 
     def info(self, claim: ModelClaim) -> ClaimInfo:
+        is_left_alone = claim.token and claim.detached and not claim.orphaned
         return ClaimInfo(
             claim=claim.number,
             namespace=claim.namespace,
@@ -571,6 +581,11 @@ class LeaseModel(ClaimsModel):
             data=claim.request.data,
             resources=claim.resources,
             hold_until_ms=claim.hold_until_ms,
+            orphaned=claim.orphaned and not claim.session,
+            unresponsive_since_ms=0
+            if is_left_alone
+            else (self.find_session(claim.session) or claim).unresponsive_since_ms,
+            passed_over=claim.passed_over,
         )
 
 

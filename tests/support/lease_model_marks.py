@@ -52,7 +52,8 @@ class MarksModel(LeaseModel):
         if refusal := self.check_claim(request, strict=strict):
             return failed(refusal)
         claim = ModelClaim(self.last_claim + 1, request, request.resources, session.number, 0, False, 0, self.clock_ms)
-        if not resource.count and (marks or self.claims_on(namespace, resource.path)):
+        is_taken = any(not other.passed_over for other in self.claims_on(namespace, resource.path))
+        if not resource.count and (marks or is_taken):
             return self.denied(claim, self.blockers(claim))
         self.last_claim += 1
         mark = self.set_mark(claim.number, request, session.number)

@@ -15,7 +15,7 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import ClaimRecord, Sweep
 from lessor.core.wire import causes, versions
 from lessor.core.wire.access import Right
-from lessor.core.wire.commands import Break, Cancel, Claim, ClearMarks, DropNamespace, Release, Withdraw
+from lessor.core.wire.commands import Break, Cancel, Claim, ClaimAny, ClearMarks, DropNamespace, Release, Withdraw
 from lessor.core.wire.events import Event
 from lessor.core.wire.resources import MARKER_SUFFIX, Mode
 from lessor.core.wire.results import HELD, TOO_MANY, Cancelled, ClaimStatus, Denied, Failed, Picked, Purged, Throttled
@@ -50,7 +50,7 @@ def check_elapsed(step: Step) -> Iterator[str]:
     before, after, operation = step.before, step.after, step.operation
     if before.version < versions.PROMPT_MARK_ENDS or not before.marks:
         return
-    if isinstance(operation, Claim):
+    if isinstance(operation, Claim | ClaimAny):
         for mark in before.marks.values():
             if not mark.units and mark.name in list_names(operation) and before.is_due(mark):
                 yield f"{mark} has run out, but a claim still met it"
@@ -137,7 +137,14 @@ def _count_work(step: Step) -> int:
     before, after = step.before, step.after
     detached = [n for n, claim in after.claims.items() if claim.session != before.claims[n].session]
     unblocked = [block for block in before.blocks if not any(block is other for other in after.blocks)]
-    return len(step.events) + len(detached) + len(unblocked)
+    work = len(step.events) + len(detached) + len(unblocked)
+    for number, claim in before.claims.items():
+        now = after.claims.get(number)
+        if claim.pool and not (now and now.pool):
+            work += len(claim.resources) // limits.MOVES_PER_WORK
+        elif _wants_permit(claim) and (now is None or now.hopeless != claim.hopeless):
+            work += bool(claim.ends_at_ms) + 2 * (len(before.marks | after.marks) // limits.PERMITS_SCANNED_MAX)
+    return work
 
 
 def check_once(step: Step) -> Iterator[str]:
@@ -180,12 +187,17 @@ def check_windows(step: Step) -> Iterator[str]:
         if event.kind == "marked" and _wants_permit(request := step.find_request(event)):
             if not _fits(marks, request, elapsed_ms) or after.is_paused:
                 yield f"claim {event.claim} got a permit for {request.resources}, which does not fit"
-            if any(number < event.claim for number in _list_queue(waiting, request)):
+            ahead = [waiting[number] for number in _list_queue(waiting, request) if number < event.claim]
+            ahead = [after.claims.get(claim.claim, claim) for claim in ahead]  # it may have left, or been amended
+            if any(not claim.passed_over and not _is_hopeless(before, marks, claim, elapsed_ms) for claim in ahead):
                 yield f"claim {event.claim} got a permit out of turn"
     if after.is_paused:
         return
     for claim in filter(_wants_permit, _list_settled_waiters(after)):
-        if _list_queue(after.claims, claim)[0] == claim.claim and _fits(after.marks, claim):
+        is_first = _list_queue(after.claims, claim)[:1] == [claim.claim] and claim.session not in after.unresponsive
+        if claim.hopeless and claim.ends_at_ms > after.clock_ms and not _is_hopeless(after, after.marks, claim):
+            yield f"claim {claim.claim} is out of its queue although it can fit in time"
+        if is_first and _fits(after.marks, claim):
             yield f"claim {claim.claim} waits for a permit that fits"
     if isinstance(step.result, Throttled) and not _list_queue(before.claims, operation):
         retry_ms = before.clock_ms + step.result.retry_after_ms
@@ -207,8 +219,14 @@ def _fits(marks: dict[int, Mark], claim: Any, at_ms: int = 0) -> bool:
     return count_units(left, *list_names(claim)) + resource.count <= resource.limit
 
 
+def _is_hopeless(moment: Moment, marks: dict[int, Mark], claim: ClaimRecord, elapsed_ms: int = 0) -> bool:
+    has_deadline = moment.version >= versions.HOPELESS_PERMITS and claim.ends_at_ms > 0
+    return has_deadline and not _fits(marks, claim, max(claim.ends_at_ms, elapsed_ms))
+
+
 def _list_queue(claims: dict[int, ClaimRecord], like: Any) -> list[int]:
-    return [n for n, claim in claims.items() if _wants_permit(claim) and list_names(claim) == list_names(like)]
+    queued = [claim for claim in claims.values() if _wants_permit(claim) and not (claim.passed_over or claim.hopeless)]
+    return [claim.claim for claim in queued if list_names(claim) == list_names(like)]
 
 
 def _list_settled_waiters(moment: Moment) -> list[ClaimRecord]:
@@ -221,20 +239,39 @@ def _list_settled_waiters(moment: Moment) -> list[ClaimRecord]:
 
 
 def check_waiters(step: Step) -> Iterator[str]:
-    """P7: marks neither change the order of the waiters for leases, nor leave one behind."""
-    after = step.after
+    """P7: waiters are served in order and none is left behind, except those of unresponsive sessions."""
+    before, after = step.before, step.after
     for claim in _list_settled_waiters(after):
-        if not _wants_permit(claim) and all(_is_free(after, name, claim.claim) for name in list_names(claim)):
+        is_excused = claim.passed_over or (claim.session in after.unresponsive and not claim.watermark)
+        free = [name for name in list_names(claim) if _is_free(after, name, claim.claim)]
+        if not (_wants_permit(claim) or is_excused) and len(free) >= after.counts[claim.claim]:
             yield f"claim {claim.claim} waits although its names are free"
     for event in step.events:
-        for claim in _list_lease_claims(after) if event.kind == "granted" else ():
-            if not claim.token and claim.claim < event.claim and _overlaps(claim, (event.namespace, event.path)):
+        waiter = before.claims.get(event.claim)
+        is_served = waiter is not None and not waiter.token and event.kind in ("granted", "marked")
+        if is_served and waiter.session in before.unresponsive & after.unresponsive:
+            yield f"claim {event.claim} is served although its session is unresponsive"
+        if event.kind != "granted":
+            continue
+        names = {(event.namespace, path) for path in (event.path, *event.others)}
+        if is_served and (len(names) != before.counts[event.claim] or names.difference(list_names(waiter))):
+            yield f"claim {event.claim} got {names}, which it did not ask for"
+        for claim in _list_lease_claims(after):
+            was_ahead = not claim.token and claim.claim < event.claim and not before.claims[claim.claim].passed_over
+            if was_ahead and any(_overlaps(claim, name) for name in names):
                 yield f"claim {event.claim} is granted before claim {claim.claim}"
 
 
 def check_pools(step: Step) -> Iterator[str]:
-    """An `any_of` claim gets the first of its names that is free and no other, or is denied if there is none."""
+    """A new claim for a pool is granted exactly if enough names are free. An `any_of` claim gets the first of them."""
     operation, result = step.operation, step.result
+    if isinstance(operation, ClaimAny) and not isinstance(result, Failed):
+        free = {path for namespace, path in list_names(operation) if _is_free(step.before, (namespace, path))}
+        paths = result.paths if isinstance(result, ClaimStatus) else ()
+        if len(free.intersection(paths)) != len(paths) or len(paths) != operation.count * (
+            len(free) >= operation.count
+        ):
+            yield f"{free} were free, but a claim for any {operation.count} got {result}"
     if not (isinstance(operation, Claim) and operation.any_of) or isinstance(result, Failed):
         return
     names = list_names(operation)
@@ -256,7 +293,7 @@ def _overlaps(claim: Any, name: Name) -> bool:
 
 
 def _list_lease_claims(moment: Moment) -> list[ClaimRecord]:
-    return [c for c in moment.claims.values() if c.resources[0].mode != Mode.OBSERVE and not _wants_permit(c)]
+    return [c for c in moment.claims.values() if not (c.watermark or c.passed_over or _wants_permit(c))]
 
 
 def _is_free(moment: Moment, name: Name, waiter: int = 0) -> bool:

@@ -1,7 +1,7 @@
 """Cuts a log entry into steps, each with the records before and after it, for the checks in `mark_rules`.
 
-A step is one command, or the work that an entry does before or after its commands. Only records are copied, so the
-checks do not depend on the indexes of the code that they judge.
+A step is one command, a session's return, or the work that an entry does before or after its commands. Only records are
+copied, so the checks do not depend on the indexes of the code that they judge.
 """
 
 from collections.abc import Iterator
@@ -50,7 +50,7 @@ def list_names(claim: Any) -> list[Name]:
 
 
 class Moment:
-    """A copy of the records that concern marks."""
+    """A copy of the records that concern marks and waits. The waiter of a pool has all its names."""
 
     def __init__(self, state: StateMachine) -> None:
         tables, header = state.tables, state.header
@@ -58,6 +58,12 @@ class Moment:
         self.sweeps, self.version, self.last_claim = header.sweeps, header.version, header.last_claim
         self.marks = list_marks(state)
         self.claims: dict[int, ClaimRecord] = {claim.claim: copy(claim) for claim in tables["claims"].records()}
+        self.counts = {number: len(claim.resources) for number, claim in self.claims.items()}  # of the names it needs
+        for claim in self.claims.values():
+            if claim.pool:
+                claim.resources = tables["pools"].record(claim.pool).resources
+        sessions = [session.record for session in state.open_sessions.in_order()]
+        self.unresponsive = {record.session for record in sessions if record.unresponsive_since_ms}
         self.doomed = {number for number, claim in self.claims.items() if self.sweeps and state.claims.is_doomed(claim)}
         self.blocks = [tombstone for tombstone in tables["lapses"].records() if tombstone.closed_until_ms]
         self.is_paused = any(not block.namespace for block in self.blocks)  # after a restore
@@ -136,27 +142,40 @@ def apply_in_steps(state: StateMachine, slot: int, entry: Entry, **options: bool
     is_tick = isinstance(entry, Batch) and entry.term == state.header.term
     steps: list[Step] = []
 
+    def cut(*command_and_result: Any) -> None:
+        before = steps[-1].after if steps else start
+        steps.append(Step(before, Moment(state), *command_and_result, is_tick=is_tick and not steps))
+
     def observe(command: Command, responding: bool) -> Any:  # noqa: FBT001
-        if not steps:
-            steps.append(Step(start, Moment(state), is_tick=is_tick))
-        elif (steps[-1].after.revision, steps[-1].after.grant_from) != (state.revision, state.header.grant_from):
-            steps.append(Step(steps[-1].after, Moment(state)))  # elapsed marks were in the command's way
+        progress = state.revision, state.header.grant_from
+        if not steps or (steps[-1].after.revision, steps[-1].after.grant_from) != progress:
+            cut()  # the deadlines have fired, or elapsed marks were in the command's way
         session = state.open_sessions.get(command.session)
         was_answered = session is not None and command.number in session.replies
         is_retry = was_answered and type(command.operation) in state._handlers
         result = execute(command, responding)
-        steps.append(Step(steps[-1].after, Moment(state), *(() if is_retry else (command, result))))
+        cut(*(() if is_retry else (command, result)))
         return result
 
-    state._execute = observe
+    def observe_return(session: Any) -> None:
+        on_return(session)
+        cut()
+
+    def observe_moves() -> None:
+        if not steps:
+            cut()
+        resume()
+        cut()
+
+    on_return, resume = state.open_sessions.on_return, state._absences.resume
+    state._execute, state.open_sessions.on_return, state._absences.resume = observe, observe_return, observe_moves
     try:
         outcome = state.apply(slot, entry, **options)
     finally:
-        del state._execute
-    if not steps:
-        steps.append(Step(start, Moment(state), is_tick=is_tick))
-    elif steps[-1].after.revision != state.revision:
-        steps.append(Step(steps[-1].after, Moment(state)))
+        del state._execute, state._absences.resume
+        state.open_sessions.on_return = on_return
+    if not steps or steps[-1].after.revision != state.revision:
+        cut()
     events = list(expand_runs(outcome.emitted))
     for step in steps:
         step.events = tuple(

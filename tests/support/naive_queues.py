@@ -132,7 +132,8 @@ class Lockstep:
         blockers = self.naive.all_blockers(claim.number, claim.resources)
         ready = self.queues.is_ready(claim.number, claim.resources)
         assert ready == (not blockers), f"{claim} is ready although blocked by {blockers}"
-        assert self.queues.blockers(claim.number, claim.resources, 1000)[0] == blockers
+        conflicts = {other for item in claim.resources for other in self.queues.conflicts(claim.number, item)}
+        assert sorted(conflicts - {0}) == blockers
         first = self.queues.first_blocker(claim.number, claim.resources)
         assert first in blockers or not first, f"{first} blocks nothing"
         if blockers and not first:

@@ -25,6 +25,7 @@ from lessor.core.wire.commands import (
     Amend,
     AttachSession,
     Claim,
+    ClaimAny,
     Operation,
     Transact,
     Unblock,
@@ -48,6 +49,7 @@ RESOURCE_KINDS = (
     (Mode.OBSERVE, 0, 0),
     *((Mode.COUNT, count, limit) for count, limit in ((1, 0), (1, 2), (2, 3), (ALL_FREE, 2))),
 )
+POOLS = tuple(tuple(map(Resource, sorted(paths))) for paths in (PATHS[:2], PATHS[1:4], PATHS[2:7], CLAIMED_PATHS))
 UNITS_OF_A_SEMAPHORE = tuple((Mode.COUNT, count, 0) for count in (1, 1, 2, ALL_FREE))
 
 PLAUSIBLE: dict[Any, tuple[Any, ...]] = {
@@ -83,6 +85,9 @@ PLAUSIBLE: dict[Any, tuple[Any, ...]] = {
     (Claim, "detached"): (False, False, False, True),
     (Claim, "data"): (b"", b"", MARKER_DATA_PREFIX, b"x" * 700),
     (Claim, "chain"): (0, 1, 1, 1, 2),
+    (ClaimAny, "detached"): (False, False, False, True),
+    (ClaimAny, "count"): (1, 1, 2),
+    (ClaimAny, "resources"): POOLS,
     (Grant, "namespace"): ("", "default", "default", "n"),
     (Grant, "path"): ((), (), ("a",), ("a", "b"), ("s",)),
     (Search, "text"): ("a", "H1", "host"),
