@@ -97,12 +97,15 @@ class Backlog:
     def record(self, state: StateMachine, events: list[Event], turns: "Turns", *, is_batch: bool) -> None:
         """Follow a slot. Only a batch of the current term does any work."""
         self.sweeps_before, self.sweeps = self.sweeps, state.header.sweeps
+        scanned = range(self._grant_from, state.header.grant_from)
         self._grant_from = state.header.grant_from
         self._awaits_batch = not is_batch and (self._awaits_batch or turns.has_discarded)
         self._postponed_before, self._postponed = self._postponed, {}
         self._waiting |= {event.claim: None for event in events if event.kind == "queued"}
         served = [event for event in events if event.kind == "granted" and event.claim in self._waiting]
         self._must_serve = is_batch and not served and not any(event.cause in WAITS_FULFILLED for event in events)
+        if any(number in scanned for number in turns.hopeless):  # reviewing one is a step of the run, too
+            self._must_serve = False
         claims = state.claims.by_number
         delays = {record.number: None for record in state.tombstones.records() if record.closed_until_ms}
         self.doomed = {

@@ -89,6 +89,7 @@ class Ledger(Checker):
             self.by_holder.setdefault(event.holder, []).append(claim)
         if event.kind == "granted":
             claim.token, claim.granted_us = event.token, self.world.now_us
+            claim.name = "/".join(event.path)  # a pool's waiter may get any of its names
             self.grants[event.token] = claim
             self.live.setdefault(claim.name, {})[event.token] = claim
         elif event.kind == "adopted":

@@ -66,6 +66,10 @@ class Waiter:
     is_hopeless: bool = False  # it steps out as soon as it comes first
     is_moving: bool = False  # to where those two say; only an exhausted budget can delay that
 
+    @property
+    def is_reviving(self) -> bool:
+        return self.is_moving and wants_permit(self.request)
+
 
 class Turn(NamedTuple):
     """The circumstances of a grant or a permit."""
@@ -99,6 +103,8 @@ class Turns:
         self.served: list[Turn] = []
         self.timed_out: list[Waiter] = []
         self.refusals: list[tuple[Throttled, int]] = []  # those that had nobody ahead, with the exact time to wait
+        self.hopeless = {claim for claim, waiter in self.waiters.items() if waiter.is_hopeless or waiter.is_reviving}
+        """The waiters that were hopeless at any time in this slot."""
         self.reached: list[str] = []  # coverage goals
         self.has_discarded = False  # a new leader has discarded evidence
         self.work = 0  # an upper bound on the steps that have no event
@@ -171,7 +177,7 @@ class Turns:
         self._end_graces()
         for event in pending:
             self._follow_event(event)
-        self.work += sum(waiter.is_hopeless for waiter in self.waiters.values())
+        self.work += len(self.hopeless)
 
     def settle(self, state: StateMachine, *, is_exhausted: bool) -> None:
         """Finish a slot. If its budget was exhausted, let the moves that it has not made remain due."""
@@ -258,7 +264,7 @@ class Turns:
 
     def _remove(self, waiter: Waiter) -> None:
         del self.waiters[waiter.claim]
-        self.work += waiter.is_hopeless + len(waiter.request.resources) // limits.MOVES_PER_WORK
+        self.work += len(waiter.request.resources) // limits.MOVES_PER_WORK
 
     def _review_hopes(self, *, may_revive: bool = False) -> None:
         for waiter in self.waiters.values() if self._version >= versions.HOPELESS_PERMITS else ():
@@ -266,6 +272,7 @@ class Turns:
                 self.work += may_revive and waiter.is_hopeless
                 if self.find_fit_ms(waiter.request) > waiter.timeout_ms:
                     waiter.is_hopeless = True
+                    self.hopeless.add(waiter.claim)
                 elif may_revive and waiter.is_hopeless:
                     waiter.is_hopeless, waiter.is_moving = False, True
 
