@@ -8,6 +8,7 @@ from typing import Any, Final, TypeGuard, TypeVar
 
 from ..core.errors import BadRequest
 from ..core.text import format_name
+from ..core.wire.commands import Claim, ClaimAny
 from ..core.wire.resources import WRITE, Mode, Resource
 from ..core.wire.validation import check_resource
 from .normalization import normalize
@@ -154,6 +155,13 @@ def format_pool(resources: Sequence[Resource], count: int) -> str:
     """Format a request for `count` names of a pool, which may be far too large to list."""
     others = f" and {len(resources) - 2} more" if len(resources) > 2 else ""
     return f"{'one' if count == 1 else f'a set of {count}'} of {format_resources(resources[:2])}{others}"
+
+
+def format_claim(claim: Claim | ClaimAny) -> str:
+    """Format what a claim asks for."""
+    return (
+        format_pool(claim.resources, claim.count) if isinstance(claim, ClaimAny) else format_resources(claim.resources)
+    )
 
 
 def _is_non_string_iterable(value: object) -> TypeGuard[Iterable[Any]]:

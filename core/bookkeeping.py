@@ -10,10 +10,9 @@ import hashlib
 from collections.abc import Iterable
 from typing import Final
 
-from . import limits
 from .value import frozen
 from .wire.events import Event
-from .wire.resources import POOL_QUEUE_DIGITS, POOL_QUEUE_PREFIX, Mode, Resource, is_pool_queue
+from .wire.resources import POOL_QUEUE_PREFIX, Mode, Resource, is_pool_queue
 
 READY_PATH: Final = (".ready",)
 READY_HOLDER: Final = "lessor readiness check"
@@ -38,14 +37,6 @@ def make_marker(key: str) -> tuple[str, str]:
 
 def is_marker(path: tuple[str, ...]) -> bool:
     return len(path) == 2 and path[0] == MARKER_PREFIX and path[1].isdigit()
-
-
-def make_pool_queue(parent: tuple[str, ...], paths: Iterable[tuple[str, ...]]) -> tuple[str, ...]:
-    """Return the queue for these sorted names. It is beside them if it fits, so a right on their parent covers it."""
-    text = "\n".join(["\0".join(path) for path in paths])
-    segment = POOL_QUEUE_PREFIX + hashlib.sha256(text.encode()).hexdigest()[:POOL_QUEUE_DIGITS]
-    fits = len("".join(parent).encode()) + len(segment) <= limits.PATH_BYTES_MAX
-    return (*parent, segment) if fits else (segment,)
 
 
 def is_record(namespace: str, path: tuple[str, ...]) -> bool:

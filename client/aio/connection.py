@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
-from ...core.wire.commands import Cancel, Claim, Release
+from ...core.wire.commands import Cancel, Claim, ClaimAny, Release
 from ...platforms import native
 from ..clock import now_ms
 from ..errors import ClientClosed, LessorError
@@ -91,7 +91,12 @@ class AsyncConnection(BaseConnection):
             self._undelivered.pop(future, None)
 
     async def acquire(
-        self, claim: Claim, terms: LeaseTerms, *, convert: Callable[[AcquireResult], T], wait: Wait | None = None
+        self,
+        claim: Claim | ClaimAny,
+        terms: LeaseTerms,
+        *,
+        convert: Callable[[AcquireResult], T],
+        wait: Wait | None = None,
     ) -> T:
         """Send a claim and return the converted result. If this raises, the claim is withdrawn or released."""
         start = partial(self._start_acquire, claim, terms, wait or Wait())
@@ -287,7 +292,7 @@ class _Latch:
 
 def _has_unsettled_claims(engine: LoopEngine) -> bool:
     calls = [] if engine.ended else engine.protocol.list_calls()
-    return any(isinstance(call.operation, Claim | Cancel | Release) for call in calls)
+    return any(isinstance(call.operation, Claim | ClaimAny | Cancel | Release) for call in calls)
 
 
 async def _stop_after(ended: "asyncio.Future[None]", engine: LoopEngine) -> None:

@@ -1,4 +1,4 @@
-"""A lock on whichever name of a pool is free."""
+"""A lock on whichever names of a pool are free."""
 
 from __future__ import annotations
 
@@ -9,24 +9,25 @@ from typing import Any, Literal
 from ...core.wire.validation import check_flag
 from ..durations import Duration
 from ..errors import BadRequest, LockMisused
-from ..resources import Name
-from ..shared import task_leases, telemetry
+from ..resources import Name, format_pool
+from ..shared import task_leases
 from ..shared.acquire_options import AcquireOptions, parse_acquire_options
 from ..shared.client_ref import ClientRef
 from ..shared.connection import to_deadline
 from ..shared.holds import Hold
 from ..shared.pool import Pool, parse_pool
+from ..shared.recipes import check_count
 from ..shared.waiting import Wait
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
 from .lock import Lock, grant
-from .pool_wait import PoolWait
 
 
 def lock_any(
     names: Iterable[Name],
     ttl: Duration | None = 30.0,
     *,
+    count: int = 1,
     timeout: Duration | None = None,
     data: bytes = b"",
     max_hold: Duration | None = None,
@@ -36,24 +37,26 @@ def lock_any(
     cancel_on_loss: bool = False,  # asyncio only
     client: LeaseClient | None = None,
 ) -> Lock:
-    """Return a lock that holds exactly one of the names, chosen at random among the free ones, or waits for one.
+    """Return a lock that holds any `count` of the names, and waits until that many are free.
 
-    `lease.name` and `lease.path` say which it is. A path's segments are always strings. The other arguments are those
-    of `lessor.aio.lock`, and `client` replaces the default client. `locked()` says whether all the names are held.
+    `lease.resources` says which they are, and `lease.name` and `lease.path` give the first. A path's segments are
+    always strings. The other arguments are those of `lessor.aio.lock`, and `client` replaces the default client.
+    `locked()` says whether fewer than `count` names are without a holder.
 
-    Callers that wait for the same set of names are served in order. With `timeout=0`, a call tries every name, and may
-    overtake them.
+    The names are granted in one step. Waiters are served in order, together with plain locks on the same names. The
+    exceptions are a pool of over 1,024 names or 64 KiB, and nodes of release 0.8.0: waiters then poll, in no order,
+    and `count` must be 1.
 
     Raises:
-        AcquireTimeout: on entry, if no name was free in time.
-        Unavailable, ServiceBusy, ClusterTooOld: on entry. The block does not run.
+        AcquireTimeout: on entry, if too few names were free in time.
+        Unavailable, ServiceBusy, ClusterTooOld, DeadlockDetected: on entry. The block does not run.
+        LockMisused: on entry, if the caller's own locks leave too few names, so that it would wait forever.
         LeaseLost: on exit, if the lock was lost during the block.
         BadRequest: an argument is invalid.
 
     >>> async def example(client):
-    ...     gpus = lessor.aio.lock_any([("gpu", 0), ("gpu", 1)], timeout=60)
-    ...     async with gpus as first, gpus as second:
-    ...         print(sorted([first.path, second.path]))
+    ...     async with lessor.aio.lock_any([("gpu", 0), ("gpu", 1)], count=2, timeout=60) as lease:
+    ...         print([resource.path for resource in lease.resources])
     >>> run(example)
     [('gpu', '0'), ('gpu', '1')]
     """
@@ -61,6 +64,7 @@ def lock_any(
     pool = parse_pool(names)
     if () in pool.members:
         raise BadRequest("a name must not be empty")
+    pool.check_count(count := check_count("count", count))
     options = parse_acquire_options(
         pool.resources[0],
         ttl,
@@ -75,6 +79,7 @@ def lock_any(
     return _PoolLock(
         ClientRef(LeaseClient) if client is None else client._ref(),  # noqa: SLF001 - package-private
         pool,
+        count,
         options,
         cancel_on_loss=cancel_on_loss,  # asyncio only
     )
@@ -86,61 +91,57 @@ class _PoolLock(Lock):
     _client: ClientRef[LeaseClient]
 
     def __init__(
-        self, client: ClientRef[LeaseClient], pool: Pool, options: AcquireOptions[Lease], **flags: bool
+        self, client: ClientRef[LeaseClient], pool: Pool, count: int, options: AcquireOptions[Lease], **flags: bool
     ) -> None:
         super().__init__(client, options, **flags)
         self._pool = pool
+        self._count = count
 
     def __repr__(self) -> str:
-        return f"<Lock one of {self._pool}>"
+        return f"<Lock {format_pool(self._pool.resources, self._count)}>"
 
     def __getstate__(self) -> dict[str, Any]:
-        return super().__getstate__() | {"_pool": self._pool.paths}
+        # Release 0.8.0 would ignore a count, so it must fail to load such a lock.
+        state = super().__getstate__() | {"_pool": self._pool.paths}
+        return state if self._count == 1 else state | {"_pool": None, "_paths": self._pool.paths}
 
     def __setstate__(self, state: dict[str, Any]) -> None:
-        super().__setstate__(state | {"_pool": parse_pool(state["_pool"])})
+        pool = parse_pool(state["_pool"] or state.pop("_paths"))
+        super().__setstate__({"_count": 1} | state | {"_pool": pool})
 
     async def locked(self, *, timeout: Duration | None = None) -> bool:
-        """Return whether every name is held. This takes a request for each name up to the first free one."""
-        client, deadline_ms = self._client.get(), to_deadline(timeout)
+        """Return whether too many names are held. This takes a request for each name, until enough are free."""
+        client, deadline_ms, free = self._client.get(), to_deadline(timeout), 0
         for resource in self._pool.resources:
-            if not await client._is_held([resource], deadline_ms):  # noqa: SLF001 - package-private
-                break
-        else:
-            return True
-        return False
+            free += not await client._is_held([resource], deadline_ms)  # noqa: SLF001 - package-private
+            if free == self._count:
+                return False
+        return True
 
     def _check_self_deadlock(self, new: Hold[Lease], options: AcquireOptions[Lease]) -> None:
         try:
             super()._check_self_deadlock(new, options)
         except LockMisused:
-            if sum([hold.lease.held for hold in self._holds.list_releasable(new.task_id)]) >= len(self._pool.paths):
+            held = sum(
+                [len(hold.lease.resources) for hold in self._holds.list_releasable(new.task_id) if hold.lease.held]
+            )
+            if held + self._count > len(self._pool.paths):
                 raise
 
-    async def _acquire_lease(self, hold: Hold[Lease], _wait: Wait, options: AcquireOptions[Lease]) -> Lease:
+    async def _acquire_lease(self, hold: Hold[Lease], wait: Wait, options: AcquireOptions[Lease]) -> Lease:
         self._holds.add(hold)
-        client, tools = self._client.get(), telemetry.instruments
-        wait = PoolWait(client, self._pool, options, on_acquired=functools.partial(grant, hold))
+        client = self._client.get()
+        claim = self._pool.to_claim(client._make_claim(options), self._count)  # noqa: SLF001 - package-private
+        connection = client._connection  # noqa: SLF001 - package-private
+        wait.run_soon = connection.run_soon
         wait.enclosing = task_leases.find_enclosing(hold.task_id, client.namespace, options.wait_ms)
         if wait.enclosing is not None:
-            wait.enclosing.check_any(client._connection.protocol, self._pool.resources)  # noqa: SLF001 - package-private
-        span = None if tools is None else telemetry.WaitSpan(tools, client.namespace, options.resources)
-        try:
-            self._waits.append(wait)
-            lease = await wait.run()
-            wait.finish()
-        except BaseException as error:
-            try:
-                wait.finish()
-            finally:
-                wait.finish()  # a signal handler may have interrupted the cleanup after a timeout
-            if span is not None:
-                span.fail(error)
-            raise
-        if span is not None:
-            span.end("granted")
-        if options.keeper:
-            await lease._wait_for_keeper()  # noqa: SLF001 - package-private
+            wait.enclosing.check_any(connection.protocol, claim)
+        self._waits.append(wait)
+        lease = await client._claim(  # noqa: SLF001 - package-private
+            options, on_acquired=functools.partial(grant, hold), wait=wait, required=True, pool_claim=claim
+        )
+        assert lease is not None
         if hold.scoped:
             task_leases.register(hold.task_id, hold)
         self._prune()

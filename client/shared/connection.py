@@ -8,7 +8,7 @@ import typing
 from collections.abc import Callable
 from typing import ClassVar, TypeVar
 
-from ...core.wire.commands import FOREVER, Claim
+from ...core.wire.commands import FOREVER, Claim, ClaimAny
 from ..clock import now_ms
 from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed
@@ -93,7 +93,7 @@ class BaseConnection:
         return self._protocol.now_ms + self.request_timeout_ms
 
     def _start_acquire(
-        self, claim: Claim, terms: LeaseTerms, wait: Wait, *, on_done: AcquireCallback, deadline_ms: int
+        self, claim: Claim | ClaimAny, terms: LeaseTerms, wait: Wait, *, on_done: AcquireCallback, deadline_ms: int
     ) -> Wait:
         """Start an acquire. `deadline_ms` applies only to a claim that does not wait."""
         if claim.wait_ms:

@@ -1,4 +1,4 @@
-"""A pool of interchangeable names, and the order in which a caller tries them. There is no I/O here."""
+"""A pool of interchangeable names, and the order in which a worker tries them. There is no I/O here."""
 
 import math
 import random
@@ -9,24 +9,24 @@ from itertools import islice, takewhile
 from typing import Final
 
 from ...core import limits
-from ...core.bookkeeping import make_pool_queue
+from ...core.wire.commands import Claim, ClaimAny
 from ...core.wire.events import Event
 from ...core.wire.resources import Resource
-from ...core.wire.validation import check_path
+from ...core.wire.validation import check_path, check_pool_count, fits_in_pool
 from ..errors import BadRequest
-from ..resources import Name, format_resources, to_list, to_path
+from ..resources import Name, to_list, to_path
 from ..sansio.watch import WatchEvent
 
 Path = tuple[str, ...]
 
 FIRST_BATCHES: Final = (4, 16, limits.RESOURCES_PER_CLAIM_MAX)
-"""How many names a caller's first requests offer. Few are usually enough, and each one adds to the log."""
+"""How many names a worker's first requests offer. Few are usually enough, and each one adds to the log."""
 
 _FREEING_KINDS: Final = ("released", "expired", "broken", "unblocked", "unmarked")
 
 
 class Pool:
-    """Validated names, which never change. Programs that list them in any order derive the same `queue`."""
+    """Validated names, which never change. All the waiters of a process share them."""
 
     def __init__(self, names: Iterable[Name]) -> None:
         self.paths = sorted({to_path(name) for name in names})
@@ -39,13 +39,25 @@ class Pool:
         self.ancestors = frozenset([path[:depth] for path in self.paths for depth in range(len(path))])
         levels = map(set, zip(*[path[:-1] for path in self.paths], strict=False))
         self.parent = self.paths[0][: len(list(takewhile(lambda segments: len(segments) == 1, levels)))]
-        self.queue = make_pool_queue(self.parent, self.paths)
+        self._valid_count = 1  # any smaller count is valid too
         longest = max([len("".join(path).encode()) for path in self.paths])
         self.batch_max = min(limits.RESOURCES_PER_CLAIM_MAX, limits.CLAIM_PATHS_BYTES_MAX // max(1, longest))
 
-    def __str__(self) -> str:
-        others = len(self.paths) - 2
-        return format_resources(self.resources[:2]) + (f" and {others} more" if others > 0 else "")
+    def check_count(self, count: int) -> None:
+        """Raise BadRequest unless one lease can take this many of the names, whichever they are."""
+        if count > self._valid_count:
+            check_pool_count(self.paths, count)
+            if not fits_in_pool(self.paths):
+                raise BadRequest(
+                    f"with a count above 1, a pool must have at most {limits.POOL_NAMES_MAX} names, with "
+                    f"{limits.POOL_SEGMENTS_MAX} segments and {limits.POOL_BYTES_MAX} bytes in total; split the pool"
+                )
+            self._valid_count = count
+
+    def to_claim(self, plain: Claim, count: int) -> ClaimAny:
+        """Return a claim for `count` of the names, on the terms of a plain one."""
+        terms = plain.holder, plain.data, plain.ttl_ms, plain.wait_ms, plain.detached, plain.max_hold_ms, plain.chain
+        return ClaimAny(plain.namespace, self.resources, *terms, count=count)
 
     def may_free_name(self, event: Event) -> bool:
         """Return whether an event ends something on, above or below one of the names."""

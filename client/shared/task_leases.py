@@ -12,11 +12,11 @@ import typing
 import weakref
 from collections.abc import Iterable, Mapping, Sequence
 
-from ...core.wire.commands import FOREVER
+from ...core.wire.commands import FOREVER, Claim, ClaimAny
 from ...core.wire.resources import ALL_FREE, ALL_UNITS, OBSERVE, READ, WRITE, Resource, overlaps
 from ...core.wire.results import Blockers
 from ..errors import LockMisused
-from ..resources import format_resources
+from ..resources import format_claim, format_resources
 from ..runtime.task_ids import current_thread_id, list_caller_ids, running_loop_id
 from ..sansio.protocol import Protocol
 
@@ -104,25 +104,31 @@ class EnclosingLeases:
     def check(self, protocol: Protocol, resources: Sequence[Resource]) -> None:
         """Raise LockMisused if the resources conflict with these leases. This needs no request."""
         if held := _find_conflict(self._list_held(protocol), resources, {}):
-            raise self._make_error(resources, held)
+            raise self._make_error(format_resources(resources), held)
 
-    def check_any(self, protocol: Protocol, resources: Sequence[Resource]) -> None:
-        """Like `check`, for a caller that needs only one of the resources."""
-        own = self._list_held(protocol)
-        for resource in resources:
-            if not _find_conflict(own, [resource], {}):
-                return
-        self.check(protocol, resources[:1])
+    def check_any(self, protocol: Protocol, claim: ClaimAny) -> None:
+        """Like `check`, for a caller that needs only some names of a pool."""
+        if held := _find_shortage(self._list_held(protocol), claim.resources, claim.count):
+            raise self._make_error(format_claim(claim), held)
 
-    def find_deadlock(self, protocol: Protocol, queue: Blockers) -> LockMisused | None:
-        """Return the error for a queued claim if it, or a waiter ahead of it, needs one of these leases to end."""
+    def find_deadlock(self, protocol: Protocol, claim: Claim | ClaimAny, queue: Blockers) -> LockMisused | None:
+        """Return the error for a queued claim if it, or the waiters ahead of it, need one of these leases to end."""
         limits = {blocker.path: blocker.limit for blocker in queue.blockers if blocker.reason == "capacity"}
-        ahead = [claim for blocker in queue.blockers if blocker.reason == "queued" for claim in blocker.claims]
-        for waiter in (queue.claim, *ahead):
-            may_give_up = waiter is not queue.claim  # the service does not say whether it has a timeout
-            if held := _find_conflict(self._list_held(protocol, skip_stalled=may_give_up), waiter.resources, limits):
-                detail = "" if waiter is queue.claim else f", and {waiter.holder!r} is ahead and waiting for that"
-                return self._make_error(queue.claim.resources, held, detail)
+        blocked = self._list_held(protocol)
+        if isinstance(claim, Claim) and (held := _find_conflict(blocked, queue.claim.resources, limits)):
+            return self._make_error(format_claim(claim), held)
+        own = self._list_held(protocol, skip_stalled=True)  # the service does not say whether a waiter has a timeout
+        for waiter in [each for blocker in queue.blockers if blocker.reason == "queued" for each in blocker.claims]:
+            if waiter.pool_size:  # any name that the service does not list may become free
+                unlisted = waiter.pool_size - len(waiter.resources)
+                held = _find_shortage(own, waiter.resources, waiter.pool_count - unlisted)
+            else:
+                held = _find_conflict(own, waiter.resources, limits)
+            if held and not waiter.passed_over:
+                blocked += waiter.resources
+                if isinstance(claim, Claim) or _find_shortage(blocked, claim.resources, claim.count):
+                    detail = f", and {waiter.holder!r} is ahead and waiting for that"
+                    return self._make_error(format_claim(claim), held, detail)
         return None
 
     def _list_held(self, protocol: Protocol, *, skip_stalled: bool = False) -> list[Resource]:
@@ -130,14 +136,13 @@ class EnclosingLeases:
         leases = [lease for lease in leases if lease.held and _is_same_party(lease._protocol, protocol)]  # noqa: SLF001 - package-private
         return [resource for lease in leases for resource in lease.resources]
 
-    def _make_error(self, resources: Sequence[Resource], held: Resource, detail: str = "") -> LockMisused:
+    def _make_error(self, wanted: str, held: Resource, detail: str = "") -> LockMisused:
         holder, remedy = "the caller already", "take everything in one lock, or release the outer one first"
         if True in [held in lease.resources for lease in self._stalled]:
             holder = "it blocks the event loop, in which another task"
             remedy = "in a coroutine, use `async with lessor.aio.lock(...)`"
         return LockMisused(
-            f"{format_resources(resources)} would wait forever, because {holder} holds "
-            f"{format_resources([held])}{detail}; {remedy}"
+            f"{wanted} would wait forever, because {holder} holds {format_resources([held])}{detail}; {remedy}"
         )
 
 
@@ -147,6 +152,19 @@ def _is_same_party(left: Protocol, right: Protocol) -> bool:
         return False
     first, second = (each._requests.tracker.cluster for each in (left, right))  # noqa: SLF001 - internal to the client
     return first == second if first and second else not set(left.endpoints).isdisjoint(right.endpoints)
+
+
+def _find_shortage(own: Sequence[Resource], pool: Sequence[Resource], count: int) -> Resource | None:
+    """Return one of `own` if together they leave fewer than `count` names of a pool."""
+    culprit = None
+    for resource in pool:
+        if held := _find_conflict(own, [resource], {}):
+            culprit = held
+        else:
+            count -= 1
+        if count <= 0:
+            return None
+    return culprit
 
 
 def _find_conflict(

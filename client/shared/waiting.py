@@ -4,12 +4,12 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Self
 
-from ...core.wire.commands import Claim
+from ...core.wire.commands import Claim, ClaimAny
 from ...core.wire.inspection import ListBlockers
 from ...core.wire.results import Blockers
 from ..clock import now_ms
 from ..errors import AcquireCancelled, AcquireTimeout, LessorError, LockMisused, Unavailable
-from ..resources import format_resources
+from ..resources import format_claim
 from ..sansio.acquire import WITHDRAW_GRACE_MS
 from ..sansio.calls import ResultOrError, ignore_result
 from ..sansio.protocol import Protocol
@@ -46,7 +46,13 @@ class Wait:
         self.run_soon: Callable[[Callable[[], object]], None] | None = None  # runs a step where the protocol runs
 
     def begin(
-        self, protocol: Protocol, claim: Claim, terms: LeaseTerms, *, on_done: AcquireCallback, deadline_ms: int | None
+        self,
+        protocol: Protocol,
+        claim: Claim | ClaimAny,
+        terms: LeaseTerms,
+        *,
+        on_done: AcquireCallback,
+        deadline_ms: int | None,
     ) -> None:
         self._protocol, self._on_done = protocol, on_done
         self._acquire = protocol.acquire(claim, terms, on_done=self._complete, deadline_ms=deadline_ms)
@@ -78,7 +84,7 @@ class Wait:
 
         def on_blockers(result: ResultOrError) -> None:
             if isinstance(result, Blockers) and not self.done and not self.cancelled:
-                self._deadlock = enclosing.find_deadlock(protocol, result)
+                self._deadlock = enclosing.find_deadlock(protocol, acquire.operation, result)
                 if self._deadlock is not None:
                     self.cancel()
 
@@ -102,7 +108,7 @@ class Wait:
     def _complete(self, result: AcquireResult | LessorError) -> None:
         self.done = True
         if self.cancelled and isinstance(result, AcquireTimeout | Unavailable) and self._acquire is not None:
-            name = format_resources(self._acquire.operation.resources)
+            name = format_claim(self._acquire.operation)
             result = self._deadlock or AcquireCancelled(
                 f"the wait for {name} was cancelled", indefinite=result.indefinite
             )

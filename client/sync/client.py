@@ -85,6 +85,7 @@ class Client(LeaseClient):
         names: Iterable[Name],
         ttl: Duration | None = 30.0,
         *,
+        count: int = 1,
         timeout: Duration | None = None,
         data: bytes = b"",
         max_hold: Duration | None = None,
@@ -92,13 +93,14 @@ class Client(LeaseClient):
         on_lost: OnLost | None = None,
         keeper: Literal["process"] | None = None,
     ) -> Lock:
-        """Return a lock that holds exactly one of the names.
+        """Return a lock that holds any `count` of the names.
 
         Prefer `lessor.lock_any`, which needs no client and describes the arguments.
         """
         return lock_any(
             names,
             ttl,
+            count=count,
             timeout=timeout,
             data=data,
             max_hold=max_hold,

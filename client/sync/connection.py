@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Generic, TypeVar
 
-from ...core.wire.commands import Claim
+from ...core.wire.commands import Claim, ClaimAny
 from ...platforms import native
 from ...transport.internal_threads import is_internal_thread
 from ..errors import ClientClosed, Unavailable
@@ -120,7 +120,12 @@ class BlockingConnection(BaseConnection):
         return self._run(RequestJob(self, start, on_abandon=on_abandon), convert=convert)
 
     def acquire(
-        self, claim: Claim, terms: LeaseTerms, *, convert: Callable[[AcquireResult], T], wait: Wait | None = None
+        self,
+        claim: Claim | ClaimAny,
+        terms: LeaseTerms,
+        *,
+        convert: Callable[[AcquireResult], T],
+        wait: Wait | None = None,
     ) -> T:
         """Send a claim and return the converted result. If this raises, the claim is withdrawn or released."""
         wait = wait or Wait()

@@ -1,9 +1,8 @@
 # Generated from client/aio/pool_search.py by tools/make_blocking.py: edit that file, then run `make format`.
-"""Finds a free name in a pool, for `lock_any` and `Workers`. No request takes more than one."""
+"""Finds a free name in a pool, for `Workers`. No request takes more than one."""
 
 from __future__ import annotations
 
-import math
 import time
 from collections.abc import Callable
 from dataclasses import replace
@@ -13,12 +12,12 @@ from typing import Final
 from ...core.wire.commands import Claim
 from ...core.wire.resources import Resource
 from ...core.wire.results import Denied
-from ..errors import LessorError, ServiceBusy, Unavailable, expect, to_error
+from ..errors import LessorError, ServiceBusy, Unavailable, to_error
 from ..sansio.records import AcquireResult, LeaseRecord
 from ..shared.acquire_options import AcquireOptions
 from ..shared.pool import Candidates, Path, Pool
 from ..shared.recipes import Deadline
-from ..shared.waiting import ClaimGroup, Wait
+from ..shared.waiting import ClaimGroup
 from .lease import Lease
 from .lease_client import LeaseClient
 from .watch import Watch
@@ -32,20 +31,11 @@ class PoolSearch:
 
     def __init__(self, client: LeaseClient, pool: Pool, options: AcquireOptions[Lease]) -> None:
         self.candidates = Candidates(pool)
-        self.met_waiter = False  # a name was refused although nobody holds it, so a claim may be waiting for it
         self._client = client
         self._connection = client._connection  # noqa: SLF001 - package-private
         self._pool = pool
         self._options = options
         self._swept_at = time.monotonic()
-
-    def try_next(self, count: int, wait: Wait, *, on_acquired: Callable[[Lease], object]) -> Lease | None:
-        """Take the first of the next candidates that is free. If `on_acquired` is interrupted, it is released."""
-        if not (paths := self.candidates.peek(min(count, self._pool.batch_max))):
-            return None
-        convert = partial(self._accept, paths, on_acquired)
-        claim = self._make_claim(paths, any_of=True)
-        return self._connection.acquire(claim, self._options.terms, convert=convert, wait=wait)
 
     def try_several(
         self, wanted: int, count: int, *, on_acquired: Callable[[Lease], object]
@@ -79,7 +69,6 @@ class PoolSearch:
 
     def _accept(self, paths: list[Path], on_acquired: Callable[[Lease], object], result: AcquireResult) -> Lease | None:
         if not isinstance(result, LeaseRecord):
-            self.met_waiter |= not expect(result, Denied).token
             self.candidates.drop(paths)
             return None
         lease = Lease(self._connection, result, on_lost=self._options.on_lost, keeper=self._options.keeper)._traced()  # noqa: SLF001 - package-private
@@ -93,14 +82,14 @@ class PoolSearch:
         watch._state.is_wanted = self._pool.may_free_name  # noqa: SLF001 - package-private
         return watch
 
-    def follow(self, watch: Watch, deadline: Deadline, sweep_interval_s: float = math.inf) -> None:
+    def follow(self, watch: Watch, deadline: Deadline) -> None:
         """Wait until there may be new candidates. The first call only starts the watch, and a sweep to go with it."""
         state = watch._state  # noqa: SLF001 - package-private
         if not state.has_started:
             self._sweep()
             watch.__enter__()
             return
-        sweep_at = self._swept_at + min(sweep_interval_s, SWEEP_INTERVAL_S)
+        sweep_at = self._swept_at + SWEEP_INTERVAL_S
         event = watch.next(deadline.remaining_at_most(max(0.0, sweep_at - time.monotonic())))
         while event is not None:  # the rest of the page may show that a freed name has been taken again
             self.candidates.handle_event(event)

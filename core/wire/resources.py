@@ -18,7 +18,7 @@ ALL_FREE: Final = INT_MAX - 1
 
 POOL_QUEUE_PREFIX: Final = ".lock_any-"
 POOL_QUEUE_DIGITS: Final = 16
-"""The waiters of `lock_any` queue for a name whose last segment is this prefix and a hash of the pool."""
+"""In 0.8.0, the waiters of `lock_any` queue for a name whose last segment is this prefix and a hash of the pool."""
 
 MARKER_SUFFIX: Final = ".started"
 """Appended to a job's name, this names its marker: the mark or lease that records when the job last started."""

@@ -53,9 +53,8 @@ def patient_engine_log(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def long_grace_periods(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let the service confirm a timeout or a cancel even if the machine stalls, so that the outcome is definite."""
+    monkeypatch.setattr("lessor.client.sansio.acquire.RESPONSE_GRACE_MS", 60_000)
     # Patch the originals last, or a module that is first imported here would keep the long value.
-    for module in ("aio.pool_wait", "sync.pool_wait", "sansio.acquire"):
-        monkeypatch.setattr(f"lessor.client.{module}.RESPONSE_GRACE_MS", 60_000)
     for module in ("aio.recipes.cached_lock", "sync.recipes.cached_lock", "shared.waiting", "sansio.acquire"):
         monkeypatch.setattr(f"lessor.client.{module}.WITHDRAW_GRACE_MS", 60_000)
 

@@ -6,7 +6,6 @@ from random import Random
 import pytest
 
 from lessor.core import limits
-from lessor.core.bookkeeping import make_pool_queue
 from lessor.core.errors import BadRequest, Malformed
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.restore import find_longest_lease
@@ -96,7 +95,7 @@ def test_the_token_of_any_other_mark_is_not_a_lease(service, operation):
 
 def test_a_dead_waiter_of_a_pool_causes_no_lock_delay(service):
     service.run(c.CreateNamespace("default", c.NamespaceConfig(lock_delay_ms=20_000)))
-    turn = replace(claim(""), resources=(Resource(make_pool_queue((), [("gpu",)])),), ttl_ms=100)
+    turn = replace(claim(""), resources=(Resource((".lock_any-0123456789abcdef",)),), ttl_ms=100)
     service.run(turn)
     service.advance(200)
     assert service.run(turn).claim

@@ -10,7 +10,7 @@ import pytest
 
 from .project import ROOT
 
-COMMITS = {"0.4.0": "0521598", "0.5.0": "a914d18", "0.6.0": "3df402e1"}
+COMMITS = {"0.4.0": "0521598", "0.5.0": "a914d18", "0.6.0": "3df402e1", "0.8.0": "7fe51d1d"}
 
 
 def import_release(release, directory):

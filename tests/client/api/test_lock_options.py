@@ -20,7 +20,6 @@ import pytest
 import lessor
 from lessor import AcquireTimeout, BadRequest, LeaseLost, LockMisused, Loss, Unavailable
 from lessor.client.shared import client_ref, settings
-from lessor.client.shared.pool import Pool
 from lessor.transport.ports import ReservedPorts
 
 from ...support import databases
@@ -293,8 +292,7 @@ def check_timeout(api, row):
     assert api.hold(row, lambda: "ran", timeout=0.05) is TAKEN
     with ThreadPoolExecutor(1) as pool:
         waiter = pool.submit(api.hold, row, lambda: "ran", timeout=60)
-        queue, others = (Pool([row]).queue, 0) if row.endswith("lock_any") else (row, 1)
-        until(lambda: waiter.done() or len(api.observer.describe(queue)) > others, "the call to join the queue")
+        until(lambda: waiter.done() or len(api.observer.describe(row)) > 1, "the call to join the queue")
         holder.release()
         assert waiter.result() == "ran"
 

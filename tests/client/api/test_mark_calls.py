@@ -12,6 +12,7 @@ import lessor
 from lessor import SKIPPED, AcquireTimeout, BadRequest, ClusterTooOld, LeaseLost, LockMisused, NotAllowed
 from lessor.client.sansio.protocol import Protocol
 from lessor.client.shared.pool import Pool, parse_pool
+from lessor.core.wire.commands import ClaimAny
 
 from ...support.waiting import until
 from .test_conformance import api, call, outcome, scenario  # noqa: F401 - `api` is a fixture
@@ -204,7 +205,7 @@ def test_a_full_pool_serves_its_waiters_in_order_without_a_herd(node, client, se
         async with lessor.aio.connect(node.endpoints, client.namespace) as own, asyncio.TaskGroup() as tasks:
             for number in range(30):
                 tasks.create_task(use(own, number))
-                while len(await own.describe(Pool(NAMES[:2]).queue)) <= number:
+                while len(await own.describe(NAMES[0])) <= number + 1:
                     pass
             sent.clear()
             leases[0].release()
@@ -212,7 +213,7 @@ def test_a_full_pool_serves_its_waiters_in_order_without_a_herd(node, client, se
     served, leases = [], [client.acquire(name) for name in NAMES[:2]]
     asyncio.run(asyncio.wait_for(main(), 120))
     assert served == list(range(30))
-    assert len(sent) < 30 * 7  # a herd would make 30 * 15 claims
+    assert len(sent) == 1 + 30  # only the releases
 
 
 def use_any(client, names):
@@ -224,30 +225,30 @@ def test_the_first_waiter_of_a_pool_does_not_deadlock_with_a_lock_on_its_parent(
     with ThreadPoolExecutor(2) as pool:
         with client.lock(NAMES[0]):
             waiter = pool.submit(use_any, client, NAMES[:1])
-            until(lambda: client.describe(Pool(NAMES[:1]).queue), "it has its turn")
+            until(lambda: len(client.describe(NAMES[0])) == 2, "it waits")
             parent = pool.submit(lambda: client.acquire("gpu", timeout=60).release())
-            until(lambda: any(view.waiting for view in client.describe("gpu")), "the lock on the parent waits")
+            until(lambda: sum(view.waiting for view in client.leases()) == 2, "the lock on the parent waits")
         assert parent.result()
         assert waiter.result() == ("gpu", "0")
 
 
-def test_a_waiter_whose_turn_fills_the_quota_still_gets_a_name(client, sent):
+def test_a_waiter_that_fills_the_quota_still_gets_a_name(client):
     client.create_namespace(client.namespace, claims_max=2)
     with ThreadPoolExecutor(1) as pool:
         with client.lock("x"):
             waiter = pool.submit(use_any, client, ["x"])
-            until(lambda: sum(getattr(claim, "any_of", False) for claim in list(sent)) > 2, "it has met the quota")
+            until(lambda: len(client.describe("x")) == 2, "it waits")
         assert waiter.result() == ("x",)
 
 
 def test_a_wait_for_a_pool_can_be_cancelled_and_leaves_its_queue(client):
-    lock, queue = client.lock_any(["x"], timeout=60), Pool(["x"]).queue
+    lock = client.lock_any(["x"], timeout=60)
     with client.lock("x"), ThreadPoolExecutor(2) as pool:
         waiters = [pool.submit(lock.acquire) for _ in range(2)]
-        until(lambda: len(client.describe(queue)) == 2, "both wait")
+        until(lambda: len(client.describe("x")) == 3, "both wait")
         assert lock.cancel()
         assert [type(waiter.exception()) for waiter in waiters] == [lessor.AcquireCancelled] * 2
-        until(lambda: not client.describe(queue), "both have left")
+        until(lambda: len(client.describe("x")) == 1, "both have left")
 
 
 @scenario
@@ -338,12 +339,14 @@ async def test_a_worker_takes_the_tasks_that_its_key_allows(api, monkeypatch):
 
 
 def list_decorators(client):
-    return client.once("a", keep="1h"), client.rate_limit("b", 1, per="1h"), client.lock_any(["c", "d"])
+    return client.once("a", keep="1h"), client.rate_limit("b", 1, per="1h"), client.lock_any(["c", "d"], count=2)
 
 
 @scenario
 async def test_on_old_nodes_no_work_runs_but_workers_get_their_tasks(api, monkeypatch):
-    refuse_claims(monkeypatch, ClusterTooOld("upgrade"), lambda claim: claim.mark_ms or claim.any_of)
+    refuse_claims(
+        monkeypatch, ClusterTooOld("upgrade"), lambda claim: type(claim) is ClaimAny or claim.mark_ms or claim.any_of
+    )
     work = Mock()
     for decorator in list_decorators(api.client):
         assert await outcome(api.decorated, decorator, work) is ClusterTooOld
