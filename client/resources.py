@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from datetime import date
 from typing import Any, Final, TypeGuard, TypeVar
 
@@ -151,10 +151,12 @@ def format_resources(resources: Iterable[Resource]) -> str:
     return ", ".join(format_name(resource.path) for resource in resources)
 
 
-def format_pool(resources: Sequence[Resource], count: int) -> str:
+def format_pool(
+    resources: Sequence[Resource], count: int, join: Callable[[Sequence[Resource]], str] = format_resources
+) -> str:
     """Format a request for `count` names of a pool, which may be far too large to list."""
-    others = f" and {len(resources) - 2} more" if len(resources) > 2 else ""
-    return f"{'one' if count == 1 else f'a set of {count}'} of {format_resources(resources[:2])}{others}"
+    others = f" and {len(resources) - 3} more" if len(resources) > 3 else ""
+    return f"{'one' if count == 1 else f'a set of {count}'} of {join(resources[:3])}{others}"
 
 
 def format_claim(claim: Claim | ClaimAny) -> str:

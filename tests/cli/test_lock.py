@@ -90,6 +90,29 @@ def test_the_command_gets_the_standard_streams_and_its_token(service: str, clien
     assert (without_progress(result.err), result.code) == ("oops\n", 3)
 
 
+def test_any_tells_the_command_which_names_it_got(service: str, client: lessor.Client) -> None:
+    with client.lock("gpu0"):
+        arguments = lock(service, "gpu0", "gpu1", "gpu2", "--any", "--count", "2")
+        assert run_process(*arguments, "sh", "-c", 'echo "$LESSOR_LOCK_NAME"').out == "gpu1\ngpu2\n"
+
+
+@pytest.mark.slow
+def test_any_waits_for_a_name_or_says_who_is_in_the_way(service: str, client: lessor.Client) -> None:
+    with client.lock("gpu0"):
+        with client.lock("gpu1"):
+            refused = run_process(*lock(service, "gpu0", "gpu1", "--any", "--timeout", "0"), "true")
+            assert (refused.code, client.holder in refused.err) == (exit_codes.NOT_ACQUIRED, True)
+            process = lessor_process(*lock(service, "gpu0", "gpu1", "--any"), "sh", "-c", 'echo "$LESSOR_LOCK_NAME"')
+            until(lambda: len(client.describe("gpu1")) == 2, "the command to wait")
+        assert finish(process).out == "gpu1\n"
+
+
+@pytest.mark.parametrize("flags", ["--read", "--limit 2", "--every 1h", "--min-hold 1h", "--count 3"])
+def test_any_names_the_flag_that_it_cannot_honor(run: Run, flags: str) -> None:
+    result = run(*lock(DEAD_ENDPOINT, "a", "b", "b", "--any", *flags.split()), "true")
+    assert (result.code, flags.split(maxsplit=1)[0] in result.err) == (exit_codes.USAGE, True)
+
+
 @pytest.mark.slow
 def test_lock_holds_several_names_and_paths_at_once(service: str, client: lessor.Client, tmp_path: Path) -> None:
     gate = tmp_path / "gate"

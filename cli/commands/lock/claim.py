@@ -87,6 +87,7 @@ def add_claim_options(parser: Parser, *, max_hold_help: str, timeout_default_tex
     )
     add_client_options(parser)
     parser.set_defaults(jobs=(), markers=(), min_hold_ms=0, period=None)  # see `resolve_schedule`
+    parser.set_defaults(pool_count=0)  # how many names `--any` asks for
 
 
 def resolve_resources(options: argparse.Namespace) -> None:

@@ -8,9 +8,10 @@ from pathlib import Path
 from typing import Final
 
 from ....core import limits
+from ....core.wire.resources import Resource
 from ....platforms.posix import require_posix
 from ... import exit_codes
-from ...names import PATH_HELP, add_name_argument
+from ...names import PATH_HELP, add_name_argument, parse_name
 from ...options import duration
 from ...output import format_duration, print_error
 from ...parser import Commands, Parser
@@ -30,7 +31,7 @@ two thirds of --ttl, minus --grace.
 The command runs with these environment variables:
   LESSOR_LOCK_TOKEN       the fencing token, which is greater than that of any previous holder. Pass it to the resource
                           being written to, so that the resource can reject late writes from previous holders
-  LESSOR_LOCK_NAME        the NAME, or one NAME per line if there are several
+  LESSOR_LOCK_NAME        the NAME, or one NAME per line if there are several; with --any, only those acquired
   LESSOR_LOCK_NAMESPACE   the namespace
 
 Waiting: without --timeout, `lessor lock` waits indefinitely, even while the service is down. After one second it
@@ -47,6 +48,9 @@ job. --timeout defaults to 0; if set, it only waits for an earlier run that is s
 as a mark. `lessor show NAME` prints the command that clears it, to run the job again early.
 
 Multiple NAMEs are acquired atomically, which prevents deadlocks. Nested `lessor lock` commands can deadlock.
+
+Pools: with --any, the NAMEs are interchangeable, and the command gets one that is free. With --count N as well, it gets
+N of them in one step. LESSOR_LOCK_NAME says which.
 
 Signals: SIGTERM, SIGINT, SIGHUP, SIGQUIT, SIGALRM, SIGUSR1 and SIGUSR2 are forwarded to the command, and the lease is
 held until the command exits. A Ctrl-C or a SIGTERM that went to the whole process group, as from `timeout` or
@@ -79,6 +83,7 @@ lessor lock --timeout 5s -- -odd-name -- ./work              a name that starts 
 lessor lock --path users/42 reports/may -- ./move            lock two paths and everything below them
 lessor lock catalogue --read -- ./export                     share the lease with other readers
 lessor lock workers --count 1 --limit 4 -- ./work            at most four at a time
+lessor lock --any gpu0 gpu1 gpu2 -- ./train.sh               whichever is free; LESSOR_LOCK_NAME says which
 lessor lock primary --ttl 10s --holder "$HOSTNAME" -- sh -c 'exec ./serve --fencing-token "$LESSOR_LOCK_TOKEN"'
 """
 
@@ -107,6 +112,8 @@ def register(commands: "Commands[Parser]") -> None:
         codes="120 121 122 126 127 128+N 2",
     )
     add_name_argument(parser, "the name to lock; multiple names are acquired atomically", runs_command=True)
+    # No variable sets this: a nested command that needs all its names would inherit it, and get only one.
+    parser.switch("--any", env_var="", help="acquire whichever one of the NAMEs is free, or any N with --count N")
     add_claim_options(
         parser,
         max_hold_help="the maximum time to hold the lease; the command is stopped before then",
@@ -151,12 +158,31 @@ def run(options: argparse.Namespace) -> int:
     if options.max_hold is not None and options.max_hold <= options.grace:
         grace = f"--grace ({format_duration(options.grace)})"
         options.parser.error(f"--max-hold must be longer than {grace}, got {format_duration(options.max_hold)}")
-    resolve_resources(options)
+    if options.any:
+        _resolve_pool(options)
+    else:
+        resolve_resources(options)
     resolve_schedule(options)
     error_code = _check_command(options.command_line[0])
     return error_code or acquire_and_run(
         options, lambda lease, signals: run_under_lease(lease, options, signals), for_children=True
     )
+
+
+def _resolve_pool(options: argparse.Namespace) -> None:
+    """Reject the options that conflict with `--any`, and set `options.resources` to the pool."""
+    for flag, is_set, reason in (
+        ("--read", options.read, "the names of a pool are held exclusively"),
+        ("--limit", options.limit, "a pool consists of locks, not semaphores"),
+        ("--every", options.every is not None, "a scheduled job needs a fixed name"),
+        ("--min-hold", options.min_hold, "a scheduled job needs a fixed name"),
+    ):
+        if is_set:
+            options.parser.error(f"--any cannot be used with {flag}, because {reason}")
+    options.resources = list(map(Resource, dict.fromkeys([parse_name(name, options) for name in options.name])))
+    options.pool_count = options.count or 1
+    if options.pool_count > (size := len(options.resources)):
+        options.parser.error(f"--count must be at most the number of different NAMEs ({size}), got {options.count}")
 
 
 def _check_command(command: str) -> int:

@@ -30,7 +30,7 @@ def run_under_lease(lease: Lease, options: argparse.Namespace, signals: SignalRe
         report("lock", f"the lease was lost before the command could start: {lease.why_lost}")
         return exit_codes.LEASE_LOST
     variables = {
-        "LESSOR_LOCK_NAME": "\n".join(["/".join(resource.path) for resource in options.resources]),
+        "LESSOR_LOCK_NAME": "\n".join(["/".join(resource.path) for resource in lease.resources]),
         "LESSOR_LOCK_NAMESPACE": lease.namespace,
         "LESSOR_LOCK_TOKEN": str(lease.token),
     }
