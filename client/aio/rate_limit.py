@@ -10,8 +10,9 @@ from dataclasses import replace
 from typing import Any, Final, TypeVar, cast
 
 from ...core.text import format_name
-from ...core.wire.commands import Claim
+from ...core.wire.commands import FOREVER, Claim
 from ...core.wire.results import ClaimStatus, Throttled
+from ..clock import now_ms
 from ..durations import Duration, mark_to_milliseconds
 from ..errors import AcquireTimeout, BadRequest, LockMisused, expect
 from ..resources import Name, to_exact_resource, units
@@ -22,6 +23,7 @@ from ..shared.client_ref import ClientRef
 from ..shared.functions import check_decorated, ensure_finished, warn_about_placeholders
 from ..shared.name_function import NameFunction
 from ..shared.recipes import check_count
+from ..shared.waiting import Wait
 from ..shared.wrong_api import AsyncOnly
 from .connection import AsyncConnection
 from .lease import Lease
@@ -51,6 +53,8 @@ def rate_limit(
 
     Waiters are served in order. A permit counts from when it is given, however long the block takes, and even if the
     block raises. The result can be reused, and shared by threads and tasks.
+
+    If a waiter stalls until its permit is older than both `per` and four round trips, it queues for another.
 
     Args:
         name: a name or a path. In a decorator, it may be a function of some or all of the decorated one's arguments.
@@ -196,18 +200,30 @@ def _warn_if_name_is_shared(connection: AsyncConnection, claim: Claim) -> None:
 
 
 async def _request_permit(connection: AsyncConnection, claim: Claim) -> None:
-    check = functools.partial(_check_permit, claim)
-    if claim.wait_ms:
+    deadline_ms = now_ms() + claim.wait_ms
+    while claim.wait_ms:
         try:
-            return await connection.acquire(claim, DEFAULT_TERMS, convert=check)
+            if await _wait_for_permit(connection, claim):
+                return
         except AcquireTimeout as error:
             if error.indefinite:
                 raise
-        claim = replace(claim, wait_ms=0)  # only the refusal of a claim that does not wait says when to retry
-    return await connection.acquire(claim, DEFAULT_TERMS, convert=check)
+            claim = replace(claim, wait_ms=0)  # only the refusal of a claim that does not wait says when to retry
+        else:
+            if claim.wait_ms != FOREVER:
+                claim = replace(claim, wait_ms=max(0, deadline_ms - now_ms()))
+    await connection.acquire(claim, DEFAULT_TERMS, convert=functools.partial(_check_permit, claim))
 
 
-def _check_permit(claim: Claim, result: AcquireResult) -> None:
+async def _wait_for_permit(connection: AsyncConnection, claim: Claim) -> bool:
+    """Return False for a stale permit. A stalled process collects those of many windows, and would use all at once."""
+    wait, queued = Wait(), list[None]()
+    wait.on_queued = functools.partial(queued.append, None)
+    permit = await connection.acquire(claim, DEFAULT_TERMS, convert=functools.partial(_check_permit, claim), wait=wait)
+    return not queued or now_ms() <= connection.protocol.permit_usable_until_ms(permit, claim.mark_ms)
+
+
+def _check_permit(claim: Claim, result: AcquireResult) -> ClaimStatus:
     if isinstance(result, Throttled):
         (resource,), seconds = claim.resources, result.retry_after_ms / 1000
         hint = _LONG_WAIT if result.retry_after_ms > claim.mark_ms else ""
@@ -216,4 +232,4 @@ def _check_permit(claim: Claim, result: AcquireResult) -> None:
             f"{claim.mark_ms / 1000:.12g} s; retry in {seconds:.12g} s{hint}",
             retry_after=seconds,
         )
-    expect(result, ClaimStatus)
+    return expect(result, ClaimStatus)

@@ -356,8 +356,8 @@ class AcquireTable:
         self._enqueue(acquire)
         self._timers.wake_by(self._get_timeout_at_ms(acquire))
 
-    def update(self, status: ClaimStatus) -> None:
-        """Apply the new state of a claim, which may belong to another client."""
+    def update(self, status: ClaimStatus, clock_ms: int | None = None) -> None:
+        """Apply the new state of a claim, which may belong to another client. `clock_ms` is that of a notice."""
         acquire = self.waiting.get(status.claim)
         if acquire is None:
             self._max_unknown_claim = max(self._max_unknown_claim, status.claim)
@@ -371,7 +371,10 @@ class AcquireTable:
                 # notice that said so was lost.
                 self._finish(acquire, replace(status, reason=FREE_REASON))
             elif (cause := _mark_cause(acquire)) and format_reason(status) == format_cause(cause, ""):
-                self._on_marked(acquire, status)
+                # Only a notice says when the mark was set. A pong shows no more than that it has not ended yet.
+                assert isinstance(acquire.operation, Claim)
+                set_ms = self._requests.anchor.clock_ms if clock_ms is None else clock_ms
+                self._on_marked(acquire, replace(status, expires_at_ms=set_ms + acquire.operation.mark_ms))
             elif acquire.withdrawing or (
                 acquire.deadline_ms is not None and self._timers.now_ms >= acquire.deadline_ms
             ):

@@ -158,6 +158,20 @@ async def test_a_caller_waits_for_its_permit(api):
     assert [await api.inside(limit, lambda _: "ran") for _ in range(2)] == ["ran", "ran"]
 
 
+@pytest.mark.parametrize("wait", [None, 600])
+@scenario
+async def test_a_stale_permit_is_replaced_within_the_same_timeout(api, sent, monkeypatch, wait):
+    usable_until = Mock(side_effect=[0, float("inf")])
+    monkeypatch.setattr(Protocol, "permit_usable_until_ms", usable_until)
+    for _ in range(100):  # only a permit that was waited for can be stale
+        sent.clear()
+        await api.inside(api.client.rate_limit("x", 1, per=0.1, timeout=wait))
+        if usable_until.called:
+            break
+    first, second = sent
+    assert second.wait_ms < first.wait_ms if wait else second == first
+
+
 @scenario
 async def test_a_rate_limit_that_could_not_work_is_reported(api):
     assert await outcome(api.module.rate_limit, "x", 1, per=1, cost=2) is BadRequest

@@ -38,6 +38,23 @@ def test_a_permit_whose_notice_is_lost_is_not_taken_twice():
     assert (outcome.value.cause, world.service.kinds.count("marked")) == (causes.MARKED, 2)
 
 
+@pytest.mark.parametrize(
+    ("latency_ms", "stall_ms", "is_usable"), [(1, 0, True), (1, 3_000, False), (200, 0, True), (200, 4_000, False)]
+)
+def test_a_stall_makes_a_permit_stale_but_a_slow_link_does_not(latency_ms, stall_ms, is_usable):
+    world = World()
+    client = world.client()
+    world.finish(ask(client, mark("while the link is fast")))
+    world.delivery = lambda _: (latency_ms,)
+    for name in ("a", "b", "c", "api"):
+        world.finish(ask(client, permit(name, limit=1, per_ms=1_000)))
+    resumes_at = world.now + stall_ms
+    world.delivery = lambda hop: (latency_ms if hop.up else max(latency_ms, resumes_at - world.now),)
+    outcomes = [ask(client, permit("api", limit=1, per_ms=100, wait_ms=20_000)) for _ in range(8)]
+    status = finished(world, outcomes[0]).value
+    assert (client.now_ms <= client.protocol.permit_usable_until_ms(status, 100)) == is_usable
+
+
 def test_a_definite_timeout_leaves_no_permit():  # P9
     world = World()
     client = world.client()
