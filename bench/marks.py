@@ -7,7 +7,9 @@
 - `state`: the node's memory for each of 300,000 done marks, and the time to load one at a restart, beside leases.
 - `permits`: the time of a permit with limits of 10 and 10,000, whose windows are nine tenths full. If `redis-server`
   is installed, it also runs the moving window of the `limits` package, on a Redis that syncs each write.
-- `pool`: 400 callers each take one of 500 names, beside a loop of `try_acquire` on random names.
+- `pool`: a free pool beside a plain lock. Then the node's memory for each of 2,000 waiters on 500 names, beside waiters
+  for one name, and the cost of a release, beside a queue of 200. Then 400 callers each take one of 500 names, beside a
+  loop of `try_acquire` on random names.
 
 Whatever is compared alternates within a run, and the program prints medians. `--scale` multiplies all the counts.
 """
@@ -176,6 +178,90 @@ def run_redis_limiter() -> Iterator[Any]:
 
 
 def measure_pool(scale: float, rounds: int) -> None:
+    for measure in (measure_free_pool, measure_full_pool, measure_rush):
+        measure(scale, rounds)
+
+
+def measure_free_pool(scale: float, rounds: int) -> None:
+    def time_blocks(label: str) -> float:
+        before, began = count_requests(node), time.perf_counter()
+        for _ in range(count):
+            with locks[label]():
+                pass
+        elapsed = time.perf_counter() - began
+        requests[label] = (count_requests(node) - before) / count
+        return elapsed / count
+
+    count, requests = int(500 * scale), {}
+    with run_node() as node, lessor.connect(node.endpoints, request_timeout=300) as client:
+        locks = {"a plain lock": partial(client.lock, ("account", 0))}
+        for size in (8, 500):
+            locks[f"a free pool of {size}"] = partial(client.lock_any, [("account", number) for number in range(size)])
+        times = alternate(rounds, *[partial(time_blocks, label) for label in locks])
+    for label, seconds in zip(locks, times, strict=True):
+        print(f"{label}: {seconds * 1e6:.0f} µs, {requests[label]:.1f} requests")
+
+
+class FullPool:
+    """A node on which every name is held, and more callers wait."""
+
+    def __init__(self, node: LocalCluster, size: int, waiters: int) -> None:
+        self.node, self.waiters = node, waiters
+        self.client = lessor.aio.connect(node.endpoints, request_timeout=300)
+        self._names = [("account", number) for number in range(size)]
+        self._granted: asyncio.Queue[Any] = asyncio.Queue()
+        self._held: list[Any] = []
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    async def fill(self) -> float:
+        """Return the node's memory for each waiter."""
+        self._held = [await self.client.acquire(name, ttl=None) for name in self._names]
+        before = memory_bytes(self.node.pid(1))
+        await self._add_waiters(self.waiters)
+        return (memory_bytes(self.node.pid(1)) - before) / self.waiters
+
+    async def time_hand_offs(self, count: int) -> float:
+        """Return the time from a release until the next waiter has its lease, and restore the queue's length."""
+        began = time.perf_counter()
+        for _ in range(count):
+            await self._held.pop(0).release()
+            self._held.append(await self._granted.get())
+        elapsed = time.perf_counter() - began
+        await self._add_waiters(count)
+        assert self._granted.empty(), "a release has woken more than one waiter"
+        return elapsed / count
+
+    async def close(self) -> None:
+        await self.client.close()
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    async def _add_waiters(self, count: int) -> None:
+        self._tasks.update(asyncio.create_task(self._wait()) for _ in range(count))
+        while len(await self.client.waiting()) < self.waiters:  # noqa: ASYNC110 - no event says that a claim is queued
+            await asyncio.sleep(0.2)
+
+    async def _wait(self) -> None:
+        lock = self.client.lock_any(self._names, ttl=None)
+        await lock.acquire()
+        self._granted.put_nowait(lock.lease)
+
+
+def measure_full_pool(scale: float, rounds: int) -> None:
+    size, waiters = int(500 * scale), int(2_000 * scale)
+    cases = [(size, waiters), (size, waiters // 10), (1, waiters)]
+    with ExitStack() as stack, asyncio.Runner() as runner:
+        pools = [FullPool(stack.enter_context(run_node()), *case) for case in cases]
+        memory = [runner.run(pool.fill()) for pool in pools]
+        times = alternate(rounds, *[lambda pool=pool: runner.run(pool.time_hand_offs(waiters // 20)) for pool in pools])
+        for pool in pools:
+            runner.run(pool.close())
+    for (names, count), used, seconds in zip(cases, memory, times, strict=True):
+        print(
+            f"{count:,} waiters on a pool of {names}: {seconds * 1e6:.0f} µs per release, {used:.0f} bytes per waiter"
+        )
+
+
+def measure_rush(scale: float, rounds: int) -> None:
     async def with_lock_any(client: lessor.aio.Client, served: asyncio.Barrier) -> None:
         async with client.lock_any(names, ttl=30):
             await served.wait()
