@@ -42,7 +42,6 @@ from ..states import LeaseState, Loss
 from .calls import Callback, ResultOrError, ignore_result
 from .causes import QUEUED, describe_blockers
 from .held_leases import HeldLeases
-from .pool_requests import PoolRequests
 from .records import (
     Acquire,
     AcquireCallback,
@@ -116,6 +115,8 @@ class AcquireTable:
         grace_until_ms = self._timers.now_ms + grace_ms if operation.wait_ms else 0
         acquire = Acquire(operation, on_done, deadline_ms, terms, grace_until_ms, self._timers.now_ms)
         if isinstance(operation, ClaimAny):
+            from .pool_requests import PoolRequests  # noqa: PLC0415 - `lock_any` has loaded it; a plain lock need not
+
             acquire.pool = PoolRequests(operation, self._random)
         self._pending[id(acquire)] = acquire
         self._timers.wake_by(deadline_ms)
@@ -298,7 +299,7 @@ class AcquireTable:
                 self._on_granted(acquire, result)
             else:
                 self._on_queued(acquire, result)
-        elif isinstance(result, Denied) and acquire.pool is not None and self._move_on(acquire, acquire.pool):
+        elif isinstance(result, Denied) and self._move_on(acquire):
             pass
         elif acquire.may_have_orphan:
             self._finish(
@@ -328,9 +329,10 @@ class AcquireTable:
         if acquire.on_queued is not None:
             acquire.on_queued()
 
-    def _move_on(self, acquire: Acquire, pool: PoolRequests) -> bool:
+    def _move_on(self, acquire: Acquire) -> bool:
         """Follow up a denial for a pool, or return False if it is the outcome. No timeout skips an untried name."""
-        if acquire.finished or acquire.withdrawing or acquire.request is acquire.operation:
+        pool = acquire.pool
+        if pool is None or acquire.finished or acquire.withdrawing or acquire.request is acquire.operation:
             return False
         now_ms, deadline_ms = self._timers.now_ms, acquire.deadline_ms
         pause_ms = pool.record_refusal(acquire.request, self._requests.version)

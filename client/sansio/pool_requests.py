@@ -33,6 +33,14 @@ PAUSE_MS_PER_TRY: Final = 5
 _get_path = attrgetter("path")
 
 
+def draw_stride(size: int, random: Callable[[], float]) -> int:
+    """Return a step that visits each of `size` positions once before it repeats."""
+    stride = 1 + int(random() * size)
+    while math.gcd(stride, size) != 1:
+        stride += 1
+    return stride
+
+
 class PoolRequests:
     """The progress of one acquire. A random start and stride spread the callers without a copy of the pool."""
 
@@ -41,9 +49,7 @@ class PoolRequests:
         self._claim = claim
         self._random = random
         self._size = size = len(claim.resources)
-        self._start, self._stride = int(random() * size), 1 + int(random() * size)
-        while math.gcd(self._stride, size) != 1:
-            self._stride += 1
+        self._start, self._stride = int(random() * size), draw_stride(size, random)
         self._refused = self._tries = 0  # in this sweep
         self._pause_ms = PAUSE_MS_MIN
 

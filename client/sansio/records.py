@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from ...core.value import value
 from ...core.wire import causes
@@ -11,7 +11,9 @@ from ...core.wire.resources import Mode, Resource
 from ...core.wire.results import ClaimInfo, ClaimStatus, Result
 from ..states import LeaseState, Loss
 from .calls import Call, Callback
-from .pool_requests import PoolRequests
+
+if TYPE_CHECKING:
+    from .pool_requests import PoolRequests
 
 _ENDED_STATES: Final = (LeaseState.LOST, LeaseState.RELEASED)
 
@@ -149,7 +151,7 @@ class Acquire:
     claim: int = 0  # set once the claim is queued
     call: Call | None = None
     on_queued: Callable[[], object] | None = None  # called each time the claim joins a queue
-    pool: PoolRequests | None = None  # for a `ClaimAny`
+    pool: "PoolRequests | None" = None  # for a `ClaimAny`
     resume_at_ms: int = 0  # when its next sweep begins; until then, it has no `call`
     picked: int = 0  # for an `any_of` claim, the index of the resource that was granted
     waiters_ahead: int = 0

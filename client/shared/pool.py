@@ -1,6 +1,5 @@
 """A pool of interchangeable names, and the order in which a worker tries them. There is no I/O here."""
 
-import math
 import random
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
@@ -15,6 +14,7 @@ from ...core.wire.resources import Resource
 from ...core.wire.validation import check_path, check_pool_count, fits_in_pool
 from ..errors import BadRequest
 from ..resources import Name, to_list, to_path
+from ..sansio.pool_requests import draw_stride
 from ..sansio.watch import WatchEvent
 
 Path = tuple[str, ...]
@@ -95,9 +95,7 @@ class Candidates:
         rng, size = rng or random.SystemRandom(), len(pool.paths)  # forked workers must not share a seed
         self._pool = pool
         self._position = rng.randrange(size)
-        self._stride = rng.randint(1, size)
-        while math.gcd(self._stride, size) != 1:
-            self._stride += 1
+        self._stride = draw_stride(size, rng.random)
         self._unswept = size
         self._next: OrderedDict[Path, None] = OrderedDict()  # the front of the line, which `peek` has returned
         self._freed: OrderedDict[Path, None] = OrderedDict()

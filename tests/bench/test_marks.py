@@ -16,3 +16,5 @@ def test_reports_events_state_permits_and_the_pool():
     assert done.returncode == 0, done.stderr
     for line in ("requests for a duplicate: 1.", "per done mark", "with a limit of 100:", "4 callers on 5 names"):
         assert line in done.stdout
+    assert "a free pool of 500" in done.stdout
+    assert "20 waiters on a pool of 5" in done.stdout

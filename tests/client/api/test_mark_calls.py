@@ -37,7 +37,10 @@ def sent(monkeypatch):
 
 def refuse_claims(monkeypatch, error, condition):
     def acquire(self, claim, *rest, on_done, **options):
-        return on_done(error) if condition(claim) else real(self, claim, *rest, on_done=on_done, **options)
+        if not condition(claim):
+            return real(self, claim, *rest, on_done=on_done, **options)
+        on_done(error)
+        return Mock(finished=True, lease=None)
 
     real = Protocol.acquire
     monkeypatch.setattr(Protocol, "acquire", acquire)

@@ -74,7 +74,7 @@ def test_the_names_of_a_grant_come_from_the_service(fault):  # P3
     if fault == "lost notice":
         world.delivery = lose_notices
     elif fault == "new session":
-        world.finish(world.client().call(EndSession(client.protocol.session.number, "")))
+        world.finish(world.client().call(EndSession(client.protocol.session.number)))
     else:
         world.service.gateways[1]._announced.put(client.connection.identity, None)
     free()
