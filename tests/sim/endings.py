@@ -108,6 +108,10 @@ ENDINGS: Final = {
 
 NO_ENDING: Final = dict.fromkeys(ENDINGS, 0)
 
+RESTLESS_SHARE: Final = 0.12
+RESTLESS: Final = {"disconnect_client": 40, "fault_every_ms": 250, "clients": 3, "session_timeout_ms": 6000}
+"""In these worlds, waiters leave and return. Most others are too short for that, or their sessions expire first."""
+
 INCOMPATIBLE: Final = (("damage", "members"), ("cached", "wide"), ("marks", "wide"), ("marks", "cached"))
 """Other options that exclude each other. If both are drawn, the first gives way."""
 
@@ -135,6 +139,8 @@ def draw_options(seed: int, changes: dict[str, Any] | None = None) -> Options:
     name = required or drawn
     options = Options.draw(random.Random(f"options {seed}"))
     options = options.replace(marks=random.Random(f"marks {seed}").choice((0, 0, 1, 1, 3)))
+    if "disconnect_client" not in changes and random.Random(f"waiters {seed}").random() < RESTLESS_SHARE:
+        options = options.replace(**RESTLESS, duration_ms=max(options.duration_ms, 2500))
     if name:
         options = ENDINGS[name].prepare(options).replace(**{name: rng.choice(ENDINGS[name].kinds)})
     if options.members or options.careless:

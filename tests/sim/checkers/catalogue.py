@@ -23,7 +23,7 @@ from ..marks.checkers import (
     OneOfAPool,
     WaitersBehindMarks,
 )
-from ..waiting.checkers import AbsentWaiters, DisturbedWaiters, PermitQueues, PoolGrants
+from ..waiting.checkers import AbsentWaiters, DisturbedWaiters, FreshPermits, PermitQueues, PoolGrants
 from .admission import PromptAdmission
 from .availability import Availability
 from .base import Checker
@@ -121,6 +121,7 @@ ALL: tuple[type[Checker], ...] = (
     DisturbedWaiters,
     PoolGrants,
     PermitQueues,
+    FreshPermits,
     *FULL_MODEL,
     *MARKS,
 )

@@ -6,6 +6,7 @@ from unittest import mock
 
 from lessor.client.sansio import acquire
 from lessor.client.sansio.pings import PingScheduler
+from lessor.client.sansio.protocol import Protocol
 from lessor.core import limits
 from lessor.core.gateway import Gateway
 from lessor.core.gateway.connections import SessionConnections
@@ -30,7 +31,7 @@ from ..full_model.checkers.p3_exclusion import FullModelExclusion
 from ..full_model.checkers.p7_fairness import DeadlockDetection, FullModelFairness
 from ..full_model.checkers.p10_bounds import FullModelBounds
 from ..waiting import departure
-from ..waiting.checkers import AbsentWaiters, DisturbedWaiters, PermitQueues, PoolGrants
+from ..waiting.checkers import AbsentWaiters, DisturbedWaiters, FreshPermits, PermitQueues, PoolGrants
 from .marks import Around, _wraps
 from .transfer import QUIET
 
@@ -40,6 +41,7 @@ DISCONNECTS: Final = QUEUES | {"fault_every_ms": 250, "disconnect_client": 60, "
 POOLS: Final = QUEUES | {"fault_every_ms": 0, "pool_share": 0.6, "wide": 896}
 """With a workload that nests many of its claims."""
 PERMITS: Final = CALM | {"fault_every_ms": 0, "try_share": 0.3, "waits_ms": (300, 1500)}
+STALLS: Final = PERMITS | {"fault_every_ms": 500, "stall_client": 60, "waits_ms": (-1,), "session_timeout_ms": 6000}
 
 
 def _ending(kind: int) -> dict[str, Any]:
@@ -220,3 +222,8 @@ def _retry_after_inflated(estimate: Around, self: Window, *args: Any, **kwargs: 
     units = sum(claim.resources[0].count for claim in (self.hopeless or {}).values())
     with mock.patch.object(self, "waiting_units", self.waiting_units + units):
         return estimate(self, *args, **kwargs)
+
+
+@_wraps(Protocol, "permit_usable_until_ms", "a permit's age counts from when it is read", FreshPermits, **STALLS)
+def _permits_saved_up(_: Around, self: Protocol, _permit: Any, window_ms: int) -> Any:
+    return self.now_ms + window_ms

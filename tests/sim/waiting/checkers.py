@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from ..world import World
 
 DELAY_MS_MAX: Final = 1_000
+ROUND_TRIPS: Final = 4
 
 
 class AbsentWaiters(Checker):
@@ -131,3 +132,31 @@ class PermitQueues(Checker):
             other.is_passed_over or (other.is_hopeless and other.timeout_ms > clock_ms)
             for other in turns.list_ahead(waiter.request, waiter.claim)
         )
+
+
+class FreshPermits(Checker):
+    """A client would not use a permit that it has waited for once that is too old, going by the lease clock."""
+
+    guarantee = "stale permits"
+    full_model = False
+
+    def __init__(self, world: "World") -> None:
+        super().__init__(world)
+        self.given: dict[tuple[str, int], tuple[int, int]] = {}  # the time and the window, by holder and claim
+
+    def outcome(self, slot: int, entry: Entry, outcome: Outcome) -> None:
+        for event, request, *_ in self.world.ledger.turns.served:
+            if wants_permit(request) and event.claim in self.world.ledger.claims:
+                self.given[event.holder, event.claim] = event.clock_ms, request.mark_ms
+
+    def call_ended(self, op: Op) -> None:
+        given = self.given.get((op.holder, getattr(op.result, "claim", 0)))
+        if given is None or self.world.clocks_slewed:
+            return
+        (given_ms, window_ms), client = given, next(each for each in self.world.clients if each.number == op.client)
+        age_ms_max = max(window_ms, ROUND_TRIPS * min(client.protocol._requests.round_trips_ms, default=0))
+        if op.result.expires_at_ms != given_ms + window_ms:  # the notice was lost, so the client had to estimate it
+            age_ms_max += window_ms
+        age_ms = self.world.referee.state.clock_ms - given_ms
+        if age_ms > age_ms_max and client.now_ms <= client.protocol.permit_usable_until_ms(op.result, window_ms):
+            raise self.fail(f"a permit for {window_ms} ms is still usable after {age_ms} ms: {op}")
