@@ -110,7 +110,7 @@ PINNED = """
 60 SessionOpened session expires_at_ms attach claims cursor
 61 SessionClosed released
 62 ClaimStatus claim phase token expires_at_ms waiters_ahead ttl_ms hold_until_ms reason cause taken_over_by pinned \
-units
+units paths
 63 Pong expires_at_ms claims
 64 Denied holder token expires_at_ms reason namespace paths tombstones
 65 Cancelled previous_phase
@@ -119,7 +119,7 @@ units
 68 Released
 69 Failed code message details
 70 ClaimInfo claim namespace path phase holder session token ttl_ms since_ms expires_at_ms detached data resources \
-hold_until_ms
+hold_until_ms orphaned unresponsive_since_ms passed_over pool_size pool_count
 71 ClaimPage claims waiting cursor revision path_info
 90 Event revision slot clock_ms kind namespace path claim token session holder expires_at_ms others why wall_ms \
 cause who address
@@ -139,9 +139,10 @@ joined_as epoch refusal incarnation last_token progress conditions listening
 cluster members sweeps grant_from start_revision
 121 CachedReply number result
 122 SessionRecord session key timeout_ms description expires_at_ms acked_below refused_below replies namespace \
-attach owner
+attach owner unresponsive_since_ms grace_ends_ms
 123 ClaimRecord claim namespace resources holder data session detached ttl_ms since_ms token ends_at_ms max_hold_ms \
-hold_until_ms chain watermark owner last_session last_attach unconfirmed mark_ms
+hold_until_ms chain watermark owner last_session last_attach unconfirmed mark_ms pool picked passed_over hopeless \
+orphaned unresponsive_since_ms
 124 TombstoneRecord number claim namespace resources holder token since_ms ended_at_ms closed_until_ms why cause owner
 125 SemaphoreRecord number namespace path limit data owner
 126 PinRecord number namespace path entities owner
@@ -208,6 +209,9 @@ hold_until_ms chain watermark owner last_session last_attach unconfirmed mark_ms
 201 Purged count cursor
 210 ReadRegisters namespace path with_data after numbers
 211 MarkRecord token namespace path units since_ms ends_at_ms holder data claim session owner
+212 ClaimAny namespace resources holder data ttl_ms wait_ms detached max_hold_ms chain confirm_above_ms count
+213 ReportDisconnects sessions
+214 PoolRecord number namespace resources owner
 215 RenewMany tokens ttl_ms session attach
 216 RenewedMany expires_at_ms skipped
 217 RenewalRun revision count slot clock_ms session expires_at_ms wall_ms who leases

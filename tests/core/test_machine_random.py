@@ -18,7 +18,7 @@ from lessor.core import limits
 from lessor.core.state.machine import StateMachine
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, ListKeys, Revoke
-from lessor.core.wire.commands import Operation
+from lessor.core.wire.commands import ClaimAny, Operation
 from lessor.core.wire.events import KINDS
 from lessor.core.wire.results import FAILURE_MESSAGES, NOT_ALLOWED
 
@@ -116,10 +116,9 @@ def test_restored_nodes_agree_on_postponed_work(monkeypatch: pytest.MonkeyPatch,
 
 
 def check_coverage(counts: Counter[str], version: int) -> None:
-    # the model covers neither access control nor membership: see test_access.py and test_members.py
-    operations = [
-        f"requested {cls.__name__}" for cls in typing.get_args(Operation) if cls not in (Allow, Revoke, ListKeys)
-    ]
+    # the model covers no access control, membership or pools: see test_access.py, test_members.py and mark_rules.py
+    uncovered = Allow, Revoke, ListKeys, ClaimAny
+    operations = [f"requested {cls.__name__}" for cls in typing.get_args(Operation) if cls not in uncovered]
     responses = (
         "Denied",
         "DeadlockDetected",

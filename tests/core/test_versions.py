@@ -15,7 +15,7 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import StateHeader
 from lessor.core.wire import versions
 from lessor.core.wire.codec import decode, encode, loads
-from lessor.core.wire.commands import Command, CreateNamespace, NamespaceConfig, ReportHost, Upgrade
+from lessor.core.wire.commands import Command, CreateNamespace, NamespaceConfig, ReportDisconnects, ReportHost, Upgrade
 from lessor.core.wire.entries import Batch, Entry, Lead, Members, Voter
 from lessor.core.wire.messages import (
     Accept,
@@ -80,7 +80,7 @@ def test_a_follower_applies_the_recorded_logs_without_any_tunable_limit(monkeypa
 def test_the_recorder_logs_every_command_that_changes_the_state() -> None:
     entries = [decode(entry) for log, _, _ in RECORDER["record"]() for entry in log]
     logged = {type(decode(command).operation) for entry in entries for command in getattr(entry, "commands", ())}
-    assert logged == {*TRAITS, Upgrade, ReportHost} - {*QUERIES}
+    assert logged == {*TRAITS, Upgrade, ReportHost, ReportDisconnects} - {*QUERIES}
 
 
 # --- raising the version ---------------------------------------------------------------------------------------------

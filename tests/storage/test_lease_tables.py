@@ -16,7 +16,7 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import RECORD_KINDS, ClaimRecord, SessionRecord, StateHeader
 from lessor.core.wire import versions
 from lessor.core.wire.codec import encode
-from lessor.core.wire.commands import Claim, Command, OpenSession, Release, Upgrade
+from lessor.core.wire.commands import Claim, ClaimAny, Command, OpenSession, Release, ReportDisconnects, Upgrade
 from lessor.core.wire.entries import Batch, Lead, Members, Voter
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus
@@ -169,7 +169,7 @@ def test_every_kind_of_record_is_saved_and_loaded_byte_for_byte(directory: DataD
             kinds.update(name for name, table in state.tables.items() if len(table))
             loaded = tables.load()
             assert loaded.snapshot() == state.snapshot(), f"seed {seed}"
-    assert {*kinds, "marks", "pools"} == set(RECORD_KINDS), "every record type was covered, here or in the next test"
+    assert {*kinds, "marks", "pools"} == set(RECORD_KINDS), "every record type was covered, here or in the next tests"
 
 
 @on_each_store
@@ -189,6 +189,26 @@ def test_marks_and_the_claims_for_them_survive_a_restart(directory: DataDirector
         tables.save(leases.state)
     state = load(directory)
     assert (len(state.marks), state.waiting, state.snapshot()) == (2, 1, leases.state.snapshot())
+
+
+@on_each_store
+def test_an_absent_waiter_and_its_pool_survive_a_restart(directory: DataDirectory) -> None:  # P7
+    with directory.open_lease_tables() as tables:
+        leases = StateDriver(tables.load())
+        leases.lead()
+        leases.batch(Command(0, 0, 0, 0, Upgrade(versions.MARKS, 77)))
+        session = leases.session()
+        leases.claim(session, "a")
+        tables.save(leases.state)
+        leases.batch(Command(0, 0, 0, 0, Upgrade(versions.POOL_WAITS, 77)))
+        for _ in range(2):
+            leases.execute(session, ClaimAny("default", (Resource(("a",)), Resource(("é",))), "h", b"", 0, 900, False))
+        leases.batch(Command(0, 0, 0, 0, ReportDisconnects((session,))))
+        tables.save(leases.state)
+        leases.advance(500)
+        tables.save(leases.state)
+    state = load(directory)
+    assert (state.claims.record(3).passed_over, state.snapshot()) == (True, leases.state.snapshot())
 
 
 def test_many_marks_load_whole_and_a_corrupt_one_is_named(directory: DataDirectory) -> None:

@@ -156,6 +156,8 @@ class GuaranteeChecker:
         self.by_session: dict[int, bool] = {}  # by token: whether it lasts as long as its session
         self.session_until_ms: dict[int, int] = {}
         self.queue: dict[int, tuple[str, tuple[tuple[str, ...], ...]]] = {}  # waiting claims in order of arrival
+        self.sessions: dict[int, int] = {}  # by waiting claim
+        self.suspected_ms: dict[int, int] = {}  # by waiting claim: when a lease of its session first expired
 
     def check(self, entry: Entry, outcome: Outcome, clock_ms: int) -> None:
         operations = decode_operations(entry)
@@ -173,6 +175,9 @@ class GuaranteeChecker:
         expired = {event.session for event in outcome.events if event.kind == "session_expired"}
         for event in outcome.events:
             paths = (event.path, *event.others)
+            for number in self.queue if event.kind == "expired" else ():
+                if self.sessions[number] == event.session:
+                    self.suspected_ms.setdefault(number, clock_ms)
             match event.kind:
                 case "granted":
                     assert event.token > self.last_token, "tokens increase (P5)"
@@ -182,8 +187,10 @@ class GuaranteeChecker:
                     for number, (namespace, others) in self.queue.items():
                         before = number < event.claim and namespace == event.namespace
                         overlaps = any(overlap(path, other) for path in paths for other in others)
-                        assert not (before and overlaps), "no claim overtakes another (P7)"
+                        may_be_absent = clock_ms >= self.suspected_ms.get(number, clock_ms) + 500  # the model is exact
+                        assert may_be_absent or not (before and overlaps), "no claim overtakes another (P7)"
                 case "queued":
+                    self.sessions[event.claim] = event.session
                     self.queue[event.claim] = (event.namespace, paths)
                 case "cancelled" | "timed_out":
                     self.queue.pop(event.claim, None)
