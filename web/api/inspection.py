@@ -173,7 +173,7 @@ async def get_blockers(request: Request, inspector: Inspector) -> tuple[Json, in
 
 async def get_timeline(request: Request, inspector: Inspector) -> tuple[Json, int]:
     query = ReadTimeline(_parse_scope(request), _get_uint(request, "lanes", DEFAULT_LANES))
-    if await inspector.state_version() < versions.USERS_ONLY_SEARCHES:  # an older leader omits nothing by itself
+    if not await inspector.supports(versions.USERS_ONLY_SEARCHES):  # an older leader omits nothing by itself
         query = replace(query, exclude=(MARKER_PREFIX,))
     timeline = await inspector.timeline(query)
     return serialize_timeline(timeline), timeline.scanned

@@ -118,7 +118,7 @@ def _set_marker(client: LeaseClient, paths: list[tuple[str, ...]], duration_ms: 
     for path in paths:
         release_overdue_marker(client, path)
     data = make_marker_data()
-    if Inspector(client).state_version() >= versions.MARKS:
+    if Inspector(client).supports(versions.MARKS):
         return _set_mark(client, paths, duration_ms, data)
     resources = list(map(Resource, paths))
     lease = client.try_acquire(resources, duration_ms / 1000, data=data, detached=True, auto_renew=False)
