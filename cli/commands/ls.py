@@ -25,6 +25,8 @@ There is one line per holder of each path. Multi-segment paths are printed in --
 The nodes apply the filters and the limit, which is much faster than listing everything if there are many leases. Only
 held leases are matched, but each name is still shown with its whole queue.
 
+A waiter for a pool is counted under the first 16 of its names. `lessor show` finds it under any of them.
+
 Marks, which `once`, rate limits and scheduled jobs leave behind, are only counted. --marks lists them, oldest first.
 It prints a long listing as it arrives, so check the exit code before you take the output for complete.
 

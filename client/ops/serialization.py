@@ -1,4 +1,4 @@
-"""The JSON forms of events and payloads, shared by the CLI and the web API."""
+"""The JSON forms of events, waiters and payloads, shared by the CLI and the web API."""
 
 import base64
 import datetime as dt
@@ -6,6 +6,7 @@ from typing import Any, Final
 
 from ...core.wire.events import Event
 from ...core.wire.reasons import format_reason
+from ..views import LeaseView
 
 _SUMMARY_KEYS: Final = (
     "revision",
@@ -52,6 +53,12 @@ def summarize_event(event: Event) -> dict[str, Any]:
     """Return the shorter form used by the web API, in which a missing token or session is null instead of 0."""
     fields = serialize_event(event) | {"token": event.token or None, "session": event.session or None}
     return {key: fields[key] for key in _SUMMARY_KEYS}
+
+
+def waiter_fields(view: LeaseView) -> dict[str, Any]:
+    """Return the JSON fields that say how a claim is waiting."""
+    any_of = view.any_of and dict(zip(("count", "size"), view.any_of, strict=True))
+    return {"unresponsive_for": view.unresponsive_for, "passed_over": view.passed_over, "any_of": any_of}
 
 
 def decode_text(data: bytes) -> str | None:

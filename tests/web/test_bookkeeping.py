@@ -226,7 +226,7 @@ def test_lessor_watch_names_a_users_resources_but_no_marker(capfd: pytest.Captur
 def test_it_is_omitted_although_the_last_response_predates_the_upgrade(web: WebClient, service: str) -> None:
     with lessor.connect(service) as client:
         client.leases()
-        client._connection.protocol._requests.state_version = versions.FIRST
+        client._connection.protocol._requests.version = versions.FIRST
         assert Inspector(client).search(Search("claims", "claim"), 100).total == 5
 
 

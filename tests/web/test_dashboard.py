@@ -16,6 +16,7 @@ from lessor.core import latest_events
 from lessor.web.api.cache import TtlCache
 from lessor.web.dashboard.pages import PAGES
 
+from ..support.crashed import crash_while_holding_and_waiting
 from ..support.keyed import keyed
 from ..support.names import ESCAPED_NAME, UNICODE_NAME
 from ..support.project import ROOT, SETUPTOOLS
@@ -707,6 +708,21 @@ def test_an_outage_is_announced_and_old_data_is_marked(page: Page, service: str,
         assert page.evaluate("location.pathname") == "/locks/leases"
     page.wait_for("#outage", "cannot reach lessor web", "last updated at")
     page.wait_for("#list", "Not updated since", "kept")
+
+
+@pytest.mark.deep
+def test_a_crashed_client_is_shown_as_unresponsive(page: Page, visit: Visit, service: str, connect: Connect) -> None:
+    crash_while_holding_and_waiting(client := connect("operator", "crash"), service, session_timeout=600)
+    try:
+        visit(f"lock?namespace=crash&path=crashed&why={client.waiting()[0].claim}")
+        page.wait_for(".chain", "any 2 of 2 names", "its client is unresponsive", "unresponsive for")
+        page.wait_for("main", "passed over")
+    finally:
+        session = client.waiting()[0].session
+        for view in client.leases():
+            if view.token:
+                client.release(view.token)
+        client.end_session(session)
 
 
 @pytest.mark.deep

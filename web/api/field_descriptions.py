@@ -46,7 +46,14 @@ _COMMON: Final = {
 }
 """The meanings that several objects share, by field."""
 
-_LEASE: Final = {"waiting": "True if the claim is still in the queue, and false if it has been granted."}
+_LEASE: Final = {
+    "waiting": "True if the claim is still in the queue, and false if it has been granted.",
+    "orphaned": "True if the holder's session has timed out, as after a crash. A detached lease is never orphaned.",
+    "unresponsive_for": "For how many seconds the client has been silent, if it seems to have gone.",
+    "passed_over": "True if later claims may overtake this one: its client has gone, or its permit cannot fit in time.",
+    "any_of": "Set while the claim waits for a pool. `resources` then lists at most 16 of the pool's names.",
+}
+_POOL: Final = {"count": "How many names the claim needs.", "size": "How many names the pool has."}
 _USED: Final = "The number of units in use."
 _PAGE: Final = "The results on this page."
 
@@ -65,6 +72,7 @@ _BY_OBJECT: Final = {
     "Lease": _LEASE,
     "Grant": _LEASE,
     "Renewal": _LEASE,
+    **dict.fromkeys(("Lease.any_of", "Grant.any_of", "Renewal.any_of"), _POOL),
     "Leases": {"leases": _PAGE},
     "Mark": {
         "holder": "Who set the mark.",

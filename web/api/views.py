@@ -6,7 +6,7 @@ from typing import Any, Final
 from ...client.aio.client import Lease
 from ...client.aio.inspector import Inspector
 from ...client.operations import to_namespace, to_session
-from ...client.ops.serialization import data_fields, summarize_event
+from ...client.ops.serialization import data_fields, summarize_event, waiter_fields
 from ...client.ops.status import ClusterStatus, NodeStatus, describe_role
 from ...client.overview import Overview
 from ...client.sansio.watch import Missed
@@ -36,18 +36,21 @@ def serialize_lease(lease: LeaseView) -> dict[str, Any]:
         ttl=lease.ttl,
         expires_in=lease.expires_in,
         held_for=lease.held_for,
+        orphaned=lease.orphaned,
+        **waiter_fields(lease),
     )
 
 
 def serialize_grant(lease: Lease, ttl: float) -> dict[str, Any]:
     """Serialize a newly acquired lease."""
     record = lease._record  # noqa: SLF001 - Lease does not expose its claim and session numbers
-    return _lease_fields(
+    fields = _lease_fields(
         lease, record.claim, record.session, waiting=False, ttl=ttl, expires_in=lease.remaining(), held_for=0.0
     )
+    return fields | {"orphaned": False, "unresponsive_for": None, "passed_over": False, "any_of": None}
 
 
-def _lease_fields(lease: LeaseView | Lease, claim: int, session: int, **state: float) -> dict[str, Any]:
+def _lease_fields(lease: LeaseView | Lease, claim: int, session: int, **state: object) -> dict[str, Any]:
     return {
         "token": lease.token or None,
         "name": lease.name,
@@ -156,7 +159,7 @@ def _serialize_blocker(blocker: Blocker, namespace: str, inspector: Inspector) -
         "reason": blocker.reason,
         "text": _describe_blocker(blocker),
         **name_fields(namespace, blocker.path),
-        **({"name": None, "path": None} if blocker.reason == "hidden" else {}),
+        **({"name": None, "path": None} if blocker.reason in ("hidden", "unresponsive") else {}),
         "lease": lease and serialize_lease(lease),
         "holder": holder or None,
         # The session of a lease that was taken through `lessor web` is on that server's host, not on its holder's.
@@ -179,6 +182,8 @@ def _describe_blocker(blocker: Blocker) -> str:
             return f"{name} has a mark, which {claim.holder!r} set"
         case Blocker(reason="rate_limit"):
             return f"{blocker.units} of the {blocker.limit} units in the rate limit of {name} are used"
+        case Blocker(reason="unresponsive"):
+            return "its client is unresponsive, so it is not served until that returns"
         case Blocker(claims=(claim,)):
             return f"{claim.holder!r} holds {name}"
         case Blocker(tombstones=(tombstone,)) if tombstone.token:

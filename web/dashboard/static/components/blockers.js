@@ -4,6 +4,7 @@ import { pathsEqual, pathsOverlap } from "../lib/paths.js";
 import { poll } from "../lib/poll.js";
 import { lockUrl } from "../lib/urls.js";
 import { html, nothing } from "../lib/view.js";
+import { describePool, describeSilence } from "./lease-columns.js";
 import { emptyState, whenLoaded } from "./panel.js";
 import { holderLink, join, lockLink } from "./values.js";
 
@@ -23,9 +24,11 @@ export function blockerChain(claim, { limit = Infinity, lock } = {}) {
     }
     if (!lease.waiting) return emptyState(html`The wait is over: ${holderLink(lease)} now holds ${lockLink(lease)}.`);
     const names = lease.resources.map(({ path }) => lockLink({ ...lease, path }, { why: claim }));
+    if (lease.any_of?.size > names.length) names.push("…");
+    const wanted = html`${lease.any_of ? `${describePool(lease.any_of)}: ` : nothing}${join(names, ", ")}`;
     return html`
       <div class="chain">
-        <p><b>${holderLink(lease)}</b> has waited <b>${formatDuration(lease.held_for)}</b> for ${join(names, ", ")}</p>
+        <p><b>${holderLink(lease)}</b> has waited <b>${formatDuration(lease.held_for)}</b> for ${wanted}</p>
         <ol>${blockers.slice(0, limit).map(renderBlocker)}</ol>
         ${remainder(lease, blockers.length - limit, complete)}
       </div>
@@ -38,8 +41,9 @@ function remainder(lease, count, isComplete) {
   return isComplete ? nothing : html`<p class="muted">Further blockers are not shown.</p>`;
 }
 
-function isClaimOn({ namespace, resources }, lock) {
-  return namespace === lock.namespace && resources.some(({ path }) => pathsOverlap(path, lock.path));
+function isClaimOn({ namespace, resources, any_of }, lock) {
+  const isAbridged = any_of?.size > resources.length;
+  return namespace === lock.namespace && (isAbridged || resources.some(({ path }) => pathsOverlap(path, lock.path)));
 }
 
 function renderBlocker(blocker) {
@@ -50,6 +54,7 @@ function renderBlocker(blocker) {
     reason === "marked"
       ? `ends in ${formatDuration(lease.expires_in)}`
       : lease && `${lease.waiting ? "waiting" : isReader ? "shared read" : "held"} for ${formatDuration(lease.held_for)}`,
+    lease && describeSilence(lease),
     pins.length > 0 && `pinned by ${pins.join(", ")}`,
     closed_for && `${formatDuration(closed_for)} left`,
   ].filter(Boolean);

@@ -2,7 +2,7 @@
 import { blockerChain } from "../components/blockers.js";
 import { showBreakDialog } from "../components/break-dialog.js";
 import { activityCharts } from "../components/charts.js";
-import { claimKey, DATA, EXPIRY, HELD_FOR, HOLDER, TOKEN } from "../components/lease-columns.js";
+import { claimKey, DATA, describePool, EXPIRY, HELD_FOR, HOLDER, TOKEN } from "../components/lease-columns.js";
 import { describeRateLimit, markVerdict } from "../components/marks.js";
 import { card, emptyState, whenLoaded } from "../components/panel.js";
 import { table } from "../components/table.js";
@@ -136,6 +136,7 @@ function modeColumn(lock) {
 
 function othersColumn(lock) {
   const cell = (lease) => {
+    if (lease.any_of) return describePool(lease.any_of);
     const own = findResource(lease, lock).path;
     const others = lease.resources.filter(({ path }) => path !== own);
     return others.length
