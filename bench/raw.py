@@ -94,7 +94,7 @@ class RawClient:
                 elif isinstance(message, Busy) and message.number in in_flight:
                     self._send([in_flight[message.number]])
                 elif isinstance(message, Redirect) and (message.number in in_flight or not message.number):
-                    reconnect = True
+                    reconnect |= bool(message.number) or message.endpoint != self._endpoint  # else a request to poll
             if reconnect:
                 self._follow_leader(redirected=bool(messages))
                 self._send(list(in_flight.values()))

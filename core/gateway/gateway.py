@@ -273,6 +273,8 @@ class Gateway:
         if self._term.pacer.is_active:
             self._term.pacer.tick(now_ms)
         if self._term.pings.merge_at_ms is not None:
+            if self._closed:  # their report waits for their pings
+                self._term.pings.hurry(self._closed, now_ms)
             self._submit_pings()
         if self._closed or self._term.connections.unreported:
             self._report_disconnects(effects)
@@ -336,8 +338,9 @@ class Gateway:
             term.connections.unreported.clear()
         elif report := term.connections.take_report({session: None for _, session in unanswered}, self._last_tag + 1):
             self._last_tag += 1
-            term.expedited.append(len(term.commands))
-            term.commands.append(encode(Command(self._last_tag, 0, 0, 0, report)))
+            # It goes first, or a release in the same turn would still grant the lock to a session that has gone.
+            term.expedited = [0, *[index + 1 for index in term.expedited]]
+            term.commands.insert(0, encode(Command(self._last_tag, 0, 0, 0, report)))
 
     def _list_unanswered(self) -> list[tuple[bytes, int]]:
         """Return the connection and the session of every request that may yet be applied as a sign of life."""

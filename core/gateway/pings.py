@@ -1,5 +1,6 @@
 """Merges the pings of many sessions into one `KeepAlive` command, so that idle clients add little to the log."""
 
+from collections.abc import Container
 from typing import Final
 
 from .. import limits
@@ -44,6 +45,11 @@ class PingMerger:
         if self.merge_at_ms is None:
             self.merge_at_ms = now_ms + limits.PING_MERGE_MS
         return True
+
+    def hurry(self, connections: Container[bytes], now_ms: int) -> None:
+        """Make the queued pings due now, if one of them came from these connections."""
+        if any(ping.connection.identity in connections for ping in self._queued):
+            self.merge_at_ms = now_ms
 
     def take(self, now_ms: int, tag: int) -> KeepAlive | None:
         """Return the command to submit under `tag`, if the queued pings are due or fill one."""

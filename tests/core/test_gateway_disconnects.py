@@ -83,6 +83,16 @@ def test_the_report_depends_on_who_sent_an_unanswered_request(leader, state, ope
     assert reports(leader) == expected
 
 
+def test_the_report_precedes_a_release_of_the_same_turn(leader):
+    leader.step(ClientMessage(BOB, request(1, session=8)), CLOSED)
+    assert leader.submitted[-2][1].operation == ReportDisconnects((7,))
+
+
+def test_the_ping_of_a_closed_connection_waits_for_no_others(leader):
+    leader.step(ClientMessage(ALICE, request(2, operation=Ping(()))), CLOSED)
+    assert len(leader.submitted) == 2
+
+
 def test_a_forged_request_does_not_suppress_the_report(leader):
     leader.step(ClientMessage(BOB, request(2)), CLOSED)
     finish(leader, Failed(SESSION_EXPIRED, ""))
@@ -180,6 +190,7 @@ def test_a_refused_pool_keeps_its_place_cheaply(leader):
     [
         (versions.ABSENCES - 1, causes.EXPIRED, [Redirect, Busy]),
         (versions.ABSENCES - 1, causes.HELD_TOO_LONG, [Redirect, Busy]),
+        (versions.ABSENCES - 1, causes.UNPINNED, [Redirect, Busy]),
         (versions.ABSENCES - 1, causes.BROKEN, []),
         (versions.ABSENCES, causes.EXPIRED, []),
     ],
