@@ -41,7 +41,7 @@ that rejects stale fencing tokens. Each records a timestamped history of its req
 histories are checked for violated guarantees, and are kept if any violations are found.
 
 With --local the command starts its own nodes, and kills, stops and pauses them. With --endpoints it tests an existing
-cluster and pauses only its own clients, never a node; you can inject faults yourself while it runs. The clients use
+cluster and disturbs only its own clients, never a node; you can inject faults yourself while it runs. The clients use
 unique lease names and clean up afterwards.
 
 --seed determines the workload and the faults, but not process scheduling, so two runs with the same seed are similar

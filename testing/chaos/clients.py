@@ -1,10 +1,11 @@
-"""Starts, pauses and stops the client and observer processes of a chaos run."""
+"""Starts, pauses, kills and stops the client and observer processes of a chaos run."""
 
 import errno
 import json
 import os
 import signal
 import subprocess
+from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Final
@@ -12,8 +13,8 @@ from typing import Final
 from ...client.runtime.interpreter import build_command
 from ..launcher import spawn
 from .client_process import DRAIN_TIMEOUT_S
-from .config import CLIENT_PREFIX, OBSERVER_PREFIX, PAUSE_CLIENT, TTL_S, ProcessConfig
-from .history import ProcessExit, Recorder
+from .config import CLIENT_PREFIX, CRASH_WAITER, OBSERVER_PREFIX, PAUSE_CLIENT, TTL_S, WAITER_PREFIX, ProcessConfig
+from .history import UNKNOWN, Acquire, ClaimedResource, ProcessExit, Recorder, now
 from .nemesis import FaultType, Victim
 from .observer_process import CATCH_UP_TIMEOUT_S
 
@@ -32,6 +33,8 @@ class ClientProcesses:
         self._config, self._recorder = config, recorder
         self._clients: Processes = {}
         self._observers: Processes = {}
+        self._waiters: Processes = {}
+        self._waiter_started: dict[int, float] = {}
 
     def start(self, client_count: int) -> None:
         for number in range(1, client_count + 1):
@@ -41,7 +44,12 @@ class ClientProcesses:
 
     def fault_types(self) -> list[FaultType]:
         # The pause outlasts the TTL, so the client wakes up as a stale holder.
-        return [FaultType(PAUSE_CLIENT, Victim.CLIENT, self._pause, self._resume, (TTL_S + 0.5, TTL_S + 2.0))]
+        return [
+            FaultType(PAUSE_CLIENT, Victim.CLIENT, self._pause, self._resume, (TTL_S + 0.5, TTL_S + 2.0)),
+            FaultType(
+                CRASH_WAITER, Victim.CLIENT, self._start_waiter, self._end_waiter, (TTL_S, TTL_S + 1.0), exclusive=True
+            ),
+        ]
 
     def stop_clients(self) -> None:
         """Shut the clients down and wait for them. Raise OSError if one of them could not write its history."""
@@ -53,7 +61,7 @@ class ClientProcesses:
 
     def kill(self) -> None:
         """Kill any processes that are still running."""
-        for process in (self._clients | self._observers).values():
+        for process in (self._clients | self._observers | self._waiters).values():
             process.kill()
             process.wait()
             if process.stdin is not None:
@@ -83,6 +91,20 @@ class ClientProcesses:
                     raise OSError(errno.EIO, "write failed in a child process (the disk may be full)", str(path))
                 if code:
                     self._recorder.add(ProcessExit(name, f"failed with exit code {code}; see {name}.log"))
+
+    def _start_waiter(self, number: int) -> None:
+        self._waiter_started[number] = now()
+        self._spawn(self._waiters, "waiter_process", f"{WAITER_PREFIX}{number}")
+
+    def _end_waiter(self, number: int) -> None:
+        """Kill a waiter that never got into a queue, and record its requests, whose outcomes nobody knows."""
+        name, started = f"{WAITER_PREFIX}{number}", self._waiter_started.pop(number)
+        with self._waiters.pop(name) as process:
+            with suppress(subprocess.TimeoutExpired):
+                process.wait(GRACE_S)
+            process.kill()
+        for path in self._config.waiter_paths:
+            self._recorder.add(Acquire(name, (ClaimedResource(path),), TTL_S, started, now(), UNKNOWN, error="killed"))
 
     def _pause(self, number: int) -> None:
         os.kill(self._clients[f"{CLIENT_PREFIX}{number}"].pid, signal.SIGSTOP)

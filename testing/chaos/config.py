@@ -6,12 +6,14 @@ from typing import Final
 
 LOCK_COUNT: Final = 3
 REGISTER_COUNT: Final = 2
+DEVICE_COUNT: Final = 3
 SEMAPHORE_LIMIT: Final = 3
 PROBE_SUFFIX: Final = "-probe"
 CLIENT_PREFIX: Final = "client-"
 OBSERVER_PREFIX: Final = "observer-"
+WAITER_PREFIX: Final = "waiter-"
+CRASH_WAITER: Final = "crash a waiter"
 PAUSE_CLIENT: Final = "pause a client"
-"""The name of the only fault that targets a client."""
 TTL_S: Final = 3.0
 """Short enough for leases to expire while their holder is paused, but longer than a leader election."""
 
@@ -33,6 +35,16 @@ class ProcessConfig:
     def history_path(self) -> Path:
         return Path(self.directory, f"{self.name}.jsonl")
 
+    @property
+    def device_paths(self) -> list[tuple[str, ...]]:
+        """The pool for `lock_any`."""
+        return [self.path("device", str(number)) for number in range(DEVICE_COUNT)]
+
+    @property
+    def waiter_paths(self) -> list[tuple[str, ...]]:
+        """What a waiter claims before it is killed. Each name is there twice, so at least one claim has to wait."""
+        return [self.path("lock", "1"), self.path("leader"), self.device_paths[0]] * 2
+
     def path(self, *parts: str) -> tuple[str, ...]:
         """Return a lease path under the run's prefix."""
         return (self.prefix, *parts)
@@ -40,6 +52,11 @@ class ProcessConfig:
     def probe_path(self, name: str) -> tuple[str, ...]:
         """Return an uncontended lease path for `name`, outside the prefix that the observers watch."""
         return (self.prefix + PROBE_SUFFIX, name)
+
+
+def to_pool(path: tuple[str, ...]) -> tuple[str, ...]:
+    """Return the same path for all the names of the pool, and any other path unchanged."""
+    return path[:2] if path[1:2] == ("device",) else path
 
 
 def is_probe(path: tuple[str, ...]) -> bool:

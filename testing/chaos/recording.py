@@ -90,6 +90,7 @@ def record_acquire(
     acquire: Callable[[], Lease],
     *,
     is_new: Callable[[Lease], bool] = lambda _: True,
+    is_pool: bool = False,
 ) -> RecordedLease | None:
     """Call `acquire` and record the outcome, unless it reused a lease. Return None if the lease was not granted."""
     called = now()
@@ -102,5 +103,7 @@ def record_acquire(
     returned = now()
     recorded = RecordedLease(recorder, client, lease)
     if is_new(lease):
+        if is_pool:  # only some of its names were granted
+            resources = tuple(ClaimedResource(resource.path) for resource in lease.resources)
         recorder.add(Acquire(client, resources, ttl, called, returned, OK, lease.token))
     return recorded

@@ -159,6 +159,20 @@ def use_semaphore(worker: Worker) -> None:
         worker.sleep(rng, 0.1, 0.4)
 
 
+def use_pool(worker: Worker) -> None:
+    """Lock any one or two names of a pool."""
+    rng, config = worker.make_rng("pool"), worker.config
+    resources = tuple(map(ClaimedResource, config.device_paths))
+    while not worker.stopping.is_set():
+        lock = worker.client.lock_any(config.device_paths, TTL_S, count=rng.choice((1, 1, 2)), timeout=TIMEOUT_S)
+        with suppress(LessorError), ExitStack() as block:  # a loss or a failed release is already in the history
+            enter = partial(block.enter_context, lock)
+            if grant := record_acquire(worker.recorder, config.name, resources, TTL_S, enter, is_pool=True):
+                worker.hold(grant, rng.uniform(0.05, 0.3))
+                grant.release()
+        worker.sleep(rng, 0.1, 0.4)
+
+
 def use_path_sets(worker: Worker) -> None:
     """Acquire several paths atomically, some for reading and some for writing."""
     rng = worker.make_rng("path sets")
@@ -288,6 +302,7 @@ TASKS: Final = (
     use_cached_lock,
     share_cached_lock,
     use_semaphore,
+    use_pool,
     use_path_sets,
     use_election,
     use_registers,

@@ -455,3 +455,11 @@ def test_a_history_that_cannot_be_written_is_named() -> None:
     for write in (lambda: recorder.add(ProcessExit("a")), recorder.close):
         with pytest.raises(OSError, match="/dev/full"):
             write()
+
+
+@pytest.mark.parametrize(("gap", "token", "is_fair"), [(0.6, 9, True), (0.2, 9, False), (0.6, 4, False)])
+def test_a_waiter_may_be_overtaken_only_while_its_client_is_silent(gap, token, is_fair):
+    probe = ClaimedResource(("run-probe", "c"))
+    history = [got("c", 3, 0.0, probe), got("c", token, gap, probe), not_granted("c", REFUSED), got("b", 5, 0.0)]
+    history += [feed_event(1, "queued", 0, 2, holder="c"), feed_event(2, "granted", 5, holder="b")]
+    assert (not feed.check_fairness(history).violations) == is_fair

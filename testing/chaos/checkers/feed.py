@@ -3,10 +3,11 @@
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterator
+from itertools import pairwise
 from typing import Final
 
 from ....core import limits
-from ..config import OBSERVER_PREFIX, is_probe
+from ..config import OBSERVER_PREFIX, WAITER_PREFIX, is_probe, to_pool
 from ..history import (
     OK,
     READ,
@@ -54,6 +55,26 @@ class _ClaimIndex:
         return self._grants[token].returned if token in self._grants else 0.0
 
 
+class _Absences:
+    """When the service may have passed a client over. That takes a silence, which shows as a gap in its probes."""
+
+    def __init__(self, history: list[Record]) -> None:
+        probes: dict[str, list[Acquire]] = defaultdict(list)
+        for _, grant in sorted(index_by_token(select(history, Acquire)).items()):
+            if is_probe(grant.wanted[0].path):
+                probes[grant.client].append(grant)
+        grace_s = limits.ABSENCE_GRACE_MS / 1000
+        self._token_ranges = {
+            client: [(a.token, b.token) for a, b in pairwise(own) if b.returned - a.called >= grace_s]
+            for client, own in probes.items()
+        }
+
+    def may_include(self, client: str, token: int) -> bool:
+        """Return whether the client may have been absent when `token` was granted."""
+        ranges = self._token_ranges.get(client, ())
+        return client.startswith(WAITER_PREFIX) or any(first < token < last for first, last in ranges)
+
+
 def check_mutual_exclusion(history: list[Record]) -> Verdict:
     """Check that no lease is granted while a conflicting one is held. Relies on event order alone, not on clocks."""
     index = _ClaimIndex(history)
@@ -85,12 +106,13 @@ def check_mutual_exclusion(history: list[Record]) -> Verdict:
 
 
 def check_fairness(history: list[Record]) -> Verdict:
-    """Check that no claim overtakes a competing claim that was queued earlier."""
-    index = _ClaimIndex(history)
+    """Check that no claim overtakes a competing claim that was queued earlier, unless its client was absent."""
+    index, absences = _ClaimIndex(history), _Absences(history)
     violations: list[Violation] = []
     checked = 0
     for segment in _gapless_segments(history):
         resources = {event.claim: index.resources(event) for event in segment if event.event in {"queued", "granted"}}
+        holders = {event.claim: event.holder for event in segment if event.event == "queued"}
         queue: dict[int, tuple[ClaimedResource, ...]] = {}
         for event in segment:
             if event.event in CLAIM_END_EVENTS:
@@ -101,7 +123,11 @@ def check_fairness(history: list[Record]) -> Verdict:
                 checked += 1
                 for waiter, other in queue.items():
                     # Compare claim IDs, which follow log order, because the "queued" event may have been missed.
-                    if waiter < event.claim and _are_competing(resources[event.claim], other):
+                    if (
+                        waiter < event.claim
+                        and _are_competing(resources[event.claim], other)
+                        and not absences.may_include(holders[waiter], event.token)
+                    ):
                         path = format_path(event.path)
                         message = f"claim {event.claim} of {event.holder} overtook claim {waiter} for {path}"
                         violations.append(Violation(index.granted_at(event.token), message))
@@ -146,12 +172,14 @@ def _find_unexplained_grants(
     allowance: Counter[tuple[str, tuple[str, ...]]] = Counter()
     for acquire in acquires:
         count = int((acquire.returned - acquire.called) / acquire.ttl) + (acquire.outcome != OK)
-        allowance.update({(acquire.client, resource.path): count for resource in acquire.wanted})
+        allowance.update({(acquire.client, to_pool(resource.path)): count for resource in acquire.wanted})
     for call in calls:  # `once` never reveals its token
         may_have_held = call.ran_at > 0 or call.outcome != OK
         allowance[call.client, call.path] += int((call.returned - call.called) / call.ttl) + may_have_held
     unreported_grants = Counter(
-        (event.holder, event.path) for event in events if event.event == "granted" and event.token not in known_tokens
+        (event.holder, to_pool(event.path))
+        for event in events
+        if event.event == "granted" and event.token not in known_tokens
     )
     for (client, path), excess in (unreported_grants - allowance).items():
         yield Violation(0.0, f"{client} was granted {format_path(path)} more often than requested ({excess} extra)")
