@@ -12,7 +12,10 @@ from .history import run_main
 
 
 async def _queue_and_die(config: ProcessConfig) -> None:
-    async with connect(config.endpoints, config.namespace, holder=config.name) as client, asyncio.TaskGroup() as tasks:
+    async with (
+        connect(config.endpoints, config.namespace, holder=config.name, session_timeout=2 * TTL_S) as client,
+        asyncio.TaskGroup() as tasks,
+    ):
         for path in config.waiter_paths:
             tasks.create_task(client.acquire(path, TTL_S))
         while not await client.waiting():  # noqa: ASYNC110 - no event says that a claim is queued
