@@ -19,7 +19,7 @@ def crash_while_holding_and_waiting(client, endpoints, session_timeout):
         [sys.executable, "-c", PROGRAM, endpoints, client.namespace, str(session_timeout)]
     ) as process:
         try:
-            until(client.waiting, "the process waits")
+            until(lambda: any(view.waiting for view in client.leases()), "the process waits")
         finally:
             process.kill()
-    until(lambda: all(view.passed_over for view in client.waiting()), "its claim is passed over")
+    until(lambda: all(view.passed_over for view in client.leases() if view.waiting), "its claim is passed over")

@@ -711,18 +711,13 @@ def test_an_outage_is_announced_and_old_data_is_marked(page: Page, service: str,
 
 
 @pytest.mark.deep
-def test_a_crashed_client_is_shown_as_unresponsive(page: Page, visit: Visit, service: str, connect: Connect) -> None:
-    crash_while_holding_and_waiting(client := connect("operator", "crash"), service, session_timeout=600)
-    try:
-        visit(f"lock?namespace=crash&path=crashed&why={client.waiting()[0].claim}")
+def test_a_crashed_client_is_shown_as_unresponsive(page: Page) -> None:
+    with lessor.embedded() as node, run_app(node.endpoints) as web, lessor.connect(node.endpoints) as client:
+        crash_while_holding_and_waiting(client, node.endpoints, session_timeout=600)
+        page.open(f"http://{web.address}/lock?path=crashed&why={client.leases()[-1].claim}")
         page.wait_for(".chain", "any 2 of 2 names", "its client is unresponsive", "unresponsive for")
         page.wait_for("main", "passed over")
-    finally:
-        session = client.waiting()[0].session
-        for view in client.leases():
-            if view.token:
-                client.release(view.token)
-        client.end_session(session)
+        page.open("about:blank")
 
 
 @pytest.mark.deep

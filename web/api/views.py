@@ -183,7 +183,7 @@ def _describe_blocker(blocker: Blocker) -> str:
         case Blocker(reason="rate_limit"):
             return f"{blocker.units} of the {blocker.limit} units in the rate limit of {name} are used"
         case Blocker(reason="unresponsive"):
-            return "its client is unresponsive, so it is not served until that returns"
+            return "its client is unresponsive, and will not be served until it returns"
         case Blocker(claims=(claim,)):
             return f"{claim.holder!r} holds {name}"
         case Blocker(tombstones=(tombstone,)) if tombstone.token:
