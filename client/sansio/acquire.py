@@ -114,7 +114,7 @@ class AcquireTable:
         grace_ms = min(RESPONSE_GRACE_MS, self._requests.request_timeout_ms)
         grace_until_ms = self._timers.now_ms + grace_ms if operation.wait_ms else 0
         acquire = Acquire(operation, on_done, deadline_ms, terms, grace_until_ms, self._timers.now_ms)
-        if isinstance(operation, ClaimAny):
+        if type(operation) is ClaimAny:
             from .pool_requests import PoolRequests  # noqa: PLC0415 - `lock_any` has loaded it; a plain lock need not
 
             acquire.pool = PoolRequests(operation, self._random)

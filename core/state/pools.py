@@ -10,6 +10,7 @@ from dataclasses import replace
 from itertools import accumulate
 
 from .. import limits
+from ..wire.codec import cache_recurring
 from ..wire.resources import Resource
 from .context import Context
 from .records import ClaimRecord, PoolRecord
@@ -81,6 +82,7 @@ def key_of(record: PoolRecord) -> object:
     return record.namespace, record.owner, tuple([resource.path for resource in record.resources])
 
 
+@cache_recurring
 def choose_stand_ins(resources: tuple[Resource, ...], count: int) -> tuple[Resource, ...]:
     """Return the largest names, so that a waiter's record cannot outgrow its quota when it is granted."""
     return tuple(heapq.nlargest(count, resources, key=lambda resource: path_bytes(resource.path)))

@@ -16,6 +16,7 @@ import enum
 import types
 import typing
 from collections.abc import Callable, Sequence
+from functools import lru_cache
 from typing import Any, Final, TypeVar
 
 import cbor2
@@ -54,6 +55,12 @@ DECODER_OPTIONS: Final[dict[str, Any]] = {
 }
 """The options that must be used whenever untrusted bytes are decoded."""
 
+_INLINE_MAX: Final = 64
+"""A recurring tuple with no more items than this is cheap to convert, and is encoded like any other."""
+
+_RECURRING_CACHED: Final = 16
+"""How many longer ones are remembered. Few large pools are busy at once, and each can take a megabyte."""
+
 _NULL: Final = b"\xf6"
 _LIST_OPTIONS: Final = DECODER_OPTIONS | {"max_depth": limits.CBOR_DEPTH_MAX + 1}
 
@@ -67,9 +74,33 @@ class MaxBytes:
 
 @value
 class MaxItems:
-    """The maximum length of a tuple field: `Annotated[tuple[int, ...], MaxItems(10)]`."""
+    """The maximum length of a tuple field: `Annotated[tuple[int, ...], MaxItems(10)]`.
+
+    With `recurs`, many messages carry the same tuple. A long one is then embedded as a byte string of CBOR, so that a
+    process converts it only once.
+    """
 
     count: int
+    recurs: bool = False
+
+
+class _Same:
+    """A cache key that matches only this very tuple, because hashing its items would cost too much."""
+
+    def __init__(self, items: tuple[Any, ...]) -> None:
+        self.items = items
+
+    def __hash__(self) -> int:
+        return len(self.items)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, _Same) and other.items is self.items
+
+
+def cache_recurring(function: Callable[..., T]) -> Callable[..., T]:
+    """Cache a pure function whose first argument is the value of a field that `recurs`."""
+    cached = lru_cache(_RECURRING_CACHED)(lambda key, *others: function(key.items, *others))
+    return lambda items, *rest: cached(_Same(items), *rest) if len(items) > _INLINE_MAX else function(items, *rest)
 
 
 def wire(code: int, *, added: int = 0) -> Callable[[type[T]], type[T]]:
@@ -131,7 +162,7 @@ def _compile_pack(cls: type, code: int, added: int) -> Packer:
     fields, defaults = _inspect(cls)
     if added > len(defaults):
         raise TypeError(f"fields added to {cls.__name__} must have defaults")
-    names: dict[str, Any] = {"_by_type": _by_type}
+    names: dict[str, Any] = {"_by_type": _by_type, "_embed": _embed}
     items = [str(code), *[_fill(codec.pack, f"_value.{name}") for name, codec in fields.items()]]
     lines = ["def pack(_value):"]
     for name in reversed(list(fields)[len(fields) - added :]):  # longest encoding first
@@ -292,7 +323,8 @@ def _field_codec(hint: Any) -> _FieldCodec:
         )
     if typing.get_origin(hint) is tuple:
         count = limit.count if isinstance(limit, MaxItems) else limits.PACKET_MESSAGES_MAX
-        return _tuple_codec(_field_codec(typing.get_args(hint)[0]), count)
+        codec = _tuple_codec(_field_codec(typing.get_args(hint)[0]), count)
+        return _recurring_codec(codec) if isinstance(limit, MaxItems) and limit.recurs else codec
     if isinstance(hint, types.UnionType) or typing.get_origin(hint) is typing.Union:
         return _union_codec(typing.get_args(hint))
     if hint in _code_of:
@@ -368,6 +400,20 @@ def _tuple_codec(item: _FieldCodec, count: int) -> _FieldCodec:
     fast_result = f"({_fill(item.fast_result, '{0}[0]')},)"
     pack = "[*{0}]" if item.pack == "{0}" else f"({map_items(item.pack)})"
     return _FieldCodec(unpack, fast_check, fast_result, pack, f"tuple({map_items(item.trusted)})")
+
+
+@cache_recurring
+def _embed(items: tuple[Any, ...]) -> bytes:
+    return dumps(list(map(to_list, items)))
+
+
+def _recurring_codec(inline: _FieldCodec) -> _FieldCodec:
+    unpack_embedded = lru_cache(_RECURRING_CACHED)(lambda data: inline.unpack(loads(data)))
+    return _FieldCodec(
+        lambda value: unpack_embedded(value) if type(value) is bytes else inline.unpack(value),
+        pack=f"(_embed({{0}}) if len({{0}}) > {_INLINE_MAX} else {inline.pack})",
+        trusted=f"(_unpack_{{0}}({{0}}) if type({{0}}) is bytes else {inline.trusted})",
+    )
 
 
 def _union_codec(classes: tuple[Any, ...]) -> _FieldCodec:

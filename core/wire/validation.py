@@ -13,7 +13,7 @@ from ..errors import BadRequest
 from ..text import hide_keys
 from .access import ALL_NAMESPACES, UNCHANGED, Allow, Grant, ListKeys, Quota, Revoke, Right
 from .causes import REPORTABLE
-from .codec import INT_MAX, encode
+from .codec import INT_MAX, cache_recurring, encode
 from .commands import (
     ANY_VERSION,
     FOREVER,
@@ -315,11 +315,18 @@ def _check_claim(claim: Claim) -> None:
 
 def _check_claim_any(claim: ClaimAny) -> None:
     check_namespace(claim.namespace)
-    for resource in claim.resources:
+    _check_range("count", claim.count, 1, limits.RESOURCES_PER_CLAIM_MAX)  # the cache would take 1.0 for 1
+    _check_pool(claim.resources, claim.count)
+    _check_terms(claim)
+
+
+@cache_recurring
+def _check_pool(resources: tuple[Resource, ...], count: int) -> None:
+    for resource in resources:
         check_resource(resource)
         if resource.mode != WRITE:
             raise BadRequest("the names of a pool can only be claimed exclusively")
-    paths = [resource.path for resource in claim.resources]
+    paths = [resource.path for resource in resources]
     if not paths or not fits_in_pool(paths):
         raise BadRequest(
             f"a pool must have 1 to {limits.POOL_NAMES_MAX} names, with at most {limits.POOL_SEGMENTS_MAX} segments "
@@ -327,8 +334,7 @@ def _check_claim_any(claim: ClaimAny) -> None:
         )
     if any(first >= second for first, second in pairwise(paths)):
         raise BadRequest("the names of a pool must be distinct and sorted")
-    check_pool_count(paths, claim.count)
-    _check_terms(claim)
+    check_pool_count(paths, count)
 
 
 def fits_in_pool(paths: Sequence[tuple[str, ...]]) -> bool:

@@ -12,6 +12,7 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.wire import commands as c
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Revoke, Right
+from lessor.core.wire.codec import decode, dumps, encode, to_list
 from lessor.core.wire.compat import downgrade_for_client
 from lessor.core.wire.inspection import ListBlockers, Search
 from lessor.core.wire.requests import Response
@@ -310,6 +311,19 @@ def test_a_key_pays_for_a_pool_once(service):  # P10
     session = service.open("ann").session
     results = [service.execute_as("ann", pool(names, data=b"x"), session) for names in (GPUS, GPUS, GPUS[1:])]
     assert list(map(exceeded_quota, results)) == ["", "", "bytes_of_key"]
+
+
+def test_a_large_pool_is_decoded_once_and_never_mistaken_for_another():  # P11
+    claims = pool(GPUS), pool(GPUS, holder="other"), pool(GPUS[::-1])
+    first, second, unsorted = decoded = tuple(decode(encode(claim)) for claim in claims)
+    assert (decoded, first.resources is second.resources) == (claims, True)
+    check_operation(first)
+    with pytest.raises(BadRequest):
+        check_operation(unsorted)
+    code, namespace, names, *others = to_list(first)
+    for damaged in (names[:-1], dumps([1]), dumps(names)):
+        with pytest.raises(Malformed):
+            decode(dumps([code, namespace, damaged, *others]))
 
 
 def test_a_waiter_is_found_under_any_of_its_names(service):
