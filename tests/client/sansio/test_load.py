@@ -1,13 +1,12 @@
 """Clients of this and earlier releases against a leader that is overloaded, slow, or enforcing a quota."""
 
+import sys
 from dataclasses import replace
 from importlib import import_module
 from itertools import count
 from random import Random
 
 import pytest
-
-from lessor.client.sansio import send_window
 
 from ...support.fake_service import World
 from ...support.releases import COMMITS, import_release
@@ -84,7 +83,9 @@ def package(request, tmp_path_factory):
 
 @pytest.mark.parametrize("names", mostly_slow(PATHS))
 def test_an_application_recovers_from_an_overload_and_keeps_its_order(package, names, monkeypatch):  # P7
-    monkeypatch.setattr(send_window, "BURST_START", send_window.WINDOW)  # a smaller burst would not be refused
+    import_module(f"{package}.client.sansio.protocol")
+    if hasattr(window := sys.modules.get(f"{package}.client.sansio.send_window"), "BURST_START"):
+        monkeypatch.setattr(window, "BURST_START", window.WINDOW)  # a smaller burst would not be refused
     app = Application(package, names)
     world = app.world
     world.service.commits_stalled = True
