@@ -16,6 +16,7 @@ Whatever is compared alternates within a run, and the program prints medians. `-
 
 import argparse
 import asyncio
+import logging
 import random
 import shutil
 import statistics
@@ -213,12 +214,13 @@ class FullPool:
         self._held: list[Any] = []
         self._tasks: set[asyncio.Task[None]] = set()
 
-    async def fill(self) -> float:
-        """Return the node's memory for each waiter."""
+    async def fill(self) -> tuple[float, float]:
+        """Return the node's memory and CPU time for each waiter."""
         self._held = [await self.client.acquire(name, ttl=None) for name in self._names]
-        before = memory_bytes(self.node.pid(1))
+        pid = self.node.pid(1)
+        memory, cpu = memory_bytes(pid), cpu_s(pid)
         await self._add_waiters(self.waiters)
-        return (memory_bytes(self.node.pid(1)) - before) / self.waiters
+        return (memory_bytes(pid) - memory) / self.waiters, (cpu_s(pid) - cpu) / self.waiters
 
     async def time_hand_offs(self, count: int) -> float:
         """Return the time from a release until the next waiter has its lease, and restore the queue's length."""
@@ -237,8 +239,9 @@ class FullPool:
 
     async def _add_waiters(self, count: int) -> None:
         self._tasks.update(asyncio.create_task(self._wait()) for _ in range(count))
-        while len(await self.client.waiting()) < self.waiters:  # noqa: ASYNC110 - no event says that a claim is queued
-            await asyncio.sleep(0.2)
+        queued = self.client._connection.protocol._acquires.waiting  # asking the node would add to its CPU time
+        while len(queued) < self.waiters:  # noqa: ASYNC110 - no event says that a claim is queued
+            await asyncio.sleep(0.05)
 
     async def _wait(self) -> None:
         lock = self.client.lock_any(self._names, ttl=None)
@@ -251,13 +254,14 @@ def measure_full_pool(scale: float, rounds: int) -> None:
     cases = [(size, waiters), (size, waiters // 10), (1, waiters)]
     with ExitStack() as stack, asyncio.Runner() as runner:
         pools = [FullPool(stack.enter_context(run_node()), *case) for case in cases]
-        memory = [runner.run(pool.fill()) for pool in pools]
+        costs = [runner.run(pool.fill()) for pool in pools]
         times = alternate(rounds, *[lambda pool=pool: runner.run(pool.time_hand_offs(waiters // 20)) for pool in pools])
         for pool in pools:
             runner.run(pool.close())
-    for (names, count), used, seconds in zip(cases, memory, times, strict=True):
+    for (names, count), (used, queue_s), seconds in zip(cases, costs, times, strict=True):
         print(
-            f"{count:,} waiters on a pool of {names}: {seconds * 1e6:.0f} µs per release, {used:.0f} bytes per waiter"
+            f"{count:,} waiters on a pool of {names}: {seconds * 1e6:.0f} µs per release, "
+            f"{used:.0f} bytes and {queue_s * 1e6:.0f} µs of the node's CPU to queue a waiter"
         )
 
 
@@ -295,6 +299,7 @@ def main() -> None:
     parser.add_argument("--scale", type=float, default=1)
     parser.add_argument("--rounds", type=int, default=5)
     options = parser.parse_args()
+    logging.getLogger("lessor").setLevel(logging.ERROR)  # the long waits are intended
     for name in [options.only] if options.only else parts:
         parts[name](options.scale, options.rounds)
 

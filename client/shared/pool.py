@@ -1,5 +1,6 @@
 """A pool of interchangeable names, and the order in which a worker tries them. There is no I/O here."""
 
+import operator
 import random
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
@@ -75,11 +76,18 @@ def _parse_cached(names: tuple[Name, ...], _spelling: str) -> Pool:
     return Pool(names)
 
 
+@lru_cache(16)
+def _spell(names: tuple[Name, ...]) -> tuple[tuple[Name, ...], str]:
+    """Return the first equal names that were seen, and their spelling. Most callers pass the very same objects."""
+    return names, repr(names)
+
+
 def parse_pool(names: Iterable[Name]) -> Pool:
     """Return the pool of these names. Validating a large one again for each caller would cost more than its lock."""
     items = tuple(to_list(names))
     try:
-        return _parse_cached(items, repr(items))
+        seen, spelling = _spell(items)
+        return _parse_cached(items, spelling if all(map(operator.is_, items, seen)) else repr(items))
     except TypeError:  # a path may be a list, which has no hash
         return Pool(items)
 
