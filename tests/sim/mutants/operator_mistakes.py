@@ -16,6 +16,7 @@ from .member import CHANGING, judge_by_number
 from .registry import _mutant, _replacing
 
 MISTAKES: Final = {"careless": 100, "hurried": 1, "nodes": 3, "clients": 1, "duration_ms": 2000, "fault_every_ms": 0}
+MANY_CHANGES: Final = MISTAKES | {"loss": 0, "slow": 0, "crash_at_commit": 0, "duration_ms": 5000, "think_ms": 300}
 
 
 @_mutant("any node with the number of a member is taken for that member", OperatorSafety, 40, changes=MISTAKES)
@@ -24,7 +25,7 @@ def _admitted_by_number() -> Iterator[None]:
         yield
 
 
-@_mutant("an address is stored without a probe", OperatorSafety, 100, changes=MISTAKES)
+@_mutant("an address is stored without a probe", OperatorSafety, 100, changes=MANY_CHANGES)
 def _no_probes() -> Iterator[None]:
     with mock.patch.object(reconfiguration, "_find_unprobed_role", return_value=None):
         yield
