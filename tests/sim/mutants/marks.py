@@ -235,7 +235,7 @@ def _permit_out_of_turn(is_ready: Around, self: Window, claim: int, resource: An
 
 
 @_wraps(Claims, "_serve_permits", "a waiter does not get a permit that fits", ExactWindows)
-def _permit_withheld(*_: Any) -> None:
+def _permit_withheld(*_: Any, **_options: Any) -> None:
     return None
 
 
