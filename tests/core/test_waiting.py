@@ -193,7 +193,7 @@ def test_a_crashed_holder_is_told_from_a_detached_lease_until_it_renews(service)
     assert describe() == [(True, 0), (False, 0)]
 
 
-def test_the_old_rules_apply_until_the_upgrade():  # P1
+def test_the_old_rules_apply_until_the_upgrade(monkeypatch):  # P1
     old = StateDriver(version=versions.MARKS)
     session = old.session()
     for operation in (lock("a", ttl_ms=100), lock("a"), spend(600), spend(500, 8_000), spend(500, 8_000)):
@@ -201,6 +201,11 @@ def test_the_old_rules_apply_until_the_upgrade():  # P1
     old.advance(100)
     assert old.holder("a").claim == 2
     assert old.execute(session, spend(10)) == Throttled(HOUR_MS)
+    monkeypatch.setattr(limits, "ENTRY_WORK_MAX", 1)
+    monkeypatch.setattr(limits, "COMMAND_WORK_MIN", 1)
+    old.cancel(session, 4)
+    monkeypatch.undo()
+    assert (old.state.header.grant_from, len(old.state.to_primitives())) == (0, 1 + 8)
     old.advance(10_000)
     assert not old.holder("a").orphaned
     with pytest.raises(Corrupt):
@@ -303,6 +308,59 @@ def test_a_pool_needs_the_right_to_every_name_for_as_long_as_it_waits(service):
     assert service.execute_as("team", c.Amend(foreign.claim, wait_ms=0), session).code == NOT_ALLOWED
     service.run(Revoke("team", b"", (rights[1],)))
     assert [status.cause for status in service.pop_notices(session)] == ["right_revoked"]
+
+
+def test_a_waiter_counts_against_quotas_and_does_not_grow_when_it_is_granted(service):  # P10
+    _, long = service.run(lock("a")), service.run(lock("b" * 1_000))
+    service.set_quota("ann", 0, 2, 0)
+    session, usage = service.open("ann").session, service.state.context.size.bytes_by_owner
+    results = [service.execute_as("ann", pool(["a", "b" * 1_000]), session) for _ in range(3)]
+    assert list(map(exceeded_quota, results)) == ["", "", "claims_of_key"]
+    before = usage["ann"]
+    service.free(long)
+    assert (service.token(results[0]) > 0, usage["ann"]) == (True, before)
+
+
+def test_a_restore_drops_the_pools_and_its_pause_holds_up_new_ones(service):  # P3
+    service.run(pool("ab", count=2))
+    service.run(pool("ab"))
+    assert service.restore(closed_ms=1_000).run(pool("xy")).phase == WAITING
+
+
+def test_a_long_grant_that_a_silent_waiter_never_confirms_ends_with_its_session(service):
+    held = service.run(lock("a"))
+    service.execute(service.session(), pool("a", confirm_above_ms=30_000))
+    service.free(held)
+    service.advance(10_000)
+    assert service.holder("a") is None
+
+
+def test_a_waiter_that_returns_to_its_pool_is_ahead_of_a_later_lock_again(service):  # P7
+    gone, held = service.session(), service.run(lock("a"))
+    first, _, _ = service.execute(gone, pool("a")), service.run(lock("a")), service.run(pool("a"))
+    service.leave(gone)
+    check_consistent(service.state)  # this looks up the name's first waiter, which the index remembers
+    service.ping(gone)
+    service.free(held)
+    assert service.token(first)
+
+
+def test_an_unfinished_deletion_of_one_name_dooms_the_waiters_of_its_pool(service, monkeypatch):  # P1
+    service.run(c.CreateSemaphore("default", ("b",), 1, b""))
+    held, _ = service.run(lock("a")), service.run(lock("b"))
+    waiters = [service.run(pool("ab")) for _ in range(5)]
+    monkeypatch.setattr(limits, "ENTRY_WORK_MAX", 2)
+    monkeypatch.setattr(limits, "COMMAND_WORK_MIN", 2)
+    service.run(c.DeleteSemaphore("default", ("b",), force=True))
+    service.free(held)
+    assert not any(map(service.token, waiters))
+
+
+def test_a_search_that_exceeds_its_limit_uses_none_of_what_it_saw(service, monkeypatch):  # P1
+    monkeypatch.setattr(limits, "DEADLOCK_SEARCH_MAX", 3)
+    for name in GPUS[:5]:
+        service.run(lock(name, chain=1))
+    assert service.run(lock("gpu", chain=1)).phase == WAITING
 
 
 def test_a_key_pays_for_a_pool_once(service):  # P10
