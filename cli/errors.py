@@ -72,7 +72,9 @@ def _suggest_remedy(error: Exception, options: argparse.Namespace) -> str:
     name = paths[0] if len(paths) == 1 else "NAME"
     if isinstance(error, NoSuchSemaphore):
         create = recommend_here(options, "semaphore create", name, limit="N")
-        return f"`{recommend_here(options, 'semaphores')}` lists them; `{create}` creates it"
+        may_be_pool = hasattr(options, "any") and len(options.name) > 1
+        pool = "; to take --count of the NAMEs instead, add --any" if may_be_pool else ""
+        return f"`{recommend_here(options, 'semaphores')}` lists them; `{create}` creates it{pool}"
     if isinstance(error, SemaphoreExists):
         update = recommend_here(options, "semaphore update", name, data="TEXT")
         resize = recommend_here(options, "semaphore resize", name, limit="N")

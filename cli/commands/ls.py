@@ -14,7 +14,14 @@ from ...core.wire.results import MarkInfo
 from ..claims import PathClaims, claims_by_path, claims_to_json, format_mode, resource_at
 from ..connection import connect_client
 from ..names import format_path
-from ..options import add_all_namespaces, describe_scope, non_empty_str, positive_int, setup_client_command
+from ..options import (
+    add_all_namespaces,
+    describe_scope,
+    non_empty_str,
+    positive_int,
+    recommend_here,
+    setup_client_command,
+)
 from ..output import format_duration, pluralize, print_error, print_list, printable
 from ..parser import Commands, Parser
 
@@ -86,6 +93,10 @@ def run(options: argparse.Namespace) -> int:
         empty_message=f"no {'matching ' if options.search or options.held_by else ''}leases {describe_scope(options)}",
         totals={"mark_count": mark_count},
     )
+    views = [view for _, claims in entries for view in (*claims.holders, *claims.waiting)]
+    if not options.json and (silent := {view.claim for view in views if view.unresponsive_for is not None}):
+        show = recommend_here(options, "show NAME")
+        print_error("ls", f"unresponsive clients have {len(silent)} of these leases and waits; see `{show}`")
     if mark_count and not options.json:
         print_error("ls", f"{pluralize(mark_count, 'mark')} {describe_scope(options)}; to list marks, add --marks")
     return code

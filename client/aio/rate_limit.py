@@ -229,7 +229,7 @@ def _check_permit(claim: Claim, result: AcquireResult) -> ClaimStatus:
         hint = _LONG_WAIT if result.retry_after_ms > claim.mark_ms else ""
         raise AcquireTimeout(
             f"{format_name(resource.path)} has reached its limit of {resource.limit} per "
-            f"{claim.mark_ms / 1000:.12g} s; retry in {seconds:.12g} s{hint}",
+            f"{claim.mark_ms / 1000:.12g} s, counting this call and any that wait; retry in {seconds:.12g} s{hint}",
             retry_after=seconds,
         )
     return expect(result, ClaimStatus)

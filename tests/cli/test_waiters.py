@@ -1,12 +1,14 @@
 """How `lessor show` and `ls` describe crashed holders, absent waiters and the waiters of pools."""
 
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 import lessor
 
 from ..support.crashed import crash_while_holding_and_waiting
 from ..support.waiting import until
-from .commands import Run
+from .commands import Run, run_process
 
 pytestmark = pytest.mark.shared_node
 
@@ -19,8 +21,22 @@ def test_show_tells_a_crashed_holder_from_a_detached_lease(client: lessor.Client
     assert "any 2 of 2 names" in (text := show("crashed").out)
     assert (text.count("unresponsive for"), "passed over" in text, "also needs" in text) == (2, True, False)
     assert "session:     none: detached\n" in show("deliberate").out
+    assert "unresponsive clients have 2 of these" in run("ls", "--endpoints", service).err
     for row in run("ls", "--endpoints", service, "--json").json["leases"]:
         assert [(one["passed_over"], one["any_of"]) for one in row["waiting"]] == [(True, {"count": 2, "size": 2})]
+
+
+def test_show_says_why_a_name_of_a_pool_is_idle(run: Run, service: str) -> None:
+    with ThreadPoolExecutor() as executor, lessor.connect(service) as client, client.lock("gpu0"):
+        executor.submit(client.lock_any(["gpu0", "gpu1"], count=2).acquire)
+        until(client.waiting, "the pool is awaited")
+        assert "which needs 2 names at once" in run("show", "--endpoints", service, "gpu1").out
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("words", "hint"), [("--any a,b", "only one name"), ("a b --count 2", "add --any")])
+def test_a_misspelled_pool_gets_a_hint(service: str, words: str, hint: str) -> None:
+    assert hint in run_process("lock", "--endpoints", service, *words.split(), "--", "true").err
 
 
 @pytest.mark.slow

@@ -335,9 +335,9 @@ def test_a_long_grant_that_a_silent_waiter_never_confirms_ends_with_its_session(
     assert service.holder("a") is None
 
 
-def test_a_waiter_that_returns_to_its_pool_is_ahead_of_a_later_lock_again(service):  # P7
-    gone, held = service.session(), service.run(lock("a"))
-    first, _, _ = service.execute(gone, pool("a")), service.run(lock("a")), service.run(pool("a"))
+def test_a_waiter_that_returns_to_its_pool_is_ahead_of_other_pools_again(service):  # P7
+    gone, held, _ = service.session(), service.run(lock("a")), service.run(lock("b"))
+    first, _, _ = service.execute(gone, pool("a")), service.run(pool("ab")), service.run(pool("a"))
     service.leave(gone)
     check_consistent(service.state)  # this looks up the name's first waiter, which the index remembers
     service.ping(gone)

@@ -183,6 +183,8 @@ def _resolve_pool(options: argparse.Namespace) -> None:
     options.pool_count = options.count or 1
     if options.pool_count > (size := len(options.resources)):
         options.parser.error(f"--count must be at most the number of different NAMEs ({size}), got {options.count}")
+    if size == 1 and ("," in (name := options.name[0]) or " " in name):
+        print_error("lock", f"the pool has only one name, {name!r}; pass each name as a separate argument")
 
 
 def _check_command(command: str) -> int:
