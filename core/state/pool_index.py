@@ -142,14 +142,17 @@ class PoolIndex:
         """Return the earliest claim that waits for a name on, above or below a path, or `INT_MAX`."""
         return min([line.first() for line in self._find_lines(path)], default=INT_MAX)
 
-    def heads(self, path: Path, *, descend: bool) -> Iterator[int]:
-        """Yield the first waiter of each unlocked name on or above a path and, with `descend`, below it."""
+    def first_on(self, path: Path) -> int:
+        return self._names[path].first() if path in self._names else INT_MAX
+
+    def heads(self, path: Path, before: int) -> Iterator[tuple[int, Resource]]:
+        """Yield the unlocked names that overlap a path, with their first waiters.
+
+        The names below it are skipped unless one has a waiter that precedes claim `before`.
+        """
         for line in self._find_lines(path):
-            if isinstance(line, _Name):
-                if not line.is_locked:
-                    yield line.first()
-            elif descend:
-                yield from [name.first() for name in line.names if not name.is_locked]
+            names = (line,) if isinstance(line, _Name) else line.names if line.first() < before else ()
+            yield from [(name.first(), name.resource) for name in names if not name.is_locked]
 
     def queues_on(self, path: Path) -> Iterator[SortedQueue[None]]:
         """Yield the waiters of each pool that has this exact name. The order of the pools differs between replicas."""

@@ -329,8 +329,13 @@ class Queues:
         return sum(map(len, self.queues_on(path)))
 
     def first_waiter(self, path: tuple[str, ...]) -> int:
-        """Return the earliest claim that is waiting for this exact path, which must have one."""
-        return min(map(_head, self.queues_on(path)))
+        """Return the earliest claim that is waiting for this exact path, or `INT_MAX`."""
+        node = self._find(path)
+        return min(
+            INT_MAX if node is None else _head(node.waiting),
+            INT_MAX if self._pools is None else self._pools.first_on(path),
+            INT_MAX if self.passed_over is None else self.passed_over.first_waiter(path),
+        )
 
     def claims_with_limit(self, path: tuple[str, ...]) -> Iterator[int]:
         """Yield the claims that keep the ephemeral semaphore on a path in existence."""
@@ -513,11 +518,18 @@ class Queues:
                 descend = not (ended and resource.mode == READ and (ancestor_held or node.held))
                 yield from _heads(node, earliest, descend=descend)
         if self._pools is not None:
-            heads: dict[int, None] = {}  # checking one takes a step for each of its names, so repeat none
-            for resource in resources:
-                holders = self._find(resource.path)
-                heads |= dict.fromkeys(self._pools.heads(resource.path, descend=holders is None or not holders.held))
-            yield from heads
+            yield from self._pool_candidates(self._pools, resources)
+
+    def _pool_candidates(self, pools: PoolIndex, resources: tuple[Resource, ...]) -> Iterable[int]:
+        """Return the waiters that could now have one of the affected names. Checking any other would scan its pool."""
+        heads: dict[int, None] = {}
+        for resource in resources:
+            covering = self._ancestors((*resource.path, ""))  # including the path itself
+            before = min([0 if node.held else _head(node.waiting) for node in covering])
+            for head, name in pools.heads(resource.path, before):
+                if head not in heads and self._is_ready_on(head, name):
+                    heads[head] = None
+        return heads
 
     def observer_candidates(self, resources: tuple[Resource, ...]) -> Iterator[int]:
         """Yield the observers that may be affected when a grant on these resources ends."""

@@ -257,18 +257,49 @@ def test_the_choice_among_free_names_is_spread(service):
     assert (len(counts), min(counts.values()) > 40) == (4, True)
 
 
+def count_calls(function):
+    calls = Counter()
+    sys.setprofile(lambda _frame, kind, _argument: calls.update([kind]))
+    try:
+        function()
+    finally:
+        sys.setprofile(None)
+    return calls["call"]
+
+
+@pytest.mark.parametrize("burst", ["other readers leave", "last readers leave", "waiters leave", "parents leave"])
+def test_a_batch_searches_a_large_pool_only_a_few_times(service, burst):  # P10
+    readers = [service.run(lock(name, READ)) for name in GPUS]
+    others = [service.run(lock(name, READ)) for name in GPUS[-50:]]
+    if burst == "parents leave":
+        service.run(lock("gpu"))
+    waiters = [service.run(pool(GPUS)) for _ in range(50)]
+    parents = [service.run(lock("gpu")) for _ in range(50)]
+    leaving = {"other": others, "last": readers[:50], "waiters": waiters, "parents": parents}[burst.split()[0]]
+    commands = [service.command(service.admin, c.Cancel(status.claim)) for status in leaving]
+    assert count_calls(lambda: service.batch(*commands)) < 200 * len(GPUS)
+    while service.state.header.grant_from:
+        service.advance(0)
+    assert all(map(service.token, waiters)) == (burst == "last readers leave")
+
+
+def test_listing_the_queues_of_overlapping_pools_takes_linear_time(service):  # P10
+    service.run(lock("gpu"))
+    for number in range(60):
+        service.run(pool(GPUS[:number] + GPUS[number + 1 : 60]))
+    assert count_calls(lambda: service.run(Search("queues", "name"))) < 30 * 60 * 60
+
+
 def test_a_waiter_adds_nothing_to_the_cost_of_a_release_and_no_copy_of_its_pool(service):  # P10
     held, wait = [service.run(lock(name)) for name in GPUS], pool(GPUS)
 
     def measure(more_waiters):
         for _ in range(more_waiters):
             service.run(wait)
-        calls, notices = [], len(service.notices)
-        sys.setprofile(lambda *_: calls.append(None))
-        service.run(c.Release(held.pop().token))
-        sys.setprofile(None)
+        notices = len(service.notices)
+        calls = count_calls(lambda: service.run(c.Release(held.pop().token)))
         assert len(service.notices) == notices + 1
-        return len(calls), len(service.state.snapshot())
+        return calls, len(service.state.snapshot())
 
     (few_calls, few_bytes), (many_calls, many_bytes) = measure(3), measure(50)
     assert many_calls < 1.1 * few_calls

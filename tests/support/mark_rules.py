@@ -140,8 +140,8 @@ def _count_work(step: Step) -> int:
     work = len(step.events) + len(detached) + len(unblocked)
     for number, claim in before.claims.items():
         now = after.claims.get(number)
-        if claim.pool and not (now and now.pool):
-            work += len(claim.resources) // limits.MOVES_PER_WORK
+        if claim.pool:  # at most, each event makes it search its names
+            work += (len(step.events) + len(unblocked)) * (len(claim.resources) // limits.MOVES_PER_WORK)
         elif _wants_permit(claim) and (now is None or now.hopeless != claim.hopeless):
             work += bool(claim.ends_at_ms) + 2 * (len(before.marks | after.marks) // limits.PERMITS_SCANNED_MAX)
     return work
