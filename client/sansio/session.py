@@ -163,7 +163,10 @@ class SessionManager:
             else:
                 self.confirm_release(release.token)
 
-        self.call(release, on_done=done)
+        if self._close_call is None:
+            self.call(release, on_done=done)
+        else:  # the close is waiting for it, and would otherwise end the lease without its mark (P15)
+            self._submit(Call(release, on_done=done))
 
     def cancel_claim(self, claim: int, loss: str = "", *, on_done: ResultCallback = ignore_result) -> None:
         """Withdraw a claim, retrying while the service is busy or unavailable. For `loss`, see `Release`."""
@@ -305,7 +308,7 @@ class SessionManager:
         """Reject new requests, and close the session once no detached claim or its release is still pending."""
 
         def done(result: ResultOrError) -> None:
-            self.is_close_confirmed = isinstance(result, SessionClosed)
+            self.is_close_confirmed, self._close_call = isinstance(result, SessionClosed), None
             self.fail_calls()
             on_done(result)
 

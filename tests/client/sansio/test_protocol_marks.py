@@ -81,6 +81,20 @@ def test_closing_does_not_overtake_the_mark_of_finished_work(releases):  # P15
     assert duplicate.value.cause == causes.ALREADY_MARKED
 
 
+def test_a_mark_that_times_out_while_the_client_closes_is_sent_again():  # P15
+    world = World()
+    client = world.client()
+    lease = finished(world, ask(client, once("e"))).lease
+    lease.is_done = True
+    world.delivery = lambda _: ()
+    release = client.begin(lambda done: client.protocol.release(lease, on_done=done, deadline_ms=client.now_ms + 100))
+    closing = client.close()
+    world.finish(release)
+    world.delivery = delivered
+    world.finish(closing)
+    assert count_marks(world) == 1
+
+
 @pytest.mark.parametrize("claim", [once("a"), once("a", wait_ms=9_000, ttl_ms=60_000), mark("a"), permit("a", limit=1)])
 def test_an_older_cluster_says_so(claim):
     world = World(version=versions.MARKS - 1)
