@@ -10,6 +10,7 @@ Invariants:
 """
 
 from collections.abc import Sequence
+from itertools import islice
 from typing import Final, TypeVar
 
 from ...core import limits
@@ -73,9 +74,14 @@ class PingScheduler:
         self._expedite()
 
     def show_life(self) -> None:
-        """Ping soon if any claim is waiting. A ping that is already in flight may have been executed too early."""
+        """Ping soon if it has any claim. A ping that is already in flight may have been executed too early."""
         if self._acquires.waiting:
             self.poll_soon(next(iter(self._acquires.waiting)))
+        else:  # or an operator would see the holder of its other leases as unresponsive
+            self._stale_held = self._stale_held or list(
+                islice(filter(self._session.owns, self._leases.held.values()), 1)
+            )
+            self._expedite()
 
     def watch_contention(self, lease: LeaseRecord) -> None:
         """Poll a lease for contention, which may predate this client's record of it or be reported by a lost notice."""

@@ -124,7 +124,7 @@ class EnclosingLeases:
                 held = _find_shortage(own, waiter.resources, waiter.pool_count - unlisted)
             else:
                 held = _find_conflict(own, waiter.resources, limits)
-            if held and not waiter.passed_over:
+            if held:  # even if it is passed over, since nothing checks again when it returns
                 blocked += waiter.resources
                 if isinstance(claim, Claim) or _find_shortage(blocked, claim.resources, claim.count):
                     detail = f", and {waiter.holder!r} is ahead and waiting for that"

@@ -6,7 +6,7 @@ A tombstone is the record of a lease that expired or was broken; it keeps blocki
 the lock delay.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 
 from .. import limits
@@ -18,7 +18,7 @@ from .claims import Claims
 from .marks import as_lease
 from .paging import claim_bytes
 from .pins import Pins
-from .queues import NO_BLOCKER
+from .queues import NO_BLOCKER, Queues
 from .records import ClaimRecord, TombstoneRecord
 from .sessions import Sessions
 from .tombstones import ALL_NAMESPACES, Tombstones, describe_tombstone
@@ -63,7 +63,8 @@ class BlockerSearch:
 
     def _visit(self, claim: ClaimRecord, depth: int) -> Iterator[Blocker]:
         """Yield holders first, then waiters in queue order, so that the search reaches a holder quickly."""
-        if not claim.watermark and (claim.passed_over or claim.session in self._sessions.unresponsive):
+        is_unresponsive = claim.session in self._sessions.unresponsive and not claim.watermark
+        if depth == 0 if claim.passed_over else is_unresponsive:  # one that is passed over delays only itself
             yield Blocker(depth, claim.claim, "unresponsive")
         if claim.wants_permit:
             yield self._explain_rate_limit(claim, depth)
@@ -77,7 +78,7 @@ class BlockerSearch:
             if not has_hidden:
                 claims, pins = (self._describe(lease),), self._find_pins(lease)
                 yield Blocker(depth, claim.claim, "marked", mark.path, claims, pins=pins)
-        for record, wanted in sorted(conflicts, key=lambda conflict: (not conflict[0].token, conflict[0].claim)):
+        for record, wanted in sorted(conflicts, key=lambda conflict: _rank(conflict[0])):
             if not self._is_visible(record):
                 has_hidden = True
                 continue
@@ -99,9 +100,9 @@ class BlockerSearch:
         queues = self._claims.queues[claim.namespace]
         conflicts: dict[int, tuple[ClaimRecord | TombstoneRecord, Resource]] = {}
         names = self._list_names(claim)
-        by_name = ((name, queues.conflicts(claim.claim, name, claim.pool)) for name in names)
-        ahead = [(names[0], queues.ahead_in_pool(claim.claim, claim.pool))] if claim.pool else []
-        for resource, items in chain(by_name, ahead):
+        # Waiters that are passed over come last. They may return, and a client's check of nested locks must see them.
+        sources = filter(None, (queues, queues.passed_over))
+        for resource, items in chain.from_iterable(_list_conflicts(source, claim, names) for source in sources):
             numbers = list(islice(items, self._budget + 1))
             if (cost := max(len(numbers), bool(claim.pool))) > self._budget:
                 self._complete = False
@@ -156,6 +157,19 @@ class BlockerSearch:
         if session is None or claim.detached or not self._can_see(session.record.namespace, ()):
             return ""
         return split_label(session.record.description).host
+
+
+def _list_conflicts(
+    queues: Queues, claim: ClaimRecord, names: tuple[Resource, ...]
+) -> Iterator[tuple[Resource, Iterable[int]]]:
+    for name in names:
+        yield name, queues.conflicts(claim.claim, name, claim.pool)
+    if claim.pool:
+        yield names[0], queues.ahead_in_pool(claim.claim, claim.pool)
+
+
+def _rank(record: ClaimRecord | TombstoneRecord) -> tuple[bool, bool, int]:
+    return isinstance(record, ClaimRecord) and record.passed_over, not record.token, record.claim
 
 
 def _delays_observer(record: ClaimRecord | TombstoneRecord, observer: ClaimRecord) -> bool:

@@ -236,6 +236,7 @@ class Queries:
 
     def with_claims(self, response: SessionOpened) -> SessionOpened:
         """Add the first page of the session's claims to an attach response."""
+        self._visible_name = self._make_name_finder(all_visible)
         numbers = iter(sorted(self._sessions[response.session].claims))
         page = paginate_claims(numbers, self._claims.by_number.get, "", limits.LIST_PAGE_MAX, self.claim_info, Meter())
         return replace(response, claims=page.claims, cursor=page.cursor)
@@ -245,7 +246,7 @@ class Queries:
         session, pools, pool_size, pool_count = self._sessions.get(claim.session), self._claims.pools, 0, 0
         if claim.pool:
             pool_size, pool_count = len(pools.names_of(claim)), len(self._claims.by_number[claim.claim].resources)
-            claim = pools.abridge(claim, first_name)
+            claim = pools.abridge(claim, first_name or self._visible_name(claim.pool))
         is_left_alone = claim.token and claim.detached and not claim.orphaned  # its client is free to go
         client = claim if session is None or is_left_alone else session.record
         self._meter.work += ROW_COST + PATH_COST * len(claim.resources)
@@ -495,7 +496,8 @@ class Queries:
         """Give each waiter of a pool the name to filter and sort it by: the first that has the text, if any does."""
         if not (pools := self._claims.pools).table:
             return claims
-        find_name = self._make_name_finder(lambda _, name: text in "/".join(name).lower())
+        can_see = self._can_see
+        find_name = self._make_name_finder(lambda space, name: text in "/".join(name).lower() and can_see(space, name))
         self._meter.work += sum(1 for claim in claims if claim.pool)
         return [
             replace(claim, resources=(find_name(claim.pool) or pools.names_of(claim)[0],)) if claim.pool else claim

@@ -1,4 +1,4 @@
-"""How `lessor show` and `ls` describe crashed holders, absent waiters and the waiters of pools."""
+"""What commands and errors say about crashed holders, absent waiters and the waiters of pools."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -24,6 +24,13 @@ def test_show_tells_a_crashed_holder_from_a_detached_lease(client: lessor.Client
     assert "unresponsive clients have 2 of these" in run("ls", "--endpoints", service).err
     for row in run("ls", "--endpoints", service, "--json").json["leases"]:
         assert [(one["passed_over"], one["any_of"]) for one in row["waiting"]] == [(True, {"count": 2, "size": 2})]
+
+
+def test_a_nested_lock_does_not_wait_behind_a_waiter_that_could_return(client: lessor.Client, service: str) -> None:
+    crash_while_holding_and_waiting(client, service, session_timeout=600)
+    client.release(client.describe("deliberate")[0].token)
+    with client.lock("deliberate"), pytest.raises(lessor.LockMisused, match="is ahead"):
+        client.lock("crashed").acquire()
 
 
 def test_show_says_why_a_name_of_a_pool_is_idle(run: Run, service: str) -> None:

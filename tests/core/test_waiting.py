@@ -421,7 +421,7 @@ def test_a_waiter_is_found_under_any_of_its_names(service):
     service.run(Allow("team", bytes(32), (Grant(Right.SEE, "default", last),)))
     (described,) = service.execute_as("team", c.Describe("default", last)).claims
     (found,) = service.run(Search("claims", "claim", text="499")).rows
-    assert described == found
+    assert described == found == service.execute_as("team", c.ListClaims("default", 0, 9)).claims[0]
     assert (found.claim, found.path, found.pool_count, found.pool_size) == (waiter.claim, last, 2, 500)
     assert [blocker.path for blocker in service.run(ListBlockers(waiter.claim)).blockers] == [("gpu",)]
 

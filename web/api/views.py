@@ -173,6 +173,8 @@ def _serialize_blocker(blocker: Blocker, namespace: str, inspector: Inspector) -
 def _describe_blocker(blocker: Blocker) -> str:
     name = format_name(blocker.path)
     match blocker:
+        case Blocker(reason="queued", claims=(claim,)) if claim.passed_over:
+            return f"{claim.holder!r} is passed over, but will be ahead for {name} if it returns"
         case Blocker(reason="queued", claims=(claim,)):
             return f"{claim.holder!r} is ahead in the queue for {name}"
         case Blocker(reason="capacity", claims=(claim,)):
