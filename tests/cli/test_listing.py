@@ -27,6 +27,8 @@ KEYS = {
     "held_for",
     "session",
     "detached",
+    "orphaned",
+    "unresponsive_for",
     "data",
     "data_base64",
     "waiting",

@@ -205,7 +205,7 @@ def test_the_reason_for_stopping_uses_the_clock_of_the_lease(
     """After a stall just after the grant, reaching --max-hold must not be reported as a failed renewal."""
     lease = client.acquire("x", ttl, max_hold=max_hold)
     monkeypatch.setattr(supervisor, "ProcessTree", lambda *_: SlowStart(lease))
-    options = argparse.Namespace(command_line=["work"], resources=[], max_hold=max_hold, grace=29.9)
+    options = argparse.Namespace(command_line=["work"], resources=[], pool_count=0, max_hold=max_hold, grace=29.9)
     signals: Any = SimpleNamespace(next=lambda _: None, restore=None)
     assert supervisor.run_under_lease(lease, options, signals) == exit_codes.LEASE_LOST
     assert reason in capsys.readouterr().err
@@ -567,7 +567,7 @@ def test_after_a_suspend_the_command_has_only_the_rest_of_the_lease(
 ) -> None:
     """P3: no time is left if the lease expired during the suspend, even though most clocks were stopped."""
     machine: Any = SuspendedMachine(monkeypatch, asleep_s)
-    options = argparse.Namespace(command_line=["work"], resources=[], max_hold=None, grace=5.0)
+    options = argparse.Namespace(command_line=["work"], resources=[], pool_count=0, max_hold=None, grace=5.0)
     assert supervisor.run_under_lease(machine, options, machine) == exit_codes.LEASE_LOST
     (stopped, stopped_at), (killed, killed_at) = machine.actions[:2]
     assert (stopped, killed) == ("stop", "kill")

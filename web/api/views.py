@@ -44,10 +44,9 @@ def serialize_lease(lease: LeaseView) -> dict[str, Any]:
 def serialize_grant(lease: Lease, ttl: float) -> dict[str, Any]:
     """Serialize a newly acquired lease."""
     record = lease._record  # noqa: SLF001 - Lease does not expose its claim and session numbers
-    fields = _lease_fields(
-        lease, record.claim, record.session, waiting=False, ttl=ttl, expires_in=lease.remaining(), held_for=0.0
-    )
-    return fields | {"orphaned": False, "unresponsive_for": None, "passed_over": False, "any_of": None}
+    times = {"ttl": ttl, "expires_in": lease.remaining(), "held_for": 0.0}
+    healthy = {"orphaned": False, "unresponsive_for": None, "passed_over": False, "any_of": None}
+    return _lease_fields(lease, record.claim, record.session, waiting=False, **times, **healthy)
 
 
 def _lease_fields(lease: LeaseView | Lease, claim: int, session: int, **state: object) -> dict[str, Any]:
