@@ -174,7 +174,8 @@ def check_once(step: Step) -> Iterator[str]:
 
 def _is_over_limit(result: Any) -> bool:
     """Return whether a request was refused for good. The client retries if it only has too many stored responses."""
-    return isinstance(result, Failed) and result.code == TOO_MANY and result.details[0].kind != "answers"
+    is_refusal = isinstance(result, Failed) and result.code == TOO_MANY
+    return is_refusal and any(item.kind != "answers" for item in result.details)  # state version 1 has no details
 
 
 def check_windows(step: Step) -> Iterator[str]:
