@@ -98,7 +98,7 @@ class Queues:
         self.passed_over: Queues | None = None
         self._pools: PoolIndex | None = None
         self._root = _Node("")
-        self._observer_count = 0
+        self.observer_count = 0
 
     # --- updates -----------------------------------------------------------------------------------------------------
 
@@ -187,7 +187,7 @@ class Queues:
 
     def observe(self, claim: int, path: tuple[str, ...]) -> None:
         """Add an observer. It never blocks other claims."""
-        self._observer_count += 1
+        self.observer_count += 1
         *ancestors, node = nodes = self._ensure_nodes(path)
         node.observers = node.observers or OrderedDict()
         node.observers[claim] = Resource(path, OBSERVE)
@@ -196,7 +196,7 @@ class Queues:
         _mark_active(nodes)
 
     def stop_observing(self, claim: int, path: tuple[str, ...]) -> None:
-        self._observer_count -= 1
+        self.observer_count -= 1
         *ancestors, node = nodes = self._ensure_nodes(path)
         del node.observers[claim]
         for ancestor in ancestors:
@@ -385,6 +385,10 @@ class Queues:
 
     def count_ahead(self, claim: int, resources: tuple[Resource, ...], count_max: int) -> int:
         """Return the number of waiters ahead of a claim, capped at `count_max`."""
+        if len(resources) == 1 and self._pools is None:  # usually, a claim has just joined the end of a single queue
+            queues = [*filter(None, self._overlapping_queues(resources[0].path))]
+            if len(queues) == 1 and type(queue := queues[0]) is OrderedDict and next(reversed(queue)) == claim:
+                return min(len(queue) - 1, count_max)
         waiters: dict[int, None] = {}
         for resource in resources:
             for queue in self._overlapping_queues(resource.path):
@@ -458,6 +462,8 @@ class Queues:
         At most `budget` items are examined. A partial result can differ between replicas, so it must not affect the
         state (P1).
         """
+        if len(resources) == 1 and (node := self._find(resources[0].path)) is not None and node.writers:
+            return []  # that waiter already conflicts with every holder on, above and below the path
         items = (holder for resource in resources for holder in self._newly_contended(resource))
         holders = dict.fromkeys(itertools.islice(items, budget))
         holders.pop(NO_BLOCKER, None)
@@ -533,7 +539,7 @@ class Queues:
 
     def observer_candidates(self, resources: tuple[Resource, ...]) -> Iterator[int]:
         """Yield the observers that may be affected when a grant on these resources ends."""
-        for resource in resources if self._observer_count else ():
+        for resource in resources if self.observer_count else ():
             for ancestor in self._ancestors(resource.path):
                 yield from ancestor.observers
             if (node := self._find(resource.path)) is not None:
