@@ -93,6 +93,7 @@ class Backlog:
         self._sessions: dict[int, int] = {}  # by claim, unless it is detached
         self._waiting: dict[int, None] = {}
         self._delays: dict[int, None] = {}
+        self._search_costs: dict[int, int] = {}  # by waiter of a pool
 
     def record(self, state: StateMachine, events: list[Event], turns: "Turns", *, is_batch: bool) -> None:
         """Follow a slot. Only a batch of the current term does any work."""
@@ -104,9 +105,11 @@ class Backlog:
         self._waiting |= {event.claim: None for event in events if event.kind == "queued"}
         served = [event for event in events if event.kind == "granted" and event.claim in self._waiting]
         self._must_serve = is_batch and not served and not any(event.cause in WAITS_FULFILLED for event in events)
-        if any(number in scanned for number in turns.hopeless):  # reviewing one is a step of the run, too
-            self._must_serve = False
-        claims = state.claims.by_number
+        claims, pools = state.claims.by_number, state.claims.pools
+        costs = {n: len(pools.names_of(claim)) // limits.MOVES_PER_WORK for n, claim in claims.items() if claim.pool}
+        searches, self._search_costs = self._search_costs | costs, costs
+        if any(number in scanned for number in (*turns.hopeless, *filter(searches.get, searches))):
+            self._must_serve = False  # reviewing a hopeless claim or searching a pool is a step of the run, too
         delays = {record.number: None for record in state.tombstones.records() if record.closed_until_ms}
         self.doomed = {
             number: claim.token
@@ -118,6 +121,7 @@ class Backlog:
             self.work = (
                 len(served)
                 + turns.work
+                + (1 + len(events)) * sum(searches.values())  # at most, the run and each event search every pool
                 + sum(event.kind in (*ENDINGS, *SESSION_ENDINGS, "unmarked") for event in events)
                 + self._count_detached(state, events)
                 + self._count_deletions(events)
