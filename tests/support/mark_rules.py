@@ -126,7 +126,8 @@ def _must_have_ended(step: Step, token: int, mark: Mark) -> bool:
     if token not in before.marks:
         return False
     if isinstance(step.operation, ClearMarks) and isinstance(step.result, Purged):
-        return _selects(step.operation, token, mark) and token > step.result.cursor
+        is_current = token in before.list_current_marks()  # an elapsed one no longer counts, and is removed in its turn
+        return is_current and _selects(step.operation, token, mark) and token > step.result.cursor
     drops = [event.namespace for event in step.events if event.kind == "namespace_dropped"]
     if mark.name[0] in drops or is_dropped(before.sweeps, mark):
         return not is_dropped(after.sweeps, mark)
