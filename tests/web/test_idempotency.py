@@ -3,6 +3,7 @@
 import asyncio
 import http.client
 import json
+import signal
 import threading
 import time
 from collections.abc import Iterator
@@ -158,19 +159,26 @@ def test_a_request_that_disconnected_can_be_retried(
 
 
 @pytest.mark.deep
-def test_a_grant_that_a_killed_process_never_recorded_is_replaced(
-    service: str, web: WebClient, key: str, client: lessor.Client
+@pytest.mark.parametrize("is_granted", [True, False])
+def test_a_claim_that_a_killed_process_never_recorded_is_replaced(
+    service: str, web: WebClient, key: str, client: lessor.Client, *, is_granted: bool
 ) -> None:
     body = BODY | {"timeout": 60}
-    with run_web_process(service, "--port", "0") as (process, address), client.lock("x"):
+    with run_web_process(service, "--port", "0") as (process, address):
+        held = client.acquire("x")
         connection = start_post(WebClient(int(address.rpartition(":")[2])), key, body)
         until(lambda: len(client.describe("x")) == 2, "the request is queued")
+        if is_granted:
+            process.send_signal(signal.SIGSTOP)
+            held.release()
         process.kill()
         process.wait()
         connection.close()
+        held.release()
     status, lease = post(web, key, body | {"timeout": 0})
     assert status == 201
-    assert [view.token for view in client.leases()] == [lease["token"]]
+    assert [view.token for view in client.leases() if not view.passed_over] == [lease["token"]]
+    until(lambda: len(client.leases()) == 1, "the killed process's session has ended")
 
 
 def test_a_grant_that_another_process_has_released_is_not_reported(

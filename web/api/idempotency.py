@@ -117,12 +117,14 @@ class _Attempt:
     async def _is_queued(self, client: Client) -> bool:
         """Ask the cluster, so that an outage does not pass for a busy lock."""
         try:
-            claims = await client.describe(make_marker(self._key))
+            claims = await self._describe_marker(client)
             record = (await self._records.read(client, self._key)).record
             if record and record.token and not self._is_recording:
                 self.stop()  # the next attempt replays that grant
                 return False
             twins = self._select_twins(claims)
+            if any(twin.unresponsive_for is not None for twin in twins):
+                return False  # it is about to be passed over, and may be all that is in the way
             # A claim on the whole namespace covers its marker, and so does not list it.
             claims = twins or [claim for claim in claims if claim.waiting]
             if not claims or not all(claim.waiting for claim in claims):
@@ -157,8 +159,8 @@ class _Attempt:
             try:
                 return await self._claim(client, state, None if self.may_wait else 0)
             except AcquireTimeout as error:
-                # The claim was denied, perhaps because of a twin.
-                twins = await self._list_twins(client)
+                # The claim was denied, perhaps because of a twin, even one that has been passed over since.
+                twins = self._select_twins(await client.describe(make_marker(self._key)))
                 if token := self._find_token(await self._records.read(client, self._key)):
                     return token
                 if not twins:
@@ -255,7 +257,11 @@ class _Attempt:
         return is_same_holder and (first, own.ttl, own.data) == (second, twin.ttl, twin.data)
 
     async def _list_twins(self, client: Client) -> list[LeaseView]:
-        return self._select_twins(await client.describe(make_marker(self._key)))
+        return self._select_twins(await self._describe_marker(client))
+
+    async def _describe_marker(self, client: Client) -> list[LeaseView]:
+        """Leave out the claims of absent processes, which are ahead of nobody and have no request waiting."""
+        return [claim for claim in await client.describe(make_marker(self._key)) if not claim.passed_over]
 
     def _select_twins(self, claims: list[LeaseView]) -> list[LeaseView]:
         """Return the claims for this key in queue order, including this attempt's own."""
