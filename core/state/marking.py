@@ -79,6 +79,9 @@ class Marking:
     def _set(self, claim: ClaimRecord) -> ClaimStatus:
         self._context.header.last_claim = claim.claim
         first, *_ = [self._marks.add(claim, resource) for resource in claim.resources]
+        for resource in () if claim.wants_permit else claim.resources:
+            if claim.namespace in self._claims.queues:  # a waiter that is passed over does not keep a name unmarked
+                self._claims.dismiss_duplicates(claim.namespace, resource.path)
         return ClaimStatus(claim.claim, GONE, first.token, first.ends_at_ms, 0, cause=causes.MARKED)
 
     def _throttle(self, claim: Claim) -> Throttled:

@@ -147,6 +147,15 @@ def test_an_absent_waiter_still_constrains_its_semaphore(service):
     assert service.state.claims.record(waiter.claim) is None
 
 
+def test_an_absent_duplicate_is_skipped_however_its_name_is_marked(service):  # P15
+    gone, held = service.session(), service.run(lock("a"))
+    service.execute(gone, WAITS["once"])
+    service.leave(gone)
+    service.free(held)
+    service.run(mark("a"))
+    assert [status.cause for status in service.pop_notices(gone)] == ["already_marked"]
+
+
 def test_a_waiter_cannot_return_into_a_deadlock(service):
     gone = service.session()
     service.run(lock("a", chain=1))

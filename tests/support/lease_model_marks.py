@@ -57,6 +57,9 @@ class MarksModel(LeaseModel):
             return self.denied(claim, self.blockers(claim))
         self.last_claim += 1
         mark = self.set_mark(claim.number, request, session.number)
+        for waiter in () if resource.count else self.waiters(namespace):
+            if waiter.request.once and waiter.resources == request.resources:
+                self.end(waiter, "cancelled", "already_marked", notify=True)
         return ClaimStatus(mark.number, GONE, mark.token, mark.ends_at_ms, 0, cause="marked")
 
     def set_mark(self, number, request, session):

@@ -326,7 +326,7 @@ def check_quotas(step: Step) -> Iterator[str]:
     in_namespace = [use for use, namespace, _ in records if namespace == claim.namespace]
     if refusal:  # a lock delay may be what fills it
         in_namespace += ["lease" for block in after.blocks if block.namespace == claim.namespace]
-    quota = after.rules[step.owner].quota.claims if step.owner else 0
+    quota = after.rules[step.owner].quota.claims if step.owner in after.rules else 0
     for kind, limit, uses in (
         ("marks", limits.MARKS_MAX if claim.mark_ms else 0, [use for use, *_ in marks]),
         ("marks_in_namespace", after.claims_max.get(claim.namespace, 0), in_namespace),

@@ -240,8 +240,8 @@ def _permit_withheld(*_: Any, **_options: Any) -> None:
 
 
 @_wraps(Window, "estimate_ready_ms", "`retry_after` is too short", ExactWindows)
-def _retry_too_early(estimate: Around, *args: Any) -> int:
-    return estimate(*args) - 1
+def _retry_too_early(estimate: Around, *args: Any, **kwargs: Any) -> int:
+    return estimate(*args, **kwargs) - 1
 
 
 @_wraps(PoolClaims, "claim_first_free", "a claim for one name of a pool takes all of them", OneOfAPool)
