@@ -216,9 +216,9 @@ release or close is never postponed."""
 CLAIMS_SCANNED_PER_WORK: Final = 50
 """Checking this many claims for a postponed grant costs about as much as ending one."""
 
-MOVES_PER_WORK: Final = 8
-"""How many resources of waiters can be passed over, or put back, for one unit of work. A move publishes no event.
-Looking up as many names of a pool costs the same."""
+LOOKUPS_PER_WORK: Final = 8
+"""Looking up this many names in the queues costs about as much as ending one claim. They are the names of a pool, or
+those that a session waits for when it becomes absent or returns."""
 
 MARK_WAITERS_SCAN_MS: Final = 250
 """While more marks are due than an entry can end, this is how often many claims are searched for those that wait for

@@ -20,6 +20,7 @@ from ..wire.access import RULES_NAMESPACE
 from .claims import Claims
 from .context import Context
 from .namespaces import Namespaces
+from .pools import search_cost
 from .records import Sweep
 from .sessions import Session, Sessions
 from .sweeps import Target, target_of
@@ -191,7 +192,7 @@ class Backlog:
                 if can_pause and context.budget <= 0:
                     claims.sweeps[target_of(sweep)] = replace(sweep, last_claim=claim.claim)
                     return False
-                context.budget -= claims.pools.scan_cost(claim)
+                context.budget -= search_cost(claims.pools.names_of(claim)) if claim.pool else 0
                 if claims.is_revoked(claim):
                     claims.end(claim, "cancelled", sweep.cause, notify=True)
                 else:

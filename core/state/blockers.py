@@ -7,7 +7,7 @@ the lock delay.
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from itertools import chain, islice
+from itertools import islice
 
 from .. import limits
 from ..wire.labels import split_label
@@ -64,7 +64,8 @@ class BlockerSearch:
     def _visit(self, claim: ClaimRecord, depth: int) -> Iterator[Blocker]:
         """Yield holders first, then waiters in queue order, so that the search reaches a holder quickly."""
         is_unresponsive = claim.session in self._sessions.unresponsive and not claim.watermark
-        if depth == 0 if claim.passed_over else is_unresponsive:  # one that is passed over delays only itself
+        is_passed_over = claim.claim in self._claims.passed_over.claims  # then it delays only itself
+        if depth == 0 if is_passed_over else is_unresponsive:
             yield Blocker(depth, claim.claim, "unresponsive")
         if claim.wants_permit:
             yield self._explain_rate_limit(claim, depth)
@@ -78,7 +79,7 @@ class BlockerSearch:
             if not has_hidden:
                 claims, pins = (self._describe(lease),), self._find_pins(lease)
                 yield Blocker(depth, claim.claim, "marked", mark.path, claims, pins=pins)
-        for record, wanted in sorted(conflicts, key=lambda conflict: _rank(conflict[0])):
+        for record, wanted in sorted(conflicts, key=lambda conflict: self._rank(conflict[0])):
             if not self._is_visible(record):
                 has_hidden = True
                 continue
@@ -87,6 +88,10 @@ class BlockerSearch:
                 yield from self._visit(record, depth + 1)
         if has_hidden:  # a single entry, so that not even the number of hidden claims is revealed
             yield Blocker(depth, claim.claim, "hidden")
+
+    def _rank(self, record: ClaimRecord | TombstoneRecord) -> tuple[bool, bool, int]:
+        """Waiters that are passed over come last. They may return, so a check of nested locks must see them."""
+        return record.claim in self._claims.passed_over.claims, not record.token, record.claim
 
     def _explain_rate_limit(self, claim: ClaimRecord, depth: int) -> Blocker:
         (resource,) = claim.resources
@@ -99,10 +104,7 @@ class BlockerSearch:
         """Return the unreported records that block a claim, each with the resource on which it does so."""
         queues = self._claims.queues[claim.namespace]
         conflicts: dict[int, tuple[ClaimRecord | TombstoneRecord, Resource]] = {}
-        names = self._list_names(claim)
-        # Waiters that are passed over come last. They may return, and a client's check of nested locks must see them.
-        sources = filter(None, (queues, queues.passed_over))
-        for resource, items in chain.from_iterable(_list_conflicts(source, claim, names) for source in sources):
+        for resource, items in _list_conflicts(queues, claim, self._list_names(claim)):
             numbers = list(islice(items, self._budget + 1))
             if (cost := max(len(numbers), bool(claim.pool))) > self._budget:
                 self._complete = False
@@ -166,10 +168,6 @@ def _list_conflicts(
         yield name, queues.conflicts(claim.claim, name, claim.pool)
     if claim.pool:
         yield names[0], queues.ahead_in_pool(claim.claim, claim.pool)
-
-
-def _rank(record: ClaimRecord | TombstoneRecord) -> tuple[bool, bool, int]:
-    return isinstance(record, ClaimRecord) and record.passed_over, not record.token, record.claim
 
 
 def _delays_observer(record: ClaimRecord | TombstoneRecord, observer: ClaimRecord) -> bool:

@@ -20,7 +20,6 @@ from ..wire.resources import Resource
 from ..wire.results import ChainLink, DeadlockDetected
 from .claims import Claims
 from .context import Context
-from .queues import Queues
 from .records import ClaimRecord
 from .size import STRING_HEADER_BYTES
 from .wait_graph import Task, WaitGraph
@@ -100,21 +99,16 @@ class DeadlockDetector:
     def _list_needs(self, waiter: ClaimRecord) -> Iterator[tuple[int, Iterable[Iterable[int]]]]:
         """Yield groups of conflicts, with how many of the groups must clear for a waiter to be granted."""
         if waiter.pool:
-            ahead = [queues.ahead_in_pool(waiter.claim, waiter.pool) for queues in self._list_queues(waiter)]
-            yield 1, [itertools.chain(*ahead)]
+            yield 1, [self._claims.ensure_queues(waiter.namespace).ahead_in_pool(waiter.claim, waiter.pool)]
             names = self._claims.pools.names_of(waiter)
             yield len(waiter.resources), (self._conflicts(waiter, (name,)) for name in names)
         else:
             yield 1, [self._conflicts(waiter, waiter.resources)]
 
-    def _list_queues(self, waiter: ClaimRecord) -> list[Queues]:
-        queues = self._claims.ensure_queues(waiter.namespace)
-        return [queues] if queues.passed_over is None else [queues, queues.passed_over]
-
     def _conflicts(self, waiter: ClaimRecord, resources: tuple[Resource, ...]) -> Iterator[int]:
-        for queues in self._list_queues(waiter):
-            for resource in resources:
-                yield from queues.conflicts(waiter.claim, resource, waiter.pool)
+        queues = self._claims.ensure_queues(waiter.namespace)
+        for resource in resources:
+            yield from queues.conflicts(waiter.claim, resource, waiter.pool)
 
     def _select_blockers(
         self, waiter: ClaimRecord, conflicts: Iterable[int], budget: int

@@ -4,16 +4,15 @@ Marks are kept out of the trie in `queues`. They concern only their exact name, 
 """
 
 import bisect
-from collections import OrderedDict
-from collections.abc import MutableMapping
 from itertools import accumulate, islice, takewhile
 from operator import attrgetter
 from typing import Final
 
 from .. import limits
 from ..wire.resources import Resource
+from .passed_over import PassedOver
 from .records import ClaimRecord, MarkRecord
-from .sorted_queue import SortedQueue
+from .sorted_queue import AppendQueue, ClaimQueue, SortedQueue
 
 _by_end: Final = attrgetter("ends_at_ms", "token")
 
@@ -24,14 +23,15 @@ class Window:
     It stores no limit. Each claim brings its own, so a deploy can change it.
     """
 
-    __slots__ = ("elapsed", "hopeless", "permits", "units", "waiting", "waiting_units")
+    __slots__ = ("elapsed", "hopeless", "permits", "units", "units_by_session", "waiting", "waiting_units")
 
     def __init__(self) -> None:
         self.permits: list[MarkRecord] = []  # in the order in which they end
         self.units = 0
         self.elapsed = 0  # how many permits have left the window, but are still stored
-        self.waiting: MutableMapping[int, ClaimRecord] = OrderedDict()
+        self.waiting: ClaimQueue[ClaimRecord] = AppendQueue()
         self.waiting_units = 0
+        self.units_by_session: dict[int, int] = {}  # the shares of `waiting_units`
         self.hopeless: SortedQueue[ClaimRecord] | None = None  # the waiters that have stepped out of the queue
 
     def slide_to(self, now_ms: int) -> None:
@@ -58,9 +58,14 @@ class Window:
             self.units -= permit.units
             del self.permits[bisect.bisect_left(self.permits, _by_end(permit), key=_by_end)]
 
-    def is_ready(self, claim: int, resource: Resource) -> bool:
+    def count_waiting(self, session: int, units: int) -> None:
+        self.waiting_units += units
+        if share := self.units_by_session.pop(session, 0) + units:
+            self.units_by_session[session] = share
+
+    def is_ready(self, claim: int, resource: Resource, passed_over: PassedOver) -> bool:
         """Return whether a claim fits, and no earlier one is waiting (P7, P16). It does not have to be queued."""
-        return next(iter(self.waiting), claim) == claim and self.units + resource.count <= resource.limit
+        return passed_over.head(self.waiting) >= claim and self.units + resource.count <= resource.limit
 
     def count_ahead(self, claim: int, count_max: int) -> int:
         return len(list(takewhile(claim.__gt__, islice(self.waiting, count_max))))
@@ -74,7 +79,9 @@ class Window:
             return True, 0
         return sum(map(attrgetter("units"), islice(permits, ending))) >= excess, ending
 
-    def estimate_ready_ms(self, resource: Resource, duration_ms: int, now_ms: int, *, knows_timeouts: bool) -> int:
+    def estimate_ready_ms(
+        self, resource: Resource, duration_ms: int, now_ms: int, passed_over: PassedOver, *, knows_timeouts: bool
+    ) -> int:
         """Return when a new claim would fit, on the lease clock.
 
         That is exact if nobody is waiting, unless more than `PERMITS_SCANNED_MAX` permits have to end first. Waiters
@@ -82,6 +89,9 @@ class Window:
         `knows_timeouts`, those of the first `WAITERS_COUNTED_MAX` that would time out before their turn are left out.
         """
         permits, limit, wanted = self.permits, resource.limit, self.waiting_units + resource.count
+        wanted -= sum(
+            map(self.units_by_session.__getitem__, self.units_by_session.keys() & passed_over.sessions.keys())
+        )
         scanned = min(limits.PERMITS_SCANNED_MAX, max(0, self.units + wanted - limit))
         freed = list(accumulate(map(attrgetter("units"), islice(permits, scanned))))
 
@@ -95,6 +105,8 @@ class Window:
 
         served = 0
         for waiter in islice(self.waiting.values(), limits.WAITERS_COUNTED_MAX if knows_timeouts else 0):
+            if waiter.claim in passed_over.claims:
+                continue
             units = waiter.resources[0].count
             if waiter.ends_at_ms and waiter.ends_at_ms < find_time(served + units):
                 wanted -= units
@@ -146,7 +158,7 @@ class MarkIndex:
         else:
             window.waiting = SortedQueue.accepting(claim.claim, window.waiting)
             window.waiting[claim.claim] = claim
-            window.waiting_units += resource.count
+            window.count_waiting(claim.session, resource.count)
 
     def dequeue(self, claim: ClaimRecord) -> None:
         (resource,) = claim.resources
@@ -156,7 +168,7 @@ class MarkIndex:
             del window.hopeless[claim.claim]
         else:
             del window.waiting[claim.claim]
-            window.waiting_units -= resource.count
+            window.count_waiting(claim.session, -resource.count)
         self._drop_if_idle(resource.path)
 
     def _ensure_window(self, path: tuple[str, ...]) -> Window:

@@ -88,7 +88,9 @@ class Marking:
         (resource,), now_ms = claim.resources, self._context.clock_ms
         window = self._marks.window(claim.namespace, resource.path)
         knows_timeouts = self._context.header.version >= versions.HOPELESS_PERMITS
-        ready_ms = window.estimate_ready_ms(resource, claim.mark_ms, now_ms, knows_timeouts=knows_timeouts)
+        ready_ms = window.estimate_ready_ms(
+            resource, claim.mark_ms, now_ms, self._claims.passed_over, knows_timeouts=knows_timeouts
+        )
         wait_ms = max(ready_ms, self._tombstones.all_blocked_until_ms) - now_ms
         return Throttled(min(max(1, wait_ms), limits.MARK_MS_MAX))
 

@@ -111,15 +111,13 @@ class Marks:
         self._context.emit_claim("unmarked", as_lease(mark), 0, cause, reason)
 
     def enqueue(self, claim: ClaimRecord) -> None:
-        """Queue a claim for a permit. One that is passed over is only counted."""
-        if not claim.passed_over:
-            (self.by_namespace.get(claim.namespace) or self._add_index(claim.namespace)).enqueue(claim)
+        """Queue a claim for a permit."""
+        (self.by_namespace.get(claim.namespace) or self._add_index(claim.namespace)).enqueue(claim)
         self.usage.adjust_waiting(claim, 1)
 
     def dequeue(self, claim: ClaimRecord) -> None:
-        if not claim.passed_over:
-            self.by_namespace[claim.namespace].dequeue(claim)
-            self._drop_index_if_empty(claim.namespace)
+        self.by_namespace[claim.namespace].dequeue(claim)
+        self._drop_index_if_empty(claim.namespace)
         self.usage.adjust_waiting(claim, -1)
 
     def on_unpinned(self, namespace: str, path: tuple[str, ...]) -> None:

@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 def numbers_after(numbers: list[int], after: int) -> Iterator[int]:
     """Yield the numbers above `after` from a sorted list, without scanning the earlier ones."""
-    return (numbers[index] for index in range(bisect.bisect_right(numbers, after), len(numbers)))
+    return map(numbers.__getitem__, range(bisect.bisect_right(numbers, after), len(numbers)))
 
 
 def slice_after(numbers: list[int], after: int, count: int) -> tuple[list[int], int]:

@@ -28,7 +28,7 @@ class PoolClaims:
         claims.block_after_restore(namespace)
         queues, number = claims.ensure_queues(namespace), header.last_claim + 1
         pool = claims.pools.find(namespace, operation.resources)
-        names = () if pool is not None and queues.first_in_pool(pool.number) else operation.resources
+        names = () if pool is not None and queues.first_in_pool(pool.number) < number else operation.resources
         unlocked = tuple([name for name in names if not queues.is_locked(name.path)])
         picked = claims.pick(namespace, number, unlocked, operation.count)
         if not picked and not operation.wait_ms:

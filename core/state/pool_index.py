@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from ..wire.codec import INT_MAX
 from ..wire.resources import Resource
 from .records import PoolRecord
-from .sorted_queue import SortedQueue
+from .sorted_queue import AppendQueue
 
 Path = tuple[str, ...]
 
@@ -25,7 +25,7 @@ class _Line:
         self.heap: list[tuple[int, int]] = []  # a lower bound on each pool's first waiter, and the pool's number
 
     def first(self) -> int:
-        """Return the earliest waiter. The heap is corrected only here, so that a grant need not visit every name."""
+        """Return the next waiter. The heap is corrected only here, so that a grant need not visit every name."""
         while True:
             bound, number = self.heap[0]
             if (pool := self.pools.get(number)) is None:
@@ -65,13 +65,14 @@ class _Pool:
     def __init__(self) -> None:
         self.names: list[_Name] = []
         self.lines: dict[_Line, None] = {}  # those of its names and of their ancestors
-        self.waiters: SortedQueue[None] = SortedQueue()
-        self.first = INT_MAX
-        self.bound_max = INT_MAX  # every line has a bound for this pool that is no higher
+        self.waiters: AppendQueue[None] = AppendQueue()
+        self.first = INT_MAX  # the earliest waiter that is not passed over
+        self.bound_max = INT_MAX + 1  # every line has a bound for this pool that is no higher
 
 
 class PoolIndex:
-    def __init__(self) -> None:
+    def __init__(self, head: Callable[[AppendQueue[None]], int]) -> None:
+        self._head = head
         self._pools: dict[int, _Pool] = {}
         self._names: dict[Path, _Name] = {}
         self._ancestors: dict[Path, _Ancestor] = {}
@@ -84,16 +85,20 @@ class PoolIndex:
     def add(self, claim: int, record: PoolRecord, is_locked: Callable[[Path], bool]) -> None:
         pool = self._pools.get(record.number) or self._add_pool(record, is_locked)
         pool.waiters[claim] = None
-        pool.first = min(pool.first, claim)
-        if claim < pool.bound_max:
+        self.refresh(record.number)
+
+    def refresh(self, number: int) -> None:
+        pool = self._pools[number]
+        pool.first = self._head(pool.waiters)
+        if pool.first < pool.bound_max:
             pool.bound_max = 0
             for line in pool.lines:
-                line.reset_bound(record.number)
+                line.reset_bound(number)
 
     def remove(self, claim: int, number: int) -> None:
         pool = self._pools[number]
         del pool.waiters[claim]
-        pool.first = next(iter(pool.waiters), INT_MAX)
+        pool.first = self._head(pool.waiters)
         if not pool.waiters:
             self._remove_pool(number)
 
@@ -135,6 +140,9 @@ class PoolIndex:
         """Yield the waiters of a pool in order."""
         return iter(self._pools[number].waiters if number in self._pools else ())
 
+    def first_of(self, number: int) -> int:
+        return self._pools[number].first if number in self._pools else INT_MAX
+
     def list_unlocked(self, number: int) -> tuple[Resource, ...]:
         return tuple([name.resource for name in self._pools[number].names if not name.is_locked])
 
@@ -154,12 +162,12 @@ class PoolIndex:
             names = (line,) if isinstance(line, _Name) else line.names if line.first() < before else ()
             yield from [(name.first(), name.resource) for name in names if not name.is_locked]
 
-    def queues_on(self, path: Path) -> Iterator[SortedQueue[None]]:
+    def queues_on(self, path: Path) -> Iterator[AppendQueue[None]]:
         """Yield the waiters of each pool that has this exact name. The order of the pools differs between replicas."""
         if (name := self._names.get(path)) is not None:
             yield from (pool.waiters for pool in name.pools.values())
 
-    def queues_overlapping(self, path: Path, skipped_pool: int = 0) -> Iterator[SortedQueue[None]]:
+    def queues_overlapping(self, path: Path, skipped_pool: int = 0) -> Iterator[AppendQueue[None]]:
         """Like `queues_on`, for the names above and below too. A pool may be yielded more than once."""
         for line in self._find_lines(path):
             yield from (pool.waiters for number, pool in line.pools.items() if number != skipped_pool)

@@ -52,10 +52,6 @@ class Pools:
         """Return everything that any claim holds or waits for."""
         return self[claim.pool].resources if claim.pool else claim.resources
 
-    def scan_cost(self, claim: ClaimRecord) -> int:
-        """Return the budget that it takes to look at all the names of a claim's pool."""
-        return len(self[claim.pool].resources) // limits.CLAIMS_SCANNED_PER_WORK if claim.pool else 0
-
     def expand(self, claim: ClaimRecord) -> ClaimRecord:
         """Return a view of a claim with all its names. It may be too large to encode."""
         return replace(claim, resources=self.names_of(claim)) if claim.pool else claim
@@ -76,6 +72,11 @@ class Pools:
             names = (first, *[name for name in names if name != first])[: len(names)]
         sizes = accumulate([path_bytes(name.path) for name in names])
         return replace(claim, resources=names[: sum(size <= limits.CLAIM_PATHS_BYTES_MAX for size in sizes)])
+
+
+def search_cost(names: tuple[Resource, ...]) -> int:
+    """Return the budget that it takes to look up these names of a pool."""
+    return len(names) // limits.LOOKUPS_PER_WORK
 
 
 def key_of(record: PoolRecord) -> object:

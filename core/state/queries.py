@@ -267,7 +267,7 @@ class Queries:
             hold_until_ms=claim.hold_until_ms,
             orphaned=claim.orphaned and session is None,
             unresponsive_since_ms=client.unresponsive_since_ms,
-            passed_over=claim.passed_over or claim.hopeless,
+            passed_over=claim.claim in self._claims.passed_over.claims or claim.hopeless,
             pool_size=pool_size,
             pool_count=pool_count,
         )
@@ -557,9 +557,12 @@ class Queries:
 
     def _find_queues(self, waiters: list[ClaimRecord]) -> list[QueueInfo]:
         """Return the queues whose first waiter is among these claims, so that each appears in only one slice."""
+        is_absent = self._claims.passed_over.claims.__contains__
+        groups = [[claim for claim in waiters if is_absent(claim.claim) == absent] for absent in (False, True)]
         return [
             QueueInfo(claim.namespace, resource.path, queues.count_waiters(resource.path), claim.since_ms)
-            for claim in self._claims.pools.expand_once(waiters)
+            for group in groups  # the first of a pool in either group can head a queue
+            for claim in self._claims.pools.expand_once(group)
             for queues in [self._claims.queues[claim.namespace]]
             for resource in claim.resources
             if queues.first_waiter(resource.path) == claim.claim and self._can_see(claim.namespace, resource.path)

@@ -8,8 +8,8 @@ identified by their numbers, which increase in arrival order.
 A claim is a request for a lease on one or more paths. An observer is a claim that waits for a path to become free
 without acquiring it; its watermark is the last fencing token issued before it arrived.
 
-Two kinds of waiter are kept beside the trie. Those that wait for a pool are in a `PoolIndex`, and block others as if
-they were in it. Those that are passed over are in a second `Queues`, which blocks nobody.
+The waiters of pools are kept beside the trie, in a `PoolIndex`, and block others as if they were in it. A waiter that
+is passed over stays in its queues, and counts in every answer except whose turn it is.
 
 Labels such as P3 refer to docs/guarantees.md.
 """
@@ -17,15 +17,16 @@ Labels such as P3 refer to docs/guarantees.md.
 import heapq
 import itertools
 from collections import OrderedDict
-from collections.abc import Iterable, Iterator, Mapping, MutableMapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 from .. import limits
 from ..wire.codec import INT_MAX
 from ..wire.resources import ALL_UNITS, COUNT, OBSERVE, READ, WRITE, Resource
+from .passed_over import PassedOver
 from .pool_index import PoolIndex
 from .records import PoolRecord
-from .sorted_queue import SortedQueue
+from .sorted_queue import AppendQueue
 
 ResourceByClaim = OrderedDict[int, Resource]
 
@@ -71,7 +72,7 @@ class _Node:
         self.children: dict[str, _Node] = {}
         self.active: dict[str, _Node] = _EMPTY  # children with waiters or observers in their subtree
         self.held: ResourceByClaim = OrderedDict()
-        self.waiting: MutableMapping[int, Resource] = _EMPTY
+        self.waiting: AppendQueue[Resource] = _EMPTY
         self.observers: ResourceByClaim = _EMPTY
         self.units = 0  # units held by READ and COUNT claims
         self.shared = 0  # number of readers in `held`
@@ -82,7 +83,7 @@ class _Node:
         self.below_shared = 0
         self.below_observers = 0
         self.below_writers = 0
-        self.below_waiting: MutableMapping[int, int] = _EMPTY  # how many descendants each claim is waiting for
+        self.below_waiting: AppendQueue[int] = _EMPTY  # how many descendants each claim is waiting for
 
 
 NodePath = list[_Node]
@@ -92,10 +93,10 @@ NodePath = list[_Node]
 class Queues:
     """The holders, waiters and observers in one namespace."""
 
-    def __init__(self) -> None:
+    def __init__(self, passed_over: PassedOver | None = None) -> None:
         self.limits: dict[tuple[str, ...], int] = {}
         """The limits of persistent semaphores, by path."""
-        self.passed_over: Queues | None = None
+        self._head = (passed_over or PassedOver()).head
         self._pools: PoolIndex | None = None
         self._root = _Node("")
         self.observer_count = 0
@@ -106,27 +107,18 @@ class Queues:
         """Append a claim to the queue of each of its resources."""
         for resource in resources:
             *ancestors, node = nodes = self._ensure_nodes(resource.path)
-            node.waiting = node.waiting or OrderedDict()
+            node.waiting = node.waiting or AppendQueue()
             node.waiting[claim] = resource
             _count_waiting(nodes, resource, 1)
             if resource.limit:
                 node.claim_limits[claim] = resource.limit
             for ancestor in ancestors:
-                ancestor.below_waiting = ancestor.below_waiting or OrderedDict()
+                ancestor.below_waiting = ancestor.below_waiting or AppendQueue()
                 ancestor.below_waiting[claim] = ancestor.below_waiting.get(claim, 0) + 1
             _mark_active(nodes)
 
-    def insert(self, claim: int, resources: tuple[Resource, ...]) -> None:
-        """Like `enqueue`, for a claim that may belong ahead of others."""
-        for resource in resources:
-            *ancestors, node = self._ensure_nodes(resource.path)
-            node.waiting = SortedQueue.accepting(claim, node.waiting)
-            for ancestor in ancestors:
-                ancestor.below_waiting = SortedQueue.accepting(claim, ancestor.below_waiting)
-        self.enqueue(claim, resources)
-
     def join_pool(self, claim: int, pool: PoolRecord) -> None:
-        self._pools = self._pools or PoolIndex()
+        self._pools = self._pools or PoolIndex(self._head)
         self._pools.add(claim, pool, self.is_locked)
 
     def leave_pool(self, claim: int, pool: int) -> None:
@@ -134,6 +126,11 @@ class Queues:
         self._pools.remove(claim, pool)
         if self._pools.is_empty():
             self._pools = None
+
+    def refresh_pool(self, pool: int) -> None:
+        """Find a pool's first waiter again, after some have been passed over or have returned."""
+        assert self._pools is not None
+        self._pools.refresh(pool)
 
     def dequeue(self, claim: int, resources: tuple[Resource, ...]) -> None:
         """Remove a waiting claim from all of its queues."""
@@ -223,8 +220,7 @@ class Queues:
 
     def is_empty(self) -> bool:
         root = self._root
-        has_claims = root.children or root.held or root.waiting or root.observers or self._pools or self.passed_over
-        return not (has_claims or self.limits)
+        return not (root.children or root.held or root.waiting or root.observers or self._pools or self.limits)
 
     def is_ready(self, claim: int, resources: tuple[Resource, ...]) -> bool:
         """Return whether a claim can be granted now. The claim does not have to be queued."""
@@ -240,13 +236,17 @@ class Queues:
         node = self._find(path)
         return node is not None and _is_locked(node)
 
+    def has_pool(self, pool: int) -> bool:
+        """Return whether a pool has any waiter, even one that is passed over."""
+        return self._pools is not None and any(self._pools.waiters_of(pool))
+
     def first_in_pool(self, pool: int) -> int:
-        """Return the earliest waiter of a pool, or 0 if it has none."""
-        return 0 if self._pools is None else next(self._pools.waiters_of(pool), 0)
+        """Return the earliest waiter of a pool that is not passed over, or `INT_MAX`."""
+        return INT_MAX if self._pools is None else self._pools.first_of(pool)
 
     def list_open_names(self, claim: int, pool: int) -> tuple[Resource, ...]:
         """Return the names that a pool's waiter may get or keep from others. A writer or a waiter blocks the rest."""
-        return self._pools.list_unlocked(pool) if self._pools is not None and self.first_in_pool(pool) == claim else ()
+        return self._pools.list_unlocked(pool) if self._pools is not None and claim <= self.first_in_pool(pool) else ()
 
     def is_free(self, path: tuple[str, ...], watermark: int, tokens: dict[int, int]) -> bool:
         """Return whether every grant on or above the path with a token up to `watermark` has ended.
@@ -272,9 +272,7 @@ class Queues:
         if limit is not None:
             return limit, True
         node = self._find(path)
-        if node is not None and node.claim_limits:
-            return _ephemeral_limit(node), False
-        return (ALL_UNITS, False) if self.passed_over is None else self.passed_over.capacity(path)
+        return ALL_UNITS if node is None else _ephemeral_limit(node), False
 
     def units_held(self, path: tuple[str, ...]) -> int:
         node = self._find(path)
@@ -283,13 +281,13 @@ class Queues:
     def is_taken(self, path: tuple[str, ...]) -> bool:
         """Return whether this exact path has a holder, or a waiter that is not passed over."""
         node = self._find(path)
-        if node is not None and (node.held or node.waiting):
+        if node is not None and (node.held or self._head(node.waiting) < INT_MAX):
             return True
-        return self._pools is not None and any(self._pools.queues_on(path))
+        return self._pools is not None and self._pools.first_on(path) < INT_MAX
 
     def is_claimed(self, path: tuple[str, ...]) -> bool:
         """Return whether this exact path has a holder or a waiter."""
-        return self.is_taken(path) or (self.passed_over is not None and self.passed_over.is_taken(path))
+        return self.is_taken(path) or any(self.queues_on(path))
 
     def is_held(self, path: tuple[str, ...]) -> bool:
         """Return whether any overlapping path is held."""
@@ -321,33 +319,28 @@ class Queues:
             yield node.waiting
         if self._pools is not None:
             yield from self._pools.queues_on(path)
-        if self.passed_over is not None:
-            yield from self.passed_over.queues_on(path)
 
     def count_waiters(self, path: tuple[str, ...]) -> int:
         """Return the number of claims waiting for this exact path."""
         return sum(map(len, self.queues_on(path)))
 
     def first_waiter(self, path: tuple[str, ...]) -> int:
-        """Return the earliest claim that is waiting for this exact path, or `INT_MAX`."""
+        """Return the claim that is next for this exact path. If all are passed over, return any one of them."""
         node = self._find(path)
-        return min(
-            INT_MAX if node is None else _head(node.waiting),
+        first = min(
+            INT_MAX if node is None else self._head(node.waiting),
             INT_MAX if self._pools is None else self._pools.first_on(path),
-            INT_MAX if self.passed_over is None else self.passed_over.first_waiter(path),
         )
+        return first if first < INT_MAX else next(itertools.chain.from_iterable(self.queues_on(path)), INT_MAX)
 
     def claims_with_limit(self, path: tuple[str, ...]) -> Iterator[int]:
         """Yield the claims that keep the ephemeral semaphore on a path in existence."""
         if (node := self._find(path)) is not None:
             yield from node.claim_limits
-        if self.passed_over is not None:
-            yield from self.passed_over.claims_with_limit(path)
 
     def waiters(self, path: tuple[str, ...]) -> Iterator[int]:
         """Yield the waiting claims that overlap the path, possibly more than once."""
-        passed_over = () if self.passed_over is None else self.passed_over.waiters(path)
-        return itertools.chain(itertools.chain.from_iterable(self._overlapping_queues(path)), passed_over)
+        return itertools.chain.from_iterable(self._overlapping_queues(path))
 
     def max_units_requested(self, path: tuple[str, ...]) -> int:
         """Return the largest number of units that a single waiter on this path has requested."""
@@ -380,14 +373,12 @@ class Queues:
             yield from _claims_below(node)
         if self._pools is not None:
             yield from heapq.merge(*self._pools.queues_overlapping(path))
-        if self.passed_over is not None:
-            yield from self.passed_over.waiters(path)
 
     def count_ahead(self, claim: int, resources: tuple[Resource, ...], count_max: int) -> int:
         """Return the number of waiters ahead of a claim, capped at `count_max`."""
         if len(resources) == 1 and self._pools is None:  # usually, a claim has just joined the end of a single queue
             queues = [*filter(None, self._overlapping_queues(resources[0].path))]
-            if len(queues) == 1 and type(queue := queues[0]) is OrderedDict and next(reversed(queue)) == claim:
+            if len(queues) == 1 and type(queue := queues[0]) is AppendQueue and next(reversed(queue)) == claim:
                 return min(len(queue) - 1, count_max)
         waiters: dict[int, None] = {}
         for resource in resources:
@@ -429,15 +420,15 @@ class Queues:
                 for holder, held_resource in node.held.items():
                     if not (is_reader and held_resource.mode == READ):
                         return holder
-                if _head(node.waiting) < claim:
-                    return _head(node.waiting)
+                if self._head(node.waiting) < claim:
+                    return self._head(node.waiting)
                 node = node.children.get(segment)
                 if node is None:
                     break
             if node is not None and node.held and not self._can_share(node, resource):
                 return next(iter(node.held))
-            if node is not None and _head(node.waiting) < claim:
-                return _head(node.waiting)
+            if node is not None and self._head(node.waiting) < claim:
+                return self._head(node.waiting)
             if self._pools is not None and (first := self._pools.first_overlapping(resource.path)) < claim:
                 return first
         return 0
@@ -452,7 +443,7 @@ class Queues:
                 node, above = node.children[segment], _demand_on(node, above)
             if self._demand(node, resource.path, above) > (_READERS if resource.mode == READ else _NOBODY):
                 return True
-            if self._pools is not None and self._pools.first_overlapping(resource.path) < INT_MAX:
+            if self._pools is not None and any(self._pools.queues_overlapping(resource.path)):
                 return True
         return False
 
@@ -513,8 +504,8 @@ class Queues:
             node, earliest, ancestor_held = self._root, INT_MAX, False
             for segment in resource.path:
                 ancestor_held = ancestor_held or bool(node.held)
-                if _head(node.waiting) < earliest:
-                    earliest = _head(node.waiting)
+                if self._head(node.waiting) < earliest:
+                    earliest = self._head(node.waiting)
                     yield earliest
                 child = node.children.get(segment)
                 if child is None or _is_held_exclusively(node):
@@ -522,18 +513,28 @@ class Queues:
                 node = child
             else:
                 descend = not (ended and resource.mode == READ and (ancestor_held or node.held))
-                yield from _heads(node, earliest, descend=descend)
+                yield from self._heads(node, earliest, descend=descend)
         if self._pools is not None:
             yield from self._pool_candidates(self._pools, resources)
+
+    def _heads(self, node: _Node, earliest: int, *, descend: bool = True) -> Iterator[int]:
+        """Yield the queue heads in a subtree that precede `earliest`, the first waiter on any ancestor."""
+        head = self._head(node.waiting)
+        if head < earliest:
+            yield head
+            earliest = head
+        if descend and self._head(node.below_waiting) < earliest and not _is_held_exclusively(node):
+            for child in node.active.values():
+                yield from self._heads(child, earliest)
 
     def _pool_candidates(self, pools: PoolIndex, resources: tuple[Resource, ...]) -> Iterable[int]:
         """Return the waiters that could now have one of the affected names. Checking any other would scan its pool."""
         heads: dict[int, None] = {}
         for resource in resources:
             covering = self._ancestors((*resource.path, ""))  # including the path itself
-            before = min([0 if node.held else _head(node.waiting) for node in covering])
+            before = min([0 if node.held else self._head(node.waiting) for node in covering])
             for head, name in pools.heads(resource.path, before):
-                if head not in heads and self._is_ready_on(head, name):
+                if head < INT_MAX and head not in heads and self._is_ready_on(head, name):
                     heads[head] = None
         return heads
 
@@ -573,16 +574,16 @@ class Queues:
             if node.held and (not is_reader or len(node.held) > node.shared):
                 return False
             # Earlier waiters block even compatible claims; otherwise a stream of readers could starve a writer (P7).
-            if node.waiting and _head(node.waiting) < claim:
+            if node.waiting and self._head(node.waiting) < claim:
                 return False
             child = node.children.get(segment)
             if child is None:
                 return True
             node = child
         # The same two rules apply to descendants.
-        if node.below_held > (node.below_shared if is_reader else 0) or _head(node.below_waiting) < claim:
+        if node.below_held > (node.below_shared if is_reader else 0) or self._head(node.below_waiting) < claim:
             return False
-        if _head(node.waiting) < claim:
+        if self._head(node.waiting) < claim:
             return False
         return not node.held or self._can_share(node, resource)
 
@@ -650,8 +651,8 @@ class Queues:
         return nodes
 
 
-def _head(queue: Mapping[int, Any]) -> int:
-    """Return the earliest claim in a queue, or `INT_MAX` if the queue is empty."""
+def _oldest(queue: Mapping[int, Any]) -> int:
+    """Return the earliest claim in a queue, even if it is passed over, or `INT_MAX`."""
     return next(iter(queue), INT_MAX)
 
 
@@ -748,17 +749,6 @@ def _is_held_exclusively(node: _Node) -> bool:
     return len(node.held) > node.shared
 
 
-def _heads(node: _Node, earliest: int, *, descend: bool = True) -> Iterator[int]:
-    """Yield the queue heads in a subtree that precede `earliest`, the first waiter on any ancestor."""
-    head = _head(node.waiting)
-    if head < earliest:
-        yield head
-        earliest = head
-    if descend and _head(node.below_waiting) < earliest and not _is_held_exclusively(node):
-        for child in node.active.values():
-            yield from _heads(child, earliest)
-
-
 def _observers(node: _Node) -> Iterator[int]:
     yield from list(node.observers)
     if node.below_observers:
@@ -772,10 +762,10 @@ def _conflicts_on(node: _Node, claim: int, *, is_reader: bool) -> Iterator[int]:
 
 
 def _conflicts_below(node: _Node, claim: int, *, is_reader: bool) -> Iterator[int]:
-    if not node.below_held and _head(node.below_waiting) > claim:
+    if not node.below_held and _oldest(node.below_waiting) > claim:
         return
     for child in node.children.values():
-        if not child.held and _head(child.waiting) > claim:
+        if not child.held and _oldest(child.waiting) > claim:
             yield NO_BLOCKER
         yield from _conflicts_on(child, claim, is_reader=is_reader)
         yield from _conflicts_below(child, claim, is_reader=is_reader)

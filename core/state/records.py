@@ -157,7 +157,6 @@ class ClaimRecord:
         mark_ms: the duration of the mark that it is to become, or 0.
         pool: the pool that it is waiting for, or 0. Its `resources` then only stand in for as many names as it wants.
         picked: whether the service chose its names, and so has to tell the client.
-        passed_over: whether it has left its queues because its session is absent.
         hopeless: whether it has left its queue because its permit cannot fit before its timeout.
         orphaned: whether it became `detached` by outliving its session.
         unresponsive_since_ms: for such a lease, when its client was last known to be there, or 0 if it has come back.
@@ -185,7 +184,6 @@ class ClaimRecord:
     mark_ms: int = 0
     pool: int = 0
     picked: bool = False
-    passed_over: bool = False
     hopeless: bool = False
     orphaned: bool = False
     unresponsive_since_ms: int = 0

@@ -27,6 +27,7 @@ from ..wire.traits import TRAITS
 from .context import Context, failed
 from .deadlines import SESSION_ENDS, Deadlines
 from .paging import numbers_after
+from .passed_over import PassedOver
 from .records import CachedReply, ClaimRecord, SessionRecord
 from .size import record_bytes, reply_bytes
 from .sorted_set import SortedSet
@@ -100,6 +101,7 @@ class Sessions:
         self._numbers: list[int] = []  # sorted, for pagination; may include ended sessions
         self.get: Callable[[int], Session | None] = self.by_number.get
         self.unresponsive: dict[int, None] = {}
+        self.passed_over = PassedOver()
         self.on_return: Callable[[Session], None] = lambda _: None
         self._in_grace = SortedSet()
 
@@ -293,7 +295,9 @@ class Sessions:
     def mark_responsive(self, session: Session) -> None:
         self.end_grace(session)
         session.record.unresponsive_since_ms = 0
-        del self.unresponsive[session.record.session]
+        del self.unresponsive[number := session.record.session]
+        if number in self.passed_over.sessions:
+            self.passed_over.remove(number, session.waiters)
 
     def _index_unresponsive(self, record: SessionRecord) -> None:
         self.unresponsive[record.session] = None

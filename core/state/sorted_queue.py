@@ -1,28 +1,47 @@
-"""Queues in the order of claim numbers, to which an earlier claim can return."""
+"""Queues in the order of claim numbers."""
 
 from collections import OrderedDict
 from collections.abc import Iterator, MutableMapping
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from .sorted_set import SortedSet
 
 V = TypeVar("V")
 
 
-class SortedQueue(MutableMapping[int, V]):
-    """Iterates in ascending order of its keys. It is slower than an `OrderedDict`, which only serves for appending."""
+class Shortlist(NamedTuple):
+    """What `PassedOver` remembers about a long queue, so that it skips each absent waiter only once."""
 
-    __slots__ = ("_items", "_order")
+    heap: list[int]  # all the other waiters, and some that have since left or been passed over
+    newest: int  # the last claim of the queue at that time
+    generation: int
+    rejoined: int  # how many of that generation's returns it includes
+
+
+class AppendQueue(OrderedDict[int, V]):
+    """A queue that claims join only at its end."""
+
+    shortlist: Shortlist | None = None
+
+
+class SortedQueue(MutableMapping[int, V]):
+    """A slower queue, to which an earlier claim can return."""
+
+    __slots__ = ("_items", "_order", "shortlist")
 
     def __init__(self) -> None:
         self._items: dict[int, V] = {}
         self._order = SortedSet()
+        self.shortlist: Shortlist | None = None
 
     def __len__(self) -> int:
         return len(self._items)
 
     def __iter__(self) -> Iterator[int]:
         return iter(self._order)
+
+    def __reversed__(self) -> Iterator[int]:
+        return reversed(self._order)
 
     def __getitem__(self, number: int) -> V:
         return self._items[number]
@@ -36,11 +55,14 @@ class SortedQueue(MutableMapping[int, V]):
         self._order.discard(number)
 
     @staticmethod
-    def accepting(number: int, queue: MutableMapping[int, V]) -> MutableMapping[int, V]:
+    def accepting(number: int, queue: "ClaimQueue[V]") -> "ClaimQueue[V]":
         """Return a sorted queue, or a copy of it, that stays sorted when `number` is added."""
-        if not (queue and isinstance(queue, OrderedDict) and number < next(reversed(queue))):
+        if not (queue and isinstance(queue, AppendQueue) and number < next(reversed(queue))):
             return queue
         copy: SortedQueue[V] = SortedQueue()
         copy._items.update(queue)
         copy._order.update(list(queue))
         return copy
+
+
+ClaimQueue = AppendQueue[V] | SortedQueue[V]

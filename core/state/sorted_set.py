@@ -24,6 +24,9 @@ class SortedSet:
     def __iter__(self) -> Iterator[int]:
         return chain.from_iterable(self._chunks)
 
+    def __reversed__(self) -> Iterator[int]:
+        return chain.from_iterable(map(reversed, reversed(self._chunks)))
+
     def first(self) -> int | None:
         return self._chunks[0][0] if self._chunks else None
 

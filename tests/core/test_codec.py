@@ -141,7 +141,7 @@ cluster members sweeps grant_from start_revision
 122 SessionRecord session key timeout_ms description expires_at_ms acked_below refused_below replies namespace \
 attach owner unresponsive_since_ms grace_ends_ms
 123 ClaimRecord claim namespace resources holder data session detached ttl_ms since_ms token ends_at_ms max_hold_ms \
-hold_until_ms chain watermark owner last_session last_attach unconfirmed mark_ms pool picked passed_over hopeless \
+hold_until_ms chain watermark owner last_session last_attach unconfirmed mark_ms pool picked hopeless \
 orphaned unresponsive_since_ms
 124 TombstoneRecord number claim namespace resources holder token since_ms ended_at_ms closed_until_ms why cause owner
 125 SemaphoreRecord number namespace path limit data owner

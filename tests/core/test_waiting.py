@@ -165,24 +165,75 @@ def test_a_waiter_cannot_return_into_a_deadlock(service):
     assert isinstance(service.run(lock("b", chain=1)), DeadlockDetected)
 
 
-def test_many_waiters_move_over_several_entries_alike_on_a_restored_node(service, monkeypatch):  # P1, P10
+@each_wait
+@pytest.mark.parametrize("count", [50, 600])
+def test_any_number_of_waiters_is_passed_over_in_one_entry(service, monkeypatch, wait, count):  # P1, P7, P10
+    monkeypatch.setattr(limits, "ENTRY_WORK_MAX", 3)
+    gone, held = service.session(), service.run(wait)
+    waiters = [service.execute(gone, wait) for _ in range(count)]
+    live, later = service.run(wait), service.run(wait)
+    service.disconnect(gone)
+    service.free(held)
+    service.advance(GRACE_MS)
+    assert service.token(live)
+    restored = StateMachine.restore(service.state.snapshot())
+    service.advance(0)
+    restored.apply(service.state.applied_upto, service.log[-1])
+    assert (restored.snapshot(), restored.header.grant_from) == (service.state.snapshot(), 0)
+    service.ping(gone)
+    service.free(live)
+    assert (service.token(waiters[0]) > 0, service.token(later)) == (True, 0)
+
+
+def test_the_last_of_many_names_is_passed_over_promptly_and_taken_back_at_once(service, monkeypatch):  # P7
     monkeypatch.setattr(limits, "ENTRY_WORK_MAX", 3)
     monkeypatch.setattr(limits, "COMMAND_WORK_MIN", 1)
-    gone, held = service.session(), service.run(lock("a"))
-    waiters = [service.execute(gone, lock("a")) for _ in range(100)]
-    live = service.run(lock("a"))
+    gone, held = service.session(), service.run(lock("gpu"))
+    for name in GPUS:
+        service.execute(gone, lock(name))
+    live = service.run(lock(GPUS[-1]))
+    service.disconnect(gone)
+    service.free(held)
+    service.advance(GRACE_MS)
+    service.advance(0)
+    assert service.token(live)
+    service.ping(gone)
+    assert isinstance(service.run(lock(GPUS[-2], wait_ms=0)), Denied)
+
+
+def test_the_queues_of_a_pool_are_listed_whichever_of_its_waiters_are_absent(service):
+    service.run(pool("abc", count=3))
+    for session in (sessions := [service.session(), service.session()]):
+        service.execute(session, pool("abc"))
+    for session in sessions:
+        service.leave(session)
+        assert [row.path for row in service.run(Search("queues", "name")).rows] == [("a",), ("b",), ("c",)]
+
+
+def test_absent_waiters_do_not_inflate_retry_after(service, monkeypatch):
+    monkeypatch.setattr(limits, "WAITERS_COUNTED_MAX", 2)
+    gone, wait = service.session(), WAITS["permit"]
+    for _ in range(6):
+        service.execute(gone, replace(wait, wait_ms=HOUR_MS + 1))
     service.leave(gone)
-    for action in (lambda: service.free(held), lambda: service.ping(gone)):
-        action()
-        assert 0 < sum(claim.passed_over for claim in service.state.claims.records()) < 100
-        while service.state.next_deadline_ms() <= service.state.clock_ms:
-            restored = StateMachine.restore(service.state.snapshot())
-            service.advance(0)
-            restored.apply(service.state.applied_upto, service.log[-1])
-            assert restored.snapshot() == service.state.snapshot()
-    for lease in (live, *waiters):
-        assert service.holding_token("a") == service.token(lease) > 0
-        service.free(lease)
+    assert service.run(replace(wait, wait_ms=0)) == Throttled(HOUR_MS - GRACE_MS)
+
+
+def test_the_waiters_that_a_backlog_skipped_are_answered_on_their_return(service, monkeypatch):  # P7, P15
+    gone, held, spent = service.session(), service.run(lock("a")), service.run(spend(600))
+    for wait in [WAITS["once"]] * 5 + [spend(500, 8_000)] * 2:
+        service.execute(gone, wait)
+    service.leave(gone)
+    service.free(held)
+    with monkeypatch.context() as patch:
+        patch.setattr(limits, "ENTRY_WORK_MAX", 1)
+        patch.setattr(limits, "COMMAND_WORK_MIN", 1)
+        service.run(mark("a"))
+        service.free(spent)
+    service.advance(0)
+    check_consistent(service.state)
+    service.ping(gone)
+    assert [status.cause for status in service.pop_notices(gone)] == ["already_marked"] * 5 + ["marked"] * 2
 
 
 def test_a_crashed_holder_is_told_from_a_detached_lease_until_it_renews(service):

@@ -106,7 +106,7 @@ class Backlog:
         served = [event for event in events if event.kind == "granted" and event.claim in self._waiting]
         self._must_serve = is_batch and not served and not any(event.cause in WAITS_FULFILLED for event in events)
         claims, pools = state.claims.by_number, state.claims.pools
-        costs = {n: len(pools.names_of(claim)) // limits.MOVES_PER_WORK for n, claim in claims.items() if claim.pool}
+        costs = {n: len(pools.names_of(claim)) // limits.LOOKUPS_PER_WORK for n, claim in claims.items() if claim.pool}
         searches, self._search_costs = self._search_costs | costs, costs
         if any(number in scanned for number in (*turns.hopeless, *filter(searches.get, searches))):
             self._must_serve = False  # reviewing a hopeless claim or searching a pool is a step of the run, too

@@ -208,7 +208,7 @@ def test_an_absent_waiter_and_its_pool_survive_a_restart(directory: DataDirector
         leases.advance(500)
         tables.save(leases.state)
     state = load(directory)
-    assert (state.claims.record(3).passed_over, state.snapshot()) == (True, leases.state.snapshot())
+    assert (3 in state.claims.passed_over.claims, state.snapshot()) == (True, leases.state.snapshot())
 
 
 def test_many_marks_load_whole_and_a_corrupt_one_is_named(directory: DataDirectory) -> None:

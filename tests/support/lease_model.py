@@ -150,9 +150,6 @@ class ClaimsModel:
             claim for claim in self.claims if not claim.token and not claim.is_observer and claim.namespace == namespace
         ]
 
-    def queued(self, namespace: str) -> list[ModelClaim]:
-        return [claim for claim in self.waiters(namespace) if not claim.passed_over]
-
     def blockers(self, claim: ModelClaim) -> list[ModelClaim]:
         return [other for other in self.conflicts(claim) if not other.passed_over]
 
@@ -230,7 +227,7 @@ class ClaimsModel:
             )
         ahead = 0
         if not claim.is_observer:
-            for other in self.queued(claim.namespace):
+            for other in self.waiters(claim.namespace):
                 pairs = [(a, b) for a in claim.resources for b in other.resources]
                 ahead += other.number < claim.number and any(overlap(a.path, b.path) for a, b in pairs)
         return ClaimStatus(claim.number, WAITING, 0, 0, ahead, claim.ttl_ms)
@@ -244,7 +241,7 @@ class ClaimsModel:
 
         if not claim.token or self.version < 5:
             return 0
-        wanted = [resource for waiter in self.queued(claim.namespace) for resource in waiter.resources]
+        wanted = [resource for waiter in self.waiters(claim.namespace) for resource in waiter.resources]
         return sum(any(conflicts(held, resource) for resource in wanted) for held in claim.resources)
 
     def with_contention(self, status: ClaimStatus, claim: ModelClaim | None) -> ClaimStatus:
@@ -563,16 +560,15 @@ class ClaimsModel:
         for session in sorted(self.sessions, key=lambda session: session.grace_ends_ms):
             if 0 < session.grace_ends_ms <= self.clock_ms:
                 session.grace_ends_ms = 0
-                for claim in reversed(self.waiters_of(session)):
+                for claim in self.waiters_of(session):
                     claim.passed_over = True
-                    self.grant_ready(claim.namespace)
+                for claim in self.waiters_of(session):
+                    self.grant_around(claim)
 
     def welcome_back(self, session: ModelSession) -> None:
         session.unresponsive_since_ms = session.grace_ends_ms = 0
         for claim in self.waiters_of(session):
-            before = [(holder, self.count_contended(holder)) for holder in self.claims]
             claim.passed_over = False
-            self.notify_contended(before)
         for claim in filter(self.is_grantable, self.waiters_of(session)):
             self.grant_around(claim)
 

@@ -314,8 +314,10 @@ def check_consistent(state: StateMachine) -> None:
         assert list(state.open_sessions[number].waiters) == list(restored.open_sessions[number].waiters)
     assert state.claims.pools._waiter_counts == Counter(record.pool for record in claims if record.pool)
     assert state.open_sessions.unresponsive == restored.open_sessions.unresponsive
-    unmoved = {key: list(filter(state.claims.record, stack)) for key, stack in state._absences.unmoved.items()}
-    assert {key: stack for key, stack in unmoved.items() if stack} == restored._absences.unmoved
+    absent = [record.claim for record in claims if record.session and sessions[record.session].is_absent]
+    waiting = {record.claim for record in claims if not (record.token or record.watermark)}
+    assert sorted(state.claims.passed_over.claims) == [number for number in absent if number in waiting]
+    assert state.claims.passed_over.sessions.keys() <= restored.claims.passed_over.sessions.keys()
     chains = [{task: list(chain) for task, chain in machine.claims.by_task.items()} for machine in (state, restored)]
     assert chains[0] == chains[1], "a bounded search gives the same result (P1)"
     assert state.namespaces.claim_counts == restored.namespaces.claim_counts
@@ -349,13 +351,24 @@ def _frozen_usage(state: StateMachine) -> Any:
 
 
 def _frozen_queues(state: StateMachine) -> Any:
+    head = state.claims.passed_over.head
+
     def freeze(node: Any) -> Any:
         queues = [list(queue.items()) for queue in (node.held, node.waiting, node.observers, node.below_waiting)]
         counts = (node.units, node.shared, node.below_held, node.below_shared, node.below_observers)
         writers = (node.writers, node.below_writers)
         children = {segment: freeze(child) for segment, child in node.children.items()}
         limits = (sorted(node.claim_limits.items()), node.limited_held)
-        return queues, counts, writers, children, sorted(node.active), limits
+        return (
+            queues,
+            head(node.waiting),
+            head(node.below_waiting),
+            counts,
+            writers,
+            children,
+            sorted(node.active),
+            limits,
+        )
 
     def freeze_pools(index: Any) -> Any:
         lines = [
@@ -368,10 +381,16 @@ def _frozen_queues(state: StateMachine) -> Any:
 
     def freeze_all(queues: Any) -> Any:
         pools = queues._pools and freeze_pools(queues._pools)
-        return freeze(queues._root), queues.limits, pools, queues.passed_over and freeze_all(queues.passed_over)
+        return freeze(queues._root), queues.limits, pools
 
     windows = {
-        (namespace, path): (list(window.waiting), window.waiting_units, list(window.hopeless or ()))
+        (namespace, path): (
+            list(window.waiting),
+            head(window.waiting),
+            window.waiting_units,
+            window.units_by_session,
+            list(window.hopeless or ()),
+        )
         for namespace, index in state.marks.by_namespace.items()
         for path, window in index.windows.items()
     }
@@ -411,7 +430,7 @@ def check_deadlines(state: StateMachine) -> None:
                 assert next(scope.ends.after(end - 1)) == end
     due |= {("grace", item.session): item.grace_ends_ms for item in state.open_sessions.records() if item.grace_ends_ms}
     next_ms = state.next_deadline_ms()
-    if state.header.sweeps or state.header.grant_from or state._absences.unmoved:
+    if state.header.sweeps or state.header.grant_from:
         assert next_ms == max(state.clock_ms, 1), "unfinished work is due at once"
         return
     first_ms = min(due.values(), default=0)

@@ -142,7 +142,7 @@ def _count_work(step: Step) -> int:
     for number, claim in before.claims.items():
         now = after.claims.get(number)
         if claim.pool:  # at most, each event makes it search its names
-            work += (len(step.events) + len(unblocked)) * (len(claim.resources) // limits.MOVES_PER_WORK)
+            work += (len(step.events) + len(unblocked)) * (len(claim.resources) // limits.LOOKUPS_PER_WORK)
         elif _wants_permit(claim) and (now is None or now.hopeless != claim.hopeless):
             work += bool(claim.ends_at_ms) + 2 * (len(before.marks | after.marks) // limits.PERMITS_SCANNED_MAX)
     return work
@@ -189,19 +189,22 @@ def check_windows(step: Step) -> Iterator[str]:
         if event.kind == "marked" and _wants_permit(request := step.find_request(event)):
             if not _fits(marks, request, elapsed_ms) or after.is_paused:
                 yield f"claim {event.claim} got a permit for {request.resources}, which does not fit"
-            ahead = [waiting[number] for number in _list_queue(waiting, request) if number < event.claim]
+            ahead = [waiting[number] for number in _list_queue(after, waiting, request) if number < event.claim]
             ahead = [after.claims.get(claim.claim, claim) for claim in ahead]  # it may have left, or been amended
-            if any(not claim.passed_over and not _is_hopeless(before, marks, claim, elapsed_ms) for claim in ahead):
+            ahead = [claim for claim in ahead if claim.claim in after.claims or not _is_passed_over(before, claim)]
+            if any(not _is_hopeless(before, marks, claim, elapsed_ms) for claim in ahead):
                 yield f"claim {event.claim} got a permit out of turn"
     if after.is_paused:
         return
     for claim in filter(_wants_permit, _list_settled_waiters(after)):
-        is_first = _list_queue(after.claims, claim)[:1] == [claim.claim] and claim.session not in after.unresponsive
+        is_first = (
+            _list_queue(after, after.claims, claim)[:1] == [claim.claim] and claim.session not in after.unresponsive
+        )
         if claim.hopeless and claim.ends_at_ms > after.clock_ms and not _is_hopeless(after, after.marks, claim):
             yield f"claim {claim.claim} is out of its queue although it can fit in time"
         if is_first and _fits(after.marks, claim):
             yield f"claim {claim.claim} waits for a permit that fits"
-    if isinstance(step.result, Throttled) and not _list_queue(before.claims, operation):
+    if isinstance(step.result, Throttled) and not _list_queue(before, before.claims, operation):
         retry_ms = before.clock_ms + step.result.retry_after_ms
         is_exact = step.result.retry_after_ms > 1 and len(before.marks) <= limits.PERMITS_SCANNED_MAX
         if _fits(before.marks, operation, elapsed_ms):
@@ -226,17 +229,27 @@ def _is_hopeless(moment: Moment, marks: dict[int, Mark], claim: ClaimRecord, ela
     return has_deadline and not _fits(marks, claim, max(claim.ends_at_ms, elapsed_ms))
 
 
-def _list_queue(claims: dict[int, ClaimRecord], like: Any) -> list[int]:
-    queued = [claim for claim in claims.values() if _wants_permit(claim) and not (claim.passed_over or claim.hopeless)]
+def _is_passed_over(moment: Moment, claim: ClaimRecord) -> bool:
+    return claim.session in moment.absent and not (claim.token or claim.watermark)
+
+
+def _list_queue(moment: Moment, claims: dict[int, ClaimRecord], like: Any) -> list[int]:
+    queued = [
+        claim
+        for claim in claims.values()
+        if _wants_permit(claim) and not (_is_passed_over(moment, claim) or claim.hopeless)
+    ]
     return [claim.claim for claim in queued if list_names(claim) == list_names(like)]
 
 
 def _list_settled_waiters(moment: Moment) -> list[ClaimRecord]:
-    """Return the waiters that no unfinished work will visit."""
+    """Return the waiters that neither unfinished work nor the return of their sessions will visit."""
     return [
         claim
         for number, claim in moment.claims.items()
-        if not (claim.token or number in moment.doomed or 0 < moment.grant_from <= number)
+        if not (
+            claim.token or number in moment.doomed or 0 < moment.grant_from <= number or _is_passed_over(moment, claim)
+        )
     ]
 
 
@@ -244,7 +257,7 @@ def check_waiters(step: Step) -> Iterator[str]:
     """P7: waiters are served in order and none is left behind, except those of unresponsive sessions."""
     before, after = step.before, step.after
     for claim in _list_settled_waiters(after):
-        is_excused = claim.passed_over or (claim.session in after.unresponsive and not claim.watermark)
+        is_excused = claim.session in after.unresponsive and not claim.watermark
         free = [name for name in list_names(claim) if _is_free(after, name, claim.claim)]
         if not (_wants_permit(claim) or is_excused) and len(free) >= after.counts[claim.claim]:
             yield f"claim {claim.claim} waits although its names are free"
@@ -259,7 +272,7 @@ def check_waiters(step: Step) -> Iterator[str]:
         if is_served and (len(names) != before.counts[event.claim] or names.difference(list_names(waiter))):
             yield f"claim {event.claim} got {names}, which it did not ask for"
         for claim in _list_lease_claims(after):
-            was_ahead = not claim.token and claim.claim < event.claim and not before.claims[claim.claim].passed_over
+            was_ahead = not claim.token and claim.claim < event.claim and not _is_passed_over(before, claim)
             if was_ahead and any(_overlaps(claim, name) for name in names):
                 yield f"claim {event.claim} is granted before claim {claim.claim}"
 
@@ -295,7 +308,7 @@ def _overlaps(claim: Any, name: Name) -> bool:
 
 
 def _list_lease_claims(moment: Moment) -> list[ClaimRecord]:
-    return [c for c in moment.claims.values() if not (c.watermark or c.passed_over or _wants_permit(c))]
+    return [c for c in moment.claims.values() if not (c.watermark or _is_passed_over(moment, c) or _wants_permit(c))]
 
 
 def _is_free(moment: Moment, name: Name, waiter: int = 0) -> bool:

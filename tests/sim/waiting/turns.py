@@ -264,7 +264,7 @@ class Turns:
 
     def _remove(self, waiter: Waiter) -> None:
         del self.waiters[waiter.claim]
-        self.work += len(waiter.request.resources) // limits.MOVES_PER_WORK
+        self.work += len(waiter.request.resources) // limits.LOOKUPS_PER_WORK
 
     def _review_hopes(self, *, may_revive: bool = False) -> None:
         for waiter in self.waiters.values() if self._version >= versions.HOPELESS_PERMITS else ():
@@ -300,13 +300,13 @@ class Turns:
         for waiter in waiters:
             if waiter.is_passed_over or waiter.is_moving:
                 self.reached.append("a waiter back in its place")
-                waiter.is_moving |= moved >= limits.MOVES_PER_WORK  # the oldest return whatever the budget
+                waiter.is_moving |= moved >= limits.LOOKUPS_PER_WORK  # the oldest return whatever the budget
                 waiter.is_passed_over = False
                 moved += getattr(waiter.request, "count", len(waiter.request.resources))
 
     def _count_moves(self, waiters: list[Waiter]) -> None:
         """Each name leaves one index, and is then looked at or put into another."""
-        self.work += 2 * (sum(len(waiter.request.resources) for waiter in waiters) // limits.MOVES_PER_WORK)
+        self.work += 2 * (sum(len(waiter.request.resources) for waiter in waiters) // limits.LOOKUPS_PER_WORK)
 
     def _list_waiters(self, session: int) -> list[Waiter]:
         return [waiter for waiter in self.waiters.values() if waiter.session == session]
