@@ -33,7 +33,7 @@ def measure(cluster: LocalCluster, name: str, claims: int, release_after: float)
     with lessor.connect(endpoints) as holder, lessor.connect(endpoints) as live, ThreadPoolExecutor() as pool:
         lease = holder.acquire(name)
         with subprocess.Popen([sys.executable, "-c", WAITER, endpoints, name, str(claims)]) as dead:
-            cluster.wait_until(lambda: count_waiters() == claims, "the claims are queued")
+            cluster.wait_until(lambda: count_waiters() == claims, "the claims are queued", 600)
             granted = pool.submit(live.acquire, name, timeout=60)
             cluster.wait_until(live.waiting, "the live waiter is queued")
             killed_at = time.monotonic()
@@ -46,7 +46,7 @@ def measure(cluster: LocalCluster, name: str, claims: int, release_after: float)
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--claims", type=int, nargs="+", default=[1, 1_000, 10_000])
+    parser.add_argument("--claims", type=int, nargs="+", default=[1, 10_000, 100_000])
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--release-after", type=float, default=0.0, help="seconds from the death to the release")
     arguments = parser.parse_args()
