@@ -225,13 +225,13 @@ def _permits_end_early(add: Around, self: Marks, claim: Any, resource: Any) -> A
 
 
 @_wraps(Window, "is_ready", "a permit's cost is ignored", ExactWindows)
-def _permit_cost_ignored(is_ready: Around, self: Window, claim: int, resource: Any) -> bool:
-    return is_ready(self, claim, replace(resource, count=1))
+def _permit_cost_ignored(is_ready: Around, self: Window, claim: int, resource: Any, passed_over: Any) -> bool:
+    return is_ready(self, claim, replace(resource, count=1), passed_over)
 
 
 @_wraps(Window, "is_ready", "a cheap permit overtakes a waiter", ExactWindows)
-def _permit_out_of_turn(is_ready: Around, self: Window, claim: int, resource: Any) -> bool:
-    return is_ready(self, next(iter(self.waiting), claim), resource)
+def _permit_out_of_turn(is_ready: Around, self: Window, claim: int, resource: Any, passed_over: Any) -> bool:
+    return is_ready(self, next(iter(self.waiting), claim), resource, passed_over)
 
 
 @_wraps(Claims, "_serve_permits", "a waiter does not get a permit that fits", ExactWindows)

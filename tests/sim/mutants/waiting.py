@@ -15,11 +15,11 @@ from lessor.core.state.claims import Claims
 from lessor.core.state.deadlocks import DeadlockDetector
 from lessor.core.state.machine import StateMachine
 from lessor.core.state.mark_index import Window
+from lessor.core.state.passed_over import PassedOver
 from lessor.core.state.pools import Pools
 from lessor.core.state.queues import Queues
 from lessor.core.state.records import ClaimRecord
 from lessor.core.state.sessions import Session, Sessions
-from lessor.core.state.sorted_queue import SortedQueue
 from lessor.core.state.wait_graph import WaitGraph
 from lessor.core.wire.commands import ReportDisconnects
 from lessor.core.wire.resources import Resource
@@ -40,6 +40,7 @@ QUEUES: Final = CALM | {"marks": 0, "names": 1, "waits_ms": (-1,), "try_share": 
 DISCONNECTS: Final = QUEUES | {"fault_every_ms": 250, "disconnect_client": 60, "session_timeout_ms": 6000}
 POOLS: Final = QUEUES | {"fault_every_ms": 0, "pool_share": 0.6, "wide": 896}
 """With a workload that nests many of its claims."""
+POOL_DISCONNECTS: Final = POOLS | DISCONNECTS
 PERMITS: Final = CALM | {"fault_every_ms": 0, "try_share": 0.3, "waits_ms": (300, 1500)}
 STALLS: Final = PERMITS | {"fault_every_ms": 500, "stall_client": 60, "waits_ms": (-1,), "session_timeout_ms": 6000}
 
@@ -63,10 +64,31 @@ def _overtaken_in_grace(suspect: Around, *args: Any) -> None:
         suspect(*args)
 
 
-@_wraps(Absences, "plan", "only one waiter of an absent session is passed over", AbsentWaiters, **DISCONNECTS)
-def _one_waiter_passed_over(plan: Around, self: Absences, session: Session) -> None:
-    plan(self, session)
-    del self.unmoved.get(session.record.session, [])[:-1]
+@_wraps(PassedOver, "add", "only one waiter of an absent session is passed over", AbsentWaiters, **DISCONNECTS)
+def _one_waiter_passed_over(add: Around, self: PassedOver, session: int, claims: Any) -> None:
+    add(self, session, list(claims)[:1])
+
+
+@_wraps(Claims, "serve_past", "nobody is served when a waiter becomes absent", Fairness, **DISCONNECTS)
+def _absence_serves_nobody(*_: Any) -> None:
+    pass
+
+
+@_wraps(PassedOver, "on_rejoined", "a shortlist misses a claim that has returned", Fairness, **DISCONNECTS)
+def _shortlist_misses_return(*_: Any) -> None:
+    pass
+
+
+@_wraps(Absences, "pass_over", "an absent waiter stays first in its pool", FullModelFairness, **POOL_DISCONNECTS)
+def _pool_misses_absence(pass_over: Around, *args: Any) -> None:
+    with mock.patch.object(Queues, "refresh_pool"):
+        pass_over(*args)
+
+
+@_wraps(Absences, "on_return", "a pool overlooks a waiter that has returned", FullModelFairness, **POOL_DISCONNECTS)
+def _pool_misses_return(on_return: Around, *args: Any) -> None:
+    with mock.patch.object(Queues, "refresh_pool"):
+        on_return(*args)
 
 
 @_wraps(SessionConnections, "close", "a close is not reported", DisturbedWaiters, **_ending(departure.KILLED_WAITER))
@@ -109,9 +131,13 @@ def _close_ends_leases(apply: Around, self: StateMachine, report: ReportDisconne
     return result
 
 
-@_wraps(SortedQueue, "accepting", "a waiter returns to the end of its queue", Fairness, **DISCONNECTS)
-def _returns_last(_: Around, _number: int, queue: Any) -> Any:
-    return queue
+@_wraps(Absences, "on_return", "a waiter returns to the end of its queue", Fairness, **DISCONNECTS)
+def _returns_last(on_return: Around, self: Absences, session: Session) -> None:
+    for claim in session.waiters.values():
+        queues = self._claims.queues[claim.namespace]
+        queues.dequeue(claim.claim, claim.resources)
+        queues.enqueue(claim.claim, claim.resources)
+    on_return(self, session)
 
 
 @_wraps(Claims, "reconsider", "a waiter that returns to a free lock is not served", Fairness, **DISCONNECTS)

@@ -32,11 +32,9 @@ class AbsentWaiters(Checker):
         for turn in turns.served:
             if turn.is_unresponsive:
                 raise self.fail(f"claim {turn.event.claim} is {turn.event.kind} although its session is unresponsive")
-        for number, waiter in turns.waiters.items():
-            record = state.claims.record(number)
-            if record is not None and record.passed_over != waiter.is_passed_over:
-                verb = "is" if record.passed_over else "is not"
-                raise self.fail(f"claim {number} of session {waiter.session} {verb} passed over after slot {slot}")
+        actual, expected = sorted(state.claims.passed_over.claims), sorted(filter(turns.is_passed_over, turns.waiters))
+        if actual != expected:
+            raise self.fail(f"after slot {slot}, claims {actual} are passed over instead of {expected}")
         for command, _, start, end in self.world.referee.executions:
             if isinstance(command.operation, ReportDisconnects):
                 if end > start:
@@ -129,7 +127,7 @@ class PermitQueues(Checker):
         if not wants_permit(waiter.request) or waiter.is_hopeless or turns.is_withheld(waiter.claim):
             return False
         return not turns.find_fit_ms(waiter.request) and all(
-            other.is_passed_over or (other.is_hopeless and other.timeout_ms > clock_ms)
+            turns.is_passed_over(other.claim) or (other.is_hopeless and other.timeout_ms > clock_ms)
             for other in turns.list_ahead(waiter.request, waiter.claim)
         )
 

@@ -1,7 +1,7 @@
 """Whose turn it is, by the rules of docs/decisions/0020-waiting.md. The checkers of P7 and P16 ask here.
 
-The model follows the commands and events of the log. It reads a waiter's record only after a batch that has used up its
-budget, to learn which of the moves that were due have been left to the next batch.
+The model follows the commands and events of the log. It reads the records only where an exhausted budget may have
+postponed the end of a grace or the revival of a hopeless claim.
 """
 
 from collections import deque
@@ -62,13 +62,8 @@ class Waiter:
     session: int
     request: Claim | ClaimAny
     timeout_ms: int  # on the lease clock, or 0
-    is_passed_over: bool = False
     is_hopeless: bool = False  # it steps out as soon as it comes first
-    is_moving: bool = False  # to where those two say; only an exhausted budget can delay that
-
-    @property
-    def is_reviving(self) -> bool:
-        return self.is_moving and wants_permit(self.request)
+    is_reviving: bool = False  # it has new hope, but an exhausted budget may have kept it out of its queue
 
 
 class Turn(NamedTuple):
@@ -78,7 +73,8 @@ class Turn(NamedTuple):
     request: Claim | ClaimAny
     is_unresponsive: bool
     ahead: list[int]  # the earlier waiters for an overlapping name that have to be served first
-    returning: list[int]  # more of them, unless the budget was too small to put them back
+    reviving: list[int]  # more of them, unless the budget was too small to put them back
+    absent: list[Waiter]  # more of them, if the budget was too small to end their graces
 
 
 class Permit(NamedTuple):
@@ -109,22 +105,24 @@ class Turns:
         self.has_discarded = False  # a new leader has discarded evidence
         self.work = 0  # an upper bound on the steps that have no event
         self._graces_due: dict[int, int] = {}
+        self._graces_left: dict[int, int] = {}
         self._is_exhausted = False
 
     # --- questions about the last slot -------------------------------------------------------------------------------
 
     def is_passed_over(self, claim: int) -> bool:
-        return claim in self.waiters and self.waiters[claim].is_passed_over
+        return claim in self.waiters and self.grace_ends_ms.get(self.waiters[claim].session) == 0
 
     def is_withheld(self, claim: int) -> bool:
         """Return whether a waiter must not be served, even if nothing blocks it."""
         waiter = self.waiters.get(claim)
-        return waiter is not None and (waiter.is_passed_over or waiter.session in self.grace_ends_ms)
+        return waiter is not None and waiter.session in self.grace_ends_ms
 
     def list_overtakings(self, *, permits: bool = False) -> Iterator[tuple[Event, int]]:
         """Yield each grant or permit that came too early, with a claim that was ahead of it."""
         for turn in self.served:
-            ahead = turn.ahead + ([] if self._is_exhausted else turn.returning)
+            ahead = turn.ahead + ([] if self._is_exhausted else turn.reviving)
+            ahead += [waiter.claim for waiter in turn.absent if waiter.session in self._graces_left]
             if ahead and wants_permit(turn.request) == permits:
                 yield turn.event, ahead[0]
 
@@ -166,10 +164,6 @@ class Turns:
     def follow_batch(self, clock_ms: int, executions: list[Execution], events: list[Event]) -> None:
         self._begin_slot()
         self._clock_ms, pending = clock_ms, deque(events)
-        self._count_moves([waiter for waiter in self.waiters.values() if waiter.is_moving])
-        for waiter in self.waiters.values():
-            if waiter.is_moving:
-                waiter.is_passed_over = self.grace_ends_ms.get(waiter.session) == 0
         for execution in executions:
             while pending and pending[0].revision <= execution.start:
                 self._follow_event(pending.popleft())
@@ -180,17 +174,16 @@ class Turns:
         self.work += len(self.hopeless)
 
     def settle(self, state: StateMachine, *, is_exhausted: bool) -> None:
-        """Finish a slot. If its budget was exhausted, let the moves that it has not made remain due."""
+        """Finish a slot. If its budget was exhausted, let the steps that it has not taken remain due."""
         self._version, self._is_exhausted = state.header.version, is_exhausted
         for number, ends_ms in list(self._graces_due.items())[1:] if is_exhausted else ():  # the first always ends
             if (session := state.open_sessions.get(number)) and session.record.grace_ends_ms:
-                self.grace_ends_ms[number] = ends_ms
+                self.grace_ends_ms[number] = self._graces_left[number] = ends_ms
         for waiter in self.waiters.values():
-            was_moving, waiter.is_moving = waiter.is_moving, False
-            if was_moving and is_exhausted and (record := state.claims.record(waiter.claim)):
-                waiter.is_passed_over = record.passed_over
-                is_absent = self.grace_ends_ms.get(waiter.session) == 0
-                waiter.is_moving = record.passed_over != is_absent or record.hopeless > waiter.is_hopeless
+            if waiter.is_reviving:  # a postponed run skips absent waiters, so theirs is due when they return
+                record = state.claims.record(waiter.claim)
+                is_out = record is not None and record.hopeless and not waiter.is_hopeless
+                waiter.is_reviving = is_out and (is_exhausted or self.is_passed_over(waiter.claim))
         self._permits = {  # a restore brings permits that the log does not show
             mark.token: Permit((mark.namespace, mark.path), mark.units, mark.ends_at_ms)
             for mark in state.marks.records()
@@ -216,7 +209,7 @@ class Turns:
                 self._suspect(session, "a waiter whose connection has closed")
         elif isinstance(result, Throttled):
             ahead = self.list_ahead(operation, FOREVER)
-            if all((waiter.is_passed_over or waiter.is_hopeless) and not waiter.is_moving for waiter in ahead):
+            if all(self.is_passed_over(waiter.claim) or waiter.is_hopeless for waiter in ahead):
                 self.refusals.append((result, self.find_fit_ms(operation) - self._clock_ms))
 
     def _follow_event(self, event: Event, operation: Any = None) -> None:
@@ -248,15 +241,16 @@ class Turns:
 
     def _on_served(self, event: Event, request: Claim | ClaimAny, waiter: Waiter | None) -> None:
         names = [(event.namespace, path) for path in (event.path, *event.others)]
-        turn = Turn(event, request, waiter is not None and waiter.session in self.grace_ends_ms, [], [])
+        turn = Turn(event, request, waiter is not None and waiter.session in self.grace_ends_ms, [], [], [])
         self.served.append(turn)
         for other in self.list_ahead(request, event.claim, names):
-            if other.is_passed_over:
+            if self.is_passed_over(other.claim):
+                turn.absent.extend([] if other.is_hopeless or other.is_reviving else [other])
                 self.reached.append("a waiter overtaken while absent")
             elif other.is_hopeless:
                 self.reached.append("a hopeless permit overtaken")
             else:
-                (turn.returning if other.is_moving else turn.ahead).append(other.claim)
+                (turn.reviving if other.is_reviving else turn.ahead).append(other.claim)
         if waiter:
             self._remove(waiter)
             if isinstance(request, ClaimAny):
@@ -269,12 +263,12 @@ class Turns:
     def _review_hopes(self, *, may_revive: bool = False) -> None:
         for waiter in self.waiters.values() if self._version >= versions.HOPELESS_PERMITS else ():
             if waiter.timeout_ms and wants_permit(waiter.request):
-                self.work += may_revive and waiter.is_hopeless
+                self.work += may_revive and (waiter.is_hopeless or waiter.is_reviving)
                 if self.find_fit_ms(waiter.request) > waiter.timeout_ms:
                     waiter.is_hopeless = True
                     self.hopeless.add(waiter.claim)
                 elif may_revive and waiter.is_hopeless:
-                    waiter.is_hopeless, waiter.is_moving = False, True
+                    waiter.is_hopeless, waiter.is_reviving = False, True
 
     # --- sessions ----------------------------------------------------------------------------------------------------
 
@@ -289,23 +283,16 @@ class Turns:
             if 0 < ends_ms <= self._clock_ms:
                 self._graces_due[session], self.grace_ends_ms[session] = ends_ms, 0
                 self.work += 1
-                self._count_moves(waiters := self._list_waiters(session))
-                for waiter in waiters:
-                    waiter.is_passed_over = waiter.is_moving = True
+                self._visit(self._list_waiters(session))
 
     def _on_heard(self, session: int) -> None:
-        self.grace_ends_ms.pop(session, None)
-        self._count_moves(waiters := self._list_waiters(session))
-        moved = 0
-        for waiter in waiters:
-            if waiter.is_passed_over or waiter.is_moving:
-                self.reached.append("a waiter back in its place")
-                waiter.is_moving |= moved >= limits.LOOKUPS_PER_WORK  # the oldest return whatever the budget
-                waiter.is_passed_over = False
-                moved += getattr(waiter.request, "count", len(waiter.request.resources))
+        self._visit(waiters := self._list_waiters(session))
+        self.work += sum(waiter.is_hopeless or waiter.is_reviving for waiter in waiters)
+        if self.grace_ends_ms.pop(session, None) == 0 and waiters:
+            self.reached.append("a waiter back in its place")
 
-    def _count_moves(self, waiters: list[Waiter]) -> None:
-        """Each name leaves one index, and is then looked at or put into another."""
+    def _visit(self, waiters: list[Waiter]) -> None:
+        """Count the search for the claims whose turn has come, now that these waiters have left or returned."""
         self.work += 2 * (sum(len(waiter.request.resources) for waiter in waiters) // limits.LOOKUPS_PER_WORK)
 
     def _list_waiters(self, session: int) -> list[Waiter]:

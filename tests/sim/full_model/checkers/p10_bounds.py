@@ -78,7 +78,6 @@ class FullModelBounds(Checker):
         expected: list[tuple[str, str, tuple[str, ...], int]] = []
         for claim in view.claims.values():
             kind = "observers" if is_observer(claim) else "held" if claim.token else "waiting"
-            kind += " but passed over" * claim.passed_over
             expected += [(claim.namespace, kind, resource.path, claim.claim) for resource in claim.resources]
         for tombstone in view.tombstones:
             if tombstone.closed_until_ms:
@@ -123,8 +122,6 @@ def _list_places(queues: Any) -> Iterator[tuple[str, tuple[str, ...], int]]:
         yield from ((kind, path, claim) for kind in ("held", "waiting", "observers") for claim in getattr(node, kind))
     for path in queues._pools._names if queues._pools else ():
         yield from (("waiting", path, claim) for queue in queues._pools.queues_on(path) for claim in queue)
-    if queues.passed_over:
-        yield from ((f"{kind} but passed over", path, claim) for kind, path, claim in _list_places(queues.passed_over))
 
 
 def _walk(node: Any, path: tuple[str, ...]) -> "Iterator[tuple[tuple[str, ...], Any]]":
