@@ -89,9 +89,8 @@ class Window:
         `knows_timeouts`, those of the first `WAITERS_COUNTED_MAX` that would time out before their turn are left out.
         """
         permits, limit, wanted = self.permits, resource.limit, self.waiting_units + resource.count
-        wanted -= sum(
-            map(self.units_by_session.__getitem__, self.units_by_session.keys() & passed_over.sessions.keys())
-        )
+        absent = sorted(self.units_by_session.keys() & passed_over.sessions.keys())
+        wanted -= sum(map(self.units_by_session.__getitem__, absent))
         scanned = min(limits.PERMITS_SCANNED_MAX, max(0, self.units + wanted - limit))
         freed = list(accumulate(map(attrgetter("units"), islice(permits, scanned))))
 

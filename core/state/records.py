@@ -137,7 +137,7 @@ class SessionRecord:
         return self.unresponsive_since_ms > 0 and not self.grace_ends_ms
 
 
-@wire(123, added=11)
+@wire(123, added=10)
 @dataclass(slots=True)
 class ClaimRecord:
     """A request for a lease. Its fencing token is 0 while it is waiting, and nonzero once it has been granted.
