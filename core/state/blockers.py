@@ -7,7 +7,7 @@ the lock delay.
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from itertools import islice
+from itertools import chain, islice
 
 from .. import limits
 from ..wire.labels import split_label
@@ -104,7 +104,8 @@ class BlockerSearch:
         """Return the unreported records that block a claim, each with the resource on which it does so."""
         queues = self._claims.queues[claim.namespace]
         conflicts: dict[int, tuple[ClaimRecord | TombstoneRecord, Resource]] = {}
-        for resource, items in _list_conflicts(queues, claim, self._list_names(claim)):
+        has_absent = bool(self._claims.passed_over.claims)
+        for resource, items in _list_conflicts(queues, claim, self._list_names(claim), has_absent=has_absent):
             numbers = list(islice(items, self._budget + 1))
             if (cost := max(len(numbers), bool(claim.pool))) > self._budget:
                 self._complete = False
@@ -162,10 +163,12 @@ class BlockerSearch:
 
 
 def _list_conflicts(
-    queues: Queues, claim: ClaimRecord, names: tuple[Resource, ...]
+    queues: Queues, claim: ClaimRecord, names: tuple[Resource, ...], *, has_absent: bool
 ) -> Iterator[tuple[Resource, Iterable[int]]]:
     for name in names:
-        yield name, queues.conflicts(claim.claim, name, claim.pool)
+        # A real blocker comes first, in case absent waiters use up the search.
+        first = [queues.first_blocker(claim.claim, (name,))] if has_absent and not claim.watermark else []
+        yield name, chain(first, queues.conflicts(claim.claim, name, claim.pool))
     if claim.pool:
         yield names[0], queues.ahead_in_pool(claim.claim, claim.pool)
 

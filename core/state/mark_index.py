@@ -67,8 +67,8 @@ class Window:
         """Return whether a claim fits, and no earlier one is waiting (P7, P16). It does not have to be queued."""
         return passed_over.head(self.waiting) >= claim and self.units + resource.count <= resource.limit
 
-    def count_ahead(self, claim: int, count_max: int) -> int:
-        return len(list(takewhile(claim.__gt__, islice(self.waiting, count_max))))
+    def count_ahead(self, claim: int, count_max: int, passed_over: PassedOver) -> int:
+        return len(list(takewhile(claim.__gt__, passed_over.first(self.waiting, count_max))))
 
     def fits_in_time(self, claim: ClaimRecord) -> tuple[bool, int]:
         """Return whether a waiter fits beside the permits that outlast its timeout, and how many were examined."""
@@ -103,9 +103,8 @@ class Window:
             return permits[index].ends_at_ms + windows * duration_ms
 
         served = 0
-        for waiter in islice(self.waiting.values(), limits.WAITERS_COUNTED_MAX if knows_timeouts else 0):
-            if waiter.claim in passed_over.claims:
-                continue
+        for number in passed_over.first(self.waiting, limits.WAITERS_COUNTED_MAX) if knows_timeouts else ():
+            waiter = self.waiting[number]
             units = waiter.resources[0].count
             if waiter.ends_at_ms and waiter.ends_at_ms < find_time(served + units):
                 wanted -= units

@@ -5,8 +5,8 @@ this follows from the sessions' records. The shortlists differ between replicas,
 """
 
 import heapq
-from collections.abc import Collection
-from itertools import chain, filterfalse, takewhile
+from collections.abc import Collection, Iterable
+from itertools import chain, filterfalse, islice, takewhile
 from typing import Any, Final
 
 from ..wire.codec import INT_MAX
@@ -55,6 +55,19 @@ class PassedOver:
         while heap and (heap[0] in self.claims or heap[0] not in queue):
             heapq.heappop(heap)
         return heap[0] if heap else INT_MAX
+
+    def first(self, queue: ClaimQueue[Any], count: int) -> Iterable[int]:
+        """Like `head`, for up to `count` claims."""
+        if not self.claims or not any(map(self.claims.__contains__, islice(queue, count))):
+            return islice(queue, count)
+        heap = self._update_shortlist(queue)
+        found: dict[int, None] = {}
+        while heap and len(found) < count:
+            if (number := heapq.heappop(heap)) in queue and number not in self.claims:
+                found[number] = None
+        for number in found:
+            heapq.heappush(heap, number)
+        return found
 
     def _update_shortlist(self, queue: ClaimQueue[Any]) -> list[int]:
         old = queue.shortlist

@@ -9,7 +9,7 @@ A claim is a request for a lease on one or more paths. An observer is a claim th
 without acquiring it; its watermark is the last fencing token issued before it arrived.
 
 The waiters of pools are kept beside the trie, in a `PoolIndex`, and block others as if they were in it. A waiter that
-is passed over stays in its queues, and counts in every answer except whose turn it is.
+is passed over stays in its queues, and counts in every answer except whose turn it is, and who is ahead.
 
 Labels such as P3 refer to docs/guarantees.md.
 """
@@ -96,7 +96,8 @@ class Queues:
     def __init__(self, passed_over: PassedOver | None = None) -> None:
         self.limits: dict[tuple[str, ...], int] = {}
         """The limits of persistent semaphores, by path."""
-        self._head = (passed_over or PassedOver()).head
+        self._passed_over = passed_over or PassedOver()
+        self._head = self._passed_over.head
         self._pools: PoolIndex | None = None
         self._root = _Node("")
         self.observer_count = 0
@@ -324,6 +325,10 @@ class Queues:
         """Return the number of claims waiting for this exact path."""
         return sum(map(len, self.queues_on(path)))
 
+    def count_waiters_below(self, path: tuple[str, ...]) -> int:
+        node = self._find(path)
+        return 0 if node is None else len(node.below_waiting)
+
     def first_waiter(self, path: tuple[str, ...]) -> int:
         """Return the claim that is next for this exact path. If all are passed over, return any one of them."""
         node = self._find(path)
@@ -375,15 +380,16 @@ class Queues:
             yield from heapq.merge(*self._pools.queues_overlapping(path))
 
     def count_ahead(self, claim: int, resources: tuple[Resource, ...], count_max: int) -> int:
-        """Return the number of waiters ahead of a claim, capped at `count_max`."""
-        if len(resources) == 1 and self._pools is None:  # usually, a claim has just joined the end of a single queue
+        """Return the number of waiters ahead of a claim that are not passed over, capped at `count_max`."""
+        # Usually, a claim has just joined the end of a single queue.
+        if len(resources) == 1 and self._pools is None and not self._passed_over.claims:
             queues = [*filter(None, self._overlapping_queues(resources[0].path))]
-            if len(queues) == 1 and type(queue := queues[0]) is AppendQueue and next(reversed(queue)) == claim:
+            if len(queues) == 1 and next(reversed(queue := queues[0])) == claim:
                 return min(len(queue) - 1, count_max)
         waiters: dict[int, None] = {}
         for resource in resources:
             for queue in self._overlapping_queues(resource.path):
-                for other in itertools.islice(queue, count_max):
+                for other in self._passed_over.first(queue, count_max):
                     if other >= claim:
                         break
                     waiters[other] = None
@@ -523,7 +529,12 @@ class Queues:
         if head < earliest:
             yield head
             earliest = head
-        if descend and self._head(node.below_waiting) < earliest and not _is_held_exclusively(node):
+        if descend and node.active and self._head(node.below_waiting) < earliest and not _is_held_exclusively(node):
+            if self._passed_over.claims:
+                present = list(self._passed_over.first(node.below_waiting, len(node.active)))
+                if len(present) < len(node.active):  # cheaper than visiting the queues of absent waiters
+                    yield from filter(earliest.__gt__, present)
+                    return
             for child in node.active.values():
                 yield from self._heads(child, earliest)
 
@@ -617,7 +628,7 @@ class Queues:
             return False
         return node.units + resource.units <= self._effective_limit(node, resource)
 
-    def _overlapping_queues(self, path: tuple[str, ...]) -> Iterator[Mapping[int, Any]]:
+    def _overlapping_queues(self, path: tuple[str, ...]) -> Iterator[AppendQueue[Any]]:
         if self._pools is not None:
             yield from self._pools.queues_overlapping(path)
         node = self._root

@@ -25,8 +25,11 @@ def test_a_shortlist_never_changes_the_head(monkeypatch, kind, seed):  # P1, P7
             absent.claims.pop(claim, None)
         elif session not in absent.sessions:
             queue[number] = session
-        if rng.random() < 0.5:
-            assert absent.head(queue) == min([n for n in queue if queue[n] not in absent.sessions], default=INT_MAX)
+        present = [claim for claim in queue if queue[claim] not in absent.sessions]
+        if rng.random() < 0.3:
+            assert absent.head(queue) == min(present, default=INT_MAX)
+        if rng.random() < 0.3:
+            assert list(absent.first(queue, 3)) == present[:3]
 
 
 def test_each_absent_waiter_is_skipped_only_once():  # P10

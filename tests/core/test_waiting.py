@@ -217,6 +217,41 @@ def test_absent_waiters_do_not_inflate_retry_after(service, monkeypatch):
         service.execute(gone, replace(wait, wait_ms=HOUR_MS + 1))
     service.leave(gone)
     assert service.run(replace(wait, wait_ms=0)) == Throttled(HOUR_MS - GRACE_MS)
+    assert [service.run(replace(wait, wait_ms=HOUR_MS)).waiters_ahead for _ in range(2)] == [0, 1]
+    assert service.run(replace(wait, wait_ms=0)) == Throttled(2 * HOUR_MS - GRACE_MS), "the second will time out"
+
+
+def test_absent_waiters_hide_no_blocker_and_are_ahead_of_nobody(service, monkeypatch):
+    monkeypatch.setattr(limits, "LIST_SEARCH_MAX", 5)
+    gone, _ = service.session(), service.run(lock("a", READ))
+    for _ in range(10):
+        service.execute(gone, lock("a"))
+    service.leave(gone)
+    writer, reader = service.run(lock("a")), service.run(lock("a", READ))
+    assert (writer.waiters_ahead, reader.waiters_ahead) == (0, 1)
+    assert service.run(ListBlockers(reader.claim)).blockers[0].claims[0].claim == writer.claim
+
+
+def test_a_change_to_a_parent_does_not_visit_the_queues_of_absent_waiters(service):  # P10
+    gone, held = service.session(), service.run(lock("gpu"))
+    for name in GPUS:
+        service.execute(gone, lock(name))
+    live = service.run(lock(GPUS[-1]))
+    service.leave(gone)
+    assert count_calls(lambda: service.free(held)) < len(GPUS)
+    assert service.token(live)
+
+
+def test_passing_over_waiters_of_a_parent_searches_its_subtree_only_a_few_times(service):  # P10
+    gone = service.session()
+    for name in GPUS:
+        service.run(lock(name))
+    for number in range(100):
+        service.execute(gone, replace(lock("gpu"), resources=pool(["gpu", str(number)]).resources))
+    for name in GPUS:
+        service.run(lock(name))
+    service.disconnect(gone)
+    assert count_calls(lambda: service.advance(GRACE_MS)) < 100 * len(GPUS)
 
 
 def test_the_waiters_that_a_backlog_skipped_are_answered_on_their_return(service, monkeypatch):  # P7, P15

@@ -227,7 +227,7 @@ class ClaimsModel:
             )
         ahead = 0
         if not claim.is_observer:
-            for other in self.waiters(claim.namespace):
+            for other in [waiter for waiter in self.waiters(claim.namespace) if not waiter.passed_over]:
                 pairs = [(a, b) for a in claim.resources for b in other.resources]
                 ahead += other.number < claim.number and any(overlap(a.path, b.path) for a, b in pairs)
         return ClaimStatus(claim.number, WAITING, 0, 0, ahead, claim.ttl_ms)
