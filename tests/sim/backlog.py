@@ -11,6 +11,8 @@ from lessor.core.state.records import ClaimRecord, Sweep
 from lessor.core.wire import causes, versions
 from lessor.core.wire.events import Event
 
+from .waiting.pool_work import PoolWork
+
 if TYPE_CHECKING:
     from .waiting.turns import Turns
 
@@ -93,11 +95,12 @@ class Backlog:
         self._sessions: dict[int, int] = {}  # by claim, unless it is detached
         self._waiting: dict[int, None] = {}
         self._delays: dict[int, None] = {}
-        self._search_costs: dict[int, int] = {}  # by waiter of a pool
+        self._pools = PoolWork()
 
     def record(self, state: StateMachine, events: list[Event], turns: "Turns", *, is_batch: bool) -> None:
         """Follow a slot. Only a batch of the current term does any work."""
         self.sweeps_before, self.sweeps = self.sweeps, state.header.sweeps
+        self._pools.record(state, events, turns, has_run=self._grant_from > 0)
         scanned = range(self._grant_from, state.header.grant_from)
         self._grant_from = state.header.grant_from
         self._awaits_batch = not is_batch and (self._awaits_batch or turns.has_discarded)
@@ -105,10 +108,8 @@ class Backlog:
         self._waiting |= {event.claim: None for event in events if event.kind == "queued"}
         served = [event for event in events if event.kind == "granted" and event.claim in self._waiting]
         self._must_serve = is_batch and not served and not any(event.cause in WAITS_FULFILLED for event in events)
-        claims, pools = state.claims.by_number, state.claims.pools
-        costs = {n: len(pools.names_of(claim)) // limits.LOOKUPS_PER_WORK for n, claim in claims.items() if claim.pool}
-        searches, self._search_costs = self._search_costs | costs, costs
-        if any(number in scanned for number in (*turns.hopeless, *filter(searches.get, searches))):
+        claims = state.claims.by_number
+        if any(number in scanned for number in (*turns.hopeless, *self._pools.costly)):
             self._must_serve = False  # reviewing a hopeless claim or searching a pool is a step of the run, too
         delays = {record.number: None for record in state.tombstones.records() if record.closed_until_ms}
         self.doomed = {
@@ -121,7 +122,7 @@ class Backlog:
             self.work = (
                 len(served)
                 + turns.work
-                + (1 + len(events)) * sum(searches.values())  # at most, the run and each event search every pool
+                + self._pools.work
                 + sum(event.kind in (*ENDINGS, *SESSION_ENDINGS, "unmarked") for event in events)
                 + self._count_detached(state, events)
                 + self._count_deletions(events)

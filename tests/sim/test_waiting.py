@@ -18,7 +18,7 @@ def test_only_a_waiter_that_has_gone_is_passed_over(kind: int, seed: int) -> Non
 
 
 @pytest.mark.deep
-@pytest.mark.parametrize("work", [0, 1], ids=["full budget", "backlog"])
+@pytest.mark.parametrize("work", [0, 1, 3], ids=["full budget", "backlog", "one pool search"])
 @pytest.mark.parametrize("workload", [POOLS, PERMITS | {"marks": 1}], ids=["pools", "permits"])
 def test_queues_keep_their_order_while_waiters_leave_and_return(workload: dict[str, object], work: int) -> None:
     faults = {name: DISCONNECTS[name] for name in ("fault_every_ms", "disconnect_client", "session_timeout_ms")}

@@ -97,13 +97,15 @@ class Turns:
 
     def _begin_slot(self) -> None:
         self.served: list[Turn] = []
+        self.removed: list[Waiter] = []  # those whose wait has ended in any way
+        self.visited: list[Waiter] = []  # those whose session has become absent or has answered
         self.timed_out: list[Waiter] = []
         self.refusals: list[tuple[Throttled, int]] = []  # those that had nobody ahead, with the exact time to wait
         self.hopeless = {claim for claim, waiter in self.waiters.items() if waiter.is_hopeless or waiter.is_reviving}
         """The waiters that were hopeless at any time in this slot."""
         self.reached: list[str] = []  # coverage goals
         self.has_discarded = False  # a new leader has discarded evidence
-        self.work = 0  # an upper bound on the steps that have no event
+        self.work = 0  # an upper bound on the steps that have no event, apart from those in `PoolWork`
         self._graces_due: dict[int, int] = {}
         self._graces_left: dict[int, int] = {}
         self._is_exhausted = False
@@ -140,6 +142,11 @@ class Turns:
                 for other in waiter.request.resources
             )
         ]
+
+    def list_pools(self) -> dict[int, tuple[Name, ...]]:
+        """Return the names of each claim that waited for a pool at any time in the slot."""
+        waiters = (*self.waiters.values(), *self.removed)
+        return {each.claim: tuple(list_names(each.request)) for each in waiters if isinstance(each.request, ClaimAny)}
 
     def find_fit_ms(self, request: Claim | ClaimAny) -> int:
         """Return the first time at which a permit fits beside those that have been given."""
@@ -258,7 +265,9 @@ class Turns:
 
     def _remove(self, waiter: Waiter) -> None:
         del self.waiters[waiter.claim]
-        self.work += len(waiter.request.resources) // limits.LOOKUPS_PER_WORK
+        self.removed.append(waiter)
+        if isinstance(waiter.request, ClaimAny):
+            self.work += len(waiter.request.resources) // limits.LOOKUPS_PER_WORK
 
     def _review_hopes(self, *, may_revive: bool = False) -> None:
         for waiter in self.waiters.values() if self._version >= versions.HOPELESS_PERMITS else ():
@@ -283,7 +292,9 @@ class Turns:
             if 0 < ends_ms <= self._clock_ms:
                 self._graces_due[session], self.grace_ends_ms[session] = ends_ms, 0
                 self.work += 1
-                self._visit(self._list_waiters(session))
+                self._visit(waiters := self._list_waiters(session))
+                pools = {tuple(list_names(each.request)) for each in waiters if isinstance(each.request, ClaimAny)}
+                self.work += sum(len(pool) // limits.LOOKUPS_PER_WORK for pool in pools)
 
     def _on_heard(self, session: int) -> None:
         self._visit(waiters := self._list_waiters(session))
@@ -293,7 +304,9 @@ class Turns:
 
     def _visit(self, waiters: list[Waiter]) -> None:
         """Count the search for the claims whose turn has come, now that these waiters have left or returned."""
-        self.work += 2 * (sum(len(waiter.request.resources) for waiter in waiters) // limits.LOOKUPS_PER_WORK)
+        self.visited += waiters
+        lookups = sum(getattr(waiter.request, "count", len(waiter.request.resources)) for waiter in waiters)
+        self.work += lookups // limits.LOOKUPS_PER_WORK
 
     def _list_waiters(self, session: int) -> list[Waiter]:
         return [waiter for waiter in self.waiters.values() if waiter.session == session]
