@@ -71,6 +71,7 @@ def find_fault(status: StatusResponse) -> str:
 
 def describe_blockers(result: Blockers, claim: Claim | ClaimAny, endpoints: Sequence[str]) -> tuple[str, bool]:
     """Return what keeps a claim in its queue, and whether that is a block rather than another client."""
+    kept = ""
     for blocker in result.blockers:
         name = format_name(blocker.path)
         for tombstone in blocker.tombstones:
@@ -89,5 +90,7 @@ def describe_blockers(result: Blockers, claim: Claim | ClaimAny, endpoints: Sequ
         for other in blocker.claims:
             if other.token:
                 pins = f", and pinned by {blocker.pins[0]!r}" if blocker.pins else ""
-                return f"{name} is held by {other.holder!r} (token {other.token}){pins}", False
+                return f"{kept}{name} is held by {other.holder!r} (token {other.token}){pins}", False
+            if other.pool_count > 1 and not (kept or other.passed_over):
+                kept = f"{name} is kept for {other.holder!r}, which needs {other.pool_count} names at once, and "
     return QUEUED if result.blockers else "", False

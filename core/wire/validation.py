@@ -348,7 +348,9 @@ def fits_in_pool(paths: Sequence[tuple[str, ...]]) -> bool:
 
 def check_pool_count(paths: Sequence[tuple[str, ...]], count: int) -> None:
     """Require that any `count` of these valid paths fit in one lease."""
-    _check_range("count", count, 1, min(len(paths), limits.RESOURCES_PER_CLAIM_MAX))
+    _check_range("count", count, 1, limits.RESOURCES_PER_CLAIM_MAX)
+    if count > len(paths):
+        raise BadRequest(f"count must be at most the number of different names ({len(paths)}), got {count}")
     if count > 1:
         size = sum(sorted(len("".join(path).encode()) for path in paths)[-count:])
         if size > limits.CLAIM_PATHS_BYTES_MAX:

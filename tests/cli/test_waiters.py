@@ -1,10 +1,13 @@
 """What commands and errors say about crashed holders, absent waiters and the waiters of pools."""
 
+import re
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import lessor
+from lessor.client.sansio.causes import describe_blockers
+from lessor.core.wire.inspection import ListBlockers
 
 from ..support.crashed import crash_while_holding_and_waiting
 from ..support.waiting import until
@@ -37,7 +40,12 @@ def test_show_says_why_a_name_of_a_pool_is_idle(run: Run, service: str) -> None:
     with ThreadPoolExecutor() as executor, lessor.connect(service) as client, client.lock("gpu0"):
         executor.submit(client.lock_any(["gpu0", "gpu1"], count=2).acquire)
         until(client.waiting, "the pool is awaited")
-        assert "which needs 2 names at once" in run("show", "--endpoints", service, "gpu1").out
+        assert "which needs 2 names at once" in (text := run("show", "--endpoints", service, "gpu1").out)
+        assert "could also use 'gpu0', which" in text
+        executor.submit(client.acquire, "gpu1")
+        until(lambda: len(client.waiting()) == 2, "the idle name is awaited")
+        blockers = client._execute(ListBlockers(client.describe("gpu1")[-1].claim))
+        assert re.match(r"'gpu1' is kept for .*, and 'gpu0' is held", describe_blockers(blockers, None, ())[0])
 
 
 @pytest.mark.slow

@@ -254,6 +254,19 @@ def test_passing_over_waiters_of_a_parent_searches_its_subtree_only_a_few_times(
     assert count_calls(lambda: service.advance(GRACE_MS)) < 100 * len(GPUS)
 
 
+def test_a_hopeless_call_gets_its_place_back_behind_many_absent_ones(service):  # P7
+    gone, spent = service.session(), service.run(spend(600))
+    for _ in range(50):
+        service.execute(gone, spend(500, c.FOREVER))
+    service.leave(gone)
+    for _ in range(2):  # the first return replaces the queue, and its shortlist with it
+        hopeless, later = service.run(spend(600, 8_000)), service.run(spend(600, c.FOREVER))
+        service.free(spent)
+        assert (service.token(hopeless) > 0, service.token(later)) == (True, 0)
+        service.free(hopeless)
+        spent = later
+
+
 def test_the_waiters_that_a_backlog_skipped_are_answered_on_their_return(service, monkeypatch):  # P7, P15
     gone, held, spent = service.session(), service.run(lock("a")), service.run(spend(600))
     for wait in [WAITS["once"]] * 5 + [spend(500, 8_000)] * 2:
