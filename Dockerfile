@@ -1,4 +1,4 @@
-# Runs one server: `docker run -v lessor:/data -p 7411:7411 -e LESSOR_SECRET lessor`; docs/one-server.md adds what
+# Runs one server: `docker run -v lessor:/data -p 7411:7411 -e LESSOR_SECRET lessor`; docs/operations/one-server.md adds what
 # production needs. With LESSOR_NODE_ID and LESSOR_CLUSTER, it runs a member of that cluster. Any other command works
 # too: `docker run lessor status ...`.
 FROM python:3.11-slim-bookworm

@@ -61,106 +61,106 @@ plugins:
             signature_crossrefs: true
             show_source: false
 
-# docs/README.md lists the same pages. tools/docs_site.py adds the generated ones after api.md and cli.md.
+# docs/README.md lists the same pages. tools/docs_site.py adds the generated ones after reference/api.md and reference/cli.md.
 nav:
   - Home: README.md
   - Get started:
       - Overview: overview.md
-      - install.md
-      - tutorial.md
-      - how-it-works.md
-      - cookbook.md
-      - choosing.md
-      - local.md
-      - migrating.md
-      - glossary.md
+      - start/install.md
+      - start/tutorial.md
+      - start/how-it-works.md
+      - guides/cookbook.md
+      - start/choosing.md
+      - operations/local.md
+      - guides/migrating.md
+      - start/glossary.md
   - Applications:
       - Common tasks:
-          - transactions.md
-          - jobs.md
-          - operations/shell.md
-          - outages.md
-          - testing.md
+          - guides/transactions.md
+          - guides/jobs.md
+          - guides/shell.md
+          - guides/outages.md
+          - guides/testing.md
       - Integrations:
-          - frameworks/django.md
-          - frameworks/sqlalchemy.md
-          - frameworks/fastapi.md
-          - frameworks/celery.md
-          - frameworks/kubernetes.md
-          - telemetry.md
-          - tooz.md
+          - integrations/django.md
+          - integrations/sqlalchemy.md
+          - integrations/fastapi.md
+          - integrations/celery.md
+          - integrations/kubernetes-jobs.md
+          - integrations/opentelemetry.md
+          - integrations/tooz.md
       - Advanced:
-          - client.md
-          - leases.md
-          - recipes.md
-          - fencing.md
-          - embedding.md
+          - guides/client.md
+          - guides/leases.md
+          - guides/coordination.md
+          - guides/fencing.md
+          - guides/embedding.md
   - Operations:
       - Set up:
-          - one-server.md
-          - production.md
-          - deployment.md
-          - load-balancers.md
+          - operations/one-server.md
           - operations/cluster.md
-          - security.md
+          - operations/kubernetes.md
+          - operations/load-balancers.md
+          - operations/node-options.md
+          - operations/security.md
       - Observe:
-          - monitoring.md
-          - dashboard.md
+          - operations/monitoring.md
+          - operations/dashboard.md
           - operations/troubleshooting.md
-          - conditions.md
+          - operations/conditions.md
       - Maintain:
           - operations/members.md
           - operations/backup.md
           - operations/upgrade.md
-          - operations/local.md
+          - operations/local-maintenance.md
       - Advanced:
           - operations/namespaces.md
           - operations/storage.md
-          - stores.md
-          - chaos.md
+          - operations/stores.md
+          - internals/chaos.md
   - Reference:
       - Interfaces:
-          - Python API: [api.md]
-          - Command line: [cli.md]
-          - environment.md
-          - web.md
-          - http-reference.md
-          - feed.md
+          - Python API: [reference/api.md]
+          - Command line: [reference/cli.md]
+          - reference/environment.md
+          - reference/web.md
+          - reference/http-reference.md
+          - reference/feed.md
       - Behavior:
-          - guarantees.md
-          - limits.md
-          - runtimes.md
-          - databases.md
-          - performance.md
-          - compatibility.md
-          - stability.md
+          - reference/guarantees.md
+          - reference/limits.md
+          - reference/runtimes.md
+          - guides/databases.md
+          - reference/performance.md
+          - reference/compatibility.md
+          - reference/stability.md
           - changelog.md
   - Internals:
-      - architecture.md
-      - protocol.md
-      - formats.md
-      - proof.md
+      - internals/architecture.md
+      - internals/protocol.md
+      - internals/formats.md
+      - internals/proof.md
       - contributing.md
       - security-policy.md
       - Design decisions:
-          - decisions/README.md
-          - decisions/0001-cbor-in-core.md
-          - decisions/0002-terms-in-the-log.md
-          - decisions/0003-a-ttl-outlives-its-session.md
-          - decisions/0004-a-port-for-each-role.md
-          - decisions/0005-fetched-values-are-journalled.md
-          - decisions/0006-a-watermark-belongs-to-its-ballot.md
-          - decisions/0007-one-tree-of-paths.md
-          - decisions/0008-deadlock-detection-on-demand.md
-          - decisions/0009-timeouts-not-broken-connections.md
-          - decisions/0010-a-guard-for-each-port.md
-          - decisions/0011-packages-in-the-root.md
-          - decisions/0012-one-loop-for-all-roles.md
-          - decisions/0013-one-group-of-nodes.md
-          - decisions/0014-no-compiled-core.md
-          - decisions/0015-a-majority-first.md
-          - decisions/0016-interpreter-assumptions.md
-          - decisions/0017-renewals-name-their-leases.md
-          - decisions/0018-an-engine-for-each-api.md
-          - decisions/0019-marks.md
-          - decisions/0020-waiting.md
+          - internals/decisions/README.md
+          - internals/decisions/0001-cbor-in-core.md
+          - internals/decisions/0002-terms-in-the-log.md
+          - internals/decisions/0003-a-ttl-outlives-its-session.md
+          - internals/decisions/0004-a-port-for-each-role.md
+          - internals/decisions/0005-fetched-values-are-journalled.md
+          - internals/decisions/0006-a-watermark-belongs-to-its-ballot.md
+          - internals/decisions/0007-one-tree-of-paths.md
+          - internals/decisions/0008-deadlock-detection-on-demand.md
+          - internals/decisions/0009-timeouts-not-broken-connections.md
+          - internals/decisions/0010-a-guard-for-each-port.md
+          - internals/decisions/0011-packages-in-the-root.md
+          - internals/decisions/0012-one-loop-for-all-roles.md
+          - internals/decisions/0013-one-group-of-nodes.md
+          - internals/decisions/0014-no-compiled-core.md
+          - internals/decisions/0015-a-majority-first.md
+          - internals/decisions/0016-interpreter-assumptions.md
+          - internals/decisions/0017-renewals-name-their-leases.md
+          - internals/decisions/0018-an-engine-for-each-api.md
+          - internals/decisions/0019-marks.md
+          - internals/decisions/0020-waiting.md

@@ -60,7 +60,7 @@ Read `Shell.on_receive` in `base.py` first, and then the five shells in the orde
 2. Steps the core with a `Tick` that carries the time and randomness. The clock is read after the messages have arrived,
    so that no timestamp predates the message that it stamps.
 3. Commits all writes in one transaction.
-4. Sends the messages, whose writes are now durable (P2 in docs/guarantees.md).
+4. Sends the messages, whose writes are now durable (P2 in docs/reference/guarantees.md).
 
 Four more modules explain how messages reach a shell, and how the shells become a node:
 

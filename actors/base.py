@@ -1,7 +1,7 @@
 """The imperative shell around a role's I/O-free core: step through a batch of messages, commit once, then send.
 
 This is the one place that ensures that nothing is sent until the writes it depends on are durable
-(P2 in docs/guarantees.md).
+(P2 in docs/reference/guarantees.md).
 
 Sharing one loop relies on these internals of Pykka. Check them before allowing another version:
 

@@ -1,6 +1,6 @@
 /* Multi-Paxos as lessor runs it, with one change of members, crashes and a lost disk.
 
-   `make model` checks it; spec/check.py lists the configurations, and docs/protocol.md maps the model to the code.
+   `make model` checks it; spec/check.py lists the configurations, and docs/internals/protocol.md maps the model to the code.
 
    There are no message queues. One step delivers a request to one acceptor and records its response. A message that
    is lost, late or repeated is a step that is taken never, late or again. A term goes on whatever happens to its node,

@@ -1,4 +1,7 @@
-"""Generates docs/http-reference.md from the OpenAPI specification. The page is committed, so that a clone has it."""
+"""Generates docs/reference/http-reference.md from the OpenAPI specification.
+
+The page is committed, so that a clone has it.
+"""
 
 import re
 import textwrap
@@ -7,7 +10,7 @@ from pathlib import Path
 
 from lessor.web.api.openapi import Schema, build_spec
 
-PAGE = Path(__file__).resolve().parents[1] / "docs/http-reference.md"
+PAGE = Path(__file__).resolve().parents[1] / "docs/reference/http-reference.md"
 LARGEST_SHOWN_LIMIT = 10**15
 """Higher limits only say that a number must fit in 64 bits."""
 
@@ -24,7 +27,8 @@ description in OpenAPI 3.1 format from `GET /api/openapi.json`.
 - Durations are in seconds. Fields whose names end in `_ms` are Unix times in milliseconds.
 - Parameters and request fields are optional unless they are marked as required.
 - If the server has an [access token](web.md#who-may-use-it), send the header `Authorization: Bearer TOKEN`.
-- A *claim* is a request for a lock, whether waiting or granted. The [glossary](glossary.md) has the other terms."""
+- A *claim* is a request for a lock, whether waiting or granted. The [glossary](../start/glossary.md)
+  has the other terms."""
 
 
 def render_page() -> str:

@@ -80,7 +80,9 @@ def api_pages() -> dict[str, str]:
     listed: set[str] = set()
     for title, names in topics.items():
         slug = re.sub(r"\W+", "-", title.lower())
-        pages[f"api/{slug}.md"] = f"# {title}\n\n" + "\n".join(directive(name) for name in names if name not in listed)
+        pages[f"reference/api/{slug}.md"] = f"# {title}\n\n" + "\n".join(
+            directive(name) for name in names if name not in listed
+        )
         listed.update(names)
     return pages
 
@@ -124,7 +126,7 @@ def command_pages() -> dict[str, str]:
     pages: dict[str, str] = {}
     for command in build_command_tree(build_parser()).walk():
         if command.full_name:
-            name = f"cli/{command.full_name.split()[0]}.md"
+            name = f"reference/cli/{command.full_name.split()[0]}.md"
             level = "##" if name in pages else "#"
             pages[name] = pages.get(name, "") + f"{level} lessor {command.full_name}\n\n{render_help(command.parser)}\n"
     return dict(sorted(pages.items()))

@@ -33,7 +33,7 @@ PUBLIC_NAME = re.compile(r"`(lessor(?:\.\w+)*)`")
 CODE_OR_LINK = re.compile(
     r"^ *```.*?^ *```$|(?P<label>!?\[[^\]]*\])\((?P<path>[^):#\s]+)(?P<anchor>#[^)\s]*)?\)", re.DOTALL | re.MULTILINE
 )
-REFERENCE_LINK = re.compile(rf"\[{PUBLIC_NAME.pattern}\]\((?:\.\./|docs/)?api\.md\)")
+REFERENCE_LINK = re.compile(rf"\[{PUBLIC_NAME.pattern}\]\([\w./]*api\.md\)")
 NAME_IN_DOCSTRING = re.compile(r"(?<![\[`])`((?:lessor(?=\.)|[A-Z]\w+)(?:\.\w+)*)`")
 OUTPUT_FENCE = re.compile(r"^```output$", re.MULTILINE)
 INLINE_CODE = re.compile(r"<code>[^<\n]*</code>")
@@ -73,7 +73,7 @@ def link_name(match: re.Match[str], source: griffe.Object) -> str:
 @cache
 def generated_pages() -> dict[str, dict[str, str]]:
     """Return the Markdown of each generated page, by the page that introduces it and then by its own name."""
-    return {"api.md": docs_reference.api_pages(), "cli.md": docs_reference.command_pages()}
+    return {"reference/api.md": docs_reference.api_pages(), "reference/cli.md": docs_reference.command_pages()}
 
 
 def on_config(config: MkDocsConfig) -> None:
@@ -106,12 +106,12 @@ def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
     name = page.file.src_uri
     if page.is_homepage:
         page.meta["hide"] = ["navigation", "toc"]
-    if name == "api.md":
+    if name == "reference/api.md":
         markdown = PUBLIC_NAME.sub(r"[`\1`][\1]", markdown)
     markdown = REFERENCE_LINK.sub(r"[`\1`][\1]", markdown)
     markdown = OUTPUT_FENCE.sub("```{.text .output .no-copy}", markdown)
     markdown = CODE_OR_LINK.sub(lambda match: adapt_link(match, name), markdown)
-    return markdown + docs_reference.root_help() if name == "cli.md" else markdown
+    return markdown + docs_reference.root_help() if name == "reference/cli.md" else markdown
 
 
 def on_page_content(html: str, page: Page, **_: object) -> str:

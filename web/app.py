@@ -38,7 +38,8 @@ def make_app(
 ) -> Starlette:
     """Create the ASGI application that `lessor web` serves.
 
-    If you mount it in another application, run its lifespan inside that application's lifespan. See docs/web.md.
+    If you mount it in another application, run its lifespan inside that application's lifespan. See
+    docs/reference/web.md.
 
     Args:
         endpoints: the cluster's endpoints, as for `lessor.connect`. Defaults to LESSOR_ENDPOINTS. A URL's namespace

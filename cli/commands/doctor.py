@@ -18,10 +18,10 @@ from .status import node_to_json
 
 SUMMARY = "Diagnose a cluster from this machine and suggest fixes."
 NOTES = """
-Shows the conditions that the nodes report (docs/conditions.md), and checks that the endpoints resolve, respond, belong
-to the same cluster and agree on a leader, and that the nodes can reach each other on all ports. Also checks releases,
-clocks, disks, file descriptors, and that --strict-namespaces matches. Members missing from --endpoints are contacted
-at their --cluster addresses.
+Shows the conditions that the nodes report (docs/operations/conditions.md), and checks that the endpoints resolve,
+respond, belong to the same cluster and agree on a leader, and that the nodes can reach each other on all ports. Also
+checks releases, clocks, disks, file descriptors, and that --strict-namespaces matches. Members missing from --endpoints
+are contacted at their --cluster addresses.
 
 It also lists what blocks names without a running holder: leases from before a restore, lock delays, the markers of
 jobs, and pins. Only the first kind is a warning. So is a namespace or a key that has used most of a quota.

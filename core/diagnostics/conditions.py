@@ -1,4 +1,7 @@
-"""The conditions that a node or cluster can report. `diagnosis.py` derives them; docs/conditions.md lists them."""
+"""The conditions that a node or cluster can report.
+
+`diagnosis.py` derives them; docs/operations/conditions.md lists them.
+"""
 
 import enum
 from collections.abc import Iterable, Sequence

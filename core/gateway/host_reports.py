@@ -1,8 +1,8 @@
 """What the node of a local directory learns from its kernel, and how the gateway gets it into the log.
 
 A report says which clients have died and, once in a node's life, how long no node was running. That downtime moves the
-lease clock forward, so a lease renewed by this node before the jump would expire early (P3, P4 in docs/guarantees.md).
-The gateway therefore holds all requests back until the first report has been applied.
+lease clock forward, so a lease renewed by this node before the jump would expire early (P3, P4 in
+docs/reference/guarantees.md). The gateway therefore holds all requests back until the first report has been applied.
 """
 
 from collections import deque

@@ -1,7 +1,8 @@
 """Cluster membership, which changes one node at a time through the log.
 
-A change is the last entry that the old members decide, and the new members decide all later slots (docs/protocol.md,
-"Members"). Every ballot carries its membership epoch, so votes from one epoch never count in another.
+A change is the last entry that the old members decide, and the new members decide all later slots
+(docs/internals/protocol.md, "Members"). Every ballot carries its membership epoch, so votes from one epoch never count
+in another.
 """
 
 from collections.abc import Iterable, Mapping

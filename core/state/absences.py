@@ -1,8 +1,8 @@
-"""Passes over the waiters of a session that has gone, until it returns (P7 in docs/guarantees.md).
+"""Passes over the waiters of a session that has gone, until it returns (P7 in docs/reference/guarantees.md).
 
 `Sessions` records who is unresponsive, and `Claims` grants such a session nothing. All the claims of a session stop or
 start blocking others at once. Only the search for those whose turn has then come is bounded work. The design is in
-docs/decisions/0020-waiting.md.
+docs/internals/decisions/0020-waiting.md.
 """
 
 from collections.abc import Iterator

@@ -3,7 +3,7 @@
 A key name identifies a client, which may authenticate with any of the keys listed under that name. Each rule is stored
 in a register (a small replicated value at a path). A `Grant` here is a right given to a key, not a lease.
 
-Labels such as P1 refer to docs/guarantees.md.
+Labels such as P1 refer to docs/reference/guarantees.md.
 """
 
 from collections.abc import Callable, Iterable, Sequence

@@ -1,4 +1,4 @@
-"""Spreads work on many claims over several log entries, so that no entry stalls a node (P10 in docs/guarantees.md).
+"""Spreads large jobs over several log entries, so that no entry stalls a node (P10 in docs/reference/guarantees.md).
 
 Ending or granting a claim uses one unit of `Context.budget`. A loop that runs out of budget leaves the rest in the
 replicated state, and the following batches resume it:

@@ -1,6 +1,6 @@
 """Context shared by all components of the state machine while an entry is applied.
 
-Labels such as P1 refer to docs/guarantees.md.
+Labels such as P1 refer to docs/reference/guarantees.md.
 """
 
 from collections.abc import Mapping, Sequence

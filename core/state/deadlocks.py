@@ -34,7 +34,7 @@ class DeadlockDetector:
         """Return the deadlock that would arise if this claim were queued, if any.
 
         The search is bounded, so very long cycles go undetected. Every node uses the same bound and therefore reaches
-        the same verdict (P1 in docs/guarantees.md).
+        the same verdict (P1 in docs/reference/guarantees.md).
         """
         claims = self._claims
         origin = (claim.session, claim.chain)

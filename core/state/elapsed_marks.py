@@ -1,4 +1,4 @@
-"""Removes the marks that have run out and are in a command's way, ahead of their turn (P14 in docs/guarantees.md).
+"""Removes the elapsed marks that are in a command's way, ahead of their turn (P14 in docs/reference/guarantees.md).
 
 After a downtime, a million marks can be due at once, and an entry removes only `ENTRY_WORK_MAX` of them. No outcome may
 depend on how far that has got. Queries skip such marks, and `Claims.resume_grants` finds the claims that wait for them.

@@ -1,4 +1,4 @@
-"""Lists and counts marks, in pages whose cost is bounded (P10 in docs/guarantees.md)."""
+"""Lists and counts marks, in pages whose cost is bounded (P10 in docs/reference/guarantees.md)."""
 
 from collections.abc import Iterator
 from itertools import islice

@@ -1,6 +1,6 @@
 """The commands that set and clear marks. See `marks` for the table, and `Claim` for the three ways to ask for one.
 
-Labels such as P15 refer to docs/guarantees.md.
+Labels such as P15 refer to docs/reference/guarantees.md.
 """
 
 from .. import limits

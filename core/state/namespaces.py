@@ -2,7 +2,7 @@
 
 An explicitly created namespace has its own config. Any other namespace exists implicitly while it is in use.
 
-Labels such as P4 refer to docs/guarantees.md.
+Labels such as P4 refer to docs/reference/guarantees.md.
 """
 
 from .. import limits

@@ -1,6 +1,6 @@
 """Cursor-based pagination that bounds both the size of a page and the number of records scanned (P10).
 
-Labels such as P10 refer to docs/guarantees.md.
+Labels such as P10 refer to docs/reference/guarantees.md.
 """
 
 import bisect

@@ -1,4 +1,4 @@
-"""The waiting claims of absent sessions, and the head of a queue without them (docs/decisions/0020-waiting.md).
+"""The waiting claims of absent sessions, and the head of a queue without them.
 
 Such claims stay in their queues, because moving them would make the next waiter's delay depend on their number. All of
 this follows from the sessions' records. The shortlists differ between replicas, but never change a result (P1).

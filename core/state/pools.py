@@ -1,4 +1,4 @@
-"""The table of pools: the lists of names that waiting claims choose from (docs/decisions/0020-waiting.md).
+"""The table of pools: the lists of names that waiting claims choose from (docs/internals/decisions/0020-waiting.md).
 
 The record of such a claim has only stand-ins as its resources. Whatever decides on its names must get them from here.
 """

@@ -1,4 +1,4 @@
-"""Shares the leader's time between queries that scan records and everything else (P10 in docs/guarantees.md).
+"""Shares the leader's time between queries that scan records and everything else (P10 in docs/reference/guarantees.md).
 
 A query is linearizable if it reads the state at any point from its own slot onwards, so it can wait. Commands cannot:
 they run in log order, and a late renewal costs a lease. Queries therefore get a budget of work in each turn. When it is

@@ -11,7 +11,7 @@ without acquiring it; its watermark is the last fencing token issued before it a
 The waiters of pools are kept beside the trie, in a `PoolIndex`, and block others as if they were in it. A waiter that
 is passed over stays in its queues, and counts in every answer except whose turn it is, and who is ahead.
 
-Labels such as P3 refer to docs/guarantees.md.
+Labels such as P3 refer to docs/reference/guarantees.md.
 """
 
 import heapq

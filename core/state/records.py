@@ -99,7 +99,7 @@ class StateHeader:
 @wire(121)
 @value
 class CachedReply:
-    """A result that is cached for retries until the client acknowledges it (P6 in docs/guarantees.md)."""
+    """A result that is cached for retries until the client acknowledges it (P6 in docs/reference/guarantees.md)."""
 
     number: int
     result: Result

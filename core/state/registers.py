@@ -3,7 +3,7 @@
 A register's version is the revision of its last write, like etcd's mod_revision. Versions therefore never repeat when a
 register is erased and recreated, even though erasing it leaves nothing behind (P10).
 
-Labels such as P5 refer to docs/guarantees.md.
+Labels such as P5 refer to docs/reference/guarantees.md.
 """
 
 from .. import limits

@@ -1,4 +1,4 @@
-"""Keeps one use of the service from taking the room that the others need (P10 in docs/guarantees.md).
+"""Keeps one use of the service from taking the room that the others need (P10 in docs/reference/guarantees.md).
 
 Marks pile up over days of ordinary traffic, and share their limits with leases. So the uses are ranked, and each may
 exceed a limit by as much as the lower ranks take of it, up to its reserve. No use alone gets more than the limit.

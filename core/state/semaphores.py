@@ -2,7 +2,7 @@
 
 Ephemeral semaphores have no record: they exist only in the queues, for as long as they have claims.
 
-Labels such as P4 refer to docs/guarantees.md.
+Labels such as P4 refer to docs/reference/guarantees.md.
 """
 
 from .. import limits

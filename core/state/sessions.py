@@ -1,4 +1,4 @@
-"""Client sessions, and the reply cache that makes retries safe (P6 in docs/guarantees.md)."""
+"""Client sessions, and the reply cache that makes retries safe (P6 in docs/reference/guarantees.md)."""
 
 from collections import Counter
 from collections.abc import Callable, Iterator

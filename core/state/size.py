@@ -1,4 +1,4 @@
-"""Size accounting, which ensures that the state always fits in a snapshot (P10 in docs/guarantees.md).
+"""Size accounting, which ensures that the state always fits in a snapshot (P10 in docs/reference/guarantees.md).
 
 Each record is charged at least its encoded size, so the total is an upper bound on the snapshot. The total depends only
 on the records, so it is the same whether a node applied the log or installed a snapshot (P1). Because it decides when

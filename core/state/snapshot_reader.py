@@ -5,7 +5,7 @@ decoding it in a single call would stop the node's acceptor from voting.
 
 After the records come the recent events and the intervals: past holds and waits, kept in two ring buffers.
 
-Labels such as P11 refer to docs/guarantees.md.
+Labels such as P11 refer to docs/reference/guarantees.md.
 """
 
 from typing import IO, Any, Final, cast

@@ -3,7 +3,7 @@
 Encoding a large state takes seconds, and the learner cannot block for that long. Each table's records are therefore
 encoded one slice at a time, in ascending order of their numeric IDs. Records that change in the meantime are marked
 dirty and re-encoded in progressively shorter rounds. The final round runs without yielding, so the snapshot is exactly
-the state at a single slot (P1 in docs/guarantees.md).
+the state at a single slot (P1 in docs/reference/guarantees.md).
 
 A *slice* is the bounded amount of work that is done before yielding control to the learner.
 """

@@ -1,4 +1,4 @@
-"""Refuses operations that would exceed the state's size limit or a key's byte quota (P10 in docs/guarantees.md).
+"""Refuses operations beyond the state's size limit or a key's byte quota (P10 in docs/reference/guarantees.md).
 
 Operations that do not grow the state must always succeed: releases and deletions free up space, and holders depend on
 renewals. Each operation is checked as a whole before it runs, so a transaction never runs out of space halfway through.

@@ -6,7 +6,7 @@ A tombstone stays readable for a while, so that clients can see how the lease en
 A blocking tombstone counts as a claim, so the claim limits also bound the number of blocking tombstones (P10). Only
 non-blocking tombstones are evicted early.
 
-Labels such as P10 refer to docs/guarantees.md.
+Labels such as P10 refer to docs/reference/guarantees.md.
 """
 
 import bisect

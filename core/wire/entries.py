@@ -1,4 +1,4 @@
-"""Log entries: the values that are chosen in slots (docs/decisions/0002-terms-in-the-log.md)."""
+"""Log entries: the values that are chosen in slots (docs/internals/decisions/0002-terms-in-the-log.md)."""
 
 from typing import Annotated, Final
 

@@ -1,4 +1,4 @@
-# compose.yaml for a new cluster, as in docs/production.md. It requires the secret, and names the container and the
+# compose.yaml for a new cluster, as in docs/operations/cluster.md. It requires the secret, and names the container and the
 # volume as the guide's single server does, so that one can grow into a cluster.
 #
 # Do not switch to this file from compose.yaml: the node would get a different, empty volume.

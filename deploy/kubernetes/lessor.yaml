@@ -1,7 +1,7 @@
 # A three-node cluster. Clients in the same namespace connect to
 # tcp://lessor-0.lessor:7411,tcp://lessor-1.lessor:7411,tcp://lessor-2.lessor:7411
 #
-# The nodes wait until `lessor init` bootstraps the cluster; see docs/deployment.md.
+# The nodes wait until `lessor init` bootstraps the cluster; see docs/operations/kubernetes.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -86,7 +86,7 @@ spec:
             periodSeconds: 10
             failureThreshold: 3
           resources:
-            requests: {cpu: 250m, memory: 768Mi} # for 100,000 leases: see "Three servers" in docs/production.md
+            requests: {cpu: 250m, memory: 768Mi} # for 100,000 leases: see "Three servers" in docs/operations/cluster.md
           volumeMounts:
             - {name: data, mountPath: /data}
   volumeClaimTemplates:

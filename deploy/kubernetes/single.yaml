@@ -1,4 +1,4 @@
-# A single server. Clients in the same namespace connect to lessor://lessor. See docs/deployment.md.
+# A single server. Clients in the same namespace connect to lessor://lessor. See docs/operations/kubernetes.md.
 #
 # Two copies would grant the same locks, so this is a StatefulSet rather than a Deployment: Kubernetes starts a new
 # lessor-0 only once it knows that the old one has stopped, in an update as well as on an unreachable machine.
@@ -65,7 +65,7 @@ spec:
             periodSeconds: 10
             failureThreshold: 3
           resources:
-            requests: {cpu: 250m, memory: 768Mi} # for 100,000 leases: see "Three servers" in docs/production.md
+            requests: {cpu: 250m, memory: 768Mi} # for 100,000 leases: see "Three servers" in docs/operations/cluster.md
           volumeMounts:
             - {name: data, mountPath: /data}
   volumeClaimTemplates:

@@ -8,7 +8,7 @@ Each replica runs one member of a lessor cluster. compose.yaml starts three of t
 
 A replica that has lost its volume must be readmitted; compose.yaml has the steps.
 
-Run one worker per replica, because a data directory belongs to one process. See docs/embedding.md.
+Run one worker per replica, because a data directory belongs to one process. See docs/guides/embedding.md.
 """
 
 import asyncio

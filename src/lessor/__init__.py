@@ -287,8 +287,8 @@ def embedded(
     The node leaves signals, systemd, resource limits and the garbage collector alone. It needs about 56 file
     descriptors, 36 more for each other member, and up to two for each client.
 
-    Under a pre-fork server, call this from a hook of the master, as in docs/embedding.md. If the application module
-    calls it instead:
+    Under a pre-fork server, call this from a hook of the master, as in docs/guides/embedding.md. If the application
+    module calls it instead:
 
     - With gunicorn's `--preload`, the node runs in the master, and workers can only use `node.endpoints`. A deploy with
       USR2 fails with DirectoryInUse.

@@ -103,7 +103,7 @@ def expect_refusal(*arguments: str, options: tuple[str, ...] = (), **settings: A
 
 @pytest.mark.slow
 def test_node_refuses_to_run_with_assertions_disabled(arguments: list[str], tmp_path: Path) -> None:
-    """The assertions are part of the node (docs/architecture.md, "The roles of a node")."""
+    """The assertions are part of the node (docs/internals/architecture.md, "The roles of a node")."""
     result = expect_refusal(*arguments, options=("-O",))
     assert result.code == exit_codes.USAGE
     assert "run Python without -O or PYTHONOPTIMIZE" in result.err
@@ -182,7 +182,7 @@ def test_a_node_id_outside_the_cluster_is_refused(arguments: list[str]) -> None:
 
 @pytest.mark.deep
 def test_node_exits_immediately_when_its_disk_fails(arguments: list[str], endpoint: str) -> None:
-    """A node that lacks a role must not go on (docs/architecture.md, "The roles of a node")."""
+    """A node that lacks a role must not go on (docs/internals/architecture.md, "The roles of a node")."""
 
     def limit_file_size() -> None:
         resource.setrlimit(resource.RLIMIT_FSIZE, (600_000, 600_000))

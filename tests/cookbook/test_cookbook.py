@@ -23,7 +23,7 @@ from .promises import (
     uses_only,
 )
 
-CELERY = "docs/frameworks/celery.md"
+CELERY = "docs/integrations/celery.md"
 SCHEDULED = [never_overlaps, once_per_period(MINUTE_S)]
 ONCE = [never_overlaps, once_per_key]
 

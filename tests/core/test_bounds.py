@@ -93,7 +93,7 @@ def test_a_later_page_of_a_listing_does_not_examine_earlier_claims() -> None:
 
 
 def test_lease_time_stands_still_while_nothing_is_chosen() -> None:
-    """P4: pings queue behind the stuck slot, which must not expire their sessions (docs/protocol.md, "Time")."""
+    """P4: pings queue behind the stuck slot, which must not expire their sessions."""
     proposer = Proposer(1, (1,), NO_BALLOT, 0, versions.LATEST)
     proposer.step(Tick(1_000))
     ballot = proposer.ballot

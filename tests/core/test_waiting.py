@@ -1,4 +1,4 @@
-"""Absent waiters, pools and hopeless permits, in the state machine (docs/decisions/0020-waiting.md)."""
+"""Absent waiters, pools and hopeless permits, in the state machine (docs/internals/decisions/0020-waiting.md)."""
 
 import sys
 from collections import Counter

@@ -54,8 +54,8 @@ SCENES: dict[str, Scene] = {
 """The scene for the blocks that contain a snippet. The first match counts."""
 
 ELSEWHERE = {
-    "docs/security.md": "tests/docs/test_keys.py",
-    "docs/web.md": "tests/web/test_guide.py",
+    "docs/operations/security.md": "tests/docs/test_keys.py",
+    "docs/reference/web.md": "tests/web/test_guide.py",
 }
 """The pages whose blocks another test replays."""
 

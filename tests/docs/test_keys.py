@@ -41,7 +41,7 @@ def server(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 @pytest.mark.slow
 @pytest.mark.usefixtures("server")
 def test_the_console_blocks_of_the_security_guide() -> None:
-    for command, shown in PAGES["docs/security.md"].console_steps:
+    for command, shown in PAGES["docs/operations/security.md"].console_steps:
         with redirect_stdout(StringIO()) as terminal, redirect_stderr(terminal):
             code = main(shlex.split(command.removeprefix("lessor ")))
         printed = PROGRESS.sub("", terminal.getvalue())

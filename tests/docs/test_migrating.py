@@ -1,4 +1,4 @@
-"""Runs the examples of docs/migrating.md against filelock and real servers: Redis, PostgreSQL, ZooKeeper and etcd.
+"""Runs the examples of docs/guides/migrating.md against filelock and real Redis, PostgreSQL, ZooKeeper and etcd.
 
 Each service has three examples, one for each stage of a switch. Neighboring stages must exclude each other.
 """

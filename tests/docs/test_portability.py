@@ -34,7 +34,9 @@ GNU_ONLY = re.compile(
 
 @pytest.mark.deep
 def test_every_dotted_name_resolves_after_a_plain_import() -> None:
-    telemetry = DOTTED_NAME.findall(" ".join(re.findall(r"`[\w.]+`", (ROOT / "docs/telemetry.md").read_text())))
+    telemetry = DOTTED_NAME.findall(
+        " ".join(re.findall(r"`[\w.]+`", (ROOT / "docs/integrations/opentelemetry.md").read_text()))
+    )
     names = (
         set(DOTTED_NAME.findall(manual_text())) - NOT_PYTHON - (set(telemetry) - {"lessor.lock", "lessor.configure"})
     )

@@ -20,7 +20,7 @@ from ..support.project import ROOT
 from ..support.waiting import until
 
 STUB_APP = ROOT / "tests/support/orders.py"
-COOKBOOK = "docs/cookbook.md"
+COOKBOOK = "docs/guides/cookbook.md"
 SOON_S = 60.0
 
 

@@ -1,4 +1,4 @@
-"""An embedded node under gunicorn, as described in docs/embedding.md."""
+"""An embedded node under gunicorn, as described in docs/guides/embedding.md."""
 
 import json
 import os

@@ -22,7 +22,7 @@ PINS = Path(__file__).with_name("replicated_values.txt")
 CHANGED = """
 Every release must apply a log in the same way. With another value, replicas could diverge during a rolling upgrade, and
 a node could replay its journal to another state. Restore the value. To change the rule, add a second constant and a
-state version that switches to it; see "Versions" in docs/protocol.md."""
+state version that switches to it; see "Versions" in docs/internals/protocol.md."""
 
 
 def read_pins() -> dict[str, tuple[int, str]]:

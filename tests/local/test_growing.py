@@ -1,4 +1,4 @@
-"""An application starts on a local directory, survives a kill, and moves to three nodes (docs/operations/local.md)."""
+"""An application starts on a local directory, survives a kill, and moves to three nodes."""
 
 import os
 import signal

@@ -12,5 +12,5 @@ def test_no_allowed_pyzmq_aborts_on_windows():
 
 
 def test_an_intel_mac_gets_a_wheel_of_cbor2_or_advice():
-    guide = (ROOT / "docs" / "install.md").read_text(encoding="utf-8")
+    guide = (ROOT / "docs/start/install.md").read_text(encoding="utf-8")
     assert "5.9.0" in ALLOWED["cbor2"] or "On an Intel Mac, install Rust" in guide

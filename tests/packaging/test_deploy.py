@@ -53,7 +53,7 @@ def test_the_systemd_unit_starts_a_node(monkeypatch: pytest.MonkeyPatch) -> None
     assert options.node_id in options.cluster
     assert str(options.data) == f"/var/lib/{settings['StateDirectory']}"
     assert options.join
-    assert (options.http_host, options.http_port) == ("*", 7416), "docs/monitoring.md scrapes this port"
+    assert (options.http_host, options.http_port) == ("*", 7416), "docs/operations/monitoring.md scrapes this port"
     assert tomllib.loads(Path(config).read_text())["endpoints"] == list(options.cluster.values())
 
 

@@ -1,4 +1,4 @@
-"""The work that a log entry leaves to later ones, as docs/protocol.md allows in "Bounded work".
+"""The work that a log entry leaves to later ones, as docs/internals/protocol.md allows in "Bounded work".
 
 Other checkers ask here what may still be unfinished. `BoundedWork` checks that the state had the right to leave it.
 """
@@ -43,7 +43,7 @@ def is_pinned(state: StateMachine, claim: ClaimRecord) -> bool:
 
 
 def _survives(state: StateMachine, sweep: Sweep, claim: ClaimRecord) -> bool:
-    """Return whether a sweep will only detach a claim. See "Sessions and TTLs" in docs/guarantees.md."""
+    """Return whether a sweep will only detach a claim. See "Sessions and TTLs" in docs/reference/guarantees.md."""
     if not (sweep.session and claim.token):
         return False
     if sweep.cause == causes.SESSION_EXPIRED:

@@ -234,7 +234,7 @@ def test_a_file_of_another_node_in_this_directory_is_refused(tmp_path: Path, nam
 
 @pytest.mark.parametrize("name", DATABASES)
 def test_a_node_that_lost_a_file_does_not_start(tmp_path: Path, name: str) -> None:
-    """It could break its promises (docs/protocol.md, "Identity"). A second attempt must fail, too."""
+    """It could break its promises (docs/internals/protocol.md, "Identity"). A second attempt must fail, too."""
     path = create_directory(tmp_path / "data")
     remove(path / name)
     for _ in range(2):

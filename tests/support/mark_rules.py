@@ -1,6 +1,6 @@
 """The promises about marks and pools, as naive checks of one step. Each yields the violations that it finds.
 
-The simulator and the generated commands share them. Labels such as P14 refer to docs/guarantees.md.
+The simulator and the generated commands share them. Labels such as P14 refer to docs/reference/guarantees.md.
 """
 
 from collections.abc import Iterator

@@ -25,7 +25,7 @@ from tests.support.sockets import HOST, free_port
 from tests.support.waiting import until
 
 HAPROXY = shutil.which("haproxy") or shutil.which("/usr/sbin/haproxy")
-MANUAL = Path(__file__).parents[2] / "docs" / "load-balancers.md"
+MANUAL = Path(__file__).parents[2] / "docs/operations/load-balancers.md"
 
 pytestmark = [pytest.mark.deep, pytest.mark.skipif(not HAPROXY, reason="needs haproxy")]
 

@@ -148,7 +148,7 @@ class _Web(Route):
 
 
 class Http(_Web):
-    """Follows docs/web.md."""
+    """Follows docs/reference/web.md."""
 
     def _hold(self, caller: Caller, name: str, ttl: float) -> None:
         request, key = {"name": name, "ttl": ttl, "timeout": 2}, {"Idempotency-Key": str(uuid.uuid4())}

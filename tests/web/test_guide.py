@@ -68,7 +68,7 @@ def test_the_exchange_is_that_of_a_real_server(tmp_path: Path, monkeypatch: pyte
     monkeypatch.setenv("TMPDIR", str(tmp_path))  # a development node that is killed leaves its data there
     tokens: dict[str, str] = {}  # from the token shown to the real one
     with Terminals() as terminals:
-        for command, shown in PAGES["docs/web.md"].console_steps:
+        for command, shown in PAGES["docs/reference/web.md"].console_steps:
             printed = terminals.run(TOKEN.sub(lambda match: tokens[match[0]], command))
             for token, real in zip(TOKEN.findall(shown), TOKEN.findall(printed), strict=False):
                 assert tokens.setdefault(token, real) == real, printed
@@ -88,7 +88,7 @@ def test_the_event_is_that_of_a_real_stream(web: WebClient, service: str) -> Non
 
 
 def test_the_reference_is_current() -> None:
-    assert PAGES["docs/http-reference.md"].text == render_page(), "run `python tools/docs_http.py`"
+    assert PAGES["docs/reference/http-reference.md"].text == render_page(), "run `python tools/docs_http.py`"
 
 
 def test_the_reference_explains_every_field_and_error() -> None:

@@ -1,4 +1,4 @@
-"""Guards the feed port from a dedicated thread (P10 and P11 in docs/guarantees.md).
+"""Guards the feed port from a dedicated thread (P10 and P11 in docs/reference/guarantees.md).
 
 Subscribers send nothing but subscriptions. Whenever the publishing thread calls into ZeroMQ, ZeroMQ first processes all
 pending subscriptions, and does not return as long as they keep coming. The publishing thread therefore cannot stop a

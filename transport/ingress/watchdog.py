@@ -1,4 +1,4 @@
-"""Bounds the backlog on ports whose role thread has stalled (P10 in docs/guarantees.md).
+"""Bounds the backlog on ports whose role thread has stalled (P10 in docs/reference/guarantees.md).
 
 Our sockets never apply backpressure (see `sockets`). While a role is blocked on a hung disk, its guard does not run
 either, yet other nodes keep sending. Its port is therefore closed until the role resumes, and peers resend

@@ -98,8 +98,8 @@ class LocalDirectory:
             return f"{cause}, who may not enter it. Allow that, or choose another path"
         if path == self.node_lock or (path == self.path and not os.access(path, os.R_OK | os.X_OK)):
             return (
-                f"{cause}. Let a group that both are in write to it (see docs/local.md) or, if it holds only "
-                f"lessor's files, run: chown -R {user} {shlex.quote(str(self.path))}"
+                f"{cause}. Let a group that both are in write to it (see docs/operations/local.md) or, if it "
+                f"holds only lessor's files, run: chown -R {user} {shlex.quote(str(self.path))}"
             )
         own = shlex.quote(str(self.path / "locks" if path == self.path and any(path.iterdir()) else self.path))
         return f"{cause}. As root, create a directory for this user with: install -d -m 700 -o {user} {own}"

@@ -81,7 +81,7 @@ class Finding:
     node: int = 0
     endpoint: str = ""
     condition: str = ""
-    """The condition's name in docs/conditions.md. Empty if the finding comes from the doctor's own checks."""
+    """The condition's name in docs/operations/conditions.md. Empty for the doctor's own checks."""
 
 
 class ProbedCluster:

@@ -1,4 +1,4 @@
-"""An entry leaves work to later ones only as docs/protocol.md allows in "Bounded work"."""
+"""An entry leaves work to later ones only as docs/internals/protocol.md allows in "Bounded work"."""
 
 from typing import TYPE_CHECKING, Any, Final
 

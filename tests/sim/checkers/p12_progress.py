@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from ..node import Node
 
 BOUND_MS: Final = 30_000
-"""As in docs/guarantees.md. It covers a former leader's cooldown and elections at their longest backoff."""
+"""As in docs/reference/guarantees.md. It covers a former leader's cooldown and elections at their longest backoff."""
 
 
 class MajorityProgress(Checker):

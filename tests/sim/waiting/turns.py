@@ -1,4 +1,4 @@
-"""Whose turn it is, by the rules of docs/decisions/0020-waiting.md. The checkers of P7 and P16 ask here.
+"""Whose turn it is, by the rules of docs/internals/decisions/0020-waiting.md. The checkers of P7 and P16 ask here.
 
 The model follows the commands and events of the log. It reads the records only where an exhausted budget may have
 postponed the end of a grace or the revival of a hopeless claim.
