@@ -34,7 +34,7 @@ from .key_value import KeyValueBackend
 from .lease_tables import LeaseTables
 from .postgresql_url import PostgresqlUrl
 from .sqlite import SqliteDatabase, SqliteStore
-from .store_files import MARKS_FILE, describe_store_mismatch
+from .store_files import COMMITS_FILE, describe_store_mismatch
 from .store_spec import CustomStore, StoreSpec, resolve_store
 from .write_ahead_log import has_stale_log, wal_path
 
@@ -158,7 +158,7 @@ class DataDirectory:
             return KeyValueBackend(store, self.path, self.identity.node)
         from .postgresql import PostgresqlStore  # noqa: PLC0415 - psycopg is optional
 
-        return PostgresqlStore(store, self.path / MARKS_FILE, self.identity.node)
+        return PostgresqlStore(store, self.path / COMMITS_FILE, self.identity.node)
 
     @property
     def incarnation(self) -> int:

@@ -22,12 +22,12 @@ from typing import Any, Final
 from ..core.errors import ForeignDatabase, LessorError, Malformed
 from ..core.wire.codec import INT_MAX, dumps, loads
 from ..platforms.fsync import sync_directory, sync_file
-from .commit_marks import CommitMarks
+from .commit_positions import CommitPositions
 from .database import DISPLAY_NAMES, Database, Owner, Row, Schema, Table, append_checksum, checksum
 from .failures import AdvisedMessage, StorageFailed, corruption_error, replacement_advice, translate_os_error
 from .migrations import expected_layout, is_upgraded
 from .store_connection import CONTRACT_HINT, StoreConnection
-from .store_files import MARKS_FILE, NAME_FILE, STORE_DIRECTORY, read_store_name
+from .store_files import COMMITS_FILE, NAME_FILE, STORE_DIRECTORY, read_store_name
 from .store_spec import CustomStore
 
 FORMAT: Final = 1
@@ -54,7 +54,7 @@ class KeyValueBackend:
 
     def __init__(self, spec: CustomStore, directory: Path, node: int, *, read_only: bool = False) -> None:
         """Open the user's store. With `read_only`, do not take it over; the caller must check `commits`."""
-        self.marks: Final = CommitMarks(directory / MARKS_FILE, node)
+        self.positions: Final = CommitPositions(directory / COMMITS_FILE, node)
         self.writer_id: Final = secrets.token_hex(16).encode()
         self.commits: Final[dict[str, int]] = {}
         """The number of the last commit that each kind of database had when it was opened."""
@@ -79,7 +79,7 @@ class KeyValueBackend:
         self._require_unused(database, owner)  # another node may have been initializing the store
         with database.translating_errors("create"):
             self._record_name()
-            self.marks.create(schema.kind)
+            self.positions.create(schema.kind)
         database.start_empty()
         return database
 
@@ -121,7 +121,7 @@ class KeyValueBackend:
         if self._read_only:
             return
         with database.translating_errors("open"):
-            expected = self.marks.read(database.schema.kind)
+            expected = self.positions.read(database.schema.kind)
         if commit_number < expected:
             raise ForeignDatabase(
                 f"{database.name} ends at commit {commit_number}, but node {owner.node} has made commit {expected}: it "
@@ -350,7 +350,7 @@ class KeyValueDatabase(Database):
         migrations = " ".join([self._migrations, *sorted(_MOVED + name for name in self._moved)])
         head = dumps(append_checksum((self._commit_number, self._backend.writer_id, migrations)))
         self._backend.commit(batch, self.head_key, head)
-        self._backend.marks.write(self.schema.kind, self._commit_number, sync=not self.schema.irreplaceable)
+        self._backend.positions.write(self.schema.kind, self._commit_number, sync=not self.schema.irreplaceable)
 
     def rollback(self) -> None:
         self._changes.clear()
@@ -360,7 +360,7 @@ class KeyValueDatabase(Database):
         if isinstance(error, LessorError):  # already translated
             return type(error)(*error.args)
         if isinstance(error, OSError):
-            return translate_os_error(error, self._backend.marks.path.parent)
+            return translate_os_error(error, self._backend.positions.path.parent)
         return StorageFailed(
             f"cannot {action} {self.name}: {error} ({type(error).__name__}); the node is shutting down and must be "
             "restarted"

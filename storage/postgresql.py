@@ -21,7 +21,7 @@ from psycopg.errors import LockNotAvailable
 from psycopg.pq import TransactionStatus
 
 from ..core.errors import ForeignDatabase, LessorError
-from .commit_marks import CommitMarks
+from .commit_positions import CommitPositions
 from .database import DISPLAY_NAMES, Owner, Row, Schema, Table
 from .failures import StorageFailed, StorageForbidden, replacement_advice, translate_os_error
 from .migrations import column_defaults, expected_layout, is_upgraded
@@ -118,13 +118,13 @@ def _get_server_pid(session: "psycopg.Connection[Any]") -> int:
 class PostgresqlStore:
     """A `Store` backed by a PostgreSQL database, plus the commit counts kept in the data directory."""
 
-    def __init__(self, url: PostgresqlUrl, marks_path: Path, node: int) -> None:
+    def __init__(self, url: PostgresqlUrl, positions_path: Path, node: int) -> None:
         self._url = url
-        self._marks = CommitMarks(marks_path, node)
+        self._positions = CommitPositions(positions_path, node)
         self._has_connected = False
 
     def is_initialized(self) -> bool:
-        return self._marks.path.exists()
+        return self._positions.path.exists()
 
     def create(self, schema: Schema, owner: Owner) -> "PostgresqlDatabase":
         return self._connect(schema, owner, create=True)
@@ -135,7 +135,7 @@ class PostgresqlStore:
     def _connect(self, schema: Schema, owner: Owner, *, create: bool) -> "PostgresqlDatabase":
         # The check needs a second connection, and a pool may have room for only the two that the node keeps open.
         check_pooling, self._has_connected = not self._has_connected, True
-        return PostgresqlDatabase(self._url, schema, owner, self._marks, create=create, check_pooling=check_pooling)
+        return PostgresqlDatabase(self._url, schema, owner, self._positions, create=create, check_pooling=check_pooling)
 
     def close(self) -> None:
         """Do nothing: each database has its own connection."""
@@ -144,7 +144,7 @@ class PostgresqlStore:
 class PostgresqlDatabase(SqlDatabase):
     """One schema in the database, accessed through a connection that holds the schema's advisory lock."""
 
-    driver_errors = (psycopg.Error, UnicodeDecodeError, OSError)  # OSError comes from `CommitMarks`
+    driver_errors = (psycopg.Error, UnicodeDecodeError, OSError)  # OSError comes from `CommitPositions`
     wrong_owner_hint = "point --store at another database"
 
     def __init__(
@@ -152,7 +152,7 @@ class PostgresqlDatabase(SqlDatabase):
         url: PostgresqlUrl,
         schema: Schema,
         owner: Owner,
-        marks: CommitMarks,
+        positions: CommitPositions,
         *,
         create: bool = False,
         check_pooling: bool = False,
@@ -163,7 +163,7 @@ class PostgresqlDatabase(SqlDatabase):
         `StorageFailed` if another process holds the lock.
         """
         super().__init__(f"{DISPLAY_NAMES[schema.kind]} in {url}", schema, owner.node)
-        self._marks = marks
+        self._positions = positions
         self._commit_count = 0
         self._is_proxied = False
         self._pipeline = ExitStack()
@@ -245,7 +245,7 @@ class PostgresqlDatabase(SqlDatabase):
                 f"{self.name} already exists and belongs to another node or data directory; point --store at an empty "
                 "database, or drop this one if its node has been replaced"
             )
-        self._marks.create(self.schema.kind)
+        self._positions.create(self.schema.kind)
         self.upgraded = not self.schema.deferred
         self.pending_migration = self.schema.next_deferred(())
         self.begin()
@@ -271,7 +271,7 @@ class PostgresqlDatabase(SqlDatabase):
         self.pending_migration = self.schema.next_deferred(applied)
         self.verify_owner(owner)
         (self._commit_count,) = self.connection.execute("SELECT count FROM commits").fetchone()
-        expected_commits = self._marks.read(self.schema.kind)
+        expected_commits = self._positions.read(self.schema.kind)
         if self._commit_count < expected_commits:
             raise ForeignDatabase(
                 f"{self.name} has only {self._commit_count} of the {expected_commits} commits from node {self.node}: "
@@ -360,7 +360,7 @@ class PostgresqlDatabase(SqlDatabase):
         if result.statusmessage != "COMMIT":
             raise psycopg.InternalError("the server rolled back the transaction")
         self._commit_count += 1
-        self._marks.write(self.schema.kind, self._commit_count, sync=not self.schema.irreplaceable)
+        self._positions.write(self.schema.kind, self._commit_count, sync=not self.schema.irreplaceable)
 
     def rollback(self) -> None:
         with suppress(psycopg.Error):
@@ -372,7 +372,7 @@ class PostgresqlDatabase(SqlDatabase):
     def translate_error(self, error: BaseException, action: str, *, reading: bool) -> LessorError:
         """Convert a psycopg error. The URL has been validated, so libpq's messages never include the password."""
         if isinstance(error, OSError):
-            return translate_os_error(error, self._marks.path)
+            return translate_os_error(error, self._positions.path)
         sqlstate = getattr(error, "sqlstate", None) or ""
         message = " ".join(str(error).split())
         cause = f"cannot {action} {self.name}: {message}"

@@ -21,7 +21,7 @@ from ..core.state.machine import StateMachine
 from ..core.wire.messages import Learn, Watermark
 from ..platforms.file_locks import try_lock
 from . import journal, lease_tables
-from .commit_marks import CommitMarks
+from .commit_positions import CommitPositions
 from .database import DISPLAY_NAMES, Owner, Store
 from .directory import CLUSTER, check_for_stale_logs, read_lock_holder
 from .directory import SCHEMA as NODE_SCHEMA
@@ -29,7 +29,7 @@ from .failures import describe_problem
 from .key_value import KeyValueBackend
 from .postgresql_url import PostgresqlUrl
 from .sqlite import SqliteDatabase, SqliteStore
-from .store_files import MARKS_FILE, NAME_FILE, STORE_DIRECTORY, describe_store_mismatch
+from .store_files import COMMITS_FILE, NAME_FILE, STORE_DIRECTORY, describe_store_mismatch
 from .store_spec import CustomStore, StoreSpec, resolve_store
 from .write_ahead_log import wal_path
 
@@ -67,7 +67,7 @@ def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None)
         OSError: a file cannot be read or copied.
     """
     require_data_directory(path)
-    spec = resolve_store(store) if any((path / name).exists() for name in (MARKS_FILE, NAME_FILE)) else None
+    spec = resolve_store(store) if any((path / name).exists() for name in (COMMITS_FILE, NAME_FILE)) else None
     if mismatch := describe_store_mismatch(path, spec):
         raise BadRequest(mismatch)
     url = spec if isinstance(spec, PostgresqlUrl) else None
@@ -112,7 +112,7 @@ def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None)
                 state = _load_state(backend, owner)  # the entry has left the first one half changed
                 _replay(state, contents, owner.node, initial_members, before=failure.slot)
     try:
-        warnings += _find_lost_commits(commits, CommitMarks(scratch / MARKS_FILE, owner.node))
+        warnings += _find_lost_commits(commits, CommitPositions(scratch / COMMITS_FILE, owner.node))
     except LessorError as error:
         warnings.append(f"cannot tell whether the store has all of the node's commits, because {describe(error)}")
     if not state.applied_upto:
@@ -121,10 +121,10 @@ def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None)
     return StoppedNode(owner, state, tuple(warnings))
 
 
-def _find_lost_commits(commits: Mapping[str, int], marks: CommitMarks) -> Iterator[str]:
+def _find_lost_commits(commits: Mapping[str, int], positions: CommitPositions) -> Iterator[str]:
     """Yield a warning for each database that a starting node would refuse. It may still be the best copy there is."""
     for kind, count in commits.items():
-        if count < (expected := marks.read(kind)):
+        if count < (expected := positions.read(kind)):
             yield (
                 f"{DISPLAY_NAMES[kind]} in --store has only {count} of the node's {expected} commits, so the backup "
                 "may lack acknowledged writes; if a complete database or another node's data exists, use that instead"
@@ -162,8 +162,8 @@ def _lock_directory(path: Path) -> Iterator[None]:
 
 def _copy_databases(path: Path, scratch: Path, store: PostgresqlUrl | CustomStore | None) -> dict[str, int]:
     """Copy the node's data. If it is in PostgreSQL, return the number of commits for each kind of schema."""
-    if store and (path / MARKS_FILE).exists():
-        shutil.copyfile(path / MARKS_FILE, scratch / MARKS_FILE)
+    if store and (path / COMMITS_FILE).exists():
+        shutil.copyfile(path / COMMITS_FILE, scratch / COMMITS_FILE)
     for schema in (NODE_SCHEMA, *(() if store else SCHEMAS)):
         database = path / f"{schema.kind}.db"
         for file in (database, wal_path(database)):  # after a crash, the latest commits exist only in the log

@@ -6,8 +6,8 @@ from typing import Final
 from .postgresql_url import PostgresqlUrl
 from .store_spec import CustomStore
 
-MARKS_FILE: Final = "commits"
-"""Exists if the journal is not in SQLite. See `commit_marks.py`."""
+COMMITS_FILE: Final = "commits"
+"""Exists if the journal is not in SQLite. See `commit_positions.py`."""
 
 NAME_FILE: Final = "store.name"
 """Exists if the journal is in a key-value store. The name in it is only quoted in errors, since a store may be renamed;
@@ -33,6 +33,6 @@ def describe_store_mismatch(directory: Path, store: PostgresqlUrl | CustomStore 
                 f"{directory} belongs to a node whose journal is in the key-value store {read_store_name(directory)}; "
                 "pass that store in --store"
             )
-    elif (directory / MARKS_FILE).exists() and not isinstance(store, PostgresqlUrl):
+    elif (directory / COMMITS_FILE).exists() and not isinstance(store, PostgresqlUrl):
         return f"{directory} belongs to a node whose journal is in a PostgreSQL database; pass its URL in --store"
     return ""

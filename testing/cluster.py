@@ -18,7 +18,7 @@ from ..core import limits
 from ..core.errors import BadRequest
 from ..platforms.fd_limits import ensure_fd_limit, estimate_node_fds
 from ..platforms.posix import require_posix
-from ..storage.token_mark import TokenMark
+from ..storage.token_floor import TokenFloor
 from ..transport.ports import AddressInUse, reserve_base_port
 from .admin import end_session
 from .launcher import HOST, STATUS_TIMEOUT_S, ClusterFailed, Launcher
@@ -43,7 +43,7 @@ class Cluster:
     Three nodes need about 700 open files, and five need 1,700.
     """
 
-    _token_mark: TokenMark | None = None
+    _token_floor: TokenFloor | None = None
 
     def __init__(self, nodes: int = 3, *, processes: bool = False, secure: bool = False) -> None:
         """Start the nodes and wait for a leader. Raise this process's soft limit on open files to make room for them.
@@ -283,7 +283,7 @@ class Cluster:
                 bind_port=port,
                 peers=peers,
                 keys=launcher.key_dir,
-                token_mark=self._token_mark,
+                token_floor=self._token_floor,
             )
             try:
                 handle = ProcessNode(config, launcher.log_path(node)) if self._use_processes else ThreadNode(config)

@@ -7,10 +7,10 @@ from typing import Any, Final
 from ..actors.embedded import Embedded
 from ..actors.node import NodeConfig
 from ..actors.service import Service
-from ..storage.token_mark import TokenMark, mark_path
+from ..storage.token_floor import TokenFloor, floor_path
 from .cluster import Cluster
 
-_MARK_PATH: Final = mark_path("test-token")
+_FLOOR_PATH: Final = floor_path("test-token")
 """Resolved once, because tests may change HOME."""
 
 
@@ -18,7 +18,7 @@ class ContinuedCluster(Cluster):
     """The cluster of a fixture."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
-        self._token_mark = TokenMark.load(_MARK_PATH)
+        self._token_floor = TokenFloor.load(_FLOOR_PATH)
         super().__init__(*args, **kwargs)
 
 
@@ -26,4 +26,4 @@ class ContinuedNode(Embedded):
     """The node that the workers of a test run share."""
 
     def _start_service(self, stack: ExitStack, config: NodeConfig, port: int | None) -> Service:
-        return super()._start_service(stack, replace(config, token_mark=TokenMark.load(_MARK_PATH)), port)
+        return super()._start_service(stack, replace(config, token_floor=TokenFloor.load(_FLOOR_PATH)), port)

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import NoReturn
 
 from ..actors.node import Node, NodeConfig
-from ..storage.token_mark import TokenMark
+from ..storage.token_floor import TokenFloor
 from ..transport.ports import AddressInUse
 
 
@@ -19,8 +19,8 @@ def main(config_literal: str) -> int:
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGTERM})  # for `sigwait`; the node's threads inherit the mask
     fields = ast.literal_eval(config_literal)
-    if mark := fields.get("token_mark"):
-        fields["token_mark"] = TokenMark(*mark)
+    if floor := fields.get("token_floor"):
+        fields["token_floor"] = TokenFloor(*floor)
     config = NodeConfig(**fields | {"data": Path(fields["data"]), "keys": fields["keys"] and Path(fields["keys"])})
     try:
         with Node(config, on_fatal=_exit_on_failure) as node:

@@ -118,7 +118,7 @@ class ProcessNode(ProcessHandle):
     def __init__(self, config: NodeConfig, log_path: Path) -> None:
         self._config = config
         fields = asdict(config) | {"data": str(config.data), "keys": config.keys and str(config.keys)}
-        fields["token_mark"] = config.token_mark and tuple(config.token_mark)
+        fields["token_floor"] = config.token_floor and tuple(config.token_floor)
         process = spawn(build_command("lessor.testing.node_process", repr(fields)), log_path, stdout=subprocess.PIPE)
         super().__init__(f"tcp://{HOST}:{config.bind_port}", process)
 

@@ -234,7 +234,7 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog, local: "Loca
         from ...actors.service import run_service
         from ...core.state.restore import safe_counter_start
         from ...storage.postgresql_url import PostgresqlUrl
-        from ...storage.token_mark import TokenMark, mark_path
+        from ...storage.token_floor import TokenFloor, floor_path
         from .serve_exit import choose_exit_code
     if isinstance(options.store, PostgresqlUrl):
         try:
@@ -258,7 +258,7 @@ def _run_node(options: argparse.Namespace, command_log: CommandLog, local: "Loca
         joins=options.join,
         keys=keys,
         store=options.store,
-        token_mark=TokenMark.load(mark_path("dev-token")) if options.dev and options.is_temporary else None,
+        token_floor=TokenFloor.load(floor_path("dev-token")) if options.dev and options.is_temporary else None,
         counters_above=safe_counter_start(0, time.time_ns() // 1_000_000) if options.is_short_form else 0,
         local=local.config if local else None,
     )

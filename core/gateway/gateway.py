@@ -15,7 +15,7 @@ from ..effects import ClientConnection, Effects
 from ..errors import BadRequest
 from ..paxos.bootstrap import Bootstrapper
 from ..paxos.peer_policy import NodeSettings, PeerPolicy
-from ..state.query_scheduler import SHED
+from ..state.queries.scheduler import SHED
 from ..value import value
 from ..wire import versions
 from ..wire.codec import INT_MAX, encode

@@ -1,6 +1,6 @@
 """The table of marks. A mark occupies a name, or units of it, until a time, and nobody holds or renews it.
 
-A mark on units is a *permit*. The commands that set and clear marks are in `marking`, and the design is in
+A mark on units is a *permit*. The commands that set and clear marks are in `mark_commands`, and the design is in
 docs/internals/decisions/0019-marks.md. Labels such as P14 refer to docs/reference/guarantees.md.
 """
 

@@ -1,4 +1,4 @@
-"""Counts the work of a query, and splits long loops into slices. See `query_scheduler`."""
+"""Counts the work of a query, and splits long loops into slices. See `queries.scheduler`."""
 
 from collections.abc import Generator, Iterator, Sequence
 from typing import Final, TypeAlias, TypeVar

@@ -23,7 +23,7 @@ class Kind(Enum):
     SESSION = auto()  # in a session, on that session itself
     CONTROL = auto()  # on sessions, from outside any
     LOOKUP = auto()  # a query of constant cost
-    SCAN = auto()  # a query whose cost depends on the state, so it yields to other commands; see `query_scheduler`
+    SCAN = auto()  # a query whose cost depends on the state, so it yields to other commands; see `queries.scheduler`
 
 
 class Resend(Enum):

@@ -12,7 +12,7 @@ from lessor.cli import exit_codes
 from lessor.cli.commands.serve_exit import choose_exit_code
 from lessor.core.paxos.entry_failure import EntryFailed
 from lessor.core.state.access import AccessControl
-from lessor.core.state.query_scheduler import QueryScheduler
+from lessor.core.state.queries.scheduler import QueryScheduler
 from lessor.core.wire import versions
 
 from ..support.releases import import_release

@@ -148,13 +148,14 @@ def test_hold_releases_on_a_signal(start: Start, service: str, client: lessor.Cl
 
 
 @needs_linux("the simulation's log of syncs")
-def test_commit_marks_are_synced_fully(tmp_path: Path) -> None:
+def test_commit_positions_are_synced_fully(tmp_path: Path) -> None:
     program = (
-        "import pathlib, lessor.storage.commit_marks as m; m.CommitMarks(pathlib.Path('marks'), 1).create('journal')"
+        "import pathlib, lessor.storage.commit_positions as m\n"
+        "m.CommitPositions(pathlib.Path('commits'), 1).create('journal')"
     )
     environment = os.environ | {"PYTHONPATH": str(MACOS), "SYNC_LOG": "syncs"}
     subprocess.run([sys.executable, "-c", program], env=environment, cwd=tmp_path, check=True)
-    assert (tmp_path / "syncs").read_text() == f"F_FULLFSYNC {tmp_path / 'marks'}\n"
+    assert (tmp_path / "syncs").read_text() == f"F_FULLFSYNC {tmp_path / 'commits'}\n"
 
 
 def run_on_macos(*arguments: str) -> None:

@@ -13,7 +13,7 @@ from lessor.cli import exit_codes
 from lessor.cli.app import build_parser
 from lessor.cli.commands import serve_single
 from lessor.core.endpoints import DEFAULT_ENDPOINTS, parse
-from lessor.storage.token_mark import TokenMark, mark_path
+from lessor.storage.token_floor import TokenFloor, floor_path
 from lessor.transport.ports import reserve_base_port
 
 from .commands import Run, finish, lessor_process, run_process
@@ -131,7 +131,7 @@ def test_tokens_continue_after_a_crash_and_after_a_restart(
 @pytest.mark.slow
 def test_a_node_that_joins_agrees_on_the_tokens(endpoint, tmp_path, monkeypatch):  # P1, P5
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    TokenMark.load(mark_path("dev-token")).record(500)
+    TokenFloor.load(floor_path("dev-token")).record(500)
     with serving(endpoint), reserve_base_port() as port:
         cluster = {1: endpoint, 2: f"tcp://127.0.0.1:{port}"}
         with (

@@ -11,7 +11,7 @@ from lessor.core import limits, permissions
 from lessor.core.effects import ClientConnection
 from lessor.core.permissions import Requirement, is_satisfied
 from lessor.core.state.machine import StateMachine
-from lessor.core.state.redaction import HIDDEN_BLOCKER, Redactor
+from lessor.core.state.queries.redaction import HIDDEN_BLOCKER, Redactor
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, KeyPage, ListKeys, Quota, Revoke, Right
 from lessor.core.wire.codec import encode

@@ -13,7 +13,7 @@ from lessor.core.state import transactions
 from lessor.core.state.access import NO_RULE, AccessControl
 from lessor.core.state.claims import Claims
 from lessor.core.state.pins import Pins
-from lessor.core.state.timeline_queries import TimelineQueries
+from lessor.core.state.queries.timelines import TimelineQueries
 from lessor.core.wire import compat
 from lessor.core.wire.access import RULES_NAMESPACE
 from lessor.core.wire.commands import Claim, ClearMarks

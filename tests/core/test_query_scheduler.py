@@ -8,7 +8,7 @@ import pytest
 from lessor.core import limits
 from lessor.core.effects import ClientConnection
 from lessor.core.paxos.learner import Learner
-from lessor.core.state.query_scheduler import SHED, QueryScheduler, Slices
+from lessor.core.state.queries.scheduler import SHED, QueryScheduler, Slices
 from lessor.core.wire import versions
 from lessor.core.wire.access import Allow, Grant, Right
 from lessor.core.wire.codec import encode

@@ -17,17 +17,17 @@ ENTRY_POINTS = ("state.machine", "wire.validation")
 """An entry is applied by the first. The second decides what it may contain, and the first relies on that."""
 
 QUERIES_AND_METRICS = frozenset(
-    "bookkeeping histogram search state.blockers state.mark_prefixes state.queries state.query_scheduler "
-    "state.statistics state.timeline_queries state.work text wire.labels".split()
+    "bookkeeping histogram search state.mark_prefixes state.queries.blockers state.queries.evaluation "
+    "state.queries.scheduler state.queries.timelines state.statistics state.work text wire.labels".split()
 )
 """Modules that the state machine imports, but that never change the state. They may use any limit."""
 
 FOR_RESPONSES = {
     "state.access": "KEYS_PAGE_MAX",
     "state.history": "LIST_SEARCH_MAX PAGE_BYTES_FOR_CLIENTS QUERY_WORK_PER_TURN",
-    "state.mark_queries": "LIST_SEARCH_MAX PAGE_BYTES_FOR_CLIENTS",
+    "state.queries.mark_listing": "LIST_SEARCH_MAX PAGE_BYTES_FOR_CLIENTS",
     "state.paging": "LIST_SEARCH_MAX PAGE_BYTES PAGE_BYTES_FOR_CLIENTS",
-    "state.redaction": "LIST_PAGE_MAX",
+    "state.queries.redaction": "LIST_PAGE_MAX",
     "wire.access": "LIST_PAGE_MAX",
     "wire.commands": "LIST_PAGE_MAX",
     "wire.inspection": "ACTIVITY_BUCKETS_MAX LIST_PAGE_MAX TIMELINE_INTERVALS_MAX TIMELINE_LANES_MAX "

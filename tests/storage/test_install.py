@@ -19,7 +19,7 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.state.records import MarkRecord, StateHeader
 from lessor.core.wire import versions
 from lessor.storage import key_value
-from lessor.storage.commit_marks import CommitMarks
+from lessor.storage.commit_positions import CommitPositions
 from lessor.storage.directory import DataDirectory
 from lessor.storage.lease_tables import LeaseTables
 
@@ -108,7 +108,7 @@ def test_every_commit_to_a_key_value_store_is_small_and_leaves_a_whole_state(
             tables.probe()
     assert sum(key.startswith(b"lessor/leases/marks") for key in store.data) == 7, "the old rows are deleted"
     assert max(len(before.keys() ^ after.keys()) for before, after in pairwise(store.versions)) < 10
-    monkeypatch.setattr(CommitMarks, "read", lambda *_: 0)  # or going back would count as a rollback
+    monkeypatch.setattr(CommitPositions, "read", lambda *_: 0)  # or going back would count as a rollback
     found = []
     for data in list(store.versions):
         store.data = data

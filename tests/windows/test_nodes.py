@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.storage.commit_marks import CommitMarks
+from lessor.storage.commit_positions import CommitPositions
 from lessor.transport.ports import reserve_base_port
 
 from ..support.waiting import until
@@ -113,10 +113,10 @@ def test_a_removed_key_is_ignored_and_the_node_carries_on(caplog):
 
 
 def test_a_byte_that_is_a_newline_is_stored_as_it_is(tmp_path):
-    marks = CommitMarks(tmp_path / "marks", 1)
-    marks.create("journal")
-    marks.write("journal", ord("\n"), sync=True)
-    assert marks.read("journal") == ord("\n")
+    positions = CommitPositions(tmp_path / "positions", 1)
+    positions.create("journal")
+    positions.write("journal", ord("\n"), sync=True)
+    assert positions.read("journal") == ord("\n")
 
 
 def test_help_works_and_every_module_can_be_imported():

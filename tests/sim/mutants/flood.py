@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from unittest import mock
 
-from lessor.core.state.query_scheduler import QueryScheduler
+from lessor.core.state.queries.scheduler import QueryScheduler
 
 from ..checkers.floods import FloodIsolation
 from .registry import _mutant

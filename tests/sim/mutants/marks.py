@@ -15,8 +15,8 @@ from lessor.core.state.claims import Claims
 from lessor.core.state.context import Context, failed
 from lessor.core.state.elapsed_marks import ElapsedMarks
 from lessor.core.state.machine import StateMachine
+from lessor.core.state.mark_commands import MarkCommands
 from lessor.core.state.mark_index import Window
-from lessor.core.state.marking import Marking
 from lessor.core.state.marks import Marks, as_lease
 from lessor.core.state.pool_claims import PoolClaims
 from lessor.core.state.records import MarkRecord
@@ -121,7 +121,7 @@ def _stuck_behind_mark(end_mark: Around, self: Claims, mark: MarkRecord, cause: 
         end_mark(self, mark, cause, reason)
 
 
-@_wraps(Marking, "claim", "the number of marks has no limit", MarkQuotas, marks=3)
+@_wraps(MarkCommands, "claim", "the number of marks has no limit", MarkQuotas, marks=3)
 def _marks_unlimited(claim: Around, *args: Any, **kwargs: Any) -> Any:
     with mock.patch.object(limits, "MARKS_MAX", 10**6):
         return claim(*args, **kwargs)
@@ -171,14 +171,14 @@ def _marked_in_two_steps(release: Around, self: StateMachine, operation: Release
     return result
 
 
-@_wraps(Marking, "complete", "finished work gets no mark at the limit", DoneOnce, marks=3)
-def _done_mark_refused(complete: Around, self: Marking, lease: Any) -> None:
+@_wraps(MarkCommands, "complete", "finished work gets no mark at the limit", DoneOnce, marks=3)
+def _done_mark_refused(complete: Around, self: MarkCommands, lease: Any) -> None:
     if len(self._marks) < limits.MARKS_MAX:
         complete(self, lease)
 
 
-@_wraps(Marking, "claim", "a duplicate is refused at the limit", DoneOnce, marks=3)
-def _duplicate_refused(claim: Around, self: Marking, *args: Any, **kwargs: Any) -> Any:
+@_wraps(MarkCommands, "claim", "a duplicate is refused at the limit", DoneOnce, marks=3)
+def _duplicate_refused(claim: Around, self: MarkCommands, *args: Any, **kwargs: Any) -> Any:
     is_full = len(self._marks) >= limits.MARKS_MAX
     return failed(TOO_MANY, "marks", limits.MARKS_MAX) if is_full else claim(self, *args, **kwargs)
 

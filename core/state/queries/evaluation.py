@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from .. import limits
-from ..bookkeeping import Listing
-from ..search import filter_rows, get_key_function, select_rows
-from ..wire import versions
-from ..wire.access import RULES_NAMESPACE
-from ..wire.commands import (
+from ... import limits
+from ...bookkeeping import Listing
+from ...search import filter_rows, get_key_function, select_rows
+from ...wire import versions
+from ...wire.access import RULES_NAMESPACE
+from ...wire.commands import (
     Describe,
     DescribeNamespace,
     GetRegister,
@@ -31,11 +31,11 @@ from ..wire.commands import (
     ReadRegisters,
     Validate,
 )
-from ..wire.events import count_events
-from ..wire.inspection import ListBlockers, QueueInfo, ReadActivity, ReadTimeline, Search, SortKey
-from ..wire.labels import split_label
-from ..wire.resources import ALL_UNITS, Mode, Resource, overlaps
-from ..wire.results import (
+from ...wire.events import count_events
+from ...wire.inspection import ListBlockers, QueueInfo, ReadActivity, ReadTimeline, Search, SortKey
+from ...wire.labels import split_label
+from ...wire.resources import ALL_UNITS, Mode, Resource, overlaps
+from ...wire.results import (
     ClaimInfo,
     ClaimPage,
     ClaimPhase,
@@ -53,24 +53,24 @@ from ..wire.results import (
     TombstoneInfo,
     Valid,
 )
-from .access import Visibility, all_visible
+from ..access import Visibility, all_visible
+from ..claims import Claims
+from ..context import Context, Key
+from ..history import History, PageBuilder
+from ..marks import as_lease
+from ..namespaces import Namespaces
+from ..paging import claim_bytes, limit_by_paths, paginate, paginate_claims, slice_after
+from ..pins import Pins
+from ..records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, SessionRecord, TombstoneRecord
+from ..registers import Registers
+from ..semaphores import Semaphores
+from ..sessions import Sessions
+from ..tombstones import Tombstones, describe_tombstone, is_listed
+from ..work import COPIES_PER_UNIT, PATH_COST, QUERY_COST, ROW_COST, Meter, Sliced
 from .blockers import BlockerSearch
-from .claims import Claims
-from .context import Context, Key
-from .history import History, PageBuilder
-from .mark_queries import list_marks
-from .marks import as_lease
-from .namespaces import Namespaces
-from .paging import claim_bytes, limit_by_paths, paginate, paginate_claims, slice_after
-from .pins import Pins
-from .query_scheduler import Slices
-from .records import ClaimRecord, PinRecord, RegisterRecord, SemaphoreRecord, SessionRecord, TombstoneRecord
-from .registers import Registers
-from .semaphores import Semaphores
-from .sessions import Sessions
-from .timeline_queries import TimelineQueries
-from .tombstones import Tombstones, describe_tombstone, is_listed
-from .work import COPIES_PER_UNIT, PATH_COST, QUERY_COST, ROW_COST, Meter, Sliced
+from .mark_listing import list_marks
+from .scheduler import Slices
+from .timelines import TimelineQueries
 
 
 class _ListedNamespace(NamedTuple):

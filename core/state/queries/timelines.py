@@ -11,19 +11,19 @@ from itertools import chain, islice
 from operator import itemgetter
 from typing import Final
 
-from .. import limits
-from ..bookkeeping import READY_PATH, Listing
-from ..permissions import find_job
-from ..wire.inspection import Activity, Bucket, Interval, Lane, ReadActivity, ReadTimeline, Scope, Timeline, TimeRange
-from ..wire.resources import Mode, Resource, overlaps
-from .access import Visibility, all_visible
-from .claims import Claims
-from .context import Key
-from .marks import as_lease
-from .paging import limit_by_paths
-from .records import ClaimRecord
-from .timeline import CLAIM, END, LOSSES, MODE, NAMESPACE, OUTCOME, PATH, START, TOKEN, IntervalLog, Row
-from .work import PATH_COST, ROW_COST, Meter, Sliced
+from ... import limits
+from ...bookkeeping import READY_PATH, Listing
+from ...permissions import find_job
+from ...wire.inspection import Activity, Bucket, Interval, Lane, ReadActivity, ReadTimeline, Scope, Timeline, TimeRange
+from ...wire.resources import Mode, Resource, overlaps
+from ..access import Visibility, all_visible
+from ..claims import Claims
+from ..context import Key
+from ..marks import as_lease
+from ..paging import limit_by_paths
+from ..records import ClaimRecord
+from ..timeline import CLAIM, END, LOSSES, MODE, NAMESPACE, OUTCOME, PATH, START, TOKEN, IntervalLog, Row
+from ..work import PATH_COST, ROW_COST, Meter, Sliced
 
 _get_key: Final = itemgetter(NAMESPACE, PATH)
 

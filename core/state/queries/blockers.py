@@ -9,20 +9,20 @@ the lock delay.
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain, islice
 
-from .. import limits
-from ..wire.labels import split_label
-from ..wire.resources import WRITE, Resource, overlaps
-from ..wire.results import Blocker, Blockers, ClaimInfo
-from .access import Visibility
-from .claims import Claims
-from .marks import as_lease
-from .paging import claim_bytes
-from .pins import Pins
-from .queues import NO_BLOCKER, Queues
-from .records import ClaimRecord, TombstoneRecord
-from .sessions import Sessions
-from .tombstones import ALL_NAMESPACES, Tombstones, describe_tombstone
-from .work import Meter
+from ... import limits
+from ...wire.labels import split_label
+from ...wire.resources import WRITE, Resource, overlaps
+from ...wire.results import Blocker, Blockers, ClaimInfo
+from ..access import Visibility
+from ..claims import Claims
+from ..marks import as_lease
+from ..paging import claim_bytes
+from ..pins import Pins
+from ..queues import NO_BLOCKER, Queues
+from ..records import ClaimRecord, TombstoneRecord
+from ..sessions import Sessions
+from ..tombstones import ALL_NAMESPACES, Tombstones, describe_tombstone
+from ..work import Meter
 
 
 class BlockerSearch:

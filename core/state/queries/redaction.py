@@ -12,12 +12,12 @@ from dataclasses import replace
 from itertools import islice
 from typing import Final
 
-from .. import limits
-from ..permissions import list_requirements
-from ..wire import causes
-from ..wire.access import ALL_NAMESPACES
-from ..wire.commands import Claim, ClaimAny
-from ..wire.results import (
+from ... import limits
+from ...permissions import list_requirements
+from ...wire import causes
+from ...wire.access import ALL_NAMESPACES
+from ...wire.commands import Claim, ClaimAny
+from ...wire.results import (
     NOT_ALLOWED,
     ChainLink,
     ClaimPhase,
@@ -28,10 +28,10 @@ from ..wire.results import (
     Pong,
     Result,
 )
-from .access import Visibility, refusal_path
-from .claims import Claims
-from .records import ClaimRecord, TombstoneRecord
-from .tombstones import Tombstones
+from ..access import Visibility, refusal_path
+from ..claims import Claims
+from ..records import ClaimRecord, TombstoneRecord
+from ..tombstones import Tombstones
 
 HIDDEN_BLOCKER: Final = Denied("", 0, 0, "it is blocked by a claim that the key of this client may not see")
 

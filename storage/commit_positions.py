@@ -1,4 +1,4 @@
-"""High-water marks of a node's commits to an external database, stored in its data directory.
+"""The number of commits that a node has made to an external database, stored in its data directory.
 
 A database that was restored from a backup, or that failed over to a lagging standby, looks consistent but has fewer
 commits than this file records. The file is written after every commit and synced no later than the next save of the
@@ -20,7 +20,7 @@ _OFFSETS: Final = {"journal": 0, "leases": 512}
 """File offset of each schema's record. They are written by different threads, so each has its own sector."""
 
 
-class CommitMarks:
+class CommitPositions:
     """The file that stores the commit counts, with one record per kind of schema."""
 
     def __init__(self, path: Path, node: int) -> None:

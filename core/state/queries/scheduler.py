@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Final
 
-from .. import limits
-from ..wire.commands import Command
-from ..wire.results import TOO_MANY, Failed, Result
+from ... import limits
+from ...wire.commands import Command
+from ...wire.results import TOO_MANY, Failed, Result
 
 Slices = Iterator[tuple[int, Result | None]]
 """A query in progress. Each step runs one slice and yields its work, along with the result if it was the last."""

@@ -16,7 +16,7 @@ from .sessions import Session
 from .tombstones import Tombstones
 
 
-class Marking:
+class MarkCommands:
     def __init__(self, context: Context, claims: Claims, namespaces: Namespaces, tombstones: Tombstones) -> None:
         self._context = context
         self._claims = claims

@@ -3,15 +3,15 @@
 from collections.abc import Iterator
 from itertools import islice
 
-from .. import limits
-from ..wire.commands import ListMarks
-from ..wire.results import MarkInfo, MarkPage
-from .access import Visibility, all_visible
-from .mark_usage import ScopeUsage
-from .marks import Marks
-from .records import MarkRecord
-from .size import record_bytes
-from .work import ROW_COST, Meter
+from ... import limits
+from ...wire.commands import ListMarks
+from ...wire.results import MarkInfo, MarkPage
+from ..access import Visibility, all_visible
+from ..mark_usage import ScopeUsage
+from ..marks import Marks
+from ..records import MarkRecord
+from ..size import record_bytes
+from ..work import ROW_COST, Meter
 
 
 def list_marks(marks: Marks, query: ListMarks, can_see: Visibility, meter: Meter) -> MarkPage:
