@@ -12,13 +12,13 @@ from lessor.core.errors import ForeignDatabase
 from lessor.transport.sockets import bind_router
 
 from ..support.sockets import fetch_status, free_endpoints, make_context
-from ..support.target import (
+from ..support.waiting import until
+from .node_links import ME, NodeLinks, make_links
+from .target import (
     Target,
     check_node_unchanged,
     working_target,
 )
-from ..support.waiting import until
-from .node_links import ME, NodeLinks, make_links
 
 
 class Nodes:

@@ -14,7 +14,8 @@ from ..support.sockets import (
     make_context,
     zmtp_frame,
 )
-from ..support.target import (
+from ..support.waiting import until
+from .target import (
     ENDED,
     MALFORMED,
     MB,
@@ -23,7 +24,6 @@ from ..support.target import (
     Target,
     attack,
 )
-from ..support.waiting import until
 
 pytestmark = pytest.mark.deep
 

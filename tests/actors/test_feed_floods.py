@@ -7,7 +7,7 @@ import pytest
 from lessor.core.effects import Role
 
 from ..support.sockets import zmtp_frame
-from ..support.target import ENDED, MB, MEMORY_MAX, Target, attack, working_target
+from .target import ENDED, MB, MEMORY_MAX, Target, attack, working_target
 
 pytestmark = pytest.mark.deep
 

@@ -38,7 +38,8 @@ from ..support.sockets import (
     zmtp_frame,
     zmtp_ready,
 )
-from ..support.target import (
+from ..support.wire_values import CLASSES, array, bignum, head, number, octets, random_instance, tag, text
+from .target import (
     BAD,
     CLUSTER,
     ENDED,
@@ -50,7 +51,6 @@ from ..support.target import (
     Target,
     attack,
 )
-from ..support.wire_values import CLASSES, array, bignum, head, number, octets, random_instance, tag, text
 
 pytestmark = pytest.mark.deep
 

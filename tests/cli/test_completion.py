@@ -13,8 +13,8 @@ from lessor.cli import exit_codes
 from lessor.cli.commands.completion.command import SCRIPTS
 from lessor.cli.parser import Parser
 
-from ..support.parsers import commands
 from .commands import Run
+from .parsers import commands
 
 TYPED = [
     ("ho\t x --timeo\t 0", ["hold", "x", "--timeout", "0"]),

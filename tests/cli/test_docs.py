@@ -12,8 +12,8 @@ from lessor.cli.parser import split_command
 
 from ..docs.manual import examples
 from ..support.one_server import commands_of, typed
-from ..support.parsers import commands
 from .commands import Run
+from .parsers import commands
 
 CLUSTER = "1=tcp://127.0.0.1:7411,2=tcp://127.0.0.1:7421,3=tcp://127.0.0.1:7431"
 

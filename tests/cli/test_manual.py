@@ -12,8 +12,8 @@ from lessor.cli import exit_codes
 from lessor.cli.app import main
 from lessor.cli.commands import manual
 
-from ..support.parsers import commands, env_vars
 from .commands import Run
+from .parsers import commands, env_vars
 
 MACROS = set("TH SH PP TP RS RE".split())
 ESCAPES = re.compile(r"\\(?:e|-|&|f[BIR]|\((?:aq|ga|ha|ti)|\[u[0-9A-F]{4,5}\])")

@@ -14,10 +14,10 @@ from lessor.core.endpoints import DEFAULT_ENDPOINTS
 from lessor.platforms.fd_limits import NoDescriptors
 from lessor.testing.local_cluster import LocalCluster
 
-from ..support.parsers import COMMANDS
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
 from .commands import DEAD_ENDPOINT, Run
+from .parsers import COMMANDS
 
 SHORT = ("--request-timeout", "200ms")
 

@@ -11,8 +11,8 @@ import pytest
 from lessor.cli.parser import split_command
 from lessor.core.extras import explain_install
 
-from ..support.parsers import PARSERS
 from ..support.project import ROOT
+from .parsers import PARSERS
 
 PACKAGES = "actors adapters cli client core fencing platforms storage testing transport web".split()
 

@@ -1,4 +1,4 @@
-"""What `lessor serve` and `lessor web` do for the container that runs them. tests/packaging/ runs the real image."""
+"""What `lessor serve` and `lessor web` do for the container that runs them. tests/deploy/ runs the real image."""
 
 import json
 import os

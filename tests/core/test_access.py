@@ -58,11 +58,11 @@ from lessor.core.wire.results import (
 )
 from lessor.core.wire.traits import AUDITED_OPERATIONS
 
-from ..support.access import KEY, OTHER_KEY, Service, claim, is_refused, make_gateway
-from ..support.gateways import OWN_BALLOT, request
 from ..support.leases import StateDriver, replay_log, sample_history
 from ..support.operations import ALL_OPERATIONS
 from ..support.tiers import mostly_slow
+from .support.access import KEY, OTHER_KEY, Service, claim, is_refused, make_gateway
+from .support.gateways import OWN_BALLOT, request
 
 OWN_SESSION = {"Withdraw", "CloseSession", "Ping", "Cancel", "KeepAlive", "RenewMany"}
 LOOKUPS = {"Validate", "ListBlockers"}

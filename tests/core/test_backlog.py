@@ -38,8 +38,8 @@ from lessor.core.wire.results import (
 
 from ..support import backlogs
 from ..support.backlogs import BUDGET, BURSTS, COUNT, drain, has_backlog, hold_many
-from ..support.history_checks import run_with_restored_nodes
 from ..support.leases import NAMESPACE, StateDriver, check_consistent
+from ..support.model.history_checks import run_with_restored_nodes
 from ..support.tiers import mostly_slow
 
 

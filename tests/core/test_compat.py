@@ -23,9 +23,9 @@ from lessor.core.wire.results import (
     Tombstone,
 )
 
-from ..support.first_release import check_first_release_fields
 from ..support.tiers import mostly_slow
 from ..support.wire_values import random_instance
+from .support.first_release import check_first_release_fields
 
 
 @pytest.mark.parametrize("kind", mostly_slow([Response, Notice, EventPage, Event]))

@@ -17,9 +17,9 @@ from lessor.core.wire.messages import Leadership
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus, DeadlockDetected, Denied
 
-from ..support.access import KEY, Service, claim, is_refused, make_gateway
-from ..support.gateways import OWN_BALLOT, request
 from ..support.leases import check_consistent
+from .support.access import KEY, Service, claim, is_refused, make_gateway
+from .support.gateways import OWN_BALLOT, request
 
 SEE, HOLD, MANAGE, OPERATE = Right
 AT = ("n", ("x",))

@@ -14,7 +14,7 @@ from lessor.core.wire.results import HELD, WAITING, NotHeld, Throttled, Transact
 
 from ..support.leases import check_consistent
 from ..support.marks import mark, once, permit
-from ..support.quotas import Marked, claim, exceeded_quota
+from .support.quotas import Marked, claim, exceeded_quota
 
 BACKLOG, WORK = 200, 5
 OBSERVER = replace(claim(""), resources=(Resource(("a",), OBSERVE),))

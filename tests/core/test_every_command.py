@@ -9,9 +9,9 @@ from lessor.core.wire import causes, versions
 from lessor.core.wire.commands import Check, Command, Step, Transact
 from lessor.core.wire.results import Result
 
-from ..support.command_runs import run_commands, run_every_version, run_marks
 from ..support.seeds import derive_seed
 from ..support.wire_values import shapes
+from .support.command_runs import run_commands, run_every_version, run_marks
 
 EXTRA_RUNS_MAX = 40
 

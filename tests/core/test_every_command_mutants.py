@@ -19,8 +19,8 @@ from lessor.core.wire.access import RULES_NAMESPACE
 from lessor.core.wire.commands import Claim, ClearMarks
 
 from ..sim.swarm import MUTANTS as SIMULATOR_MUTANTS
-from ..support.command_runs import run_every_version, run_marks
 from ..support.seeds import derive_seed
+from .support.command_runs import run_every_version, run_marks
 
 pytestmark = pytest.mark.mutants
 

@@ -8,8 +8,8 @@ from lessor.core import limits
 from lessor.core.ballot import quorum
 from lessor.core.wire.messages import Accept, ExpiryDue, HandOver, Progress
 
-from ..support.proposers import NODE, leader
 from ..support.tiers import mostly_slow
+from .support.proposers import NODE, leader
 
 DELAY_MS = limits.ACCEPT_DELAY_MS
 

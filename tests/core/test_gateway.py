@@ -54,8 +54,8 @@ from lessor.core.wire.results import (
     SessionOpened,
 )
 
-from ..support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, claim, request, status
 from ..support.names import UNICODE_NAME
+from .support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, claim, request, status
 
 LISTING = ListClaims("default", 0, 10)
 

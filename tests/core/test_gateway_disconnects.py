@@ -25,7 +25,7 @@ from lessor.core.wire.results import (
     SessionOpened,
 )
 
-from ..support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, claim, request, status
+from .support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, claim, request, status
 
 SUMMARY = Summary(0, 0, 0, 0, 0, 0, 0, version=versions.LATEST, term=OWN_BALLOT)
 LEADING = Leadership("leader", OWN_BALLOT, 2)

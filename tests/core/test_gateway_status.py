@@ -24,7 +24,7 @@ from lessor.core.wire.results import (
     Released,
 )
 
-from ..support.gateways import ALICE, BOB, OWN_BALLOT, PROPOSER, GatewayHarness, request, status
+from .support.gateways import ALICE, BOB, OWN_BALLOT, PROPOSER, GatewayHarness, request, status
 
 
 @pytest.fixture

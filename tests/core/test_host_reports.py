@@ -23,7 +23,7 @@ from lessor.core.wire.requests import Busy, Redirect, Request
 from lessor.core.wire.results import Done
 
 from ..sim.disk import Disk
-from ..support.gateways import ALICE, OWN_BALLOT, SETTINGS, GatewayHarness, claim, request
+from .support.gateways import ALICE, OWN_BALLOT, SETTINGS, GatewayHarness, claim, request
 
 LEADING = Leadership("leader", OWN_BALLOT, OWN_BALLOT.node)
 NEXT_BALLOT = Ballot(OWN_BALLOT.counter + 1, OWN_BALLOT.node)

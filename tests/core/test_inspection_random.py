@@ -14,11 +14,11 @@ from lessor.core.wire.codec import decode, encode
 from lessor.core.wire.entries import Batch
 from lessor.core.wire.validation import check_operation
 
-from ..support.history_generator import HistoryGenerator
 from ..support.inspections import random_inspection
+from ..support.model.history_generator import HistoryGenerator
 from ..support.seeds import quick_and_deep_seeds
-from ..support.snapshots import build_snapshot
 from ..support.tiers import mostly_slow
+from .support.snapshots import build_snapshot
 
 WALL_CLOCKS_MS = (0, 1, 1_800_000_000_000, 1_800_000_000_300, 2**63 // 1_000_000)
 SMALL_LIMITS = ("BLOCKERS_MAX", "CLAIMS_SEARCH_MAX", "INTERVALS_RETAINED", "LIST_SEARCH_MAX", "PAGE_BYTES")

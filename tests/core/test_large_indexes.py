@@ -11,7 +11,7 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.wire import commands as c
 
 from ..support.marks import DAY_MS, mark
-from ..support.quotas import Marked, claim
+from .support.quotas import Marked, claim
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -35,7 +35,8 @@ from lessor.core.wire.messages import (
     Watermark,
 )
 
-from ..support.learners import (
+from ..support.leases import sample_history
+from .support.learners import (
     ME,
     MEMBERS,
     TERM,
@@ -45,7 +46,6 @@ from ..support.learners import (
     snapshot_after,
     vote,
 )
-from ..support.leases import sample_history
 
 LOWER, HIGHER = Ballot(4, 3), Ballot(6, 1)
 BALLOTS = (LOWER, Ballot(5, 1), Ballot(5, 2), Ballot(5, 3), HIGHER)

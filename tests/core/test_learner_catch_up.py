@@ -33,9 +33,9 @@ from lessor.core.wire.messages import (
     Watermark,
 )
 
-from ..support.learners import ME, MEMBERS, TERM, CheckedLearner, run_until_quiet, snapshot_after, state_after, vote
-from ..support.snapshots import PEER, make_chunk
 from ..support.tiers import mostly_slow
+from .support.learners import ME, MEMBERS, TERM, CheckedLearner, run_until_quiet, snapshot_after, state_after, vote
+from .support.snapshots import PEER, make_chunk
 
 RETRY = limits.FETCH_RETRY_MS
 OF_ME = Ballot(5, ME)

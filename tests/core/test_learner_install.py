@@ -26,7 +26,7 @@ from lessor.core.wire.messages import (
     Watermark,
 )
 
-from ..support.learners import ME, TERM, CheckedLearner, snapshot_after, vote
+from .support.learners import ME, TERM, CheckedLearner, snapshot_after, vote
 
 OLD, NEW, LAST = 20, 200, 240
 

@@ -23,8 +23,8 @@ from lessor.core.wire.entries import Lead
 from lessor.core.wire.resources import Mode
 
 from ..sim.swarm import MUTANTS as SIMULATOR_MUTANTS
-from ..support.history_checks import find_failure, run_with_model, run_with_restored_nodes
-from ..support.history_generator import HistoryGenerator
+from ..support.model.history_checks import find_failure, run_with_model, run_with_restored_nodes
+from ..support.model.history_generator import HistoryGenerator
 
 pytestmark = pytest.mark.mutants
 

@@ -23,10 +23,17 @@ from lessor.core.wire.events import KINDS
 from lessor.core.wire.results import FAILURE_MESSAGES, NOT_ALLOWED
 
 from ..support.backlogs import drain, set_budget
-from ..support.history_checks import Run, find_failure, format_entry, run_with_model, run_with_restored_nodes, shrink
-from ..support.history_generator import HistoryGenerator
-from ..support.lease_model_marks import MarkHistoryGenerator
 from ..support.leases import StateDriver
+from ..support.model.history_checks import (
+    Run,
+    find_failure,
+    format_entry,
+    run_with_model,
+    run_with_restored_nodes,
+    shrink,
+)
+from ..support.model.history_generator import HistoryGenerator
+from ..support.model.lease_model_marks import MarkHistoryGenerator
 
 HISTORIES = int(os.environ.get("LESSOR_HISTORIES", "300"))
 ONLY = os.environ.get("LESSOR_SEED")

@@ -14,7 +14,7 @@ from lessor.core.wire.commands import ListMarks
 from lessor.core.wire.resources import Resource
 
 from ..support.marks import mark
-from ..support.quotas import Marked
+from .support.quotas import Marked
 
 
 def test_one_page_covers_a_name_however_many_other_marks_there_are(monkeypatch):

@@ -21,7 +21,7 @@ from lessor.core.wire.validation import check_operation
 
 from ..support.leases import StateDriver, check_consistent
 from ..support.marks import DAY_MS, mark, once, permit
-from ..support.quotas import Marked, claim, exceeded_quota
+from .support.quotas import Marked, claim, exceeded_quota
 
 
 @pytest.fixture

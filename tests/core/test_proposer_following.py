@@ -18,7 +18,7 @@ from lessor.core.wire.messages import (
     Watermark,
 )
 
-from ..support.proposers import (
+from .support.proposers import (
     APPLIED,
     LEADER_BALLOT,
     NODE,

@@ -28,7 +28,8 @@ from lessor.core.wire.messages import (
     Vote,
 )
 
-from ..support.proposers import (
+from ..support.tiers import mostly_slow
+from .support.proposers import (
     APPLIED,
     NODE,
     START_MS,
@@ -46,7 +47,6 @@ from ..support.proposers import (
     to_acceptor,
     to_proposer,
 )
-from ..support.tiers import mostly_slow
 
 LOW, HIGH = Ballot(1, 1), Ballot(2, 3)
 FIRST = APPLIED + 1

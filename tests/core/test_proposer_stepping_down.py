@@ -21,7 +21,7 @@ from lessor.core.wire.messages import (
     Submit,
 )
 
-from ..support.proposers import (
+from .support.proposers import (
     LEADER_BALLOT,
     NODE,
     CheckedProposer,

@@ -20,8 +20,8 @@ from lessor.core.wire.requests import Busy
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import ClaimPage, Done, Renewed
 
-from ..support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, request
 from ..support.leases import StateDriver
+from .support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, request
 
 EVERYTHING = Scope("", (), 10**9)
 TIMELINE = ReadTimeline(EVERYTHING, 3)

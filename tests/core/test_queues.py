@@ -9,7 +9,7 @@ import pytest
 from lessor.core.state.queues import _EMPTY, Queues
 from lessor.core.wire.resources import Mode, Resource, covers, drop_covered
 
-from ..support.naive_queues import Lockstep, NaiveClaim, NaiveQueues, Path, overlap
+from ..support.model.naive_queues import Lockstep, NaiveClaim, NaiveQueues, Path, overlap
 from ..support.seeds import quick_and_deep_seeds
 from ..support.tiers import mostly_slow
 

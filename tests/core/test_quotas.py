@@ -37,9 +37,9 @@ from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.requests import Busy
 from lessor.core.wire.results import TOO_MANY, ClaimStatus, Done, Failed, SessionOpened
 
-from ..support.gateways import OWN_BALLOT, GatewayHarness, request
 from ..support.leases import check_consistent, replay_log
-from ..support.quotas import EVERYWHERE, NAMES, Service, claim, exceeded_quota
+from .support.gateways import OWN_BALLOT, GatewayHarness, request
+from .support.quotas import EVERYWHERE, NAMES, Service, claim, exceeded_quota
 
 # --- sessions and claims ---------------------------------------------------------------------------------------------
 

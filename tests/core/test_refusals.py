@@ -14,8 +14,8 @@ from lessor.core.wire.commands import Ping
 from lessor.core.wire.messages import Leadership
 from lessor.core.wire.requests import Announce, Busy
 
-from ..support.access import claim, make_gateway
-from ..support.gateways import OWN_BALLOT, GatewayHarness, request
+from .support.access import claim, make_gateway
+from .support.gateways import OWN_BALLOT, GatewayHarness, request
 
 ANN = ClientConnection(b"1", "ann", restricted=True, requests_max=1)
 

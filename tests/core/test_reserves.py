@@ -17,7 +17,7 @@ from lessor.core.wire.results import HELD, SessionOpened
 
 from ..support.leases import check_consistent
 from ..support.marks import mark, once, permit
-from ..support.quotas import Marked, claim, exceeded_quota
+from .support.quotas import Marked, claim, exceeded_quota
 
 COUNT, BYTES = 50, 20_000
 USES = {

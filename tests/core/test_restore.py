@@ -33,8 +33,8 @@ from lessor.core.wire.reasons import format_reason
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimPhase, Declined, Denied
 
-from ..support.history_generator import HistoryGenerator
 from ..support.leases import StateDriver
+from ..support.model.history_generator import HistoryGenerator
 
 WALL_MS = 1_798_000_000_000
 SEEDS = (*range(12), 16)  # in the last seed, only a lease recorded in the backup keeps a name closed

@@ -12,10 +12,10 @@ from lessor.core.wire.commands import FOREVER, Cancel, Release
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import ClaimStatus
 
-from ..support.access import KEY, OTHER_KEY, Service, claim, is_refused
 from ..support.backlogs import BUDGET, COUNT, drain, has_backlog, set_budget
 from ..support.leases import replay_log
 from ..support.tiers import mostly_slow
+from .support.access import KEY, OTHER_KEY, Service, claim, is_refused
 
 HOLD = Grant(Right.HOLD, "n", ("a", "b"))
 REVOKE_HOLD = Revoke("ann", b"", (HOLD,))

@@ -28,10 +28,10 @@ from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import NotHeld
 from lessor.core.wire.traits import required_version
 
-from ..support.access import is_refused
-from ..support.history_generator import HistoryGenerator
+from ..support.model.history_generator import HistoryGenerator
 from ..support.tiers import mostly_slow
-from ..support.timelines import Service
+from .support.access import is_refused
+from .support.timelines import Service
 
 
 def search(service: Service, query: Search, key_name: str = "") -> Matches:

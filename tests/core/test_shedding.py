@@ -19,8 +19,8 @@ from lessor.core.wire.requests import Announce, Busy, Redirect, Rejected
 from lessor.core.wire.resources import Mode, Resource, overlaps
 
 from ..support.fake_service import World
-from ..support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, claim, request, status
 from ..support.tiers import mostly_slow
+from .support.gateways import ALICE, BOB, OWN_BALLOT, GatewayHarness, claim, request, status
 
 SLOW_DOWN_MS = limits.SHED_RETRY_MS
 

@@ -11,8 +11,8 @@ from lessor.core.paxos.term_clock import TermClock
 from lessor.core.wire.codec import decode
 from lessor.core.wire.messages import Accept, Alive, HeartbeatResponse, Progress, Submit, Tick
 
-from ..support.proposers import leader
 from ..support.tiers import mostly_slow
+from .support.proposers import leader
 
 
 def choose_next_slot(core):

@@ -16,11 +16,11 @@ from lessor.core.wire.commands import Ping
 from lessor.core.wire.messages import BackupRequest, BackupResponse, FetchSnapshot, SnapshotChunk
 from lessor.core.wire.requests import FetchBackup
 
-from ..support.history_generator import HistoryGenerator
 from ..support.leases import StateDriver
+from ..support.model.history_generator import HistoryGenerator
 from ..support.seeds import quick_and_deep_seeds
-from ..support.snapshots import build_snapshot, to_bytes
 from ..support.tiers import mostly_slow
+from .support.snapshots import build_snapshot, to_bytes
 
 ME = 1
 

@@ -14,7 +14,7 @@ from lessor.core.wire.requests import Response
 from lessor.core.wire.results import Done, Purged, Register, Transacted, VersionMismatch
 
 from ..support.leases import check_consistent
-from ..support.quotas import Service, claim, exceeded_quota
+from .support.quotas import Service, claim, exceeded_quota
 
 DATA = bytes(2_000)
 JOBS = ("default", ("jobs",))

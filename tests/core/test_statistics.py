@@ -28,9 +28,9 @@ from lessor.core.wire.entries import Batch
 from lessor.core.wire.messages import Chosen, SnapshotNeeded
 from lessor.core.wire.resources import Mode, Resource
 
-from ..support.learners import CheckedLearner, vote
 from ..support.leases import NAMESPACE, StateDriver, sample_history
-from ..support.snapshots import PEER, make_chunk
+from .support.learners import CheckedLearner, vote
+from .support.snapshots import PEER, make_chunk
 
 
 def bucket_counts(histogram: Histogram) -> dict[float, int]:

@@ -15,9 +15,9 @@ from lessor.core.wire.events import encode_events
 from lessor.core.wire.inspection import Bucket, LeaderChange, ReadActivity, ReadTimeline, Scope
 from lessor.core.wire.resources import Mode, Resource
 
-from ..support.access import is_refused
-from ..support.snapshots import build_snapshot
-from ..support.timelines import EPOCH_MS, HOUR_MS, Service
+from .support.access import is_refused
+from .support.snapshots import build_snapshot
+from .support.timelines import EPOCH_MS, HOUR_MS, Service
 
 
 def bars(timeline: Any) -> list[tuple[str, str, int, int, str]]:

@@ -14,10 +14,10 @@ from lessor.core.wire.codec import to_list
 from lessor.core.wire.messages import Leadership
 from lessor.core.wire.traits import OPTIONAL_FIELDS, TRAITS, Kind, downgrade, required_version
 
-from ..support.access import make_gateway
-from ..support.gateways import OWN_BALLOT, request
 from ..support.operations import ALL_OPERATIONS
 from ..support.wire_values import random_instance
+from .support.access import make_gateway
+from .support.gateways import OWN_BALLOT, request
 
 FORMATS = {
     1: {40: 4, 41: 0, 42: 1, 43: 4, 44: 9, 45: 1, 46: 2, 47: 1, 48: 2, 49: 3, 50: 7, 51: 6, 52: 1, 53: 6, 54: 2,

@@ -13,8 +13,8 @@ from lessor.core.wire.commands import FOREVER, Break, Claim, CreateNamespace, Li
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import Denied, Done
 
-from ..support.access import Service, claim, is_refused
 from ..support.leases import StateDriver, check_consistent
+from .support.access import Service, claim, is_refused
 
 
 @pytest.fixture

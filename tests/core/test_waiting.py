@@ -22,7 +22,7 @@ from lessor.core.wire.validation import check_operation
 
 from ..support.leases import StateDriver, check_consistent
 from ..support.marks import mark, once, permit
-from ..support.quotas import Marked, exceeded_quota
+from .support.quotas import Marked, exceeded_quota
 
 GRACE_MS, HOUR_MS = 500, 3_600_000
 GPUS = [f"gpu/{number:03}" for number in range(500)]

@@ -61,7 +61,7 @@ ELSEWHERE = {
 
 IN_CONTAINER = re.compile(r"^(docker exec lessor|docker compose exec -T lessor|kubectl exec lessor-0 --) ")
 SET_UP = ("export LESSOR_", "docker compose up")
-"""The scenes stand in for these commands. tests/packaging/ runs them as they are."""
+"""The scenes stand in for these commands. tests/deploy/ runs them as they are."""
 
 SLOW = re.compile(r"lessor (serve|init|watch|hold|keys|local|member|doctor|status)\b|--timeout|--unblock")
 """The commands that need further processes or several nodes."""

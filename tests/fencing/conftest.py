@@ -9,7 +9,8 @@ import lessor
 from lessor.actors.embedded import Embedded
 from lessor.client.sync.client import Lease
 
-from ..support import holders, postgres
+from ..support import postgres
+from . import holders
 
 Overtake = Callable[..., holders.Overtaken]
 
@@ -22,7 +23,7 @@ def node() -> Iterator[Embedded]:
 
 @pytest.fixture
 def overtake(node: Embedded) -> Overtake:
-    """`overtake(SOURCE, *arguments, write_as_second=...)`, as described in tests/support/holders.py."""
+    """`overtake(SOURCE, *arguments, write_as_second=...)`, as described in tests/fencing/holders.py."""
 
     def run(write: str, *arguments: object, write_as_second: Callable[[Lease], None]) -> holders.Overtaken:
         return holders.overtake(node.endpoints, write, arguments, write_as_second)

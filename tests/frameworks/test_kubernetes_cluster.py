@@ -14,9 +14,9 @@ import pytest
 import yaml
 
 from ..docs.manual import example
-from ..support.kubernetes import NODES, SOON_S, Kubernetes, Process, kubernetes, missing
 from ..support.project import ROOT
 from ..support.waiting import until
+from .kubernetes import NODES, SOON_S, Kubernetes, Process, kubernetes, missing
 
 pytestmark = [pytest.mark.timeout(600), pytest.mark.deep, pytest.mark.root]  # building images takes long
 

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from ..support.hosts import SAVE_EXPORTS
-from ..support.kubernetes import NODES, SOON_S, Kubernetes, kubernetes, missing
 from ..support.one_server import CLIENTS, Deployment, follow_every_procedure, typed
 from ..support.project import ROOT
 from ..support.waiting import until
+from .kubernetes import NODES, SOON_S, Kubernetes, kubernetes, missing
 
 pytestmark = [pytest.mark.timeout(900), pytest.mark.deep, pytest.mark.root]
 

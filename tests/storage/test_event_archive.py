@@ -15,9 +15,9 @@ from lessor.core.wire.events import Event, RenewalRun, expand_runs
 from lessor.storage import event_archive, event_table
 from lessor.storage.lease_tables import LeaseTables
 
-from ..support.history_generator import HistoryGenerator
-from ..support.lease_tables import replay
+from ..support.model.history_generator import HistoryGenerator
 from ..support.tiers import mostly_slow
+from .lease_tables import replay
 from .stores import on_each_store
 
 RETAINED = 20

@@ -18,9 +18,9 @@ from lessor.core.wire.results import EventPage
 from lessor.storage import event_table
 from lessor.storage.directory import DataDirectory
 
-from ..support.history_generator import HistoryGenerator
-from ..support.lease_tables import load, migrations, replay
+from ..support.model.history_generator import HistoryGenerator
 from .histories import ALICE
+from .lease_tables import load, migrations, replay
 from .processes import crash_copy
 from .stores import on_each_store
 

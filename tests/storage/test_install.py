@@ -23,8 +23,8 @@ from lessor.storage.commit_positions import CommitPositions
 from lessor.storage.directory import DataDirectory
 from lessor.storage.lease_tables import LeaseTables
 
-from ..support.lease_tables import load
 from .histories import ALICE, LeaseHistory
+from .lease_tables import load
 from .stores import MemoryStore, on_each_store
 
 

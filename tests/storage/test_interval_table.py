@@ -11,8 +11,8 @@ from lessor.core.wire.entries import Batch
 from lessor.storage import interval_table
 from lessor.storage.directory import DataDirectory
 
-from ..support.history_generator import HistoryGenerator
-from ..support.lease_tables import load
+from ..support.model.history_generator import HistoryGenerator
+from .lease_tables import load
 from .stores import on_each_store
 
 

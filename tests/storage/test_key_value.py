@@ -30,10 +30,10 @@ from lessor.storage.postgresql_url import PostgresqlUrl
 from lessor.storage.store_spec import CustomStore
 from lessor.store import VALUE_BYTES_MAX
 
-from ..support.history_generator import HistoryGenerator
-from ..support.lease_tables import replay
+from ..support.model.history_generator import HistoryGenerator
 from ..support.tiers import mostly_slow
 from .histories import ALICE, vote
+from .lease_tables import replay
 from .stores import MemoryStore
 
 BOB = Identity("lessor", 2, (1, 2, 3))

@@ -23,12 +23,12 @@ from lessor.core.wire.results import ClaimStatus
 from lessor.storage import lease_tables
 from lessor.storage.directory import DataDirectory
 
-from ..support.history_generator import HistoryGenerator
-from ..support.lease_tables import load, migrations, replay
 from ..support.leases import StateDriver
 from ..support.marks import mark, once, permit
+from ..support.model.history_generator import HistoryGenerator
 from ..support.tiers import mostly_slow
 from .histories import ALICE, LeaseHistory
+from .lease_tables import load, migrations, replay
 from .processes import crash_copy
 from .stores import on_each_store
 

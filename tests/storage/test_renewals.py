@@ -10,8 +10,8 @@ from lessor.core.wire.commands import Pin, RenewMany, Unpin
 from lessor.core.wire.events import expand_runs
 from lessor.storage.directory import DataDirectory
 
-from ..support.lease_tables import load
 from ..support.leases import StateDriver
+from .lease_tables import load
 from .stores import on_each_store
 
 

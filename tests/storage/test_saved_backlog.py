@@ -5,9 +5,9 @@ import pytest
 from lessor.core.wire import versions
 
 from ..support import backlogs
-from ..support.lease_tables import load, replay
 from ..support.leases import StateDriver
 from ..support.tiers import mostly_slow
+from .lease_tables import load, replay
 from .stores import on_each_store
 
 

@@ -12,7 +12,7 @@ from ..docs.manual import Example, example, page_with
 from .project import ROOT
 from .waiting import until
 
-CLIENTS = shlex.quote((ROOT / "tests/packaging/every_client.py").read_text(encoding="utf-8"))
+CLIENTS = shlex.quote((ROOT / "tests/deploy/every_client.py").read_text(encoding="utf-8"))
 """The argument for `python -c`."""
 
 ALL_CLIENTS = ["secret", "key", "web"]

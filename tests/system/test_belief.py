@@ -21,11 +21,11 @@ import lessor
 from lessor.testing.local_cluster import LocalCluster
 from lessor.testing.network import CLIENTS, Direction, Network
 
-from ..support import lease_poller
 from ..support.clusters import running_cluster
-from ..support.lease_poller import QUERIES, Probe, now_ns, read_probes, spans
 from ..support.processes import process_state
 from ..support.waiting import until
+from . import lease_poller
+from .lease_poller import QUERIES, Probe, now_ns, read_probes, spans
 
 pytestmark = pytest.mark.deep
 

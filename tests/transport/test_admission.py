@@ -23,10 +23,10 @@ from lessor.transport.ingress import admission
 from lessor.transport.ingress.admission import AdmissionControl
 from lessor.transport.sockets import Context
 
-from ..support.guards import GuardedPort
 from ..support.platforms import needs_linux
 from ..support.sockets import HOST, zmtp_frame
 from ..support.waiting import until
+from .guards import GuardedPort
 
 pytestmark = needs_linux("socket introspection")
 

@@ -8,8 +8,8 @@ from lessor.transport.ingress.closures import ClosureTracker
 from lessor.transport.ingress.guard import IngressGuard
 from lessor.transport.sockets import bind_router, is_readable, send
 
-from ..support.guards import FakeCounters
 from ..support.waiting import until
+from .guards import FakeCounters
 
 OLD, NEW = b"\0old", b"\0new"
 

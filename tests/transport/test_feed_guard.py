@@ -9,9 +9,9 @@ from lessor.transport.ingress.feed_guard import FeedGuard
 from lessor.transport.ingress.guard import IngressGuard
 from lessor.transport.sockets import Context, bind_publisher
 
-from ..support.guards import FakeCounters
 from ..support.platforms import needs_linux
 from ..support.sockets import RawPeer, zmtp_frame
+from .guards import FakeCounters
 
 
 @needs_linux("socket introspection")

@@ -14,8 +14,8 @@ from lessor.transport.ingress.authentication import KeyAuthenticator
 from lessor.transport.security.keys import KeyDirectory, make_key, read_client_credentials
 from lessor.transport.sockets import SecureContext, Socket, make_context
 
-from ..support.guards import FakeCounters
 from ..support.waiting import until
+from .guards import FakeCounters
 from .test_feed import event
 
 A, B = Grant(Right.SEE, "a", ()), Grant(Right.SEE, "b", ())

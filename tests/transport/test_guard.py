@@ -19,11 +19,11 @@ from lessor.transport.ingress.inspection import iter_connections
 from lessor.transport.ingress.watchdog import IngressWatchdog
 from lessor.transport.sockets import Context, bind_router, send
 
-from ..support.guards import PART, FakeCounters, GuardedPort
 from ..support.platforms import needs_linux
 from ..support.sockets import RawPeer, free_port, zmtp_frame
 from ..support.tiers import mostly_slow
 from ..support.waiting import until
+from .guards import PART, FakeCounters, GuardedPort
 
 pytestmark = needs_linux("socket introspection")
 

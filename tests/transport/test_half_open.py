@@ -20,10 +20,10 @@ from lessor.transport.sockets import (
     send,
 )
 
-from ..support.monitors import wait_for
 from ..support.platforms import needs_linux
 from ..support.sockets import RawPeer
 from ..support.waiting import until
+from .monitors import wait_for
 
 pytestmark = [
     pytest.mark.deep,

@@ -10,10 +10,10 @@ from lessor.transport import sockets
 from lessor.transport.ingress.inspection import iter_connections
 from lessor.transport.sockets import Context, connect_dealer, connect_monitored_dealer
 
-from ..support.monitors import wait_for
 from ..support.platforms import needs_linux
 from ..support.sockets import HOST
 from ..support.waiting import until
+from .monitors import wait_for
 
 pytestmark = needs_linux("its TCP options")
 

@@ -14,10 +14,10 @@ from lessor.transport.ingress.inspection import iter_connections
 from lessor.transport.security.keys import KeyDirectory, make_key
 from lessor.transport.sockets import bind_router, close_monitor, connect_monitored_dealer, make_context, send
 
-from ..support.guards import FakeCounters
 from ..support.keyed import context_with
 from ..support.platforms import needs_linux
 from ..support.waiting import until
+from .guards import FakeCounters
 
 pytestmark = needs_linux("socket introspection")
 

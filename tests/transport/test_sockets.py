@@ -27,10 +27,10 @@ from lessor.transport.sockets import (
     send,
 )
 
-from ..support.monitors import wait_for
 from ..support.shortages import refuse_thread
 from ..support.sockets import GREETING, HOST, RawPeer, free_port, make_context, zmtp_frame
 from ..support.waiting import until
+from .monitors import wait_for
 
 QUEUE_SIZE = 20
 PAYLOAD = bytes(64 * 1024)

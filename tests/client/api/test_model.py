@@ -19,8 +19,8 @@ from lessor.actors.embedded import Embedded
 from lessor.client.errors import check_result
 from lessor.core.wire.results import ChainLink, DeadlockDetected
 
-from ...support.resumed import is_renewed
 from ...support.timeouts import free_in_time, timed_out_async
+from ..resumed import is_renewed
 
 KILLED = """
 import os, sys, lessor

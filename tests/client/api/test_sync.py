@@ -23,11 +23,11 @@ from lessor.client.sync.engine import Engine
 from lessor.core.wire.commands import Release
 
 from ...support.children import default_signal_handling, read_program
-from ...support.clients import clients
 from ...support.progress import without_progress
 from ...support.sockets import free_port
 from ...support.timeouts import Stopwatch, escalating_timeouts, outlives, timed_out
 from ...support.waiting import until
+from ..clients import clients
 
 
 @pytest.fixture

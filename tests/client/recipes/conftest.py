@@ -10,7 +10,7 @@ import pytest
 import lessor
 from lessor.actors.embedded import Embedded
 
-from ...support.clients import clients
+from ..clients import clients
 
 
 @pytest.fixture

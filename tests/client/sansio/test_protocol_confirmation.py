@@ -10,9 +10,9 @@ from lessor.core.wire import versions
 from lessor.core.wire.commands import Adopt, Break, CreateNamespace, NamespaceConfig, Pin, Renew
 from lessor.core.wire.requests import Rejected, Request
 
-from ...support.fake_clients import finished
 from ...support.fake_nodes import IDENTITY
 from ...support.fake_service import Hop, World, delivered
+from ..fake_clients import finished
 
 TTL_MS = 600_000
 SESSION_MS = 2_000

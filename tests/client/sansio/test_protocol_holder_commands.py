@@ -13,8 +13,8 @@ from lessor.core.wire.requests import Rejected, Request
 from lessor.core.wire.results import Declined, NotHeld, Transacted
 from lessor.core.wire.traits import TRAITS
 
-from ...support.fake_clients import finished, resume
 from ...support.fake_service import FakeClient, World
+from ..fake_clients import finished, resume
 
 TTL_MS = 15_000
 KINDS = [kind for kind, traits in TRAITS.items() if traits.holder]

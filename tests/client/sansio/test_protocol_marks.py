@@ -10,9 +10,9 @@ from lessor.core import limits
 from lessor.core.wire import causes, versions
 from lessor.core.wire.requests import Notice
 
-from ...support.fake_clients import finished
 from ...support.fake_service import World, delivered
 from ...support.marks import mark, once, permit
+from ..fake_clients import finished
 
 
 def ask(client, claim, within_ms=20_000):

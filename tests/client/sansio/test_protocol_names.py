@@ -6,8 +6,8 @@ from lessor.core.wire import versions
 from lessor.core.wire.names import NAME_NEEDS_UPGRADE
 from lessor.core.wire.requests import Busy, Redirect, Rejected
 
-from ...support.fake_clients import finished
 from ...support.fake_service import World
+from ..fake_clients import finished
 
 
 def write_register(version, *replies):

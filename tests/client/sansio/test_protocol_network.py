@@ -25,8 +25,8 @@ from lessor.core.wire.commands import Claim, Describe
 from lessor.core.wire.requests import Busy, Redirect, Rejected, Request, Response
 from lessor.transport.packets import encode_packet
 
-from ...support.fake_clients import contacted
 from ...support.fake_service import LATENCY_MS, FakeClient, Hop, Outcome, World
+from ..fake_clients import contacted
 
 pytestmark = pytest.mark.deep
 

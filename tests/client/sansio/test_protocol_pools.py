@@ -12,8 +12,8 @@ from lessor.core.wire.requests import Notice, Request
 from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import Denied
 
-from ...support.fake_clients import finished
 from ...support.fake_service import World
+from ..fake_clients import finished
 from .faults import each_fault
 from .test_protocol_marks import ask, lose_notices
 

@@ -8,9 +8,9 @@ from lessor.core.wire.requests import Busy, Notice, Redirect
 from lessor.core.wire.results import ClaimPage, ClaimPhase, ClaimStatus, SessionClosed
 from lessor.transport.packets import encode_packet
 
-from ...support.fake_clients import disconnect, finished
 from ...support.fake_nodes import IDENTITY
 from ...support.fake_service import World, delivered
+from ..fake_clients import disconnect, finished
 
 DESCRIBE = Describe("default", ("x",))
 

@@ -12,8 +12,8 @@ from lessor.core.wire.commands import Break, Renew, RenewMany
 from lessor.core.wire.requests import Rejected, Request, Response
 from lessor.core.wire.results import RenewedMany
 
-from ...support.fake_clients import disconnect, finished, resume
 from ...support.fake_service import FakeClient, Hop, World, delivered
+from ..fake_clients import disconnect, finished, resume
 
 TTL_MS = 6_000
 

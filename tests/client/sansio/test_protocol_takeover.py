@@ -13,8 +13,8 @@ from lessor.core.wire.commands import Release, Renew, Transact
 from lessor.core.wire.requests import Rejected, Request
 from lessor.core.wire.results import NotHeld, Released, Renewed, Transacted
 
-from ...support.fake_clients import disconnect, finished, resume
 from ...support.fake_service import FakeClient, Outcome, World, delivered
+from ..fake_clients import disconnect, finished, resume
 
 TTL_MS = 15_000
 VERSION_4 = versions.HOLDER_IDENTITY - 1

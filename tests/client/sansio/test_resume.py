@@ -7,8 +7,8 @@ from lessor.client.states import LeaseState
 from lessor.client.ticket import Ticket
 from lessor.core.wire.commands import Release
 
-from ...support.fake_clients import finished
 from ...support.fake_service import FakeClient, Outcome, World, delivered
+from ..fake_clients import finished
 
 TTL_MS = 3_000
 

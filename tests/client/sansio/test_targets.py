@@ -11,9 +11,9 @@ from lessor.client.sansio.requests import BACKOFF_MS_MAX, RESPONSE_TIMEOUT_MS
 from lessor.core.gateway import Gateway
 from lessor.core.paxos.peer_policy import NodeSettings
 
-from ...support.fake_clients import contacted
 from ...support.fake_service import LATENCY_MS, FakeClient, World
 from ...support.tiers import mostly_slow
+from ..fake_clients import contacted
 
 INSIDE = {node: f"tcp://inside{node}:7411" for node in (1, 2, 3)}
 A, B, C = "tcp://a:1", "tcp://b:1", "tcp://c:1"

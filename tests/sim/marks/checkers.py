@@ -14,8 +14,8 @@ from lessor.core.wire.entries import Entry
 from lessor.core.wire.events import Event
 from lessor.core.wire.results import ClaimStatus
 
-from ...support import mark_rules
-from ...support.mark_steps import Step, is_marked
+from ...support.model import mark_rules
+from ...support.model.mark_steps import Step, is_marked
 from ..checkers.base import Checker
 from ..history import Op, Verdict
 from .application import NAMESPACE

@@ -8,7 +8,7 @@ from lessor.core.state.machine import StateMachine
 from lessor.core.wire.events import Event
 from lessor.core.wire.resources import Mode
 
-from ...support.mark_steps import Name, list_names
+from ...support.model.mark_steps import Name, list_names
 
 if TYPE_CHECKING:
     from .turns import Turns

@@ -19,7 +19,7 @@ from lessor.core.wire.resources import Mode
 from lessor.core.wire.results import SESSION_EXPIRED, SESSION_STOLEN, Failed, KeepAliveResult, SessionOpened, Throttled
 from lessor.core.wire.traits import SESSIONLESS
 
-from ...support.mark_steps import Name, list_names
+from ...support.model.mark_steps import Name, list_names
 from ..backlog import ENDINGS, SESSION_ENDINGS
 from ..full_model.checkers.view import paths_overlap
 

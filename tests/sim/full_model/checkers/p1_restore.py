@@ -11,7 +11,7 @@ from lessor.core.wire.entries import Entry
 from lessor.core.wire.results import ClaimPage, RecordPage, Result
 from lessor.core.wire.traits import INSPECTIONS
 
-from ....support.history_checks import find_false_gaps
+from ....support.model.history_checks import find_false_gaps
 from ....support.other_python import different_unicode_version
 from ...checkers.base import Checker, fingerprint
 

@@ -42,10 +42,10 @@ from lessor.core.wire.results import (
 from lessor.storage.directory import DataDirectory
 from lessor.transport.feed import encode_event
 
+from ...support.leases import check_consistent
+from ...support.model.mark_rules import RULES, check_restore
+from ...support.model.mark_steps import Moment, apply_in_steps
 from .first_release import check_first_release_fields
-from .leases import check_consistent
-from .mark_rules import RULES, check_restore
-from .mark_steps import Moment, apply_in_steps
 from .snapshots import to_bytes
 from .timelines import EPOCH_MS
 

@@ -35,7 +35,7 @@ from lessor.core.wire.resources import ALL_FREE, MARKER_DATA_PREFIX, MARKER_SUFF
 from lessor.core.wire.results import RECORD_KINDS
 from lessor.core.wire.validation import check_operation
 
-from .wire_values import Shape, shape, shapes
+from ...support.wire_values import Shape, shape, shapes
 
 OPERATIONS: tuple[type, ...] = get_args(Operation)
 KEY_NAMES = ("ann", "ben")

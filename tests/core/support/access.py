@@ -11,8 +11,8 @@ from lessor.core.wire.messages import Summary
 from lessor.core.wire.resources import Mode, Resource
 from lessor.core.wire.results import NOT_ALLOWED, Failed
 
+from ...support.leases import StateDriver
 from .gateways import GatewayHarness
-from .leases import StateDriver
 
 KEY, OTHER_KEY = b"k" * 32, b"l" * 32
 

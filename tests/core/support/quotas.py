@@ -12,7 +12,7 @@ from lessor.core.wire.resources import Resource
 from lessor.core.wire.results import TOO_MANY, Failed
 from lessor.core.wire.validation import check_operation
 
-from .leases import StateDriver
+from ...support.leases import StateDriver
 
 EVERYWHERE = (Grant(Right.MANAGE, "", ()),)
 NAMES = ("ann", "bob", "free")

@@ -6,7 +6,7 @@ from lessor.client.sansio.records import LeaseRecord, LeaseTerms
 from lessor.client.sansio.resume import LeaseResumer
 from lessor.client.ticket import Ticket
 
-from .fake_service import FakeClient, Outcome, World, delivered
+from ..support.fake_service import FakeClient, Outcome, World, delivered
 
 
 def finished(world: World, outcome: Outcome) -> Outcome:

@@ -24,7 +24,7 @@ def under_load(hosts: DockerHosts, variables: str = "") -> Iterator[None]:
     """Run an application with the operator's current variables, and check that it loses no lease."""
     stop = hosts.directory / "stop"
     stop.unlink(missing_ok=True)
-    program = f"{variables} PYTHONPATH={ROOT} exec python -m tests.packaging.steady_load stop"
+    program = f"{variables} PYTHONPATH={ROOT} exec python -m tests.deploy.steady_load stop"
     load = hosts.start("h4", f"sh -ec '. ./exports; {program}'")
     try:
         until(lambda: "running" in hosts.log("h4") or load.poll() is not None, "the load runs", timeout=TIMEOUT_S)

@@ -4,7 +4,7 @@ import zmq
 
 from lessor.transport.sockets import Socket, read_events
 
-from .waiting import until
+from ..support.waiting import until
 
 
 def wait_for(monitor: Socket, *events: int) -> list[int]:

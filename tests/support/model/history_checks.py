@@ -40,11 +40,11 @@ from lessor.core.wire.results import (
 )
 from lessor.core.wire.traits import INSPECTIONS
 
-from .backlogs import has_backlog
+from ..backlogs import has_backlog
+from ..leases import check_consistent, check_nothing_overdue
 from .lease_model import failed
 from .lease_model_full import LeaseModel, decode_command
 from .lease_model_marks import MarksModel
-from .leases import check_consistent, check_nothing_overdue
 from .naive_queues import can_share, overlap
 
 Run = Callable[[list[Entry], type[StateMachine]], None]

@@ -17,16 +17,16 @@ from lessor.testing.local_cluster import LocalCluster
 from lessor.transport.feed_subscriber import FeedSubscriber
 from lessor.transport.sockets import Context
 
-from .platforms import require_linux
-from .seeds import seeded_rng
-from .sockets import (
+from ..support.platforms import require_linux
+from ..support.seeds import seeded_rng
+from ..support.sockets import (
     RawPeer,
     counter,
     fetch_status,
     make_context,
     zmtp_frame,
 )
-from .waiting import until
+from ..support.waiting import until
 
 MB = 1024 * 1024
 MEMORY_MAX = 400 * MB

@@ -6,8 +6,8 @@ from collections import Counter
 from lessor.transport.ingress.guard import IngressGuard
 from lessor.transport.sockets import Context, Socket, bind_publisher, bind_router
 
-from .sockets import RawPeer, zmtp_frame
-from .waiting import until
+from ..support.sockets import RawPeer, zmtp_frame
+from ..support.waiting import until
 
 PART = zmtp_frame(bytes(100_000), more=True)
 

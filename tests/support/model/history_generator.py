@@ -66,7 +66,7 @@ from lessor.core.wire.resources import ALL_FREE, Mode, Resource
 from lessor.core.wire.results import RECORD_KINDS
 from lessor.core.wire.validation import check_operation
 
-from .inspections import random_inspection
+from ..inspections import random_inspection
 
 KEYS = [bytes([letter]) * 16 for letter in b"abcd"]
 PATHS = ((), ("x",), ("x",), ("y",), ("y",), ("x", "1"), ("x", "1"), ("x", "2"), ("y", "1"), ("x", "1", "a"))

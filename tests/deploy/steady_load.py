@@ -1,4 +1,4 @@
-"""Holds leases and acquires others until the file FILE exists: `python -m tests.packaging.steady_load FILE`.
+"""Holds leases and acquires others until the file FILE exists: `python -m tests.deploy.steady_load FILE`.
 
 It fails if a request fails, or if a lease is lost or granted twice.
 """

@@ -5,7 +5,7 @@ from typing import Any
 
 from lessor import LeaseLost
 
-from .timeouts import escalating_timeouts
+from ..support.timeouts import escalating_timeouts
 
 
 async def is_renewed(owner: Any, successor: Any) -> bool:
