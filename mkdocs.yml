@@ -69,41 +69,47 @@ nav:
       - start/install.md
       - start/tutorial.md
       - start/how-it-works.md
-      - guides/cookbook.md
       - start/choosing.md
-      - operations/local.md
-      - guides/migrating.md
       - start/glossary.md
-  - Applications:
-      - Common tasks:
-          - guides/transactions.md
+  - Guides:
+      - Tasks:
+          - guides/cookbook.md
+          - guides/once.md
+          - guides/rate-limits.md
+          - guides/pools.md
           - guides/jobs.md
+          - guides/transactions.md
           - guides/shell.md
-          - guides/outages.md
-          - guides/testing.md
-      - Integrations:
-          - integrations/django.md
-          - integrations/sqlalchemy.md
-          - integrations/fastapi.md
-          - integrations/celery.md
-          - integrations/kubernetes-jobs.md
-          - integrations/opentelemetry.md
-          - integrations/tooz.md
-      - Advanced:
+          - guides/coordination.md
+      - In your application:
           - guides/client.md
           - guides/leases.md
-          - guides/coordination.md
           - guides/fencing.md
+          - guides/databases.md
+          - guides/outages.md
+          - guides/testing.md
           - guides/embedding.md
+          - guides/migrating.md
+  - Integrations:
+      - integrations/django.md
+      - integrations/sqlalchemy.md
+      - integrations/fastapi.md
+      - integrations/celery.md
+      - integrations/kubernetes-jobs.md
+      - integrations/opentelemetry.md
+      - integrations/tooz.md
   - Operations:
       - Set up:
+          - operations/local.md
           - operations/one-server.md
           - operations/cluster.md
           - operations/kubernetes.md
           - operations/load-balancers.md
           - operations/node-options.md
           - operations/security.md
+          - operations/namespaces.md
       - Observe:
+          - operations/inspecting.md
           - operations/monitoring.md
           - operations/dashboard.md
           - operations/troubleshooting.md
@@ -112,12 +118,8 @@ nav:
           - operations/members.md
           - operations/backup.md
           - operations/upgrade.md
-          - operations/local-maintenance.md
-      - Advanced:
-          - operations/namespaces.md
           - operations/storage.md
           - operations/stores.md
-          - internals/chaos.md
   - Reference:
       - Interfaces:
           - Python API: [reference/api.md]
@@ -126,11 +128,11 @@ nav:
           - reference/web.md
           - reference/http-reference.md
           - reference/feed.md
+          - reference/metrics.md
       - Behavior:
           - reference/guarantees.md
           - reference/limits.md
           - reference/runtimes.md
-          - guides/databases.md
           - reference/performance.md
           - reference/compatibility.md
           - reference/stability.md
@@ -140,6 +142,7 @@ nav:
       - internals/protocol.md
       - internals/formats.md
       - internals/proof.md
+      - internals/chaos.md
       - contributing.md
       - security-policy.md
       - Design decisions:

@@ -1,4 +1,4 @@
-"""A node's Prometheus metrics, as listed in docs/operations/monitoring.md.
+"""A node's Prometheus metrics, as listed in docs/reference/metrics.md.
 
 Labels never carry user-chosen values such as lock names, because each distinct value creates a new time series.
 """

@@ -9,7 +9,7 @@ from ..wire.results import DeadlockDetected, Declined, Failed
 
 
 class Refusal(enum.StrEnum):
-    """Why a request was refused. The values are labels of a metric, and docs/operations/monitoring.md explains them."""
+    """Why a request was refused. The values are labels of a metric, and docs/reference/metrics.md explains them."""
 
     NOT_ALLOWED = enum.auto()
     SESSIONS_QUOTA = enum.auto()

@@ -79,5 +79,5 @@ def test_only_the_latest_reached_quotas_are_remembered() -> None:  # P10
 
 
 def test_every_reason_is_documented() -> None:
-    page = (Path(__file__).parents[2] / "docs/operations/monitoring.md").read_text()
+    page = (Path(__file__).parents[2] / "docs/reference/metrics.md").read_text()
     assert [reason for reason in Refusal if f"`{reason}`" not in page] == []

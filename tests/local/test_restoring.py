@@ -1,4 +1,4 @@
-"""A local directory is restored as docs/operations/local-maintenance.md says."""
+"""A local directory is restored as docs/operations/local.md says."""
 
 import os
 import shlex
