@@ -124,7 +124,7 @@ class DeadlockDetector:
             for blocker in filter(None, map(self._claims.by_number.get, numbers))
             if blocker.chain
             and not self._is_ignored(blocker)
-            and (not waiter.watermark or _is_waiting_for(waiter, blocker))
+            and (not waiter.is_observer or _is_waiting_for(waiter, blocker))
         ], len(items)
 
     def _is_ignored(self, claim: ClaimRecord) -> bool:

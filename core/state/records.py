@@ -189,6 +189,11 @@ class ClaimRecord:
     unresponsive_since_ms: int = 0
 
     @property
+    def is_observer(self) -> bool:
+        """Whether the claim only waits for its path to become free, without acquiring it."""
+        return self.watermark != 0
+
+    @property
     def wants_permit(self) -> bool:
         """Whether the claim waits in a rate limit's queue, rather than in those for leases."""
         return self.mark_ms > 0 and self.resources[0].mode == COUNT

@@ -27,7 +27,9 @@ class Sweeps(dict[Target, Sweep]):
     def find_deletion(self, claim: ClaimRecord) -> Sweep | None:
         """Return the forced deletion that covers a claim, if any."""
         if self:
-            resources = () if claim.watermark or claim.wants_permit else self._names_of(claim)  # these use no semaphore
+            resources = (
+                () if claim.is_observer or claim.wants_permit else self._names_of(claim)
+            )  # these use no semaphore
             targets: list[Target] = [(claim.namespace, item.path) for item in resources]
             for target in (*targets, claim.namespace):
                 if (sweep := self.get(target)) is not None and claim.claim <= sweep.last_claim:
@@ -37,4 +39,4 @@ class Sweeps(dict[Target, Sweep]):
     def is_under_review(self, claim: ClaimRecord) -> bool:
         """Return whether a revocation has yet to check that a waiting claim's key may still hold it."""
         sweep = self.get((RULES_NAMESPACE, (claim.owner,)))
-        return sweep is not None and claim.claim <= sweep.last_claim and not claim.token and not claim.watermark
+        return sweep is not None and claim.claim <= sweep.last_claim and not claim.token and not claim.is_observer

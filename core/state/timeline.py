@@ -117,7 +117,7 @@ class IntervalLog:
 
         Claims with a `watermark` are skipped: they only wait for a path to become free, and never acquire it.
         """
-        if claim.watermark or not self.samples:
+        if claim.watermark or not self.samples:  # `is_observer` would add a call to every lock
             return
         end_ms = self._header.clock_ms + self._offset_ms
         if claim.claim > self._last_claim:

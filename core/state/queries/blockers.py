@@ -63,7 +63,7 @@ class BlockerSearch:
 
     def _visit(self, claim: ClaimRecord, depth: int) -> Iterator[Blocker]:
         """Yield holders first, then waiters in queue order, so that the search reaches a holder quickly."""
-        is_unresponsive = claim.session in self._sessions.unresponsive and not claim.watermark
+        is_unresponsive = claim.session in self._sessions.unresponsive and not claim.is_observer
         is_passed_over = claim.claim in self._claims.passed_over.claims  # then it delays only itself
         if depth == 0 if is_passed_over else is_unresponsive:
             yield Blocker(depth, claim.claim, "unresponsive")
@@ -113,7 +113,7 @@ class BlockerSearch:
             for number in filter(NO_BLOCKER.__ne__, numbers):
                 record = self._claims.by_number.get(number) or self._tombstones.for_claim(number)
                 assert record is not None, "the queues contain only claims and blocking tombstones"
-                if number not in self._seen and (not claim.watermark or _delays_observer(record, claim)):
+                if number not in self._seen and (not claim.is_observer or _delays_observer(record, claim)):
                     conflicts.setdefault(number, (record, resource))
             if claim.pool and not self._complete:
                 break
@@ -138,7 +138,7 @@ class BlockerSearch:
             return Blocker(depth, waiter.claim, "lock_delay", resource.path, tombstones=(describe_tombstone(record),))
         reason, limit, units = "held" if record.token else "queued", 0, 0
         shares_path = resource.path == wanted.path and WRITE not in (resource.mode, wanted.mode)
-        if record.token and shares_path and not waiter.watermark and self._can_see(record.namespace, wanted.path):
+        if record.token and shares_path and not waiter.is_observer and self._can_see(record.namespace, wanted.path):
             queues = self._claims.queues[record.namespace]
             reason, limit, units = "capacity", queues.capacity(wanted.path)[0], queues.units_held(wanted.path)
         claims, pins = (self._describe(record),), self._find_pins(record)
@@ -167,7 +167,7 @@ def _list_conflicts(
 ) -> Iterator[tuple[Resource, Iterable[int]]]:
     for name in names:
         # A real blocker comes first, in case absent waiters use up the search.
-        first = [queues.first_blocker(claim.claim, (name,))] if has_absent and not claim.watermark else []
+        first = [queues.first_blocker(claim.claim, (name,))] if has_absent and not claim.is_observer else []
         yield name, chain(first, queues.conflicts(claim.claim, name, claim.pool))
     if claim.pool:
         yield names[0], queues.ahead_in_pool(claim.claim, claim.pool)

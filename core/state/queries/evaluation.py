@@ -484,7 +484,7 @@ class Queries:
             case "ephemeral_semaphores":
                 return self._find_ephemeral_semaphores(claims), cursor, 0
             case "queues":
-                waiters = [claim for claim in claims if not (claim.token or claim.watermark or claim.wants_permit)]
+                waiters = [claim for claim in claims if not (claim.token or claim.is_observer or claim.wants_permit)]
                 if query.users_only:
                     listing = Listing(query.namespace, text=query.text)
                     waiters = [claim for claim in waiters if listing.shows_claim(claim.namespace, claim.resources)]

@@ -249,7 +249,7 @@ class TimelineQueries:
         This skips ended leases that still block their paths, and claims with a `watermark`, which only wait for a path
         to become free.
         """
-        return [claim for claim in map(self._claims.by_number.get, numbers) if claim and not claim.watermark]
+        return [claim for claim in map(self._claims.by_number.get, numbers) if claim and not claim.is_observer]
 
     def _to_rows(self, claims: Iterable[ClaimRecord], path: tuple[str, ...] | None = None) -> Iterator[Row]:
         """Yield the intervals of current claims, on all of their paths or only on `path`."""
