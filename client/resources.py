@@ -123,6 +123,11 @@ def to_exact_resource(name: object) -> Resource:
     return resource
 
 
+def to_resource_template(name: object) -> Resource:
+    """Like `to_exact_resource`, but leave the path empty if the name is a function, for each call to fill in."""
+    return Resource(()) if callable(name) else to_exact_resource(name)
+
+
 def _explain_list(items: list[object]) -> str:
     """Spell out the meanings of a list, or raise BadRequest if it has none."""
     paths = [to_path(item if isinstance(item, tuple) else (item,)) for item in items]

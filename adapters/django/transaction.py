@@ -19,9 +19,8 @@ from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from ...client.durations import Duration
 from ...client.errors import BadRequest
 from ...client.resources import ResourceSpec
-from ...client.shared.acquire_options import parse_acquire_options
-from ...client.shared.functions import check_decorated, ensure_finished, warn_about_placeholders
-from ...client.shared.name_function import NameFunction
+from ...client.shared.acquire_options import NO_NAME, parse_acquire_options
+from ...client.shared.functions import ensure_finished, prepare_decorator
 from ...client.sync import default_client
 from ...client.sync.lease import Lease
 from ...client.sync.task_id import current_task_id
@@ -91,7 +90,7 @@ def locked_transaction(
     """
     target = name if callable(name) else exclusive_resources(name)
     # Invalid arguments must fail here, not when the block is entered.
-    parse_acquire_options("x" if callable(target) else target, ttl, timeout, allow_async=False)
+    parse_acquire_options(NO_NAME if callable(target) else target, ttl, timeout, allow_async=False)
     return LockedTransaction(target, using or DEFAULT_DB_ALIAS, ttl, timeout, savepoint=savepoint, durable=durable)
 
 
@@ -142,9 +141,8 @@ class LockedTransaction:
             raise BadRequest(
                 "Django's transactions are not asynchronous; decorate a plain function, and call it with sync_to_async"
             )
-        check_decorated(function, allow_async=False)
-        warn_about_placeholders(function, [] if callable(self._name) else [each.path for each in self._name])
-        name_of = NameFunction(self._name, function) if callable(self._name) else self._name
+        target = self._name if callable(self._name) else [each.path for each in self._name]
+        name_of = prepare_decorator(function, target, allow_async=False) or self._name
         options = self._options
 
         @functools.wraps(function)

@@ -11,12 +11,11 @@ from ...core.text import format_name
 from ...core.wire.validation import check_flag
 from ..durations import Duration, mark_to_milliseconds
 from ..errors import BadRequest
-from ..resources import Name, to_exact_resource
+from ..resources import Name, to_exact_resource, to_resource_template
 from ..shared.acquire_options import AcquireOptions, AlreadyMarked, parse_acquire_options
 from ..shared.client_ref import ClientRef
-from ..shared.functions import check_decorated, warn_about_fixed_name, warn_about_placeholders
-from ..shared.name_function import NameFunction
-from ..shared.once import OnceOptions, ensure_done, log, release_as_done
+from ..shared.functions import prepare_decorator
+from ..shared.once import OnceOptions, ensure_done, log
 from ..shared.recipes import SKIPPED, Skipped
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
@@ -80,7 +79,7 @@ def once(
     handled SKIPPED handled
     """
     check_flag("cancel_on_loss", cancel_on_loss)  # asyncio only
-    resource = to_exact_resource("x" if callable(name) else name)
+    resource = to_resource_template(name)
     options = parse_acquire_options(
         resource, ttl, timeout, data=data, max_hold=max_hold, on_lost=on_lost, keeper=keeper, allow_async=True
     )
@@ -112,11 +111,8 @@ class _Once:
         self._cancel_on_loss = cancel_on_loss  # asyncio only
 
     def __call__(self, function: Callable[P, Awaitable[R]]) -> Callable[P, Coroutine[Any, Any, R | Skipped]]:
-        check_decorated(function, allow_async=True)
-        warn_about_placeholders(function, [self._options.resources[0].path])
-        if self._compute_name is None:
-            warn_about_fixed_name(function, self._options.resources[0].path)
-        name_of = None if self._compute_name is None else NameFunction(self._compute_name, function)
+        name = [self._options.resources[0].path] if self._compute_name is None else self._compute_name
+        name_of = prepare_decorator(function, name, allow_async=True, skips_repeats=True)
 
         @functools.wraps(function)
         async def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
@@ -152,29 +148,5 @@ class _Once:
             cancel_on_loss=self._cancel_on_loss,  # asyncio only
         )
         async with lock as lease:
-            result = await work()
-            if result is SKIPPED:  # an inner `singleton` has not run the work
-                return result
-            lease._raw_record.is_done = True  # noqa: SLF001 - before any call, which a signal handler could interrupt
-            await _mark_done(lease, options.keep_ms)
-            return result
-
-
-async def _mark_done(lease: Lease, keep_ms: int) -> None:
-    """Replace a lease by its mark. Wait as long as the end of a block would, and leave the rest to the background."""
-    record, connection = lease._raw_record, lease._connection  # noqa: SLF001 - package-private
-    if lease._is_inherited():  # noqa: SLF001 - only the parent knows how its own call ends
-        return
-    lost, timeout = lease._prepare_release("its work ended")  # noqa: SLF001 - package-private
-    latch = connection.make_latch()
-    report = None if lease._span is None else lease._span.stop(lease.loss)  # noqa: SLF001 - as in `Lease.release`
-    try:
-        connection.run_soon(
-            functools.partial(release_as_done, connection.protocol, record, keep_ms, on_done=latch.open)
-        )
-        await latch.wait_open(timeout or connection.request_timeout_ms / 1000)
-    finally:
-        if report is not None:
-            report()
-    if lost is not None:  # the end of the block would miss a deadline that had passed unnoticed
-        raise lost
+            # An inner `singleton` returns SKIPPED if it has not run the work.
+            return await lease._run_and_mark(work, options.keep_ms, unless=SKIPPED)  # noqa: SLF001 - package-private

@@ -15,13 +15,12 @@ from ...core.wire.results import ClaimStatus, Throttled
 from ..clock import now_ms
 from ..durations import Duration, mark_to_milliseconds
 from ..errors import AcquireTimeout, BadRequest, LockMisused, expect
-from ..resources import Name, to_exact_resource, units
+from ..resources import Name, to_exact_resource, to_resource_template, units
 from ..sansio.records import DEFAULT_TERMS, AcquireResult
 from ..shared import telemetry
 from ..shared.acquire_options import AcquireOptions, parse_acquire_options
 from ..shared.client_ref import ClientRef
-from ..shared.functions import check_decorated, ensure_finished, warn_about_placeholders
-from ..shared.name_function import NameFunction
+from ..shared.functions import ensure_finished, prepare_decorator
 from ..shared.recipes import check_count
 from ..shared.waiting import Wait
 from ..shared.wrong_api import AsyncOnly
@@ -83,7 +82,7 @@ def rate_limit(
     """
     if check_count("cost", cost) > check_count("limit", limit):
         raise BadRequest(f"a cost of {cost} can never fit in a limit of {limit}; split the work, or raise the limit")
-    resource = units(to_exact_resource("x" if callable(name) else name).path, cost, limit)
+    resource = units(to_resource_template(name).path, cost, limit)
     options: AcquireOptions[Lease] = parse_acquire_options(resource, None, timeout, allow_async=True)
     return RateLimit(
         ClientRef(LeaseClient) if client is None else client._ref(),  # noqa: SLF001 - package-private
@@ -123,10 +122,9 @@ class RateLimit(AsyncOnly):
     def __call__(self, function: F) -> F:
         """Decorate a function so that every call takes a permit first."""
         self._dismiss_reminder()
-        check_decorated(function, allow_async=True)
         path = self._options.resources[0].path
-        warn_about_placeholders(function, [path])
-        name_of = None if self._compute_name is None else NameFunction(self._compute_name, function)
+        name = [path] if self._compute_name is None else self._compute_name
+        name_of = prepare_decorator(function, name, allow_async=True)
 
         @functools.wraps(function)
         async def wrapper(*args: Any, **kwargs: Any) -> Any:

@@ -1,13 +1,13 @@
 """The arguments of `acquire`, validated and converted to wire units."""
 
 from dataclasses import replace
-from typing import Generic, Self, TypeVar
+from typing import Final, Generic, Self, TypeVar
 
 from ...core import limits
 from ...core.value import value
 from ...core.wire.commands import DEFAULT_NAMESPACE, FOREVER, Claim
 from ...core.wire.resources import Resource
-from ...core.wire.validation import check_flag, check_operation
+from ...core.wire.validation import check_flag, check_operation, check_terms
 from ...platforms.posix import require_posix
 from ..durations import Duration, to_milliseconds, ttl_to_milliseconds
 from ..errors import BadRequest
@@ -17,6 +17,14 @@ from ..sansio.records import DEFAULT_TERMS, LeaseTerms
 from .notify import LossAction, check_on_lost
 
 L = TypeVar("L")
+
+
+class NoName:
+    """The type of `NO_NAME`. None would not do, because a user may pass that by mistake."""
+
+
+NO_NAME: Final = NoName()
+"""Lets a decorator validate its other arguments before a call supplies the name."""
 
 
 class AlreadyMarked(Exception):
@@ -70,7 +78,7 @@ def parse_blocking(*, blocking: bool, timeout: Duration | None) -> Duration | No
 
 
 def parse_acquire_options(
-    name: ResourceSpec,
+    name: ResourceSpec | NoName,
     ttl: Duration | None,
     timeout: Duration | None,
     *,
@@ -98,7 +106,7 @@ def parse_acquire_options(
     if auto_renew is not True or max_hold is not None or progress_timeout is not None:
         terms = parse_lease_terms(ttl_ms, auto_renew=auto_renew, max_hold=max_hold, progress_timeout=progress_timeout)
     options = AcquireOptions(
-        to_resources(name),
+        () if name is NO_NAME else to_resources(name),
         ttl_ms,
         wait_ms,
         normalize(data),
@@ -108,7 +116,8 @@ def parse_acquire_options(
         on_lost,
         keeper is not None,
     )
-    check_operation(options.to_claim(DEFAULT_NAMESPACE, "holder"))  # the client validates the real ones
+    check = check_terms if name is NO_NAME else check_operation
+    check(options.to_claim(DEFAULT_NAMESPACE, "holder"))  # the client validates the real ones
     return options
 
 

@@ -9,12 +9,15 @@ import inspect
 import re
 import sys
 import warnings
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AsyncContextDecorator, ContextDecorator
-from typing import Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from ...core.text import format_name
 from ..errors import BadRequest
+
+if TYPE_CHECKING:
+    from .name_function import NameFunction
 
 T = TypeVar("T")
 
@@ -37,13 +40,36 @@ def check_callback(callback: Callable[..., object], *, allow_async: bool, argume
         )
 
 
-def check_decorated(function: Callable[..., object], *, allow_async: bool) -> None:
+def prepare_decorator(
+    function: Callable[..., object],
+    name: Callable[..., T] | Sequence[tuple[str, ...]],
+    *,
+    allow_async: bool,
+    skips_repeats: bool = False,
+) -> "NameFunction[T] | None":
+    """Check a function that is being decorated. Return what computes each call's name, or None if the name is fixed.
+
+    `name` is the user's name function, or the paths of a fixed name. Call this directly from the decorator, so that
+    warnings point at the user's line. The result is pickled with the wrapper, so earlier releases must know its class.
+    """
+    check_decorated(function, allow_async=allow_async, stacklevel=4)
+    if callable(name):
+        from .name_function import NameFunction  # noqa: PLC0415 - it loads a parser, which few locks need
+
+        return NameFunction(name, function)
+    warn_about_placeholders(function, name, stacklevel=4)
+    if skips_repeats:
+        warn_about_fixed_name(function, name[0], stacklevel=4)
+    return None
+
+
+def check_decorated(function: Callable[..., object], *, allow_async: bool, stacklevel: int = 3) -> None:
     """Raise BadRequest at decoration time if this client cannot run the function while holding a lease.
 
     The body of a generator function, or of a coroutine function on the blocking client, would run only after the lease
     is released. A plain function gives the asyncio client nothing to await.
     """
-    _check_decorator_order(function)
+    _check_decorator_order(function, stacklevel + 1)
     if inspect.isclass(function) or not callable(function):
         raise BadRequest(
             f"only a function can be decorated, got {function!r:.80}; is the lock name missing from the decorator?"
@@ -66,7 +92,7 @@ def check_decorated(function: Callable[..., object], *, allow_async: bool) -> No
         )
 
 
-def _check_decorator_order(function: object) -> None:
+def _check_decorator_order(function: object, stacklevel: int) -> None:
     """Report a decorator that must be the outer one. If some calls work despite the wrong order, only warn."""
     from .registries import find_registry  # noqa: PLC0415 - a `with` block does not need this module
 
@@ -82,10 +108,12 @@ def _check_decorator_order(function: object) -> None:
         advice = f"the `@{registry}` decorator on {_get_name(function)}; above it, lessor is bypassed"
     else:
         return
-    warnings.warn(f"put lessor's decorator below {advice}", RuntimeWarning, stacklevel=4)
+    warnings.warn(f"put lessor's decorator below {advice}", RuntimeWarning, stacklevel=stacklevel)
 
 
-def warn_about_placeholders(function: Callable[..., object], paths: Iterable[tuple[str, ...]]) -> None:
+def warn_about_placeholders(
+    function: Callable[..., object], paths: Iterable[tuple[str, ...]], *, stacklevel: int = 3
+) -> None:
     """Warn if a decorator's name has a parameter of the function in braces, which nothing fills in.
 
     Other braces are left alone: names that come from Redis have them as hash tags.
@@ -100,11 +128,11 @@ def warn_about_placeholders(function: Callable[..., object], paths: Iterable[tup
                 "lock; give lessor.lock, once, rate_limit, singleton or locked_transaction a function as the name: "
                 f"lambda {', '.join(parameters)}: {parts if len(path) == 1 else f'({parts})'}",
                 RuntimeWarning,
-                stacklevel=3,
+                stacklevel=stacklevel,
             )
 
 
-def warn_about_fixed_name(function: Callable[..., object], path: tuple[str, ...]) -> None:
+def warn_about_fixed_name(function: Callable[..., object], path: tuple[str, ...], *, stacklevel: int = 3) -> None:
     """Warn if a decorator that skips repeated calls has a fixed name, although the function has named parameters."""
     named = [each for each in _list_parameters(function) if each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)]
     if parameters := ", ".join([each.name for each in named if each.name not in ("self", "cls")]):
@@ -113,7 +141,7 @@ def warn_about_fixed_name(function: Callable[..., object], path: tuple[str, ...]
             f"with other arguments to be skipped; use a name such as `lambda {parameters}: "
             f"({', '.join(map(repr, path))}, {parameters})`, or `lambda: {format_name(path)}` if that is intended",
             RuntimeWarning,
-            stacklevel=3,
+            stacklevel=stacklevel,
         )
 
 

@@ -14,9 +14,9 @@ from typing import Any, Literal, NoReturn, TypeVar, cast, overload
 from ..durations import Duration
 from ..errors import BadRequest
 from ..resources import ResourceSpec
-from ..shared.acquire_options import parse_acquire_options
+from ..shared.acquire_options import NO_NAME, NoName, parse_acquire_options
 from ..shared.client_ref import ClientRef
-from ..shared.functions import check_decorated, ensure_finished
+from ..shared.functions import ensure_finished, prepare_decorator
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
 from .lock import Lock
@@ -36,10 +36,8 @@ class _NamedByArguments:
         if function is None or not (isinstance(cast("object", function), classmethod) or callable(function)):
             # The name function is really the function that was meant to be decorated.
             raise BadRequest('the decorator needs a name, as in @lessor.lock("report")')
-        from ..shared.name_function import NameFunction  # noqa: PLC0415 - it loads a parser, which few locks need
-
-        check_decorated(function, allow_async=False)
-        name_of, make_lock = NameFunction(self._name, function), self._make_lock
+        name_of, make_lock = prepare_decorator(function, self._name, allow_async=False), self._make_lock
+        assert name_of is not None
 
         @functools.wraps(function)
         def wrapper(*args: Any, **kwargs: Any) -> Any:
@@ -136,7 +134,7 @@ def lock(
     """
     client = ClientRef(LeaseClient)
 
-    def make_lock(spec: ResourceSpec) -> Lock:
+    def make_lock(spec: ResourceSpec | NoName) -> Lock:
         options = parse_acquire_options(
             spec,
             ttl,
@@ -157,7 +155,7 @@ def lock(
             "progress_timeout cannot be used if the name is a function, because nothing could call lease.progress(); "
             "use max_hold, or take the lock inside the function"
         )
-    make_lock("x")  # so that invalid arguments fail here, not on the first call
+    make_lock(NO_NAME)  # so that invalid arguments fail here, not on the first call
     return _NamedByArguments(name, make_lock)
 
 

@@ -11,12 +11,11 @@ from typing import Literal, NoReturn, ParamSpec, TypeVar
 from ...core.text import format_name
 from ..durations import Duration, mark_to_milliseconds
 from ..errors import BadRequest
-from ..resources import Name, to_exact_resource
+from ..resources import Name, to_exact_resource, to_resource_template
 from ..shared.acquire_options import AcquireOptions, AlreadyMarked, parse_acquire_options
 from ..shared.client_ref import ClientRef
-from ..shared.functions import check_decorated, warn_about_fixed_name, warn_about_placeholders
-from ..shared.name_function import NameFunction
-from ..shared.once import OnceOptions, ensure_done, log, release_as_done
+from ..shared.functions import prepare_decorator
+from ..shared.once import OnceOptions, ensure_done, log
 from ..shared.recipes import SKIPPED, Skipped
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
@@ -76,7 +75,7 @@ def once(
     >>> print(handle(1), handle(1), handle(2))
     handled SKIPPED handled
     """
-    resource = to_exact_resource("x" if callable(name) else name)
+    resource = to_resource_template(name)
     options = parse_acquire_options(
         resource, ttl, timeout, data=data, max_hold=max_hold, on_lost=on_lost, keeper=keeper, allow_async=False
     )
@@ -104,11 +103,8 @@ class _Once:
         self._keep_ms = keep_ms
 
     def __call__(self, function: Callable[P, R]) -> Callable[P, R | Skipped]:
-        check_decorated(function, allow_async=False)
-        warn_about_placeholders(function, [self._options.resources[0].path])
-        if self._compute_name is None:
-            warn_about_fixed_name(function, self._options.resources[0].path)
-        name_of = None if self._compute_name is None else NameFunction(self._compute_name, function)
+        name = [self._options.resources[0].path] if self._compute_name is None else self._compute_name
+        name_of = prepare_decorator(function, name, allow_async=False, skips_repeats=True)
 
         @functools.wraps(function)
         def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
@@ -139,29 +135,5 @@ class _Once:
             check_no_transaction()
         lock = Lock(self._client, options)
         with lock as lease:
-            result = work()
-            if result is SKIPPED:  # an inner `singleton` has not run the work
-                return result
-            lease._raw_record.is_done = True  # noqa: SLF001 - before any call, which a signal handler could interrupt
-            _mark_done(lease, options.keep_ms)
-            return result
-
-
-def _mark_done(lease: Lease, keep_ms: int) -> None:
-    """Replace a lease by its mark. Wait as long as the end of a block would, and leave the rest to the background."""
-    record, connection = lease._raw_record, lease._connection  # noqa: SLF001 - package-private
-    if lease._is_inherited():  # noqa: SLF001 - only the parent knows how its own call ends
-        return
-    lost, timeout = lease._prepare_release("its work ended")  # noqa: SLF001 - package-private
-    latch = connection.make_latch()
-    report = None if lease._span is None else lease._span.stop(lease.loss)  # noqa: SLF001 - as in `Lease.release`
-    try:
-        connection.run_soon(
-            functools.partial(release_as_done, connection.protocol, record, keep_ms, on_done=latch.open)
-        )
-        latch.wait_open(timeout or connection.request_timeout_ms / 1000)
-    finally:
-        if report is not None:
-            report()
-    if lost is not None:  # the end of the block would miss a deadline that had passed unnoticed
-        raise lost
+            # An inner `singleton` returns SKIPPED if it has not run the work.
+            return lease._run_and_mark(work, options.keep_ms, unless=SKIPPED)  # noqa: SLF001 - package-private

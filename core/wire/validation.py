@@ -306,7 +306,7 @@ def _check_claim(claim: Claim) -> None:
         _check_combination(claim.resources)
     if wants_all_free and (count > 1 or claim.wait_ms):
         raise BadRequest("a claim for all free units must have one resource and must not wait")
-    _check_terms(claim)
+    check_terms(claim)
     if claim.mark_ms or claim.once:
         _check_mark(claim)
     if claim.any_of and (claim.wait_ms or claim.mark_ms or any(item.mode != WRITE for item in claim.resources)):
@@ -317,7 +317,7 @@ def _check_claim_any(claim: ClaimAny) -> None:
     check_namespace(claim.namespace)
     _check_range("count", claim.count, 1, limits.RESOURCES_PER_CLAIM_MAX)  # the cache would take 1.0 for 1
     _check_pool(claim.resources, claim.count)
-    _check_terms(claim)
+    check_terms(claim)
 
 
 @cache_recurring
@@ -360,7 +360,7 @@ def check_pool_count(paths: Sequence[tuple[str, ...]], count: int) -> None:
             )
 
 
-def _check_terms(claim: Claim | ClaimAny) -> None:
+def check_terms(claim: Claim | ClaimAny) -> None:
     check_holder(claim.holder)
     _check_data(claim.data)
     check_flag("detached", claim.detached)

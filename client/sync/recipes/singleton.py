@@ -20,10 +20,9 @@ from ....core.wire.validation import check_path
 from ...durations import Duration, to_milliseconds
 from ...errors import AcquireTimeout, BadRequest, LessorError, LockMisused
 from ...resources import Name
-from ...shared.acquire_options import parse_acquire_options
+from ...shared.acquire_options import NO_NAME, parse_acquire_options
 from ...shared.client_ref import ClientRef
-from ...shared.functions import check_decorated, ensure_finished, warn_about_fixed_name, warn_about_placeholders
-from ...shared.name_function import NameFunction
+from ...shared.functions import ensure_finished, prepare_decorator
 from ...shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, Period, find_period
 from ...shared.recipes import SKIPPED, Deadline, Skipped, cooldown_path, subpath
 from ...shared.settings import resolve
@@ -109,9 +108,13 @@ def singleton(
     >>> print(report(), report())
     done SKIPPED
     """
-    _plan("job" if callable(name) else name, min_hold, every)  # fail when the job is defined, not when it first runs
+    # Invalid arguments must fail when the job is defined, not when it first runs.
+    if callable(name):
+        _parse_schedule(min_hold, every)
+    else:
+        _plan(name, min_hold, every)
     parse_acquire_options(
-        "job",
+        NO_NAME,
         ttl,
         timeout,
         data=data,
@@ -130,11 +133,8 @@ def singleton(
     ) -> Callable[P, R | Skipped]:
         if function is None or arguments or keywords:  # `name` is really the function that was meant to be decorated
             raise BadRequest('the decorator needs a name, as in @singleton("report")')
-        check_decorated(function, allow_async=False)
-        warn_about_placeholders(function, [] if callable(name) else [subpath(name)])
-        if every is not None and not callable(name):
-            warn_about_fixed_name(function, subpath(name))
-        name_of = NameFunction(name, function) if callable(name) else name
+        target = name if callable(name) else [subpath(name)]
+        name_of = prepare_decorator(function, target, allow_async=False, skips_repeats=every is not None) or name
 
         @functools.wraps(function)
         def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
@@ -220,13 +220,18 @@ def _plan(name: Name, min_hold: Duration, every: Duration | None) -> tuple[int, 
     """Return the minimum hold in milliseconds and the current period, or raise BadRequest for an invalid argument."""
     check_path(subpath(name))
     check_path(cooldown_path(name))  # also rejects an empty path, which would lock the whole namespace
+    min_hold_ms, period = _parse_schedule(min_hold, every)
+    if period is not None:
+        check_path(period.to_path(subpath(name)))
+    return min_hold_ms, period
+
+
+def _parse_schedule(min_hold: Duration, every: Duration | None) -> tuple[int, Period | None]:
     if min_hold_ms := to_milliseconds(min_hold, "min_hold", 0, limits.MARK_MS_MAX):
         to_milliseconds(min_hold, "a nonzero min_hold", limits.TTL_MS_MIN, limits.MARK_MS_MAX)
     if every is None:
         return min_hold_ms, None
-    period = find_period(to_milliseconds(every, "every", PERIOD_MS_MIN, PERIOD_MS_MAX), read_wall_ms())
-    check_path(period.to_path(subpath(name)))
-    return min_hold_ms, period
+    return min_hold_ms, find_period(to_milliseconds(every, "every", PERIOD_MS_MIN, PERIOD_MS_MAX), read_wall_ms())
 
 
 def _skip(client: LeaseClient, name: Name, blocked: tuple[str, ...], template: str) -> Skipped:

@@ -159,3 +159,25 @@ def test_a_class_and_a_callback_without_a_parameter_are_refused() -> None:
             client.lock("x")(dict)
         with pytest.raises(lessor.BadRequest, match="must take 1 argument"):
             client.acquire("x", on_lost=lambda: None)
+
+
+DECORATORS = {
+    "lock": lessor.lock,
+    "once": functools.partial(lessor.once, keep=60),
+    "rate_limit": functools.partial(lessor.rate_limit, limit=1, per=60),
+    "singleton": functools.partial(lessor.recipes.singleton, every=60),
+}
+
+
+@pytest.mark.parametrize("kind", DECORATORS)
+@pytest.mark.parametrize(("name", "wrap"), [("{user}", functools.partial), (lambda: "x", staticmethod)])
+def test_warnings_point_at_the_line_that_decorates(kind: str, name: Any, wrap: Any) -> None:
+    with pytest.warns(RuntimeWarning) as caught:
+        DECORATORS[kind](name)(wrap(lambda user: user))
+    assert {warning.filename for warning in caught} == {__file__}
+
+
+@pytest.mark.parametrize("kind", ["lock", "once", "singleton"])
+def test_arguments_are_validated_before_the_name_is_known(kind: str) -> None:
+    with pytest.raises(lessor.BadRequest, match="data"):
+        DECORATORS[kind](lambda: "x", data="text")
