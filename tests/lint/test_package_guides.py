@@ -8,22 +8,28 @@ import pytest
 
 from ..support.project import ROOT, name_of, python_files
 
-pytestmark = pytest.mark.parametrize("package", ["actors", "core/gateway", "core/paxos"])
+pytestmark = pytest.mark.parametrize("package", ["actors", "client", "core/gateway", "core/paxos", "core/state"])
+
+DESCRIBED_BY_FOLDER = {"client"}
+"""Packages with so many modules that a full list would bury the guide. A named subfolder covers its contents."""
 
 
 def list_named_files(package: str) -> list[Path]:
-    """Return the modules that a docstring names in backticks, by their path from the package or from the root."""
+    """Return the modules and folders that a docstring names in backticks, relative to the package or the root."""
     folder = ROOT / package
     docstring = ast.get_docstring(ast.parse((folder / "__init__.py").read_text(encoding="utf-8"))) or ""
-    names = re.findall(r"`([\w/]+\.py)`", docstring)
+    names = re.findall(r"`([\w/]+(?:\.py|/))`", docstring)
     return [folder / name if (folder / name).exists() else ROOT / name for name in names]
 
 
 def test_the_docstring_names_every_module(package: str) -> None:
     modules, named = [path for path in python_files(package) if path.name != "__init__.py"], list_named_files(package)
     assert modules
+    if package in DESCRIBED_BY_FOLDER:
+        folders = set(named) - {ROOT / package}
+        modules = [path for path in modules if folders.isdisjoint(path.parents)]
     assert [name_of(path) for path in modules if path not in named] == [], f"describe them in {package}/__init__.py"
 
 
 def test_every_named_module_exists(package: str) -> None:
-    assert [name_of(path) for path in list_named_files(package) if not path.is_file()] == []
+    assert [name_of(path) for path in list_named_files(package) if not path.exists()] == []
