@@ -16,6 +16,7 @@ from lessor.core.wire.validation import check_operation
 
 from ..support.inspections import random_inspection
 from ..support.model.history_generator import HistoryGenerator
+from ..support.model.lease_model_marks import MarkHistoryGenerator
 from ..support.seeds import quick_and_deep_seeds
 from ..support.tiers import mostly_slow
 from .support.snapshots import build_snapshot
@@ -41,11 +42,14 @@ def check_queries(state: StateMachine, rng: Random) -> None:
 
 
 @pytest.mark.parametrize("seed", quick_and_deep_seeds(3, 12))
-def test_any_query_on_any_state_has_a_valid_result(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:  # P1, P11
+@pytest.mark.parametrize("cls", [HistoryGenerator, MarkHistoryGenerator])
+def test_any_query_on_any_state_has_a_valid_result(
+    cls: type[HistoryGenerator], seed: int, monkeypatch: pytest.MonkeyPatch
+) -> None:  # P1, P11
     rng, state = Random(seed), StateMachine()
     for name in rng.sample((*SMALL_LIMITS, "CLOCK_SAMPLES_RETAINED", "TOMBSTONES_MAX"), 3):
         monkeypatch.setattr(limits, name, rng.randint(1, 4))
-    for index, entry in enumerate(HistoryGenerator(seed, versions.LATEST).generate(80)):
+    for index, entry in enumerate(cls(seed, versions.LATEST).generate(80)):
         wall_ms = rng.choice(WALL_CLOCKS_MS)
         state.apply(state.applied_upto + 1, replace(entry, wall_ms=wall_ms) if isinstance(entry, Batch) else entry)
         if index % 20 == 19:
@@ -54,8 +58,9 @@ def test_any_query_on_any_state_has_a_valid_result(seed: int, monkeypatch: pytes
 
 
 @pytest.mark.parametrize("seed", mostly_slow(range(4)))
-def test_any_query_on_a_restored_backup_has_a_valid_result(seed: int) -> None:
-    generator = HistoryGenerator(seed, versions.LATEST)
+@pytest.mark.parametrize("cls", [HistoryGenerator, MarkHistoryGenerator])
+def test_any_query_on_a_restored_backup_has_a_valid_result(cls: type[HistoryGenerator], seed: int) -> None:
+    generator = cls(seed, versions.LATEST)
     generator.generate(60)
     generator.state = build_initial_state(generator.state, 5, 0, closed_ms=3_000)
     generator.append(generator.lead())

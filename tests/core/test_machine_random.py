@@ -109,11 +109,14 @@ def test_random_histories_match_the_model(run: Run, version: int) -> None:  # P1
 @pytest.mark.slow
 @pytest.mark.timeout(900)  # minutes of work on a busy machine
 @pytest.mark.parametrize("histories", [3, pytest.param(HISTORIES // 5, marks=pytest.mark.deep)])
-def test_restored_nodes_agree_on_postponed_work(monkeypatch: pytest.MonkeyPatch, histories: int) -> None:  # P1, P3
+@pytest.mark.parametrize("cls", [HistoryGenerator, MarkHistoryGenerator])
+def test_restored_nodes_agree_on_postponed_work(
+    cls: type[HistoryGenerator], monkeypatch: pytest.MonkeyPatch, histories: int
+) -> None:  # P1, P3
     for seed in range(histories) if ONLY is None else [int(ONLY)]:
         set_budget(monkeypatch, 1 + seed % 3 // 2)
         monkeypatch.setattr(limits, "SWEEPS_MAX", 1 if seed % 5 == 4 else 100)
-        generator = HistoryGenerator(seed, versions.LATEST, unblocks=True)
+        generator = cls(seed, versions.LATEST, unblocks=True)
         entries = generator.generate(60)
         leases = StateDriver(generator.state)
         leases.lead()
