@@ -64,7 +64,7 @@ COMMAND_MODULES: Final = {
     "pins": "pins",
     "register": "registers",
     "backup": "backup.command",
-    "restore": "restore",
+    "restore": "restore.command",
     "config": "config",
     "completion": "completion.command",
     "manual": "manual",

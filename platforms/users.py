@@ -8,6 +8,8 @@ import logging
 import os
 import stat
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 log = logging.getLogger(__name__)
 
@@ -17,6 +19,27 @@ def get_user() -> tuple[int, int]:
     if sys.platform == "win32":
         return 0, 0
     return os.geteuid(), os.getegid()
+
+
+@contextmanager
+def acting_as(user: int, group: int) -> Iterator[None]:
+    """If this process is root, create and open files as another user. That affects all its threads.
+
+    Unlike a later `chown`, this leaves no file of root's after a kill, and follows no link with root's rights.
+    """
+    if sys.platform == "win32" or os.geteuid() != 0 or user == 0:
+        yield
+        return
+    own_group, own_groups = os.getegid(), os.getgroups()
+    try:
+        os.setgroups([group])
+        os.setegid(group)
+        os.seteuid(user)
+        yield
+    finally:
+        os.seteuid(0)
+        os.setegid(own_group)
+        os.setgroups(own_groups)
 
 
 def describe_os_error(error: OSError) -> str:

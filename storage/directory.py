@@ -27,7 +27,7 @@ from ..platforms.file_locks import try_lock
 from ..platforms.fsync import sync_directory
 from ..platforms.posix import register_at_fork
 from .database import Owner, Store, Table, append_checksum, checksum, define_schema
-from .failures import DirectoryInUse, StorageFailed, data_loss_error, translate_os_error
+from .failures import DirectoryInUse, StorageFailed, UnfinishedRestore, data_loss_error, translate_os_error
 from .file_modes import get_file_mode
 from .journal import Journal
 from .key_value import KeyValueBackend
@@ -48,6 +48,12 @@ CLUSTER: Final = Table("cluster", ("id", "members", "roster_sum"))
 _ROSTER: Final = Table("roster", ("node", "incarnation"))
 
 DATABASE_FILES: Final = ("node.db", "journal.db", "leases.db")
+
+REFUSAL_FILE: Final = "refused"
+"""Holds the reason why the node must not start again."""
+
+RESTORE_PREFIX: Final = ".restore-"
+"""Starts the names of the subdirectories that `replacement.py` works in."""
 
 log = logging.getLogger(__name__)
 
@@ -108,16 +114,19 @@ class DataDirectory:
         self._write_lock = threading.Lock()
         resolved_store = resolve_store(store)  # first, so that a typo leaves nothing behind
         try:
+            check_for_unfinished_restore(self.path)
             if not self._node_db.exists():
                 self.check_for_misplaced_files()
             _create_directory(self.path)
-            self._lock_fd = _take_lock(Path(self._lock_path))
+            advice = "is a node or a backup already running? Each node needs its own --data"
+            self._lock_fd = take_lock(Path(self._lock_path), advice)
             self._lock_inode = os.fstat(self._lock_fd).st_ino  # not reused while the file is open
         except OSError as error:
             raise translate_os_error(error, self.path) from error
         _open_directories.add(self)
         with ExitStack() as cleanup:
             cleanup.callback(self._release_lock)
+            check_for_unfinished_restore(self.path)  # one may have held the lock until now
             check_for_stale_logs(self.path)
             self._store = cleanup.enter_context(closing(self._open_store(resolved_store)))
             self._database = cleanup.enter_context(closing(self._open_node_db()))
@@ -352,6 +361,13 @@ def _format_nodes(nodes: Iterable[int]) -> str:
     return ", ".join(map(str, nodes))
 
 
+def check_for_unfinished_restore(directory: Path) -> None:
+    if not (directory / "node.db").exists() and any(directory.glob(f"{RESTORE_PREFIX}*")):
+        raise UnfinishedRestore(
+            f"a restore into {directory} has not finished; run the same `lessor restore` command again"
+        )
+
+
 def check_for_stale_logs(directory: Path) -> None:
     """Raise `ForeignDatabase` if restored databases were copied over those of a node that left its logs behind.
 
@@ -361,7 +377,7 @@ def check_for_stale_logs(directory: Path) -> None:
         if has_stale_log(path):
             raise ForeignDatabase(
                 f"{path} was restored from a backup, but {wal_path(path).name} was left behind by an earlier node; "
-                f"move {directory} aside, and copy the restored files into an empty directory"
+                f"install the restored files with `lessor restore PART --data {directory}`"
             )
 
 
@@ -381,14 +397,13 @@ def read_lock_holder(fd: int) -> str:
     return os.read(fd, 32).decode("ascii", "replace").strip() or "unknown"
 
 
-def _take_lock(path: Path) -> int:
+def take_lock(path: Path, advice: str) -> int:
     """Lock the file and return its descriptor. Closing the descriptor releases the lock."""
     fd = os.open(path, os.O_RDWR | os.O_CREAT, get_file_mode(path.parent))
     try:
         if not try_lock(fd):
             raise DirectoryInUse(  # noqa: TRY301 - needs the same cleanup
-                f"{path.parent} is in use by process {read_lock_holder(fd)}; is a node or a backup already "
-                "running? Each node needs its own --data"
+                f"{path.parent} is in use by process {read_lock_holder(fd)}; {advice}"
             )
         os.ftruncate(fd, 0)
         os.write(fd, f"{os.getpid()}\n".encode())

@@ -34,6 +34,10 @@ class DirectoryInUse(ForeignDatabase):
     """Another process has the data directory open, possibly a previous run of this node that is still exiting."""
 
 
+class UnfinishedRestore(ForeignDatabase):
+    """A restore has begun to replace the files of the data directory."""
+
+
 class AdvisedMessage(str):
     """An error's message whose last sentences advise the operator of a node, and would mislead anyone else.
 

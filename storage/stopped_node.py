@@ -9,7 +9,7 @@ import json
 import math
 import shutil
 from collections.abc import Iterator, Mapping
-from contextlib import ExitStack, closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -23,7 +23,7 @@ from ..platforms.file_locks import try_lock
 from . import journal, lease_tables
 from .commit_positions import CommitPositions
 from .database import DISPLAY_NAMES, Owner, Store
-from .directory import CLUSTER, check_for_stale_logs, read_lock_holder
+from .directory import CLUSTER, REFUSAL_FILE, check_for_stale_logs, check_for_unfinished_restore, read_lock_holder
 from .directory import SCHEMA as NODE_SCHEMA
 from .failures import describe_problem
 from .key_value import KeyValueBackend
@@ -51,14 +51,21 @@ class StoppedNode:
     state: StateMachine
     warnings: tuple[str, ...]
 
+    @property
+    def members(self) -> tuple[int, ...]:
+        return tuple([voter.node for voter in self.state.header.members.voters])
 
-def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None) -> StoppedNode:
+
+def read_stopped_node(
+    path: Path, scratch: Path, store: StoreSpec | None = None, *, is_locked: bool = False
+) -> StoppedNode:
     """Load the lease tables, and apply the later entries that the journal records as chosen.
 
     Args:
         path: the data directory.
         scratch: an empty directory for the copies.
         store: the node's `--store`. Ignored if the journal is in the directory.
+        is_locked: whether the caller already holds the directory's lock.
 
     Raises:
         BadRequest: `path` is not a data directory, or `store` is missing, of the wrong kind, or cannot be loaded.
@@ -79,16 +86,16 @@ def read_stopped_node(path: Path, scratch: Path, store: StoreSpec | None = None)
             text = text.replace(str(scratch / f"{schema.kind}.db"), f"the schema lessor_{schema.kind} in {url}")
         return text.replace(str(scratch), str(path))
 
-    with _lock_directory(path):
+    with nullcontext() if is_locked else _lock_directory(path):
         check_for_stale_logs(path)
         commits = _copy_databases(path, scratch, spec)
     warnings = []
-    if (path / "refused").exists():  # every release stores only a message there, whose first sentence is the cause
-        reason = (path / "refused").read_text(encoding="utf-8", errors="replace").partition(". ")[0]
+    if (path / REFUSAL_FILE).exists():  # every release stores only a message there, whose first sentence is the cause
+        reason = (path / REFUSAL_FILE).read_text(encoding="utf-8", errors="replace").partition(". ")[0]
         warnings.append(f"this node refuses to start, and its state may be stale: {reason}")
     with ExitStack() as stack:
         try:
-            owner, initial_members = _read_identity(scratch / "node.db")
+            owner, initial_members = read_identity(scratch / "node.db")
             backend: Store = SqliteStore(scratch)
             if isinstance(spec, CustomStore):
                 backend = stack.enter_context(closing(KeyValueBackend(spec, scratch, owner.node, read_only=True)))
@@ -137,6 +144,7 @@ def require_data_directory(path: Path) -> None:
         raise BadRequest(f"{path} is not a directory; point --from-data at a stopped node's --data")
     if (path / "node.db").exists():
         return
+    check_for_unfinished_restore(path)
     candidates = sorted(str(node_db.parent) for node_db in path.glob("*/node.db"))
     remedy = (
         f"did you mean {' or '.join(candidates)}?" if candidates else "point --from-data at a stopped node's --data"
@@ -190,7 +198,7 @@ def _copy_tree(source: Path, target: Path) -> None:
             shutil.copyfile(entry, target / entry.name)
 
 
-def _read_identity(path: Path) -> tuple[Owner, tuple[int, ...]]:
+def read_identity(path: Path) -> tuple[Owner, tuple[int, ...]]:
     """Return the directory's owner and the cluster's initial members (empty if this node does not know them)."""
     with closing(SqliteDatabase(path, NODE_SCHEMA, UNKNOWN_NODE)) as database:
         owner, row = database.read_owner(), database.read_single_row(CLUSTER)

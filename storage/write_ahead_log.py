@@ -32,18 +32,18 @@ def wal_path(path: Path) -> Path:
     return path.with_name(path.name + "-wal")
 
 
-def has_stale_log(path: Path) -> bool:
-    """Return whether a database has another database's log, which SQLite would apply to it.
+def is_unopened(path: Path) -> bool:
+    """Return whether a database is as a restore left it: in rollback mode, which a node changes when it opens it."""
+    with path.open("rb") as file:
+        return file.read(_FORMAT_VERSIONS.stop)[_FORMAT_VERSIONS] == _ROLLBACK_MODE
 
-    A restored database is in rollback mode until it is first opened, so it cannot have a log of its own.
-    """
+
+def has_stale_log(path: Path) -> bool:
+    """Return whether a database has another database's log, which SQLite would apply to it."""
     try:
-        with path.open("rb") as file:
-            header = file.read(_FORMAT_VERSIONS.stop)
-        log_bytes = wal_path(path).stat().st_size
+        return is_unopened(path) and wal_path(path).stat().st_size > 0
     except OSError:
         return False  # there is no log, or opening the database will report the problem
-    return log_bytes > 0 and header[_FORMAT_VERSIONS] == _ROLLBACK_MODE
 
 
 def find_corruption(path: Path) -> str | None:

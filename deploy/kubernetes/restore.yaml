@@ -1,5 +1,5 @@
 # Mounts the volume of the stopped server of single.yaml, so that a backup can be copied into it.
-# See docs/operations/one-server.md#restore.
+# See docs/operations/backup.md#restore.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -56,7 +56,7 @@ def test_restore_onto_a_full_disk_mentions_neither_a_node_nor_a_request(
     def no_space(*_: object) -> NoReturn:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
-    monkeypatch.setattr("lessor.storage.directory._take_lock", no_space)
+    monkeypatch.setattr("lessor.storage.directory.take_lock", no_space)
     result = run(*restore)
     assert result.code == exit_codes.FAILED
     assert result.err.endswith(

@@ -162,8 +162,8 @@ def test_a_node_is_replaced_and_a_backup_is_restored_as_documented(deployment: D
     deployment.run_block(typed("lessor backup monday.lessor"))
     deployment.kill(1)  # leaves its write-ahead logs behind
     deployment.destroy(2)
-    for block in steps("lessor restore monday.lessor", "--into ./new"):
-        deployment.run_block(block)
+    deployment.run_block(typed("lessor restore monday.lessor", "--into ./new"))
+    deployment.run_block(typed("/opt/lessor/bin/lessor restore").replace("/opt/lessor/bin/", ""))
     assert [path.stat().st_mode & 0o777 for path in deployment.root.glob("h?/var/lib/lessor")] == [0o700] * 3
     deployment.restart(serve)
     with deployment.connect() as client:

@@ -83,7 +83,8 @@ def test_three_servers_survive_a_lost_host_and_a_restore(hosts: DockerHosts) -> 
         hosts.run(host, "docker stop lessor")
     erase(hosts, "h3")
     restore = typed("lessor restore monday.lessor", "--into ./new").replace("--longest-lease 5m", "--longest-lease 1s")
-    hosts.type("h4", restore + example("tar -cf - -C new/node$n").text + START)
+    install = example("tar -cf - new/node$n", "docker compose run").text
+    assert hosts.type("h4", restore + install + START).count("installed a part") == 3
     tokens.append(token(hosts))
     assert "rejected the key of 'shop'" in hosts.type("h4", "LESSOR_KEY=shop.key lessor ls || true")
     hosts.type("h4", typed("lessor keys allow shop --public shop.key"))

@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.deep, pytest.mark.root, pytest.mark.timeout(900)]
 
 
 class WithoutDocker(OnHosts):
-    restore = "cd /var/lib/lessor &&"
+    restore = "lessor restore monday.lessor --data"
 
     def install(self) -> str:
         self._start()
@@ -31,10 +31,11 @@ class WithoutDocker(OnHosts):
         self.type("rm -r h1.data")
         self._start()
 
-    def put_back(self, prepare: str) -> None:
+    def put_back(self, steps: str) -> str:
         self._stop()
-        self.type(prepare + typed(self.restore, "${unpack:?}").replace("/var/lib/lessor", "h1.data"))
+        output = self.type(steps.replace(" /var/lib/lessor", " h1.data"))
         self._start()
+        return output
 
     def grow(self) -> None:
         member = typed("lessor serve --node-id 1", "--join")

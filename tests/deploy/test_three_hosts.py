@@ -41,7 +41,7 @@ def test_install_bootstrap_reboot_replace_upgrade_and_restore(hosts: SystemdHost
     replace = typed("/var/lib/lessor.lost") + typed("lessor member replace 2") + typed("lessor member list")
     back_up = typed("lessor backup monday.lessor")
     restore = typed("lessor restore monday.lessor", "--into ./new")
-    copy = example("/var/lib/lessor.old").text
+    copy = example("/opt/lessor/bin/lessor restore").text
     tokens = []
 
     def operate(script: str) -> str:
@@ -98,7 +98,10 @@ def test_install_bootstrap_reboot_replace_upgrade_and_restore(hosts: SystemdHost
 
     operate(back_up)
     operate("for host in h1 h2 h3; do ssh $host systemctl stop lessor; done")
-    operate(restore.replace("--longest-lease 5m", "--longest-lease 1s") + copy)
+    operate(restore.replace("--longest-lease 5m", "--longest-lease 1s") + "ssh h3 rm -r /var/lib/lessor")
+    for right, wrong, error in (("new/", "old/", "not a lessor backup"), ("|", "| head -c 9000 |", "is truncated")):
+        assert error in operate(f"({only_on(1, copy).replace(right, wrong)}) 2>&1 || true")
+    assert operate(copy).count("installed a part") == 3
     operate("for host in h1 h2 h3; do ssh $host systemctl start lessor; done")
     lock()
     assert tokens == sorted(set(tokens))

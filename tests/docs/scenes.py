@@ -87,11 +87,14 @@ def backup(terminal: Terminal) -> Embedded:
     return node
 
 
+def stopped_after_a_backup(terminal: Terminal) -> None:
+    backup(terminal).stop()
+
+
 def _restore(terminal: Terminal, old: Embedded) -> None:
     old.stop()
-    port = free_port()
-    run(typed("--into ./one").replace("7411", str(port)))
-    server(terminal, "one/node1", port)
+    run(typed("lessor restore monday.lessor --data").replace("/var/lib/lessor", "data"))
+    server(terminal)
 
 
 def restored_server(terminal: Terminal) -> None:

@@ -27,6 +27,7 @@ VARYING = {
     r"^…\n": r"(?:.*\n)+",
     r"…": r".*",
     r"\d{4}-\d\d-\d\d[ T][\d:]{8}(?:\.\d{3})?": r"[\d-]+[ T][\d:.]+",
+    r"(?<=before-restore-)[\d-]+": r"[\d-]+",
     r"^[\d:]{8}\.\d{3}": r"[\d:.]+",  # the time in `lessor watch`
     r"(?<=ballot )[\d.]+|(?<=up to )\d+(?= s\b)": r"[\d.]+",
     r"\d:\d\.\d +1 +\d+ +\d+": r"[\d:.]+ +1 +\d+ +\d+",  # the ballot, the leader and the slots in `lessor status`

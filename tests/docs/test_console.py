@@ -42,7 +42,7 @@ SCENES: dict[str, Scene] = {
     "$ lessor member": scenes.formed_cluster,
     "$ lessor local stop": scenes.local_directory,
     "--from-data": scenes.stopped_server,
-    "$ lessor restore": scenes.backup,
+    "$ lessor restore": scenes.stopped_after_a_backup,
     "$ lessor register": scenes.registers,
     "$ lessor semaphore create partner-api": scenes.production_namespace,
     "$ lessor backup": scenes.server,

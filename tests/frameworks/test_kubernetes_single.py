@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from ..support.hosts import SAVE_EXPORTS
-from ..support.one_server import CLIENTS, Deployment, follow_every_procedure, typed
+from ..support.one_server import CLIENTS, Deployment, follow_every_procedure, quoted, typed
 from ..support.project import ROOT
 from ..support.waiting import until
 from .kubernetes import NODES, SOON_S, Kubernetes, kubernetes, missing
@@ -26,7 +26,7 @@ CREATE_SECRET, APPLY, *WAIT = typed(f"kubectl apply -f {MANIFEST}").splitlines(k
 
 class Single(Deployment):
     lessor = "kubectl exec lessor-0 -- env LESSOR_REQUEST_TIMEOUT=60 LESSOR_SECRET=$LESSOR_SECRET lessor"
-    backup = "kubectl exec lessor-0 -- lessor backup"
+    backup = "lessor backup -"
     restore = "deploy/kubernetes/restore.yaml"
 
     def __init__(self, cluster: Kubernetes, directory: Path) -> None:
@@ -52,6 +52,9 @@ class Single(Deployment):
         self.type(f"sed -i 's|{IMAGE}|{NEXT_IMAGE}|' deploy/kubernetes/*.yaml\n{APPLY}")
         self.type("kubectl rollout status statefulset/lessor")
         assert self.get("pod/lessor-0", ".spec.containers[0].image") == NEXT_IMAGE
+
+    def back_up(self) -> None:
+        self.type(typed(self.backup).replace("docker compose exec -T lessor", quoted("kubectl exec lessor-0 --")))
 
     def lose_volume(self) -> None:
         self.cluster.offer_disk(self.get("pod/lessor-0", ".spec.nodeName"))

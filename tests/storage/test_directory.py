@@ -476,7 +476,7 @@ def test_restored_files_next_to_a_stale_log_are_refused(tmp_path: Path, name: st
         old.execute("PRAGMA user_version = 1")
         stale_log = Path(shutil.copy(tmp_path / "old" / f"{name}-wal", restored))
     before = (restored / name).read_bytes()
-    with pytest.raises(ForeignDatabase, match=f"{name}-wal was left behind by an earlier node; move .* aside"):
+    with pytest.raises(ForeignDatabase, match=f"{name}-wal was left behind by an earlier node; install the restored"):
         DataDirectory(restored, ALICE)
     assert (restored / name).read_bytes() == before
 

@@ -1,6 +1,7 @@
 """Takes a single server through each procedure of the manual, while each documented kind of client is connected."""
 
 import json
+import re
 import secrets
 import shlex
 import subprocess
@@ -44,7 +45,7 @@ class Deployment(ABC):
 
     backup = "lessor backup monday.lessor"
     restore: str
-    """Snippets of the examples that save a backup, and that put the restored directory in place."""
+    """Snippets of the examples that save a backup, and that restore it."""
 
     @abstractmethod
     def type(self, script: str) -> str:
@@ -72,8 +73,11 @@ class Deployment(ABC):
     @abstractmethod
     def grow(self) -> None: ...
 
-    def put_back(self, prepare: str) -> None:
-        self.type(prepare + typed(self.restore, "${unpack:?}"))
+    def back_up(self) -> None:
+        self.type(typed(self.backup))
+
+    def put_back(self, steps: str) -> str:
+        return self.type(steps)
 
 
 def follow_every_procedure(server: Deployment) -> None:
@@ -119,12 +123,15 @@ def follow_every_procedure(server: Deployment) -> None:
         restart_with(new)
         check()
 
-        server.type(typed(server.backup))
+        server.back_up()
         server.lose_volume()
         diagnosis = until(diagnose, "the empty server responds")
         assert "lessor init" in diagnosis, diagnosis
-        prepare = typed("--into ./one").replace("--longest-lease 5m", "--longest-lease 1s") + typed("unpack=")
-        server.put_back(prepare)
+        steps = typed(server.restore).replace("--longest-lease 5m", "--longest-lease 1s")
+        server.type("head -c -1 monday.lessor >short.lessor")
+        mistakes = steps.replace("monday.lessor", "short.lessor"), steps.replace("--data /", "--data /wrong/")
+        output = server.put_back("".join(f"({mistake}) 2>&1 || true\n" for mistake in mistakes) + steps)
+        assert re.search(r"(?s)is truncated.*is not a directory.*its previous files are in", output), output
         check(is_new_cluster=True)  # the key is from the backup, so the server has read the restored volume
 
     with connect_clients(new) as check:

@@ -134,7 +134,9 @@ class LocalDirectory:
             if retry_while_open(self.format_file.read_bytes) not in _READABLE_FORMATS:
                 raise UnusableDirectory(f"{self.path} was written by a newer release of lessor; upgrade this one")
             with suppress(PermissionError):  # only the node's user can look inside
-                if not any(path.suffix == ".db" for path in (self.data.iterdir() if self.data.exists() else ())):
+                files = self.data.iterdir() if self.data.exists() else ()
+                # After an interrupted restore, the node says how to finish it.
+                if not any(path.suffix == ".db" or path.name.startswith(".restore-") for path in files):
                     raise UnusableDirectory(
                         f"{self.path} has lost its data; put {self.data} back, or stop every program that uses the "
                         "directory and delete it, which makes fencing tokens start over"

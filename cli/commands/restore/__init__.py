@@ -1,0 +1,1 @@
+"""`lessor restore`."""

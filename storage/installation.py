@@ -1,0 +1,136 @@
+"""Checks that restored files suit a node's data directory, and puts them there."""
+
+import os
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from ..core.errors import LessorError
+from ..core.state.machine import StateMachine
+from ..platforms.users import acting_as
+from .database import Owner
+from .directory import DATABASE_FILES, RESTORE_PREFIX
+from .new_cluster import create_directories
+from .parts import Part, check_part, find_occupant, list_members
+from .replacement import PREVIOUS_PREFIX, Replacement
+from .stopped_node import StoppedNode
+
+_USE_PARTS: Final = (
+    "Restoring a backup on each node would make separate clusters. Run `lessor restore --into` once, and install each "
+    "part with `lessor restore PART --data DIR`"
+)
+
+
+class WrongDirectory(LessorError):
+    """The restored files must not go into this directory."""
+
+
+class Target(NamedTuple):
+    """A data directory, and those options of its node that the operator has specified."""
+
+    data: Path
+    node_id: int | None
+    cluster: Mapping[int, str] | None
+    cluster_name: str | None
+
+
+class Installed(NamedTuple):
+    node: StoppedNode
+    previous: Path | None
+
+
+def install_backup(target: Target, state: StateMachine, source: str, cluster: str, nodes: list[int]) -> Installed:
+    """Make a single server start from `state`. `cluster` and `nodes` describe where the backup was taken."""
+    if target.cluster and len(target.cluster) > 1:
+        raise WrongDirectory(f"--cluster has several nodes, but a backup and --data make one server. {_USE_PARTS}")
+    with _prepare(target.data, source) as replacement:
+        staging = replacement.staging
+        occupant = find_occupant(target.data, staging)
+        current = (list_members(target.data, staging) or occupant.initial_members) if occupant else ()
+        if not target.cluster and max(len(nodes), len(current)) > 1:
+            raise WrongDirectory(
+                f"{'the backup' if len(nodes) > 1 else target.data} is from a cluster of several nodes. {_USE_PARTS}. "
+                "To replace that cluster with one server, add --cluster 1=tcp://127.0.0.1:7411"
+            )
+        former = occupant.owner if occupant else Owner(cluster, nodes[0] if nodes else 1, 0)
+        members = target.cluster or {target.node_id or former.node: ""}
+        name = target.cluster_name or former.cluster
+        (part,) = create_directories(staging, staging / "building", name, members, state).values()
+        for file in DATABASE_FILES:
+            (part / file).rename(staging / file)
+        _check_options(target, node := check_part(staging, str(staging)))
+        return Installed(node, replacement.commit())
+
+
+def install_part(target: Target, part: Part, source: str) -> Installed:
+    with _prepare(target.data, source) as replacement:
+        staging = replacement.staging
+        for name, contents in part.items():
+            (staging / name).write_bytes(contents)
+        _check_options(target, node := check_part(staging, source))
+        directories = [target.data, *target.data.glob(f"{PREVIOUS_PREFIX}*")]
+        occupants = [find_occupant(directory, staging) for directory in directories]
+        if any(other and other.has_run and other.owner == node.owner for other in occupants):
+            raise WrongDirectory(
+                f"a node has already run on this part in {target.data}, and would forget what it has granted since. "
+                "To restore again, make new parts for all nodes with `lessor restore --into`"
+            )
+        if (current := occupants[0]) and not target.node_id and current.owner.node != node.owner.node:
+            raise WrongDirectory(
+                f"{source} is the part of node {node.owner.node}, but {target.data} belongs to node "
+                f"{current.owner.node}; use that node's part, or add --node-id {node.owner.node} to renumber the node"
+            )
+        if current and not target.cluster_name and current.owner.cluster != node.owner.cluster:
+            raise WrongDirectory(
+                f"{source} is a part of cluster {node.owner.cluster!r}, but {target.data} belongs to "
+                f"{current.owner.cluster!r}; make the parts with that --cluster-name, or pass the new one here too"
+            )
+        return Installed(node, replacement.commit())
+
+
+def _check_options(target: Target, node: StoppedNode) -> None:
+    """In a container, these are the server's own variables, so it would not start with files that differ from them."""
+    for flag, given, actual in (
+        ("--node-id", target.node_id, node.owner.node),
+        ("--cluster-name", target.cluster_name, node.owner.cluster),
+        ("--cluster", sorted(target.cluster or ()), list(node.members)),
+    ):
+        if given and given != actual:
+            raise WrongDirectory(f"the restored files are for {flag} {actual!r}, not {given!r}; nothing was restored")
+
+
+@contextmanager
+def _prepare(path: Path, source: str) -> Iterator[Replacement]:
+    _check_path(path, Path(source))
+    owner = path.stat()
+    if owner.st_uid == 0 and os.path.lexists(path / "node.db"):  # a volume that the server may write through its group
+        owner = (path / "node.db").lstat()
+    with acting_as(owner.st_uid, owner.st_gid), (replacement := Replacement(path)).prepare():
+        yield replacement
+
+
+def _check_path(path: Path, source: Path) -> None:
+    """Refuse a mistyped path. The restore would seem to succeed, and the server would start on its old data."""
+    if not path.is_dir():
+        raise WrongDirectory(
+            f"{path} is not a directory; pass the server's --data. If that is lost, create it for the server's user"
+        )
+    if path.resolve() == source.resolve():
+        raise WrongDirectory(f"{path} is the part itself; a node can start on it as it is")
+    names = [entry.name for entry in path.iterdir()]
+    if any(name in DATABASE_FILES or name.startswith((RESTORE_PREFIX, PREVIOUS_PREFIX)) for name in names):
+        return
+    others = sorted(
+        name
+        for name in names
+        if not (name.startswith(".") or name in ("lock", "lost+found"))
+        and not source.resolve().is_relative_to((path / name).resolve())
+    )
+    if nested := [str(path / name) for name in others if os.path.lexists(path / name / "node.db")]:
+        raise WrongDirectory(f"{path} is not a data directory; did you mean {' or '.join(nested)}?")
+    if others and not (path / "lock").is_file():
+        raise WrongDirectory(
+            f"{path} has other files, such as {others[0]}, and none of a node; pass the server's --data, or an empty "
+            "directory"
+        )
