@@ -12,6 +12,7 @@ from lessor.core import limits
 from lessor.fencing import SqlGuard, StaleToken
 
 from ..support import databases
+from ..support.tiers import database_tier
 from .stacks import open_stack
 
 FOREIGN = 10**9
@@ -47,7 +48,7 @@ class Site:
 
 @pytest.fixture(
     params=[
-        pytest.param((kind, stack), id=f"{kind}-{stack}", marks=[pytest.mark.deep] * (kind != "sqlite"))
+        pytest.param((kind, stack), id=f"{kind}-{stack}", marks=database_tier(kind, stack))
         for kind, drivers in DRIVERS.items()
         for stack in ("django", *(f"connection+{driver}" for driver in drivers))
     ]

@@ -30,11 +30,11 @@ from lessor.fencing import GuardBusy, SqlGuard
 
 from ..support import databases, postgres
 from ..support.children import read_program
-from ..support.tiers import mostly_slow
+from ..support.tiers import database_tier, mostly_slow
 from ..support.waiting import until
 from .stacks import add_django_database
 
-ON_SERVERS = [pytest.param(kind, marks=pytest.mark.deep) for kind in ("postgresql", "mariadb")]
+ON_SERVERS = [pytest.param(kind, marks=database_tier(kind)) for kind in ("postgresql", "mariadb")]
 on_all = pytest.mark.parametrize("database", ["sqlite", *ON_SERVERS], indirect=True)
 on_postgresql = pytest.mark.parametrize("database", ON_SERVERS[:1], indirect=True)
 

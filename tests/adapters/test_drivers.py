@@ -12,7 +12,7 @@ import lessor
 from lessor.fencing import GuardBusy, NoTransaction, StaleSnapshot, StaleToken
 
 from ..support import databases
-from ..support.tiers import mostly_slow
+from ..support.tiers import database_tier, mostly_slow
 from ..support.waiting import until
 from .stacks import Django, SqlAlchemy, is_installed, make_engine, open_stack
 
@@ -33,7 +33,7 @@ STOP_WAITING = {
 
 @pytest.fixture(
     params=[
-        pytest.param((kind, driver), id=f"{kind}-{driver}", marks=[pytest.mark.deep] * (kind != "sqlite"))
+        pytest.param((kind, driver), id=f"{kind}-{driver}", marks=database_tier(kind, driver))
         for kind, drivers in DRIVERS.items()
         for driver in drivers.split()
     ]

@@ -15,7 +15,7 @@ from lessor.fencing.paths import Fence
 
 from ..support import databases
 from ..support.names import UNICODE_NAME
-from ..support.tiers import mostly_slow
+from ..support.tiers import database_tier, mostly_slow
 from ..support.waiting import until
 from .stacks import open_stack
 
@@ -66,9 +66,7 @@ class Site:
 
 @pytest.fixture(
     params=[
-        pytest.param(
-            (kind, isolation, stack), id=f"{kind}-{isolation}-{stack}", marks=[pytest.mark.deep] * (kind != "sqlite")
-        )
+        pytest.param((kind, isolation, stack), id=f"{kind}-{isolation}-{stack}", marks=database_tier(kind, stack))
         for kind, isolation, stacks in STACKS
         for stack in stacks.split()
     ]
@@ -345,7 +343,7 @@ def test_a_child_can_be_locked_after_its_parents_savepoint_was_rolled_back(site,
     assert site.database.balance() == 1
 
 
-@pytest.mark.deep
+@pytest.mark.slow
 def test_a_fence_is_locked_again_after_a_statement_has_committed(request):
     database, guard = databases.create("postgresql", request), make_guard("postgresql", "format")
     old, new = (Fence("shop", ("account",), token, lambda: True) for token in (1, 2))

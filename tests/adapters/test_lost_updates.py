@@ -16,7 +16,7 @@ from ..support.project import ROOT
 from ..support.waiting import until
 from .stacks import open_stack
 
-pytestmark = pytest.mark.deep
+pytestmark = pytest.mark.slow
 
 WORKERS = 3
 SAME, RELATED = ("account",) * WORKERS, ("account", "account/1", "account/1/balance")
@@ -77,11 +77,11 @@ def count_lost_increments(request, folder, mode, kind, stack, isolation, names=S
         ("postgresql", "session+psycopg", "", SAME),
         ("postgresql", "session+asyncpg", "", SAME),
         ("postgresql", "session+psycopg2", "SERIALIZABLE", SAME),
-        ("mariadb", "session+pymysql", "", SAME),
-        ("sqlite", "django", "", SAME),
+        pytest.param("mariadb", "session+pymysql", "", SAME, marks=pytest.mark.deep),
+        pytest.param("sqlite", "django", "", SAME, marks=pytest.mark.deep),
         ("postgresql", "django", "", RELATED),
-        ("mariadb", "django", "", RELATED),
-        ("mysql", "session+pymysql", "", RELATED),
+        pytest.param("mariadb", "django", "", RELATED, marks=pytest.mark.deep),
+        pytest.param("mysql", "session+pymysql", "", RELATED, marks=pytest.mark.deep),
     ],
 )
 def test_no_acknowledged_increment_is_lost(request, tmp_path, kind, stack, isolation, names):

@@ -13,12 +13,12 @@ from lessor.adapters.sqlalchemy import lock_transaction, prune
 from lessor.fencing import NoTransaction, SqlGuard, StaleSnapshot, StaleToken
 
 from ..support import databases
-from ..support.tiers import mostly_slow
+from ..support.tiers import database_tier, mostly_slow
 from ..support.waiting import until
 from .stacks import Account, Base, make_engine
 
 DRIVERS = {"sqlite": "pysqlite", "postgresql": "psycopg", "mariadb": "pymysql"}
-ON_SERVERS = [pytest.param(kind, marks=pytest.mark.deep) for kind in ("postgresql", "mariadb")]
+ON_SERVERS = [pytest.param(kind, marks=database_tier(kind)) for kind in ("postgresql", "mariadb")]
 on_all = pytest.mark.parametrize("database", ["sqlite", *ON_SERVERS], indirect=True)
 
 pytestmark = pytest.mark.usefixtures("observer")
@@ -102,7 +102,7 @@ def test_a_with_statement_that_releases_early_commits_nothing(database, session)
     assert database.balance() == 0
 
 
-@pytest.mark.deep
+@pytest.mark.slow
 @pytest.mark.parametrize("database", ["postgresql"], indirect=True)
 @pytest.mark.parametrize(("offset", "error"), [(-1, StaleSnapshot), (1, StaleToken), (None, None)])
 def test_a_commit_after_a_savepoint_undid_the_fence_fails_if_another_holder_wrote(

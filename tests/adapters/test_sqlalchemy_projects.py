@@ -107,7 +107,7 @@ def deposit_concurrently(database, sessions, lock):
     return ", ".join(complaints) or ("right" if database.balance() == len(calls) else "loses updates")
 
 
-@pytest.mark.deep
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "setup", ["small pool", "pooler", "schema", "translated schema", "REPEATABLE READ", "SERIALIZABLE"]
 )
@@ -117,7 +117,7 @@ def test_it_is_right_where_the_databases_own_locks_are(database, stack, setup):
     assert outcomes == dict.fromkeys(LOCKS, "right")
 
 
-@pytest.mark.deep
+@pytest.mark.slow
 @pytest.mark.parametrize("setup", ["binds", "get_bind"])
 def test_it_warns_where_only_a_row_lock_follows_the_model(database, stack, setup):
     sessions = make_sessions(setup, database, stack)
@@ -156,7 +156,7 @@ def test_a_waiter_does_not_run_a_handler_that_takes_sqlites_write_lock(request, 
         assert session.get(Account, 1).balance == 5
 
 
-@pytest.mark.deep
+@pytest.mark.slow
 @pytest.mark.parametrize("pooled", [False, True])
 @pytest.mark.parametrize("driver", ["psycopg", "psycopg2", "psycopg_async", "asyncpg"])
 def test_only_a_pooler_makes_a_waiter_begin_and_it_takes_no_snapshot(database, stack, monkeypatch, driver, pooled):
@@ -172,7 +172,7 @@ def test_only_a_pooler_makes_a_waiter_begin_and_it_takes_no_snapshot(database, s
     assert begun == [(1,), (int(pooled),)]  # the first transaction cannot know yet
 
 
-@pytest.mark.deep
+@pytest.mark.slow
 @pytest.mark.parametrize("also_unqualified", [False, True])
 @pytest.mark.parametrize("declared", [None, "alias", ODD_SCHEMA])
 def test_every_fence_table_that_applies_is_fenced_and_pruned(database, stack, declared, also_unqualified):
@@ -198,7 +198,7 @@ def test_every_fence_table_that_applies_is_fenced_and_pruned(database, stack, de
     ("kind", "driver"),
     [
         ("sqlite", "pysqlite"),
-        pytest.param("postgresql", "psycopg", marks=pytest.mark.deep),
+        pytest.param("postgresql", "psycopg", marks=pytest.mark.slow),
         pytest.param("mariadb", "pymysql", marks=pytest.mark.deep),
     ],
 )

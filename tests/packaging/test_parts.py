@@ -3,6 +3,7 @@
 import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -87,3 +88,14 @@ def test_every_test_is_in_exactly_one_part(monkeypatch: pytest.MonkeyPatch) -> N
     for part in (0, 5):
         with pytest.raises(pytest.UsageError):
             select(part)
+
+
+@pytest.mark.slow
+def test_the_lost_updates_on_postgresql_are_neither_sampled_nor_skipped(monkeypatch: pytest.MonkeyPatch) -> None:
+    assert "export LESSOR_TEST_NEEDS_POSTGRESQL=1" in (ROOT / ".ci" / "run").read_text(encoding="utf-8")
+    monkeypatch.setenv("LESSOR_TEST_NEEDS_POSTGRESQL", "1")
+    program = "import pytest, tests.support.postgres as postgres; postgres.programs = lambda: None; pytest.main()"
+    arguments = ["-p", "no:cacheprovider", "-x", "--tb=line", "-m", "not deep", "tests/adapters/test_lost_updates.py"]
+    output = subprocess.check_output([sys.executable, "-c", program, *arguments], cwd=ROOT, text=True)
+    assert "no PostgreSQL server is installed" in output
+    assert "1 failed" in output

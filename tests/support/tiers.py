@@ -1,8 +1,19 @@
-"""Splits the cases of a test between `make test` and `make slow`."""
+"""Splits the cases of a test between `make test`, `make slow` and `make deep`."""
 
 import pytest
 
 ParameterSet = type(pytest.param())
+
+MAIN_DRIVERS = ("django", "psycopg", "asyncpg")
+"""For PostgreSQL: Django's backend, and SQLAlchemy's usual blocking and asyncio drivers."""
+
+
+def database_tier(kind, stack="psycopg"):
+    """Return the marks of a case on this database. CI samples the deep tests, so the common setups must not be deep."""
+    if kind == "sqlite":
+        return []
+    is_common = kind == "postgresql" and stack.rpartition("+")[2] in MAIN_DRIVERS
+    return [pytest.mark.slow if is_common else pytest.mark.deep]
 
 
 def mostly_slow(cases, keep=1):
