@@ -6,7 +6,9 @@ import argparse
 import json
 import os
 import re
+import resource
 import shutil
+import signal
 import subprocess
 import sys
 from dataclasses import asdict, dataclass
@@ -15,7 +17,7 @@ from pathlib import Path
 MODEL = Path(__file__).resolve().with_name("consensus.pml")
 BUILD = MODEL.parent.parent / "build" / "model"
 
-TIMEOUT_SECONDS = 120
+CPU_SECONDS_MAX = 120  # for each tool; a limit on elapsed time would fail on a busy machine
 MEMORY_MB = 2048
 DEPTH = 10_000
 
@@ -100,14 +102,18 @@ class ToolError(Exception):
     """Spin, the compiler or the verifier failed or timed out."""
 
 
+def limit_cpu_time() -> None:
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # SIGXCPU would dump the verifier's memory
+    resource.setrlimit(resource.RLIMIT_CPU, (CPU_SECONDS_MAX, CPU_SECONDS_MAX + 1))
+
+
 def run(directory: Path, *command: str) -> str:
     """Run a command and return its stdout."""
-    try:
-        process = subprocess.run(
-            command, cwd=directory, capture_output=True, text=True, timeout=TIMEOUT_SECONDS, check=False
-        )
-    except subprocess.TimeoutExpired:
-        raise ToolError(f"{command[0]} did not finish within {TIMEOUT_SECONDS} seconds") from None
+    process = subprocess.run(
+        command, cwd=directory, capture_output=True, text=True, preexec_fn=limit_cpu_time, check=False
+    )
+    if process.returncode == -signal.SIGXCPU:
+        raise ToolError(f"{command[0]} did not finish within {CPU_SECONDS_MAX} seconds of CPU time")
     if process.returncode:
         raise ToolError(f"{command[0]} exited with {process.returncode}:\n{process.stdout}{process.stderr}")
     return process.stdout
