@@ -19,10 +19,12 @@ from lessor.core.wire.access import RULES_NAMESPACE
 from lessor.core.wire.commands import Claim, ClearMarks
 
 from ..sim.swarm import MUTANTS as SIMULATOR_MUTANTS
-from ..support.seeds import derive_seed
+from ..support.seeds import derive_seed, search_order
 from .support.command_runs import run_every_version, run_marks
 
 pytestmark = pytest.mark.mutants
+
+LIKELY_SEEDS = {"mark_is_longest_lease": 53}
 
 
 def empty_rule_for_an_unknown_name(
@@ -80,9 +82,9 @@ def test_a_mutant_is_caught(
     assert error in (caught.type, type(caught.value.__cause__))
 
 
-def assert_breaks_rule(rule: str) -> None:
+def assert_breaks_rule(rule: str, likely_seed: int | None = None) -> None:
     with pytest.raises(AssertionError, match=f"^{rule}: "):
-        list(map(run_marks, range(100)))
+        list(map(run_marks, search_order(range(100), likely_seed)))
 
 
 @pytest.mark.parametrize(
@@ -102,7 +104,7 @@ def assert_breaks_rule(rule: str) -> None:
 )
 def test_a_simulator_mutant_of_marks_is_caught(name: str, rule: str) -> None:
     with SIMULATOR_MUTANTS[name].patched():
-        assert_breaks_rule(rule)
+        assert_breaks_rule(rule, LIKELY_SEEDS.get(name))
 
 
 @pytest.mark.parametrize("quota", ["marks_in_namespace", "marks_of_key"])

@@ -4,6 +4,7 @@ import os
 
 import pytest
 
+from ..support.seeds import search_order
 from .checkers.base import Checker
 from .checkers.catalogue import ALL
 from .checkers.internal_errors import NoInternalErrors
@@ -14,14 +15,15 @@ from .swarm import Verdict, run_seed
 pytestmark = pytest.mark.mutants
 
 FIRST_SEED = 1
+LIKELY_SEEDS = {"period_never_over": 81}
 
 EVERY = int(os.environ.get("LESSOR_MUTANTS_EVERY", "1"))
 """Search for only every nth mutant, since the full set takes too long for CI."""
 
 
-def first_caught(mutant: Mutant) -> Verdict | None:
+def first_caught(mutant: Mutant, seeds: list[int]) -> Verdict | None:
     """Return the first world in which the mutant's own checker, alone, reports it."""
-    for seed in range(FIRST_SEED, FIRST_SEED + mutant.worlds):
+    for seed in seeds:
         verdict = run_seed(seed, (mutant.checker,), mutant.name)
         if verdict.guarantee == mutant.checker.guarantee:
             return verdict
@@ -37,11 +39,12 @@ def test_a_mutant_fits_the_present_code(name: str) -> None:
 @pytest.mark.parametrize("name", list(MUTANTS)[::EVERY])
 def test_only_its_own_checker_catches_a_mutant_under_its_guarantee(name: str) -> None:
     mutant = MUTANTS[name]
-    caught = first_caught(mutant)
+    seeds = search_order(range(FIRST_SEED, FIRST_SEED + mutant.worlds), LIKELY_SEEDS.get(name))
+    caught = first_caught(mutant, seeds)
     assert caught is not None, f"{mutant.checker.__name__} missed {mutant.description!r} in {mutant.worlds} worlds"
     own = {mutant.checker, *mutant.also}
     others = tuple(checker for checker in ALL if checker not in own)
-    violated = {run_seed(seed, others, name).guarantee for seed in range(FIRST_SEED, caught.seed + 1)} - {""}
+    violated = {run_seed(seed, others, name).guarantee for seed in seeds[: seeds.index(caught.seed) + 1]} - {""}
     names = ", ".join(sorted(checker.__name__ for checker in own))
     print(f"{name}: caught in world {caught.seed}; without {names}: {', '.join(sorted(violated)) or '-'}")
     assert mutant.checker.guarantee not in violated

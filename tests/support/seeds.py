@@ -24,6 +24,11 @@ def seeded_rng(test: str) -> random.Random:
     return random.Random(derive_seed(test))
 
 
+def search_order(seeds: range, likely: int | None) -> list[int]:
+    """Put the seed that last exposed a rare bug first. If the code has changed since, the search only takes longer."""
+    return sorted(seeds, key=lambda seed: seed != likely)
+
+
 def quick_and_deep_seeds(quick: int, total: int) -> list[Any]:
     """Return `total` seeds as test parameters. `make test` runs the first `quick`, and `make deep` runs the rest."""
     return [*range(quick), *(pytest.param(seed, marks=pytest.mark.deep) for seed in range(quick, total))]
