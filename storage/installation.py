@@ -9,7 +9,6 @@ from typing import Final, NamedTuple
 from ..core.errors import LessorError
 from ..core.state.machine import StateMachine
 from ..platforms.users import acting_as
-from .database import Owner
 from .directory import DATABASE_FILES, RESTORE_PREFIX
 from .new_cluster import create_directories
 from .parts import Part, check_part, find_occupant, list_members
@@ -47,15 +46,16 @@ def install_backup(target: Target, state: StateMachine, source: str, cluster: st
     with _prepare(target.data, source) as replacement:
         staging = replacement.staging
         occupant = find_occupant(target.data, staging)
-        current = (list_members(target.data, staging) or occupant.initial_members) if occupant else ()
-        if not target.cluster and max(len(nodes), len(current)) > 1:
+        node_id = target.node_id or (occupant.owner.node if occupant else 1)
+        # A server without --cluster is node 1. So even if all its states are damaged, a cluster cannot become two.
+        if not target.cluster and (len(nodes) > 1 or node_id != 1 or len(list_members(target.data, staging)) > 1):
+            subject = "the backup is from" if len(nodes) > 1 else f"{target.data} is for node {node_id} of"
             raise WrongDirectory(
-                f"{'the backup' if len(nodes) > 1 else target.data} is from a cluster of several nodes. {_USE_PARTS}. "
-                "To replace that cluster with one server, add --cluster 1=tcp://127.0.0.1:7411"
+                f"{subject} a cluster. {_USE_PARTS}. To replace the whole cluster with one server, add --cluster "
+                "1=tcp://HOST:PORT"
             )
-        former = occupant.owner if occupant else Owner(cluster, nodes[0] if nodes else 1, 0)
-        members = target.cluster or {target.node_id or former.node: ""}
-        name = target.cluster_name or former.cluster
+        members = target.cluster or {1: ""}
+        name = target.cluster_name or (occupant.owner.cluster if occupant else cluster)
         (part,) = create_directories(staging, staging / "building", name, members, state).values()
         for file in DATABASE_FILES:
             (part / file).rename(staging / file)
@@ -79,7 +79,7 @@ def install_part(target: Target, part: Part, source: str) -> Installed:
         if (current := occupants[0]) and not target.node_id and current.owner.node != node.owner.node:
             raise WrongDirectory(
                 f"{source} is the part of node {node.owner.node}, but {target.data} belongs to node "
-                f"{current.owner.node}; use that node's part, or add --node-id {node.owner.node} to renumber the node"
+                f"{current.owner.node}; if this is the right part, add --node-id {node.owner.node}"
             )
         if current and not target.cluster_name and current.owner.cluster != node.owner.cluster:
             raise WrongDirectory(

@@ -4,6 +4,7 @@ import shutil
 import tarfile
 import tempfile
 from collections.abc import Mapping
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from io import BytesIO
 from pathlib import Path, PurePosixPath
@@ -11,15 +12,16 @@ from typing import Final
 
 from ..core.errors import Corrupt, ForeignDatabase, LessorError
 from .database import Owner
-from .directory import DATABASE_FILES, DataDirectory, Identity
+from .directory import DATABASE_FILES, SCHEMA, DataDirectory, Identity
 from .failures import describe_problem
-from .stopped_node import StoppedNode, UnusableNode, read_identity, read_stopped_node
+from .sqlite import SqliteDatabase
+from .stopped_node import SCHEMAS, UNKNOWN_NODE, StoppedNode, UnusableNode, read_identity, read_stopped_node
 from .write_ahead_log import is_unopened, wal_path
 
 Part = Mapping[str, bytes]
 """The contents of the databases, by file name."""
 
-_WHAT_A_PART_IS: Final = "pass one of the directories that `lessor restore --into` has made"
+_WHAT_A_PART_IS: Final = "pass one part that `lessor restore --into DIR` has made, such as DIR/node1"
 
 
 class BadPart(LessorError):
@@ -81,27 +83,28 @@ class Occupant:
 
     owner: Owner
     has_run: bool
-    initial_members: tuple[int, ...]
 
 
 def find_occupant(path: Path, scratch: Path) -> Occupant | None:
-    """Return None if there is no readable `node.db`, which may be the very reason for a restore."""
-    if not (node_db := path / "node.db").is_file():
-        return None
-    with tempfile.TemporaryDirectory(dir=scratch) as copy:
-        for file in filter(Path.exists, (node_db, wal_path(node_db))):
-            shutil.copyfile(file, Path(copy, file.name))
-        try:
-            owner, members = read_identity(Path(copy, node_db.name))
-        except (UnusableNode, Corrupt, ForeignDatabase):
-            return None
-    return Occupant(owner, has_run=not is_unopened(node_db), initial_members=members)
+    """Ask the first database that can be read, since damage may be the very reason for a restore."""
+    for schema in (SCHEMA, *SCHEMAS):
+        if not (original := path / f"{schema.kind}.db").is_file():
+            continue
+        with tempfile.TemporaryDirectory(dir=scratch) as copy, suppress(Corrupt, ForeignDatabase):
+            for file in filter(Path.exists, (original, wal_path(original))):
+                shutil.copyfile(file, Path(copy, file.name))
+            with closing(SqliteDatabase(Path(copy, original.name), schema, UNKNOWN_NODE)) as database:
+                if (owner := database.read_owner()) is not None:
+                    return Occupant(owner, has_run=not is_unopened(original))
+    return None
 
 
 def list_members(path: Path, scratch: Path) -> tuple[int, ...]:
-    """Return the members in the state of a directory that the caller has locked, or () if that cannot be read."""
+    """Return the last known members of the node in a directory that the caller has locked, or ()."""
     with tempfile.TemporaryDirectory(dir=scratch) as copy:
-        try:
-            return read_stopped_node(path, Path(copy), is_locked=True).members
-        except (LessorError, OSError):
-            return ()
+        with suppress(LessorError, OSError):
+            if members := read_stopped_node(path, Path(copy), is_locked=True).members:
+                return members
+        with suppress(LessorError):
+            return read_identity(Path(copy, "node.db"))[1]
+    return ()

@@ -49,6 +49,7 @@ class Replacement:
         """
         lock_fd = take_lock(self.path / "lock", "stop the server first")
         try:
+            was_unfinished = self.staging.exists()
             self.staging.mkdir(mode=0o700, exist_ok=True)
             try:
                 self._settle()
@@ -57,7 +58,8 @@ class Replacement:
                 yield
             finally:
                 self._settle()
-                shutil.rmtree(self.staging)
+                if not was_unfinished or (self.path / "node.db").exists():  # or else a node could start empty
+                    shutil.rmtree(self.staging)
         finally:
             os.close(lock_fd)
 

@@ -280,8 +280,12 @@ def find_empty_replica(responses: Mapping[str, StatusResponse | None]) -> Condit
 
 
 def find_restore_advice(statuses: Sequence[StatusResponse]) -> str:
-    """Return a remedy if nodes of different clusters look as if each had been restored by itself, or else ""."""
+    """Return a remedy if nodes of different clusters look as if a restore had not reached them all, or else ""."""
     layouts = {(status.cluster, *[member.endpoint for member in status.members]) for status in statuses}
+    if len(layouts) == 1 and len(set(map(_may_be_restored, statuses))) > 1:
+        return (
+            "if a restore has missed a node, stop that node, and install its part with `lessor restore PART --data DIR`"
+        )
     if len(layouts) > 1 or not all(map(_may_be_restored, statuses)):
         return ""
     return (

@@ -1,5 +1,6 @@
 """`lessor restore --data`: what it installs starts, and what it refuses changes nothing."""
 
+import gzip
 import io
 import os
 import shutil
@@ -85,8 +86,8 @@ def test_damaged_files_can_be_replaced(run, garbage):
     assert "its previous files are in data/before-restore-" in run("restore", "backup", *ONE).out
 
 
-def test_a_server_keeps_its_id_and_name(run):
-    DataDirectory("empty", identity := Identity("shop", 7, (7,))).close()
+def test_a_server_keeps_its_name(run):
+    DataDirectory("empty", identity := Identity("shop", 1, (1,))).close()
     assert run("restore", "backup", "--data", "empty", *ONE[2:]).code == 0
     with DataDirectory("empty", identity) as directory:
         assert directory.joined
@@ -97,6 +98,9 @@ def test_the_variables_of_the_image_replace_nothing(run, refusal, monkeypatch):
     assert "missing --cluster" in refusal("backup", *ONE[2:])
     monkeypatch.setenv("LESSOR_INTO", "elsewhere")
     assert run("restore", "backup", *ONE, "--json").json["directories"] == {"1": "data"}
+    monkeypatch.setenv("LESSOR_NODE_ID", "lessor-0")
+    assert "LESSOR_NODE_ID" in refusal("backup", *ONE)
+    assert run("restore", "backup", "--cluster", "1=h1:7411", *ONE[2:]).code == 0
 
 
 def test_mistakes_change_nothing(refusal):
@@ -127,6 +131,12 @@ def test_mistakes_change_nothing(refusal):
     assert "separate clusters" in refusal("backup", "--data", "shop", *ONE[2:])
 
 
+def test_damaged_nodes_do_not_become_separate_clusters(refusal):  # P3
+    Path("new/node2/leases.db").write_bytes(b"")
+    assert "separate clusters" in refusal("backup", "--data", "new/node2", *ONE[2:])
+    assert "separate clusters" in refusal("backup", "--data", "empty", "--node-id", "2", *ONE[2:])
+
+
 def test_a_directory_in_use_is_refused(refusal):
     with DataDirectory("data", Identity("lessor", 1, (1,))):
         assert "stop the server first" in refusal("backup", *ONE)
@@ -143,7 +153,12 @@ def test_a_damaged_or_mixed_part_is_refused(refusal, name):
 
 def test_a_part_can_come_from_tar(run, refusal, pipe):
     archive = pack("new/node2")
-    for contents, message in ((b"", "empty"), (archive[:9000], "truncated"), (pack("new"), "several nodes")):
+    for contents, message in (
+        (b"", "empty"),
+        (gzip.compress(archive), "gzip -d"),
+        (archive[:9000], "truncated"),
+        (pack("new"), "several nodes"),
+    ):
         pipe(contents)
         assert message in refusal("-", "--data", "data")
     pipe(archive)
@@ -155,6 +170,8 @@ def test_a_part_cannot_be_installed_again_once_its_node_has_run(run, refusal):  
     install = "new/node1", "--data", "data"
     assert [run("restore", *install).code for _ in range(2)] == [0, 0]
     DataDirectory("data", Identity("lessor", 1, (1, 2, 3))).close()
+    assert "would forget" in refusal(*install)
+    Path("data/node.db").write_bytes(b"")
     assert "would forget" in refusal(*install)
     assert run("restore", "backup", *ONE, "--cluster", "1=h1:7411").code == 0
     assert "would forget" in refusal(*install)

@@ -301,6 +301,11 @@ def test_every_condition_is_documented_with_its_level_and_readiness() -> None:
     assert documented == {kind: (kind.level, prevents_readiness(kind.create(1, "", ""))) for kind in ConditionKind}
 
 
+def test_a_node_that_a_restore_has_missed_is_recognized() -> None:
+    nodes = {"1": status(1, identity=1, revision=limits.RESTORE_COUNTER_GAP), "2": status(2, identity=2, revision=5)}
+    assert "install its part" in diagnose_cluster(nodes)[0].remedy
+
+
 def test_two_single_servers_are_not_taken_for_restored_nodes() -> None:
     alone = {"members": (MemberStatus(1, "", True, (), 0, 11),), "revision": 18 * 10**14, "epoch": 0}
     (condition,) = diagnose_cluster({f"tcp://h{n}:1": status(identity=n, **alone) for n in (1, 2)})

@@ -77,6 +77,14 @@ def test_any_series_of_kills_is_safe_and_the_next_run_finishes(old, tmp_path):
     assert refused > len(NEW)
 
 
+def test_a_refused_second_run_does_not_let_a_node_start_empty(tmp_path):
+    (replacement := Replacement(tmp_path)).staging.mkdir()
+    with replacement.prepare():
+        pass
+    with pytest.raises(UnfinishedRestore):
+        DataDirectory(tmp_path, Identity("lessor", 1, (1,)))
+
+
 def test_ctrl_c_at_any_point_leaves_one_complete_set(old, tmp_path):
     for step in itertools.count():
         path = shutil.copytree(tmp_path / "data", tmp_path / str(step))

@@ -27,6 +27,7 @@ STANDARD_STREAM: Final = "-"
 """The file name that means stdout or stdin."""
 
 MAGIC_LINE: Final = re.compile(rb"lessor backup (\d{1,9})\n")
+GZIP_MAGIC: Final = b"\x1f\x8b"
 LINE_BYTES_MAX: Final = 4096
 CHECKSUM_BYTES: Final = 32
 
@@ -119,6 +120,8 @@ def read_stream(file: BinaryIO, name: str) -> tuple[BackupHeader, bytes]:
     """Like `read_backup`, but read from an open file or pipe. `name` identifies it in error messages."""
     magic_line = file.readline(LINE_BYTES_MAX)
     match = MAGIC_LINE.fullmatch(magic_line)
+    if magic_line.startswith(GZIP_MAGIC):
+        raise BadBackup(f"{name} is not a lessor backup: it is compressed; pipe it through `gzip -d`")
     if match is None:
         raise BadBackup(f"{name} is not a lessor backup: {'unrecognized first line' if magic_line else 'it is empty'}")
     if (version := int(match[1])) != FORMAT_VERSION:

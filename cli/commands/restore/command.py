@@ -82,7 +82,7 @@ def register(commands: "Commands[Parser]") -> None:
         env_var="",  # the image sets LESSOR_DATA, and replacing its contents must be asked for
         help="the data directory of a stopped server or node, to put the result in",
     )
-    parser.option("--node-id", metavar="N", parse=positive_int, help="with --data, the ID that the node will run with")
+    parser.option("--node-id", metavar="N", help="with --data, the ID that the node will run with")
     parser.option(
         "--cluster",
         metavar="MEMBERS",
@@ -232,7 +232,7 @@ def _restore_part(options: argparse.Namespace, part: "Part", source: str) -> Non
     from ....storage.installation import install_part
 
     if "longest-lease" in options.on_command_line:
-        options.parser.error("--longest-lease cannot be used with a part, which has the value that it was made with")
+        options.parser.error(f"{source} is not a backup file, and --longest-lease cannot be used with a part")
     result, lines = _describe(options, installed := install_part(_to_target(options), part, source))
     cluster_id = installed.node.state.header.cluster
     if options.json:
@@ -244,7 +244,12 @@ def _restore_part(options: argparse.Namespace, part: "Part", source: str) -> Non
 def _to_target(options: argparse.Namespace) -> "Target":
     from ....storage.installation import Target
 
-    return Target(options.data, options.node_id, options.cluster, options.cluster_name)
+    parser: Parser = options.parser
+    try:  # only now, because --into ignores LESSOR_NODE_ID, even if it is invalid
+        node_id = None if options.node_id is None else positive_int(options.node_id)
+    except argparse.ArgumentTypeError as error:
+        parser.error(f"--node-id: {error}")
+    return Target(options.data, node_id, options.cluster, options.cluster_name)
 
 
 def _describe(options: argparse.Namespace, installed: "Installed") -> tuple[dict[str, Any], list[str]]:
