@@ -67,7 +67,7 @@ def once(
             tries to set the mark.
         Unavailable, ServiceBusy, ClusterTooOld: the function has not run.
         LockMisused: a Django transaction is open. The function has not run.
-        BadRequest: an argument is invalid, or the function returned unfinished work, such as a generator or a future.
+        BadRequest: an argument is invalid, or the function returned an exception or unfinished work, such as a future.
 
     >>> @lessor.once(lambda event_id: ("webhook", event_id), keep="3d", timeout=20)
     ... def handle(event_id):
