@@ -177,7 +177,7 @@ class Site:
                 stdin=subprocess.PIPE,
                 stdout=output,
                 stderr=output,
-                start_new_session=True,
+                process_group=0,  # Linux shares the CPU by session, so a session for each would starve all other tests
             )
         self._workers.append(worker)
 
