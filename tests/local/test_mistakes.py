@@ -103,7 +103,7 @@ def test_a_signalled_command_leaves_the_node_that_it_started_running(directory, 
     require_linux("adopting orphans")
     script = f"import lessor, os; lessor.connect({endpoint!r}, request_timeout=60).ping(); os.kill(os.getpid(), 15)"
     with lessor.embedded() as node:
-        result = run_process("lock", "x", "--endpoints", node.endpoints, "--", sys.executable, "-c", script)
+        result = run_process("lock", "-q", "x", "--endpoints", node.endpoints, "--", sys.executable, "-c", script)
     assert (result.code, result.err, directory.is_running()) == (143, "", True)
 
 
