@@ -249,14 +249,14 @@ def test_a_local_node_exits_despite_marks_and_their_time_passes_without_it(run: 
     node = lessor_process("local", "serve", str(path), "--idle-timeout", "2")
     try:
         until(lambda: LocalDirectory(path).is_running() or node.poll() is not None, "the node starts")
-        with lessor.connect(f"local:{path}") as client:
+        with lessor.connect(f"local:{path}", request_timeout=60) as client:
             do_once(client, "long")
             do_once(client, "short", keep="5s")
             use_permit(client, 1, per="5s")
             ends_at = time.monotonic() + 5.5
         assert finish(node).code == 0
         until(lambda: time.monotonic() > ends_at, "the short marks have run out")
-        with lessor.connect(f"local:{path}") as client:
+        with lessor.connect(f"local:{path}", request_timeout=60) as client:
             use_permit(client, 1)
             assert do_once(client, "short")
             assert not do_once(client, "long")

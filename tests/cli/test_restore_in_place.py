@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 import lessor
-from lessor.storage.directory import DataDirectory, Identity
+from lessor.storage.directory import RESTORE_PREFIX, DataDirectory, Identity
 from lessor.testing.local_cluster import LocalCluster
 
 from .commands import run_process
@@ -204,9 +204,9 @@ def test_a_local_directory_says_how_to_finish_a_restore(run):
             run("local", "stop", "locks")
 
     read()
-    Path("locks/data/.restore-leaving").mkdir()
+    (leaving := Path(f"locks/data/{RESTORE_PREFIX}leaving")).mkdir()
     for file in Path("locks/data").glob("*.db*"):
-        file.rename(file.parent / ".restore-leaving" / file.name)
+        file.rename(leaving / file.name)
     with pytest.raises(lessor.LessorError, match="has not finished"):
         read()
     assert "has not finished" in run("backup", "other", "--from-data", "locks/data").err

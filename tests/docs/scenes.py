@@ -120,7 +120,7 @@ def key_issued_after_the_backup(terminal: Terminal) -> None:
 def local_directory(terminal: Terminal) -> None:
     directory = str(Path.cwd() / "locks")
     terminal.stand_ins["/var/lib/shop/locks"] = directory
-    terminal.export(LESSOR_ENDPOINTS=f"local:{directory}", LESSOR_IDLE_TIMEOUT="120")
+    terminal.export(LESSOR_ENDPOINTS=f"local:{directory}", LESSOR_IDLE_TIMEOUT="120", LESSOR_REQUEST_TIMEOUT="60")
     terminal.callback(run, f"lessor local stop {directory}")
     with connect() as client:
         client.acquire("nightly-report").release()

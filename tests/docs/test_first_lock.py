@@ -24,6 +24,7 @@ def test_the_example_runs_as_pasted(block, tmp_path):
     assert '"local:locks"' in block.text, "the test stops only the node of this directory"
     environment = dict(os.environ)
     environment["LESSOR_IDLE_TIMEOUT"] = "60"  # in case the test run is killed
+    environment["LESSOR_REQUEST_TIMEOUT"] = "60"  # the first request waits for the node to start
     directory = LocalDirectory(tmp_path.resolve() / "locks")
     try:
         done = subprocess.run(

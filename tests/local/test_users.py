@@ -36,7 +36,7 @@ print(*[path for path in pathlib.Path(sys.argv[1]).rglob("*") if os.access(path,
 def run_as(user, *arguments):
     groups = ["--clear-groups"] if user == STRANGER else ["--groups", str(GROUP)]
     command = ["setpriv", "--reuid", str(user), "--regid", str(user), *groups, sys.executable, *arguments]
-    environment = os.environ | {"LESSOR_IDLE_TIMEOUT": "60"}
+    environment = os.environ | {"LESSOR_IDLE_TIMEOUT": "60", "LESSOR_REQUEST_TIMEOUT": "60"}
     return subprocess.run(command, cwd="/", env=environment, capture_output=True, text=True, timeout=90, check=False)
 
 
