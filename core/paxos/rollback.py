@@ -226,7 +226,8 @@ class RollbackCheckingAcceptor(Acceptor):
                 return Effects()  # it has no votes to lose, and cannot yet tell current members from former ones
             case InboundPositionQuery(node, incarnation, boot_id):
                 effects = Effects()
-                observations = self.peer_journals.record_boot((node, incarnation), boot_id) if self.is_voter else ()
+                # A removed node reports too, because an older copy of a disk still names it as a member.
+                observations = self.peer_journals.record_boot((node, incarnation), boot_id)
                 effects.send(to_acceptor(node), PositionReport(self.node, boot_id, observations))
             case PositionReport():
                 effects = Effects()

@@ -481,6 +481,17 @@ def test_a_node_that_is_no_voter_is_not_stopped_by_a_position_report() -> None:
     assert not one.publishes_position
 
 
+@pytest.mark.parametrize(("incarnation", "is_known"), [(20, True), (21, False)])
+def test_a_removed_node_still_reports_what_it_has_observed(incarnation: int, *, is_known: bool) -> None:  # P1
+    """An older copy of a disk names former members, and would take an empty report for permission to vote."""
+    one, seen = acceptor(JournalPosition(RANDOM_RANGE, 0)), JournalPosition(RANDOM_RANGE, 9)
+    one.recover()
+    one.peer_journals.observe((2, 20), seen)
+    one.step(membership(3, (2, 2), votes=False))
+    [send] = one.step(InboundPositionQuery(2, incarnation, 2 * RANDOM_RANGE)).sends
+    assert send.message.positions == ((seen,) if is_known else ())
+
+
 def test_a_node_votes_as_soon_as_the_last_member_that_it_waits_for_is_removed() -> None:
     one = acceptor(JournalPosition(RANDOM_RANGE, 0))
     one.recover()
