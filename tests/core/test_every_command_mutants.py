@@ -24,7 +24,7 @@ from .support.command_runs import run_every_version, run_marks
 
 pytestmark = pytest.mark.mutants
 
-LIKELY_SEEDS = {"mark_is_longest_lease": 53}
+LIKELY_SEEDS = {"mark_is_longest_lease": 53, "marks_in_namespace": 10, "marks_of_key": 3}
 
 
 def empty_rule_for_an_unknown_name(
@@ -115,7 +115,7 @@ def test_marks_beyond_a_quota_are_caught(quota: str) -> None:
 
     original = Claims._check_quotas
     with mock.patch.object(Claims, "_check_quotas", check_quotas):
-        assert_breaks_rule("check_quotas")
+        assert_breaks_rule("check_quotas", LIKELY_SEEDS[quota])
 
 
 def test_marking_without_the_right_is_caught() -> None:
