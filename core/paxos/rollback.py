@@ -227,7 +227,8 @@ class RollbackCheckingAcceptor(Acceptor):
             case InboundPositionQuery(node, incarnation, boot_id):
                 effects = Effects()
                 # A removed node reports too, because an older copy of a disk still names it as a member.
-                observations = self.peer_journals.record_boot((node, incarnation), boot_id)
+                journals, peer = self.peer_journals, (node, incarnation)
+                observations = journals.record_boot(peer, boot_id) if self.is_voter else journals.positions(peer)
                 effects.send(to_acceptor(node), PositionReport(self.node, boot_id, observations))
             case PositionReport():
                 effects = Effects()

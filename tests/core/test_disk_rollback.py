@@ -490,6 +490,7 @@ def test_a_removed_node_still_reports_what_it_has_observed(incarnation: int, *, 
     one.step(membership(3, (2, 2), votes=False))
     [send] = one.step(InboundPositionQuery(2, incarnation, 2 * RANDOM_RANGE)).sends
     assert send.message.positions == ((seen,) if is_known else ())
+    assert not one.peer_journals.is_stale((2, incarnation), seen.boot), "the query may have come from the copy"
 
 
 def test_a_node_votes_as_soon_as_the_last_member_that_it_waits_for_is_removed() -> None:
