@@ -167,3 +167,4 @@ nav:
           - internals/decisions/0018-an-engine-for-each-api.md
           - internals/decisions/0019-marks.md
           - internals/decisions/0020-waiting.md
+          - internals/decisions/0021-combined-limits.md

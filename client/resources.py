@@ -8,7 +8,7 @@ from typing import Any, Final, TypeGuard, TypeVar
 
 from ..core.errors import BadRequest
 from ..core.text import format_name
-from ..core.wire.commands import Claim, ClaimAny
+from ..core.wire.commands import ClaimAny, ClaimRequest
 from ..core.wire.resources import WRITE, Mode, Resource
 from ..core.wire.validation import check_resource
 from .normalization import normalize
@@ -164,7 +164,7 @@ def format_pool(
     return f"{'one' if count == 1 else f'a set of {count}'} of {join(resources[:3])}{others}"
 
 
-def format_claim(claim: Claim | ClaimAny) -> str:
+def format_claim(claim: ClaimRequest) -> str:
     """Format what a claim asks for."""
     return (
         format_pool(claim.resources, claim.count) if isinstance(claim, ClaimAny) else format_resources(claim.resources)

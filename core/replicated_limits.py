@@ -108,6 +108,9 @@ MARKS_MAX: Final = 1_000_000
 """Marks per cluster, each under a kilobyte on every node. They have a limit of their own, so that they cannot use up
 `CLAIMS_MAX`. A claim that has been admitted always gets its mark, even beyond this."""
 
+COMBINED_LIMITS_MAX: Final = 8
+"""Rate limits per claim. A waiter may have to change queues twice as often for each further one."""
+
 RESERVE_PERCENTS: Final = (0, 10, 15, 20)
 """How far permits, `once`, the marks of jobs and leases may exceed a limit that those before them have filled
 (`core/state/reserves.py`). With much more, the largest state would not fit in a snapshot."""

@@ -284,6 +284,11 @@ def _draw_operation(rng: Random, log: Log, client: Client) -> Any:
         names = tuple(map(Resource, sorted(set(rng.sample(PATHS, 3)))))
         terms = new_claim.holder, data, ttl_ms, new_claim.wait_ms, new_claim.detached
         choices += [c.ClaimAny(namespace, names, *terms, chain=new_claim.chain, count=pick((1, 1, 2)))] * 8
+        rates = tuple(Resource(name.path, Mode.COUNT, pick((1, 2)), 2) for name in names)
+        windows = tuple(pick((500, 5_000)) for _ in rates)
+        choices += [c.ClaimPermits(namespace, rates, new_claim.holder, new_claim.wait_ms, windows)] * 8
+        for record in log.state.marks.records()[-4:]:
+            choices.append(c.AdjustPermit(record.namespace, record.path, record.token, pick((0, 1, 3))))
     return pick(choices)
 
 

@@ -19,10 +19,10 @@ from ...core import limits
 from ...core.errors import LessorError
 from ...core.text import format_name
 from ...core.wire import causes, versions
-from ...core.wire.commands import FOREVER, Cancel, Claim, ClaimAny, Ping, Release
+from ...core.wire.commands import FOREVER, Cancel, ClaimAny, ClaimPermits, ClaimRequest, Ping, Release
 from ...core.wire.inspection import ListBlockers
 from ...core.wire.reasons import format_cause, format_reason
-from ...core.wire.resources import OBSERVE
+from ...core.wire.resources import COUNT, OBSERVE
 from ...core.wire.results import (
     FREE_REASON,
     GONE,
@@ -103,12 +103,16 @@ class AcquireTable:
         return list(self._pending.values())
 
     def begin(
-        self, operation: Claim | ClaimAny, terms: LeaseTerms, *, on_done: AcquireCallback, deadline_ms: int | None
+        self, operation: ClaimRequest, terms: LeaseTerms, *, on_done: AcquireCallback, deadline_ms: int | None
     ) -> Acquire:
         if operation.wait_ms and operation.resources[0].mode == OBSERVE:
             # Without a server-side timeout, the claim can end only because the name became free.
             operation = replace(operation, wait_ms=FOREVER)
-        elif operation.wait_ms and not 0 < operation.ttl_ms <= limits.UNCONFIRMED_TTL_MS_MAX:
+        elif (
+            operation.wait_ms
+            and not 0 < operation.ttl_ms <= limits.UNCONFIRMED_TTL_MS_MAX
+            and not isinstance(operation, ClaimPermits)
+        ):
             # Without a TTL, the claim gets the namespace's default, which only the service knows.
             operation = replace(operation, confirm_above_ms=limits.UNCONFIRMED_TTL_MS_MAX)
         grace_ms = min(RESPONSE_GRACE_MS, self._requests.request_timeout_ms)
@@ -374,7 +378,7 @@ class AcquireTable:
                 self._finish(acquire, replace(status, reason=FREE_REASON))
             elif (cause := _mark_cause(acquire)) and format_reason(status) == format_cause(cause, ""):
                 # Only a notice says when the mark was set. A pong shows no more than that it has not ended yet.
-                assert isinstance(acquire.operation, Claim)
+                assert not isinstance(acquire.operation, ClaimAny)
                 set_ms = self._requests.anchor.clock_ms if clock_ms is None else clock_ms
                 self._on_marked(acquire, replace(status, expires_at_ms=set_ms + acquire.operation.mark_ms))
             elif acquire.withdrawing or (
@@ -390,6 +394,10 @@ class AcquireTable:
         """Finish a claim that has set its mark or, with `once`, found one."""
         if (acquire.finished or acquire.withdrawing) and _mark_cause(acquire) == causes.MARKED:
             self._withdraw_claim(acquire, status.claim)
+        elif acquire.operation.resources[0].mode == COUNT and not status.cause:
+            # The node has missed this client's `Announce`, so it has left out the permits.
+            self._requests.tracker.reannounce(self._requests.selector.target)
+            self._poll_grant(acquire, replace(status, token=0))
         else:
             self._finish(acquire, replace(status, cause=_mark_cause(acquire)))
 

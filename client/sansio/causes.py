@@ -5,7 +5,7 @@ from typing import Final
 
 from ...core.text import format_command, format_name
 from ...core.wire import causes
-from ...core.wire.commands import Claim, ClaimAny
+from ...core.wire.commands import ClaimRequest
 from ...core.wire.requests import StatusResponse
 from ...core.wire.results import Blockers
 from .calls import NO_RESPONSE
@@ -69,7 +69,7 @@ def find_fault(status: StatusResponse) -> str:
     return "; ".join([found.cause for found in status.conditions if found.node and found.level == "fault"][:1])
 
 
-def describe_blockers(result: Blockers, claim: Claim | ClaimAny, endpoints: Sequence[str]) -> tuple[str, bool]:
+def describe_blockers(result: Blockers, claim: ClaimRequest, endpoints: Sequence[str]) -> tuple[str, bool]:
     """Return what keeps a claim in its queue, and whether that is a block rather than another client."""
     kept = ""
     for blocker in result.blockers:

@@ -17,7 +17,7 @@ from typing import Final
 
 from ...core import limits
 from ...core.wire import versions
-from ...core.wire.commands import Claim, ClaimAny
+from ...core.wire.commands import Claim, ClaimAny, ClaimRequest
 from ...core.wire.resources import Resource
 from ...core.wire.validation import fits_in_pool
 
@@ -76,7 +76,7 @@ class PoolRequests:
             any_of=True,
         )
 
-    def record_refusal(self, request: Claim | ClaimAny, version: int) -> int:
+    def record_refusal(self, request: ClaimRequest, version: int) -> int:
         """Move past the names of a try, and return how long to pause before the next request."""
         self._refused += len(request.resources)
         self._tries += 1

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from ...core.value import value
 from ...core.wire import causes
-from ...core.wire.commands import Claim, ClaimAny, Release, Renew
+from ...core.wire.commands import Claim, ClaimAny, ClaimRequest, Release, Renew
 from ...core.wire.resources import Mode, Resource
 from ...core.wire.results import ClaimInfo, ClaimStatus, Result
 from ..states import LeaseState, Loss
@@ -141,7 +141,7 @@ AcquireCallback: TypeAlias = Callback[AcquireResult]
 class Acquire:
     """An acquire in progress."""
 
-    operation: Claim | ClaimAny
+    operation: ClaimRequest
     on_done: AcquireCallback
     deadline_ms: int | None
     terms: LeaseTerms
@@ -167,10 +167,10 @@ class Acquire:
     may_have_orphan: bool = False  # an earlier claim may have left a grant that lasts until its TTL runs out
 
     @property
-    def request(self) -> Claim | ClaimAny:
+    def request(self) -> ClaimRequest:
         """What was sent last. For a pool, that may be a try of some of its names."""
         assert self.call is not None
-        assert isinstance(self.call.operation, Claim | ClaimAny)
+        assert isinstance(self.call.operation, ClaimRequest)
         return self.call.operation
 
     @property
@@ -207,9 +207,9 @@ class Waiting:
         return self.waiters_ahead + 1
 
 
-def outlives_close(claim: Claim | ClaimAny) -> bool:
+def outlives_close(claim: ClaimRequest) -> bool:
     """Return whether closing the session would leave what a claim has got: a detached lease, or a mark."""
-    return claim.detached or (isinstance(claim, Claim) and claim.mark_ms > 0 and not claim.once)
+    return claim.detached or (not isinstance(claim, ClaimAny) and claim.mark_ms > 0 and not claim.once)
 
 
 def record_from_grant(acquire: Acquire, status: ClaimStatus, session: int, attach: int) -> LeaseRecord:
@@ -217,7 +217,7 @@ def record_from_grant(acquire: Acquire, status: ClaimStatus, session: int, attac
     claim = acquire.operation if acquire.pool is None else acquire.request
     if isinstance(claim, ClaimAny):
         claim = replace(claim, resources=tuple(map(Resource, status.paths)))
-    elif claim.any_of:
+    elif type(claim) is Claim and claim.any_of:
         claim = replace(claim, resources=(claim.resources[acquire.picked],))
     lease = LeaseRecord(  # positional arguments are twice as fast
         claim.namespace,

@@ -9,6 +9,7 @@ from ...core.wire.commands import (
     REQUEST_NUMBERS_PER_ATTACH,
     Claim,
     ClaimAny,
+    ClaimPermits,
     Operation,
     Transact,
 )
@@ -190,7 +191,9 @@ class SendWindow:
         queue = self._queues[_NEW_WORK]
         if self._work_count - len(self._deferred) + 1 > self._work_limit:
             return
-        newest = next((call for call in reversed(queue) if type(call.operation) in (Claim, ClaimAny)), None)
+        newest = next(
+            (call for call in reversed(queue) if type(call.operation) in (Claim, ClaimAny, ClaimPermits)), None
+        )
         if newest is None or self._is_hopeless(newest):
             return
         refused = self._deferred.values() if len(self._deferred) > RETRIED_CLAIMS_MAX else ()

@@ -15,8 +15,7 @@ from ...core.wire.commands import (
     Adopt,
     AttachSession,
     Cancel,
-    Claim,
-    ClaimAny,
+    ClaimRequest,
     CloseSession,
     Describe,
     ListClaims,
@@ -341,7 +340,7 @@ class SessionManager:
 
     def _must_defer_close(self) -> bool:
         calls = (*self._requests.list_pending(), *self.withdrawals.list_calls())
-        claims = (call.operation for call in calls if isinstance(call.operation, Claim | ClaimAny))
+        claims = (call.operation for call in calls if isinstance(call.operation, ClaimRequest))
         return bool(self._unconfirmed_releases) or any(outlives_close(claim) for claim in claims)
 
     # --- expiry ------------------------------------------------------------------------------------------------------
@@ -401,7 +400,7 @@ class SessionManager:
             if self.closed or call.abandoned or not _can_resend(call):
                 call.on_done(_result_after_reset(call, reason))
                 continue
-            if isinstance(call.operation, Claim | ClaimAny):
+            if isinstance(call.operation, ClaimRequest):
                 call.outcome_unknown = call.indefinite
             call.reset()
             self._submit(call)

@@ -8,7 +8,7 @@ import typing
 from collections.abc import Callable
 from typing import ClassVar, TypeVar
 
-from ...core.wire.commands import FOREVER, Claim, ClaimAny
+from ...core.wire.commands import FOREVER, ClaimRequest
 from ..clock import now_ms
 from ..durations import Duration, to_milliseconds
 from ..errors import ClientClosed
@@ -20,6 +20,9 @@ from ..sansio.records import AcquireCallback, LeaseTerms
 from ..states import Loss
 from .callbacks import Callbacks
 from .waiting import Wait
+
+if typing.TYPE_CHECKING:
+    from .refusals import Refusals
 
 CLOSE_TIMEOUT_MS = 2_000
 """How long `close` waits for the service to release the leases. Any that remain are released when the session ends."""
@@ -61,7 +64,8 @@ class BaseConnection:
     def __init__(self, *, make_protocol: Callable[[], Protocol], request_timeout_ms: int) -> None:
         self._protocol = make_protocol()
         self.request_timeout_ms = request_timeout_ms
-        self.recent_windows: dict[tuple[str, ...], int] | None = {}  # see `rate_limit._warn_if_name_is_shared`
+        self.recent_windows: dict[tuple[str, ...], int] | None = {}  # see `permit_requests._warn_if_name_is_shared`
+        self._refusals: Refusals | None = None
         self._make_protocol = make_protocol
         self._closed = False
         shutdown_at_exit(self)
@@ -73,6 +77,15 @@ class BaseConnection:
         """The protocol instance for the current process."""
         check_fork()
         return self._protocol
+
+    @property
+    def refusals(self) -> "Refusals":
+        """The rate limits that have recently refused this client."""
+        if self._refusals is None:
+            from .refusals import Refusals  # noqa: PLC0415 - a plain lock does not need this module
+
+            self._refusals = Refusals()
+        return self._refusals
 
     @property
     def is_closed(self) -> bool:
@@ -93,7 +106,7 @@ class BaseConnection:
         return self._protocol.now_ms + self.request_timeout_ms
 
     def _start_acquire(
-        self, claim: Claim | ClaimAny, terms: LeaseTerms, wait: Wait, *, on_done: AcquireCallback, deadline_ms: int
+        self, claim: ClaimRequest, terms: LeaseTerms, wait: Wait, *, on_done: AcquireCallback, deadline_ms: int
     ) -> Wait:
         """Start an acquire. `deadline_ms` applies only to a claim that does not wait."""
         if claim.wait_ms:

@@ -1,4 +1,4 @@
-"""Computes a lock's name from the arguments of the function that the lock decorates."""
+"""Computes a lock's name, or another value, from the arguments of the function that the lock decorates."""
 
 import inspect
 import warnings
@@ -32,9 +32,18 @@ class NameFunction(Generic[N]):
     _fallback: "NameFunction[N] | None" = None
     """Assumes that the wrappers without source pass on their arguments."""
 
+    _role = "name"
+    """What is computed, for messages. The default serves objects that an earlier release has pickled."""
+
     def __init__(
-        self, compute: Callable[..., N], function: Callable[..., object], skip: tuple[Forwarding, ...] = _TRANSPARENT
+        self,
+        compute: Callable[..., N],
+        function: Callable[..., object],
+        skip: tuple[Forwarding, ...] = _TRANSPARENT,
+        *,
+        role: str = "name",
     ) -> None:
+        self._role = role
         self._compute = compute
         self._function_name = getattr(function, "__qualname__", "the function")
         layers = _get_layers(function, skip)
@@ -53,7 +62,7 @@ class NameFunction(Generic[N]):
                     raise self._missing_error(each.name)
         lenient = (Forwarding.ALL, Forwarding.NO_SOURCE)
         if self._wrappers and self._same_order and len(_get_layers(function, lenient)) < len(layers):
-            self._fallback = NameFunction(compute, function, lenient)
+            self._fallback = NameFunction(compute, function, lenient, role=role)
 
     def __call__(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> N:
         if self._takes_all:
@@ -95,20 +104,22 @@ class NameFunction(Generic[N]):
 
     def _missing_error(self, name: str) -> BadRequest:
         return BadRequest(
-            f"the name function needs the argument {name!r}, which {self._function_name}"
+            f"the {self._role} function needs the argument {name!r}, which {self._function_name}"
             f"({', '.join(self._signature.parameters)}) did not get; its parameters are matched by name"
         )
 
     def _assume_or_refuse(self, name: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> N:
         """Handle a call in which a wrapper may change the argument `name`."""
-        problem = f"the name function needs the argument {name!r}, but another decorator of {self._function_name}"
+        problem = (
+            f"the {self._role} function needs the argument {name!r}, but another decorator of {self._function_name}"
+        )
         advice = f"pass {name}= by keyword, or put the lock's decorator directly above the function"
         if self._fallback is None or _bind(self._signature, args, kwargs) is None:
             raise BadRequest(f"{problem} may supply or shift arguments; {advice}")
         result = self._fallback(args, kwargs)
         warnings.warn(
-            f"{problem} has no source code to check; if it supplies or shifts arguments, the wrong name is locked; "
-            f"{advice}",
+            f"{problem} has no source code to check; if it supplies or shifts arguments, the wrong {self._role} is "
+            f"{'locked' if self._role == 'name' else 'used'}; {advice}",
             RuntimeWarning,
             stacklevel=4,
         )

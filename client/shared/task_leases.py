@@ -12,7 +12,7 @@ import typing
 import weakref
 from collections.abc import Iterable, Mapping, Sequence
 
-from ...core.wire.commands import FOREVER, Claim, ClaimAny
+from ...core.wire.commands import FOREVER, Claim, ClaimAny, ClaimRequest
 from ...core.wire.resources import ALL_FREE, ALL_UNITS, OBSERVE, READ, WRITE, Resource, overlaps
 from ...core.wire.results import Blockers
 from ..errors import LockMisused
@@ -111,7 +111,7 @@ class EnclosingLeases:
         if held := _find_shortage(self._list_held(protocol), claim.resources, claim.count):
             raise self._make_error(format_claim(claim), held)
 
-    def find_deadlock(self, protocol: Protocol, claim: Claim | ClaimAny, queue: Blockers) -> LockMisused | None:
+    def find_deadlock(self, protocol: Protocol, claim: ClaimRequest, queue: Blockers) -> LockMisused | None:
         """Return the error for a queued claim if it, or the waiters ahead of it, need one of these leases to end."""
         limits = {blocker.path: blocker.limit for blocker in queue.blockers if blocker.reason == "capacity"}
         blocked = self._list_held(protocol)
@@ -126,7 +126,7 @@ class EnclosingLeases:
                 held = _find_conflict(own, waiter.resources, limits)
             if held:  # even if it is passed over, since nothing checks again when it returns
                 blocked += waiter.resources
-                if isinstance(claim, Claim) or _find_shortage(blocked, claim.resources, claim.count):
+                if not isinstance(claim, ClaimAny) or _find_shortage(blocked, claim.resources, claim.count):
                     detail = f", and {waiter.holder!r} is ahead and waiting for that"
                     return self._make_error(format_claim(claim), held, detail)
         return None

@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Self
 
-from ...core.wire.commands import Claim, ClaimAny
+from ...core.wire.commands import Claim, ClaimRequest
 from ...core.wire.inspection import ListBlockers
 from ...core.wire.results import Blockers
 from ..clock import now_ms
@@ -48,7 +48,7 @@ class Wait:
     def begin(
         self,
         protocol: Protocol,
-        claim: Claim | ClaimAny,
+        claim: ClaimRequest,
         terms: LeaseTerms,
         *,
         on_done: AcquireCallback,

@@ -71,7 +71,7 @@ class Client(LeaseClient):
         limit: int,
         *,
         per: Duration,
-        cost: int = 1,
+        cost: int | Callable[..., int] = 1,
         timeout: Duration | None = None,
     ) -> RateLimit:
         """Let at most `limit` blocks or calls start in any period of length `per`.

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Generic, TypeVar
 
-from ...core.wire.commands import Claim, ClaimAny
+from ...core.wire.commands import ClaimRequest
 from ...platforms import native
 from ...transport.internal_threads import is_internal_thread
 from ..errors import ClientClosed, Unavailable
@@ -121,7 +121,7 @@ class BlockingConnection(BaseConnection):
 
     def acquire(
         self,
-        claim: Claim | ClaimAny,
+        claim: ClaimRequest,
         terms: LeaseTerms,
         *,
         convert: Callable[[AcquireResult], T],

@@ -23,6 +23,7 @@ from ..wire.commands import (
     AttachSession,
     Claim,
     ClaimAny,
+    ClaimPermits,
     Command,
     Ping,
     Renew,
@@ -477,7 +478,7 @@ class Gateway:
             term.expedited_counts[connection.identity] += 1
             term.expedited.append(len(term.commands))
         term.pending_bytes += size
-        if term.pacer.is_active and kind in (Claim, ClaimAny):
+        if term.pacer.is_active and kind in (Claim, ClaimAny, ClaimPermits):
             term.pacer.held[tag] = command
         else:
             term.commands.append(command)

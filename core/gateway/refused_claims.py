@@ -6,7 +6,7 @@ from typing import Final, NamedTuple, TypeAlias
 
 from .. import limits
 from ..effects import ClientConnection
-from ..wire.commands import Claim, ClaimAny
+from ..wire.commands import ClaimRequest
 from ..wire.requests import Request
 from ..wire.resources import OBSERVE, READ
 
@@ -43,14 +43,14 @@ class RefusedClaims:
             numbers = self._numbers.get((client, line), ())
             return bisect_left(numbers, request.acked_below) < bisect_left(numbers, request.number - lead)
 
-        if not isinstance(claim := request.operation, Claim | ClaimAny) or not has_earlier(_ALL):
+        if not isinstance(claim := request.operation, ClaimRequest) or not has_earlier(_ALL):
             return False
         if has_earlier(_ALL, limits.REFUSED_LEAD_MAX) or has_earlier(_LARGE):
             return True
         return any(has_earlier(other) for line in _list_lines(claim) for other in _list_conflicts(line))
 
     def add(self, client: ClientConnection, request: Request, now_ms: int) -> None:
-        if not isinstance(claim := request.operation, Claim | ClaimAny):
+        if not isinstance(claim := request.operation, ClaimRequest):
             return
         key = client.identity, request.number
         if (earlier := self.claims.pop(key, None)) is not None:
@@ -83,7 +83,7 @@ class RefusedClaims:
             self.remove(*key)
 
 
-def _list_lines(claim: Claim | ClaimAny) -> list[_Line]:
+def _list_lines(claim: ClaimRequest) -> list[_Line]:
     """Return the lines in which a claim stands: at each of its paths, and below each of their ancestors."""
     if sum([len(resource.path) + 1 for resource in claim.resources]) > limits.REFUSED_SEGMENTS_MAX:
         return [_LARGE]

@@ -231,7 +231,7 @@ class AccessControl:
         """Return a rule together with its effective byte quota and current usage."""
         usage = self._context.size.bytes_by_owner.get(name, 0)
         marks = self._context.mark_usage.of_key(name)
-        claims, (permits, *others) = self._claims.count_by_owner[name] + marks.marks, marks.counts
+        claims, (permits, *others) = self._claims.count_by_owner[name] + marks.marks + marks.reserved, marks.counts
         rule, bytes_max = self.rules[name], self._context.bytes_max(name)
         return KeyInfo(number, name, rule, bytes_max, usage, claims, permits, sum(others), sum(marks.sizes))
 

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from ..wire import causes
-from ..wire.commands import Break, Claim, ClaimAny, PathIsFree, Pin, Release, Transact
+from ..wire.commands import Break, Claim, ClaimAny, ClaimPermits, PathIsFree, Pin, Release, Transact
 from ..wire.resources import Resource
 from ..wire.results import Details, Failed
 from .claims import Claims
@@ -29,7 +29,7 @@ class ElapsedMarks:
 
     def _clear_names(self, operation: object) -> None:
         match operation:
-            case Claim(namespace, resources) | ClaimAny(namespace, resources):
+            case Claim(namespace, resources) | ClaimAny(namespace, resources) | ClaimPermits(namespace, resources):
                 self._claims.end_elapsed_marks(namespace, resources, self._context.clock_ms)
             case PathIsFree(namespace, path) | Pin(namespace, path):
                 self._claims.end_elapsed_marks(namespace, (Resource(path),), self._context.clock_ms)

@@ -1,12 +1,12 @@
-"""The commands that set and clear marks. See `marks` for the table, and `Claim` for the three ways to ask for one.
+"""The commands that set, adjust and clear marks. See `marks` for the table, and `Claim` for the ways to ask for one.
 
 Labels such as P15 refer to docs/reference/guarantees.md.
 """
 
 from .. import limits
 from ..wire import causes, versions
-from ..wire.commands import Claim, ClearMarks
-from ..wire.results import GONE, TOO_MANY, ClaimStatus, Failed, Purged, Result, Throttled
+from ..wire.commands import AdjustPermit, Claim, ClaimPermits, ClearMarks
+from ..wire.results import COUNT_TOO_LARGE, GONE, TOO_MANY, ClaimStatus, Failed, NotHeld, Purged, Result, Throttled
 from .claims import Claims, deny_for_mark
 from .context import Context, failed
 from .namespaces import Namespaces
@@ -24,7 +24,7 @@ class MarkCommands:
         self._namespaces = namespaces
         self._tombstones = tombstones
 
-    def claim(self, operation: Claim, session: Session, *, strict: bool) -> Result:
+    def claim(self, operation: Claim | ClaimPermits, session: Session, *, strict: bool) -> Result:
         """Handle a claim that asks for a mark. Every limit is checked now, before any work runs (P15)."""
         if operation.once and (mark := self._marks.find_blocker(operation.namespace, operation.resources)):
             return ClaimStatus(0, GONE, mark.token, mark.ends_at_ms, 0, cause=causes.ALREADY_MARKED)
@@ -32,7 +32,7 @@ class MarkCommands:
             return self._throttle(operation)
         if (refusal := self._check_count(operation)) is not None:
             return refusal
-        if operation.once:
+        if isinstance(operation, Claim) and operation.once:
             return self._claims.claim(operation, session, strict=strict)
         config = self._namespaces.config(operation.namespace)
         if (refusal := self._claims.check_claim(operation, config, strict)) is not None:
@@ -51,18 +51,21 @@ class MarkCommands:
             ends_at_ms=0,
             owner=self._context.owner,
             mark_ms=operation.mark_ms,
+            windows_ms=operation.windows_ms if isinstance(operation, ClaimPermits) else (),
         )
         if not claim.wants_permit:
             return self._check_names(claim) or self._set(claim)
         if self._claims.can_have_permit(claim, claim.claim):
             return self._set(claim)
+        if claim.windows_ms:
+            claim.queues = self._claims.choose_queues(claim)
         return self._claims.enqueue(claim, operation.wait_ms)
 
-    def _check_count(self, claim: Claim) -> Failed | None:
+    def _check_count(self, claim: Claim | ClaimPermits) -> Failed | None:
         usage = self._marks.usage.cluster
-        used_by_rank = [usage.permits, *usage.counts[DONE_MARKS:]]  # waiting claims take none of this limit
+        used_by_rank = [usage.permits + usage.reserved, *usage.counts[DONE_MARKS:]]  # waiters have a limit of their own
         limit = self._context.limit_for(rank_operation(claim), limits.MARKS_MAX, used_by_rank)
-        if len(self._marks) + len(claim.resources) <= limit:
+        if len(self._marks) + usage.reserved + len(claim.resources) <= limit:
             return None
         return failed(TOO_MANY, "marks", limits.MARKS_MAX, *self._context.explain_count(usage))
 
@@ -82,17 +85,38 @@ class MarkCommands:
         for resource in () if claim.wants_permit else claim.resources:
             if claim.namespace in self._claims.queues:  # a waiter that is passed over does not keep a name unmarked
                 self._claims.dismiss_duplicates(claim.namespace, resource.path)
-        return ClaimStatus(claim.claim, GONE, first.token, first.ends_at_ms, 0, cause=causes.MARKED)
+        ends_at_ms, permits = first.since_ms + claim.mark_ms, self._marks.describe_permits(claim.claim)
+        return ClaimStatus(claim.claim, GONE, first.token, ends_at_ms, 0, cause=causes.MARKED, permits=permits)
 
-    def _throttle(self, claim: Claim) -> Throttled:
-        (resource,), now_ms = claim.resources, self._context.clock_ms
-        window = self._marks.window(claim.namespace, resource.path)
-        knows_timeouts = self._context.header.version >= versions.HOPELESS_PERMITS
-        ready_ms = window.estimate_ready_ms(
-            resource, claim.mark_ms, now_ms, self._claims.passed_over, knows_timeouts=knows_timeouts
-        )
+    def _throttle(self, claim: Claim | ClaimPermits) -> Throttled:
+        header, passed_over = self._context.header, self._claims.passed_over
+        now_ms, knows_timeouts = header.clock_ms, header.version >= versions.HOPELESS_PERMITS
+        durations = claim.windows_ms if isinstance(claim, ClaimPermits) else (claim.mark_ms,)
+        estimates = []
+        for resource, duration_ms in zip(claim.resources, durations, strict=True):
+            window = self._marks.window(claim.namespace, resource.path)
+            at_ms = window.estimate_ready_ms(resource, duration_ms, now_ms, passed_over, knows_timeouts=knows_timeouts)
+            estimates.append((not window.is_ready(header.last_claim + 1, resource, passed_over), at_ms))
+        _, ready_ms = slowest = max(estimates)
         wait_ms = max(ready_ms, self._tombstones.all_blocked_until_ms) - now_ms
-        return Throttled(min(max(1, wait_ms), limits.MARK_MS_MAX))
+        return Throttled(min(max(1, wait_ms), limits.MARK_MS_MAX), estimates.index(slowest))
+
+    def adjust(self, operation: AdjustPermit) -> Result:
+        """Record what a call really cost. The work has been done, so the limit cannot refuse it (P16)."""
+        namespace, path, units = operation.namespace, operation.path, operation.units
+        permit = self._marks.record(operation.token)
+        if permit is None or (permit.namespace, permit.path) != (namespace, path):  # rights were checked on that name
+            return NotHeld()
+        if not permit.units or self._marks.has_elapsed(permit):
+            return NotHeld()
+        room = limits.SEMAPHORE_LIMIT_MAX - self._marks.window(namespace, path).units + permit.units
+        if units > room:  # the sum must fit in a message
+            return failed(COUNT_TOO_LARGE, "count", units, room)
+        if not units:
+            self._claims.end_mark(permit, causes.RELEASED)
+        elif units != permit.units:
+            self._claims.resize_permit(permit, units)
+        return self._marks.describe_permit(permit)
 
     def complete(self, lease: ClaimRecord) -> None:
         """Mark the name of a lease that is about to be released, so that it is never free in between (P15)."""

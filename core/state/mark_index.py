@@ -11,6 +11,7 @@ from typing import Final
 from .. import limits
 from ..wire.resources import Resource
 from .passed_over import PassedOver
+from .permit_queues import list_queued
 from .records import ClaimRecord, MarkRecord
 from .sorted_queue import AppendQueue, ClaimQueue, SortedQueue
 
@@ -70,9 +71,9 @@ class Window:
     def count_ahead(self, claim: int, count_max: int, passed_over: PassedOver) -> int:
         return len(list(takewhile(claim.__gt__, passed_over.first(self.waiting, count_max))))
 
-    def fits_in_time(self, claim: ClaimRecord) -> tuple[bool, int]:
+    def fits_in_time(self, claim: ClaimRecord, resource: Resource) -> tuple[bool, int]:
         """Return whether a waiter fits beside the permits that outlast its timeout, and how many were examined."""
-        (resource,), permits = claim.resources, self.permits
+        permits = self.permits
         excess = self.units + resource.count - resource.limit
         ending = bisect.bisect_right(permits, claim.ends_at_ms, key=attrgetter("ends_at_ms"))
         if not claim.ends_at_ms or ending >= min(excess, len(permits)):  # each permit has at least one unit
@@ -105,7 +106,7 @@ class Window:
         served = 0
         for number in passed_over.first(self.waiting, limits.WAITERS_COUNTED_MAX) if knows_timeouts else ():
             waiter = self.waiting[number]
-            units = waiter.resources[0].count
+            units = next(item.count for item in waiter.resources if item.path == resource.path)
             if waiter.ends_at_ms and waiter.ends_at_ms < find_time(served + units):
                 wanted -= units
             else:
@@ -148,26 +149,27 @@ class MarkIndex:
             del self.names[mark.path]
 
     def enqueue(self, claim: ClaimRecord) -> None:
-        (resource,) = claim.resources
-        window = self._ensure_window(resource.path)
-        if claim.hopeless:
-            window.hopeless = window.hopeless or SortedQueue()
-            window.hopeless[claim.claim] = claim
-        else:
-            window.waiting = SortedQueue.accepting(claim.claim, window.waiting)
-            window.waiting[claim.claim] = claim
-            window.count_waiting(claim.session, resource.count)
+        """A hopeless claim is listed at all its limits, because any of them may give it new hope."""
+        for resource in claim.resources if claim.hopeless else list_queued(claim):
+            window = self._ensure_window(resource.path)
+            if claim.hopeless:
+                window.hopeless = window.hopeless or SortedQueue()
+                window.hopeless[claim.claim] = claim
+            else:
+                window.waiting = SortedQueue.accepting(claim.claim, window.waiting)
+                window.waiting[claim.claim] = claim
+                window.count_waiting(claim.session, resource.count)
 
     def dequeue(self, claim: ClaimRecord) -> None:
-        (resource,) = claim.resources
-        window = self.windows[resource.path]
-        if claim.hopeless:
-            assert window.hopeless is not None
-            del window.hopeless[claim.claim]
-        else:
-            del window.waiting[claim.claim]
-            window.count_waiting(claim.session, -resource.count)
-        self._drop_if_idle(resource.path)
+        for resource in claim.resources if claim.hopeless else list_queued(claim):
+            window = self.windows[resource.path]
+            if claim.hopeless:
+                assert window.hopeless is not None
+                del window.hopeless[claim.claim]
+            else:
+                del window.waiting[claim.claim]
+                window.count_waiting(claim.session, -resource.count)
+            self._drop_if_idle(resource.path)
 
     def _ensure_window(self, path: tuple[str, ...]) -> Window:
         window = self.windows.get(path)

@@ -15,21 +15,24 @@ _TOKEN_BITS: Final = 64
 
 
 class ScopeUsage:
-    """`counts` and `sizes` are indexed by rank, and include the claims that are `waiting` for permits."""
+    """`counts` and `sizes` are indexed by rank, and include the claims that are `waiting` for permits.
 
-    __slots__ = ("counts", "ends", "sizes", "waiting")
+    A claim for several permits counts once for each. All but the first are `reserved`.
+    """
+
+    __slots__ = ("counts", "ends", "reserved", "sizes", "waiting")
 
     def __init__(self) -> None:
-        self.counts, self.sizes, self.waiting = [0] * LEASES, [0] * LEASES, 0
+        self.counts, self.sizes, self.waiting, self.reserved = [0] * LEASES, [0] * LEASES, 0, 0
         self.ends = SortedSet()  # a mark's end and token as one number, which takes half the memory of a tuple
 
     @property
     def marks(self) -> int:
-        return sum(self.counts) - self.waiting
+        return sum(self.counts) - self.waiting - self.reserved
 
     @property
     def permits(self) -> int:
-        return self.counts[PERMITS] - self.waiting
+        return self.counts[PERMITS] - self.waiting - self.reserved
 
     def first_to_end(self) -> int | None:
         """Return the token of the scheduled mark that ends first."""
@@ -83,7 +86,8 @@ class MarkUsage:
         size = record_bytes(claim) - len(claim.data)
         for scope in self._ensure_scopes(claim):
             scope.waiting += delta
-            scope.counts[PERMITS] += delta
+            scope.reserved += delta * (len(claim.resources) - 1)
+            scope.counts[PERMITS] += delta * len(claim.resources)
             scope.sizes[PERMITS] += delta * size
         self._drop_unused_scopes(claim)
 

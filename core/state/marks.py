@@ -13,8 +13,9 @@ from typing import Final
 
 from .. import limits
 from ..permissions import find_job
-from ..wire import versions
+from ..wire import causes, versions
 from ..wire.resources import COUNT, Resource
+from ..wire.results import PermitInfo
 from .context import Context
 from .mark_index import MarkIndex, Window
 from .mark_prefixes import PrefixIndex
@@ -50,6 +51,7 @@ class Marks:
     def add(self, claim: ClaimRecord, resource: Resource) -> MarkRecord:
         """Set the mark that a claim has asked for. It takes no more space than the claim."""
         header, was_lease = self._context.header, claim.token > 0
+        duration_ms = claim.windows_ms[claim.resources.index(resource)] if claim.windows_ms else claim.mark_ms
         header.last_token += 1
         mark = MarkRecord(
             token=header.last_token,
@@ -57,7 +59,7 @@ class Marks:
             path=resource.path,
             units=resource.count,
             since_ms=header.clock_ms,
-            ends_at_ms=header.clock_ms + claim.mark_ms,
+            ends_at_ms=header.clock_ms + duration_ms,
             holder=claim.holder,
             data=b"" if was_lease else claim.data,
             claim=claim.claim,
@@ -93,6 +95,13 @@ class Marks:
             self.changed[mark.token] = None
             self._context.emit_claim("marked", as_lease(mark), ends_at_ms)
 
+    def resize(self, permit: MarkRecord, units: int) -> None:
+        """Change the units of a permit that is still in its window."""
+        self.window(permit.namespace, permit.path).units += units - permit.units
+        permit.units = units
+        self.changed[permit.token] = None
+        self._context.emit_claim("marked", as_lease(permit), permit.ends_at_ms, causes.ADJUSTED)
+
     def remove(self, mark: MarkRecord, cause: str, reason: str) -> None:
         """Delete a mark. That is never a loss, so it leaves no tombstone and no interval (P14)."""
         if mark.units:
@@ -111,14 +120,16 @@ class Marks:
         self._context.emit_claim("unmarked", as_lease(mark), 0, cause, reason)
 
     def enqueue(self, claim: ClaimRecord) -> None:
-        """Queue a claim for a permit."""
+        """Queue a claim for permits. It takes a place in the quotas for each, so that none can be refused later."""
         (self.by_namespace.get(claim.namespace) or self._add_index(claim.namespace)).enqueue(claim)
         self.usage.adjust_waiting(claim, 1)
+        self._namespaces.adjust_claim_count(claim.namespace, len(claim.resources) - 1)
 
     def dequeue(self, claim: ClaimRecord) -> None:
         self.by_namespace[claim.namespace].dequeue(claim)
         self._drop_index_if_empty(claim.namespace)
         self.usage.adjust_waiting(claim, -1)
+        self._namespaces.adjust_claim_count(claim.namespace, 1 - len(claim.resources))
 
     def on_unpinned(self, namespace: str, path: tuple[str, ...]) -> None:
         """Schedule the end of a mark that only a pin has kept."""
@@ -201,6 +212,16 @@ class Marks:
     def list_set_by(self, claim: int, session: int) -> list[MarkRecord]:
         """Return the marks that a session's claim has set without ever being a lease."""
         return [mark for mark in self._by_claim.get(claim, ()) if mark.session == session]
+
+    def describe_permit(self, permit: MarkRecord) -> PermitInfo:
+        window = self.window(permit.namespace, permit.path)
+        reset_after_ms = window.permits[0].ends_at_ms - self._context.clock_ms if window.permits else 0
+        return PermitInfo(permit.token, window.units, reset_after_ms)
+
+    def describe_permits(self, claim: int) -> tuple[PermitInfo, ...]:
+        """Return the permits of a claim that still count, for its status."""
+        marks = self._by_claim.get(claim, ()) if self._context.header.version >= versions.COMBINED_LIMITS else ()
+        return tuple([self.describe_permit(mark) for mark in marks if mark.units and not self.has_elapsed(mark)])
 
     def numbers_after(self, token: int) -> Iterator[int]:
         """Yield the tokens above `token` in ascending order. Some may belong to ended marks."""

@@ -27,6 +27,7 @@ from ..wire.commands import (
     PoolResources,
     Reason,
     Resources,
+    Windows,
 )
 from ..wire.entries import INITIAL_MEMBERS, Members
 from ..wire.resources import COUNT, Name, Path
@@ -137,7 +138,7 @@ class SessionRecord:
         return self.unresponsive_since_ms > 0 and not self.grace_ends_ms
 
 
-@wire(123, added=10)
+@wire(123, added=12)
 @dataclass(slots=True)
 class ClaimRecord:
     """A request for a lease. Its fencing token is 0 while it is waiting, and nonzero once it has been granted.
@@ -160,6 +161,8 @@ class ClaimRecord:
         hopeless: whether it has left its queue because its permit cannot fit before its timeout.
         orphaned: whether it became `detached` by outliving its session.
         unresponsive_since_ms: for such a lease, when its client was last known to be there, or 0 if it has come back.
+        windows_ms: if it waits for several permits, the duration of each. `mark_ms` is then the shortest.
+        queues: for such a claim, a bit for each of its resources in whose queue it has a place.
     """
 
     claim: int
@@ -187,6 +190,8 @@ class ClaimRecord:
     hopeless: bool = False
     orphaned: bool = False
     unresponsive_since_ms: int = 0
+    windows_ms: Windows = ()
+    queues: int = 0
 
     @property
     def is_observer(self) -> bool:

@@ -7,7 +7,7 @@ exceed a limit by as much as the lower ranks take of it, up to its reserve. No u
 from collections.abc import Sequence
 
 from .. import limits
-from ..wire.commands import Claim
+from ..wire.commands import Claim, ClaimPermits
 from ..wire.resources import COUNT
 from .records import MarkRecord
 
@@ -17,7 +17,7 @@ sessions and registers."""
 
 
 def rank_operation(operation: object) -> int:
-    if not (isinstance(operation, Claim) and operation.mark_ms):
+    if not (isinstance(operation, Claim | ClaimPermits) and operation.mark_ms):
         return LEASES
     return DONE_MARKS if operation.once else PERMITS if operation.resources[0].mode == COUNT else JOB_STARTS
 

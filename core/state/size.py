@@ -80,6 +80,8 @@ def record_bytes(record: Any) -> int:
     if kind is ClaimRecord:  # hot path: concatenate the strings and measure them once
         text: str = record.namespace + record.holder + record.owner
         size: int = ROW_BYTES + len(record.data) + STRING_HEADER_BYTES * (3 if record.owner else 2)
+        if record.windows_ms:  # it reserves the room of all its permits
+            text, size = text * len(record.windows_ms), size * len(record.windows_ms)
         for resource in record.resources:
             size += FRAME_BYTES + STRING_HEADER_BYTES * len(resource.path)
             text += "".join(resource.path)
@@ -115,6 +117,7 @@ def reply_bytes(result: Result) -> int:
     fixed = _FIXED_BYTES.get(type(result))
     if (
         fixed is None
+        or (isinstance(result, ClaimStatus) and result.permits)
         or (isinstance(result, Denied) and result.paths)
         or (isinstance(result, Failed) and result.details)
     ):

@@ -15,6 +15,8 @@ from ..wire.commands import (
     Amend,
     Claim,
     ClaimAny,
+    ClaimPermits,
+    ClaimRequest,
     CreateNamespace,
     CreateSemaphore,
     Pin,
@@ -85,7 +87,7 @@ class SpaceChecker:
         self._tombstones.make_room(owner, growth, rank)
         # Claims without data may use a reserve beyond the quota: a client at its quota needs a lease in order to erase
         # its registers.
-        reserve = isinstance(operation, Claim | ClaimAny) and not operation.data and rank == LEASES
+        reserve = isinstance(operation, ClaimRequest) and not operation.data and rank == LEASES
         return context.check_byte_quota(owner, growth, reserve=reserve, rank=rank)
 
     def _estimate_growth(self, operation: object) -> int:
@@ -94,9 +96,9 @@ class SpaceChecker:
         match operation:
             case Claim(namespace, resources, once=True) if self._claims.marks.find_blocker(namespace, resources):
                 return 0  # a duplicate is recognized even at a full quota
-            case Claim() if operation.mark_ms and self._claims.is_throttled(operation):
+            case Claim() | ClaimPermits() if operation.mark_ms and self._claims.is_throttled(operation):
                 return 0
-            case Claim(namespace, resources, holder, data):
+            case Claim(namespace, resources, holder, data) | ClaimPermits(namespace, resources, holder, data=data):
                 records = [(resource,) for resource in resources] if operation.mark_ms else [resources]
                 return sum(
                     [

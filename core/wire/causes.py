@@ -39,6 +39,9 @@ REPORTABLE: Final = (EXPIRED, HELD_TOO_LONG, NO_PROGRESS)
 # --- why a mark ended, unless it was released, broken, cancelled or dropped with its namespace ---
 ELAPSED: Final = "elapsed"
 
+# --- why a permit is reported as marked again ---
+ADJUSTED: Final = "adjusted"
+
 # --- why a lease or a wait ended ---
 NAMESPACE_DROPPED: Final = "namespace_dropped"
 SEMAPHORE_DELETED: Final = "semaphore_deleted"

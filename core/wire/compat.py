@@ -85,9 +85,10 @@ def _downgrade_claims(item: Any) -> Any:
             result = _downgrade_claims(item.result)
             return item if result is item.result else replace(item, result=result)
         case ClaimStatus():
-            return replace(item, paths=()) if item.paths else item
+            return replace(item, paths=(), permits=()) if item.paths or item.permits else item
         case Notice():
-            return replace(item, status=_downgrade_claims(item.status)) if item.status.paths else item
+            status = _downgrade_claims(item.status)
+            return item if status is item.status else replace(item, status=status)
         case ClaimInfo() if item.orphaned or item.unresponsive_since_ms or item.passed_over or item.pool_size:
             return _convert_claim_info(item)
         case Blocker(claims=(info,)) if info.pool_size:  # an older client would think that it needs all the names

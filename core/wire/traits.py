@@ -60,6 +60,8 @@ TRAITS: Final[dict[type, Traits]] = {
     c.KeepAlive:             Traits(v.FIRST,                Kind.CONTROL, Resend.LOCAL,    _N, _N, _N, _N, _N),
     c.Claim:                 Traits(v.FIRST,                Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N),
     c.ClaimAny:              Traits(v.POOL_WAITS,           Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N),
+    c.ClaimPermits:          Traits(v.COMBINED_LIMITS,      Kind.WRITE,   Resend.ALWAYS,   _Y, _N, _N, _N, _N),
+    c.AdjustPermit:          Traits(v.COMBINED_LIMITS,      Kind.WRITE,   Resend.BY_TOKEN, _N, _N, _N, _N, _N),
     c.Cancel:                Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _N, _N, _Y, _N, _N),
     c.Withdraw:              Traits(v.WITHDRAWALS,          Kind.SESSION, Resend.LOCAL,    _N, _Y, _Y, _N, _N),
     c.Amend:                 Traits(v.FIRST,                Kind.WRITE,   Resend.LOCAL,    _Y, _N, _N, _N, _Y),
@@ -165,15 +167,13 @@ def has_unicode_name(operation: Any) -> bool:
 
 
 NEEDS_VERSION_9: Final = "this needs lessor 0.8.0 on every node; `lessor status` shows what they run"
+NEEDS_VERSION_10: Final = "this needs lessor 0.9.0 on every node; `lessor status` shows what they run"
 
 
 def find_needed_upgrade(operation: c.Operation) -> tuple[int, str] | None:
     """Return the version below which a cluster rejects an operation, so that no work runs, and the reason it gives."""
-    if isinstance(operation, c.ClaimAny):
-        return (
-            v.POOL_WAITS,
-            "this needs a release after lessor 0.8.0 on every node; `lessor status` shows what they run",
-        )
+    if TRAITS[type(operation)].since == v.POOL_WAITS:
+        return v.POOL_WAITS, NEEDS_VERSION_10
     is_new_claim = isinstance(operation, c.Claim) and (operation.mark_ms > 0 or operation.any_of)
     return (v.MARKS, NEEDS_VERSION_9) if is_new_claim or TRAITS[type(operation)].since == v.MARKS else None
 

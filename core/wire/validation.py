@@ -18,6 +18,7 @@ from .commands import (
     ANY_VERSION,
     FOREVER,
     KEEP,
+    AdjustPermit,
     Adopt,
     AlterNamespace,
     Amend,
@@ -27,6 +28,8 @@ from .commands import (
     Check,
     Claim,
     ClaimAny,
+    ClaimPermits,
+    ClaimRequest,
     ClearMarks,
     CloseSession,
     CreateNamespace,
@@ -88,6 +91,8 @@ def check_operation(operation: Operation) -> None:
                 _check_choice("loss", operation.loss, REPORTABLE)
         case ClaimAny():
             _check_claim_any(operation)
+        case ClaimPermits():
+            _check_claim_permits(operation)
         case Adopt() | Validate():
             _check_number("token", operation.token)
         case Renew():
@@ -279,6 +284,9 @@ def _check_operation_on_path(operation: Any) -> None:
             check_flag("below", below)
             _check_text("a reason", reason, limits.DESCRIPTION_BYTES_MAX)
             _check_number("token", upto)
+        case AdjustPermit(_, _, token, units):
+            _check_number("token", token)
+            _check_range("cost", units, 0, limits.SEMAPHORE_LIMIT_MAX)
         case HeldBy(_, _, holder):
             check_holder(holder)
         case RegisterHasVersion(_, _, version):
@@ -298,11 +306,7 @@ def _check_claim(claim: Claim) -> None:
         check_resource(resource)
         wants_all_free |= resource.count == ALL_FREE
     if count > 1:
-        size = sum(len(segment.encode()) for resource in claim.resources for segment in resource.path)
-        if size > limits.CLAIM_PATHS_BYTES_MAX:
-            raise BadRequest(
-                f"the paths of a claim must have at most {limits.CLAIM_PATHS_BYTES_MAX} bytes in total, got {size}"
-            )
+        _check_total_size(claim.resources)
         _check_combination(claim.resources)
     if wants_all_free and (count > 1 or claim.wait_ms):
         raise BadRequest("a claim for all free units must have one resource and must not wait")
@@ -311,6 +315,30 @@ def _check_claim(claim: Claim) -> None:
         _check_mark(claim)
     if claim.any_of and (claim.wait_ms or claim.mark_ms or any(item.mode != WRITE for item in claim.resources)):
         raise BadRequest("a claim for any one of its names must be exclusive, and can neither wait nor leave a mark")
+
+
+def _check_total_size(resources: tuple[Resource, ...]) -> None:
+    size = sum(len(segment.encode()) for resource in resources for segment in resource.path)
+    if size > limits.CLAIM_PATHS_BYTES_MAX:
+        raise BadRequest(
+            f"the paths of a claim must have at most {limits.CLAIM_PATHS_BYTES_MAX} bytes in total, got {size}"
+        )
+
+
+def _check_claim_permits(claim: ClaimPermits) -> None:
+    check_namespace(claim.namespace)
+    _check_range("the number of combined limits", len(claim.resources), 2, limits.COMBINED_LIMITS_MAX)
+    if len(claim.windows_ms) != len(claim.resources):
+        raise BadRequest("each of the combined limits must have one window")
+    for resource, window_ms in zip(claim.resources, claim.windows_ms, strict=True):
+        check_resource(resource)
+        _check_duration("the duration of a mark", window_ms, limits.TTL_MS_MIN, limits.MARK_MS_MAX)
+        if not (resource.path and 0 < resource.count <= resource.limit):
+            raise BadRequest("each of the combined limits must have a name, a count and a limit")
+    if len(dict.fromkeys(resource.path for resource in claim.resources)) < len(claim.resources):
+        raise BadRequest("combined limits must have different names, because all permits on one name count together")
+    _check_total_size(claim.resources)
+    check_terms(claim)
 
 
 def _check_claim_any(claim: ClaimAny) -> None:
@@ -360,7 +388,7 @@ def check_pool_count(paths: Sequence[tuple[str, ...]], count: int) -> None:
             )
 
 
-def check_terms(claim: Claim | ClaimAny) -> None:
+def check_terms(claim: ClaimRequest) -> None:
     check_holder(claim.holder)
     _check_data(claim.data)
     check_flag("detached", claim.detached)

@@ -94,6 +94,7 @@ if TYPE_CHECKING:
     from .client.sync.lock import Lock
     from .client.sync.lock_any import lock_any
     from .client.sync.once import once
+    from .client.sync.permit import Permit
     from .client.sync.rate_limit import RateLimit, rate_limit
     from .client.sync.watch import Watch
     from .client.views import Description, Lapse, LeaseView
@@ -155,6 +156,7 @@ __all__ = [
     "NotCovered",
     "NotHeldError",
     "OutOfSequence",
+    "Permit",
     "Pinned",
     "RateLimit",
     "Refused",
@@ -222,6 +224,7 @@ _LAZY_IMPORTS = {
     "client.sync.lock": "Lock",
     "client.sync.lock_any": "lock_any",
     "client.sync.once": "once",
+    "client.sync.permit": "Permit",
     "client.sync.rate_limit": "RateLimit rate_limit",
     "client.shared.configuration": "configure",
     "client.sync.watch": "Watch",

@@ -5,6 +5,7 @@ from .client.aio.default_client import default_client
 from .client.aio.default_lock import lock, try_lock
 from .client.aio.lock_any import lock_any
 from .client.aio.once import once
+from .client.aio.permit import Permit
 from .client.aio.rate_limit import RateLimit, rate_limit
 from .client.aio.watch import Watch
 from .client.shared.recipes import SKIPPED
@@ -14,6 +15,7 @@ __all__ = [
     "Client",
     "Lease",
     "Lock",
+    "Permit",
     "RateLimit",
     "Watch",
     "connect",

@@ -110,7 +110,7 @@ PINNED = """
 60 SessionOpened session expires_at_ms attach claims cursor
 61 SessionClosed released
 62 ClaimStatus claim phase token expires_at_ms waiters_ahead ttl_ms hold_until_ms reason cause taken_over_by pinned \
-units paths
+units paths permits
 63 Pong expires_at_ms claims
 64 Denied holder token expires_at_ms reason namespace paths tombstones
 65 Cancelled previous_phase
@@ -142,7 +142,7 @@ cluster members sweeps grant_from start_revision
 attach owner unresponsive_since_ms grace_ends_ms
 123 ClaimRecord claim namespace resources holder data session detached ttl_ms since_ms token ends_at_ms max_hold_ms \
 hold_until_ms chain watermark owner last_session last_attach unconfirmed mark_ms pool picked hopeless \
-orphaned unresponsive_since_ms
+orphaned unresponsive_since_ms windows_ms queues
 124 TombstoneRecord number claim namespace resources holder token since_ms ended_at_ms closed_until_ms why cause owner
 125 SemaphoreRecord number namespace path limit data owner
 126 PinRecord number namespace path entities owner
@@ -195,6 +195,9 @@ orphaned unresponsive_since_ms
 173 Members epoch voters key_name address
 174 ChangeMember number kind node endpoint incarnation epoch
 175 InitCluster number tokens_above
+176 ClaimPermits namespace resources holder wait_ms windows_ms
+177 AdjustPermit namespace path token units
+178 PermitInfo token units_used reset_after_ms
 185 FetchBackup number slot offset
 186 BackupChunk number slot offset total data
 190 Grant right namespace path
@@ -223,7 +226,7 @@ orphaned unresponsive_since_ms
 223 TombstoneInfo number namespace resources tombstone
 224 ClearMarks namespace path below reason upto
 225 ListMarks namespace path below after limit
-226 Throttled retry_after_ms
+226 Throttled retry_after_ms index
 227 MarkInfo token namespace path units since_ms ends_at_ms holder
 228 MarkPage marks count cursor units waiting
 229 Picked index status

@@ -49,6 +49,13 @@ OPERATIONS: list[tuple[Any, Right | None]] = [
     *((kind("n", c.NamespaceConfig()), MANAGE) for kind in (c.CreateNamespace, c.AlterNamespace)),
     *((item, MANAGE) for item in (c.DropNamespace("n", True), c.Unblock(1, "r"), c.ClearMarks(*AT, True, "r"))),
     (c.ClaimAny("n", claim("x").resources, "h", b"", 1000, 5000, False), HOLD),
+    (
+        c.ClaimPermits(
+            "n", tuple(Resource(path, Mode.COUNT, 1, 2) for path in (("x",), ("x", "z"))), "h", 0, (500, 900)
+        ),
+        HOLD,
+    ),
+    (c.AdjustPermit(*AT, 1, 0), HOLD),
     *((c.ListMarks(*AT, below, 0, 9), SEE) for below in (False, True)),
     *((item, OPERATE) for item in (Allow("carl", KEY, ()), Revoke("ann", b"", ()), ListKeys(0, 9))),
 ]

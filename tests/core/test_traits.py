@@ -31,7 +31,7 @@ FORMATS = {
     7: {219: 2},
     8: {221: 2, 222: 3, 231: 14},
     9: {44: 13, 45: 2, 47: 5, 224: 5, 225: 5},
-    10: {212: 11},
+    10: {176: 5, 177: 4, 212: 11},
 }  # fmt: skip
 """The codes that each state version added or extended, with their field counts. A released version never changes."""
 
@@ -97,6 +97,7 @@ def test_a_write_that_refers_to_a_lease_acts_for_its_holder() -> None:  # P3
         if traits.kind is Kind.WRITE and {"token", "tokens", "claim"} & {field.name for field in fields(kind)}
     }
     exempt = {c.Break, c.Unblock, c.Adopt, c.Cancel}  # meant for others' leases, or only for the lease's session
+    exempt.add(c.AdjustPermit)  # its token can only be that of a permit
     for_holders = {kind for kind, traits in TRAITS.items() if traits.holder}
     assert on_leases - exempt == for_holders == {c.RenewMany, *get_args(c.HolderOperation)}
 

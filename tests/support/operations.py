@@ -7,6 +7,7 @@ from lessor.core.wire.access import Allow, Grant, ListKeys, Revoke, Right
 from lessor.core.wire.commands import (
     ANY_VERSION,
     KEEP,
+    AdjustPermit,
     Adopt,
     AlterNamespace,
     Amend,
@@ -15,6 +16,7 @@ from lessor.core.wire.commands import (
     Cancel,
     Claim,
     ClaimAny,
+    ClaimPermits,
     ClearMarks,
     CloseSession,
     CreateNamespace,
@@ -80,6 +82,10 @@ ALL_OPERATIONS = [
     *(EraseRegister(*LOCATION, 1, ANY_VERSION), CreateNamespace("n", CONFIG), AlterNamespace("n", CONFIG)),
     *(DropNamespace("n", force=False), DescribeNamespace("n"), ListRecords("sessions", "", 0, 10)),
     ClaimAny("default", (Resource(("a",)), Resource(("b",))), "host", b"", 1000, 5000, False, count=2),
+    ClaimPermits(
+        "default", (Resource(("a",), Mode.COUNT, 1, 2), Resource(("b",), Mode.COUNT, 3, 9)), "host", 0, (500, 900)
+    ),
+    AdjustPermit("default", ("a",), 1, 2),
     *(Unblock(1, "its host is off"), ListTombstones(*LOCATION, 7)),
     *(ClearMarks(*LOCATION, True, "a replay"), ListMarks(*LOCATION, True, 7, 10)),
     ReadEvents(*LOCATION, below=True, after=7, limit=100),

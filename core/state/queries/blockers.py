@@ -94,7 +94,7 @@ class BlockerSearch:
         return record.claim in self._claims.passed_over.claims, not record.token, record.claim
 
     def _explain_rate_limit(self, claim: ClaimRecord, depth: int) -> Blocker:
-        (resource,) = claim.resources
+        resource = self._claims.find_blocking_limit(claim)
         if pause := self._tombstones.all_blocked and self._tombstones.find(ALL_NAMESPACES, ()):
             return Blocker(depth, claim.claim, "lock_delay", tombstones=(pause,))
         units = self._claims.marks.window(claim.namespace, resource.path).units

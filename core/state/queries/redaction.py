@@ -16,7 +16,7 @@ from ... import limits
 from ...permissions import list_requirements
 from ...wire import causes
 from ...wire.access import ALL_NAMESPACES
-from ...wire.commands import Claim, ClaimAny
+from ...wire.commands import ClaimRequest
 from ...wire.results import (
     NOT_ALLOWED,
     ChainLink,
@@ -64,7 +64,7 @@ class Redactor:
             # client, so there is nothing to hide.
             after_restore = any(info.cause == causes.RESTORED and not info.token for info in denial.tombstones)
             return after_restore or any(can_see(denial.namespace, path) for path in denial.paths)
-        if not isinstance(operation, Claim | ClaimAny):  # the client reused a claim's number for another operation
+        if not isinstance(operation, ClaimRequest):  # the client reused a claim's number for another operation
             return False
         # A cached reply may not match this operation, because the client may have reused the number for another claim.
         if can_see(ALL_NAMESPACES, ()):
@@ -88,6 +88,9 @@ class Redactor:
         A ping may ask about any claim. Live claims and marks are reported only to their own session, but tombstones
         and contention are reported to every session.
         """
+        marks = filter(None, [self._claims.marks.record(permit.token) for permit in status.permits])
+        if not all(can_see(mark.namespace, mark.path) for mark in marks):  # they show how much of a limit is used
+            status = replace(status, permits=())
         record = self._claims.record(status.claim) or self._tombstones.for_claim(status.claim)
         if status.phase != ClaimPhase.GONE or status.cause == causes.MARKED or _is_visible(record, can_see):
             return status

@@ -193,7 +193,7 @@ async def test_two_limits_on_one_name_warn_once(api, recwarn):
 
 
 def test_a_client_remembers_few_limits(client, monkeypatch):
-    monkeypatch.setattr("lessor.client.sync.rate_limit.RECENT_WINDOWS_MAX", 2)
+    monkeypatch.setattr("lessor.client.sync.permit_requests.RECENT_WINDOWS_MAX", 2)
     for user in range(5):
         with client.rate_limit(("api", user), 1, per="1m"):
             assert len(client._connection.recent_windows) <= 2

@@ -1,0 +1,152 @@
+"""Gets the permits of one or more rate limits from the service."""
+
+from __future__ import annotations
+
+import functools
+import warnings
+from dataclasses import replace
+from typing import Final
+
+from ...core.text import format_name
+from ...core.wire.commands import FOREVER, Cancel, Claim, ClaimPermits
+from ...core.wire.resources import Resource
+from ...core.wire.results import ClaimStatus, Throttled
+from ...core.wire.validation import check_namespace, check_operation
+from ..clock import now_ms
+from ..errors import AcquireTimeout, Unavailable, expect
+from ..sansio.calls import ignore_result
+from ..sansio.records import DEFAULT_TERMS, AcquireResult
+from ..shared import telemetry
+from ..shared.refusals import Limit
+from ..shared.waiting import Wait
+from .connection import AsyncConnection
+from .lease_client import LeaseClient
+from .permit import Permit
+
+RECENT_WINDOWS_MAX: Final = 1024
+"""How many names' `per` a client remembers. A request checks its limits in quick succession, so few are enough."""
+
+_LONG_WAIT: Final = (
+    ". That is more than one window, so calls are waiting, a restore has paused all grants, or the name is also used "
+    "with a longer `per`; each limit needs a name of its own"
+)
+
+
+async def take_permits(
+    client: LeaseClient, resources: tuple[Resource, ...], windows_ms: tuple[int, ...], wait_ms: int
+) -> tuple[Permit, ...]:
+    """Take a permit for each resource, or raise without having taken any."""
+    connection, namespace, tools = client._connection, client.namespace, telemetry.instruments  # noqa: SLF001 - package-private
+    claim: Claim | ClaimPermits
+    if len(resources) > 1:
+        check_operation(claim := ClaimPermits(namespace, resources, client.holder, wait_ms, windows_ms))
+    else:  # which nodes of 0.8.0 understand, too
+        check_namespace(namespace)  # a program may have assigned it
+        claim = Claim(namespace, resources, client.holder, b"", 0, wait_ms, detached=False, mark_ms=windows_ms[0])
+    for limit in _list_limits(claim):
+        _warn_if_name_is_shared(connection, limit)
+    span = None if tools is None else telemetry.WaitSpan(tools, namespace, resources)
+    try:
+        status = await (_wait(connection, claim) if wait_ms else _try_unless_flooded(connection, claim))
+    except BaseException as error:
+        if span is not None:
+            span.fail(error)
+        raise
+    if span is not None:
+        span.end("granted")
+    pairs = zip(resources, status.permits or (None,), strict=True)
+    return tuple([Permit(client, namespace, resource, info) for resource, info in pairs])
+
+
+def _list_limits(claim: Claim | ClaimPermits) -> list[Limit]:
+    pairs = zip(claim.resources, claim.windows_ms if isinstance(claim, ClaimPermits) else (claim.mark_ms,), strict=True)
+    return [(claim.namespace, resource.path, resource.limit, per_ms) for resource, per_ms in pairs]
+
+
+def _warn_if_name_is_shared(connection: AsyncConnection, limit: Limit) -> None:
+    """Report two limits on one name. The service cannot, since they look like a deploy that changes the limit."""
+    windows, (namespace, path, _, per_ms) = connection.recent_windows, limit
+    if windows is None:
+        return
+    if len(windows) >= RECENT_WINDOWS_MAX:
+        windows.clear()
+    if (other_ms := windows.setdefault((namespace, *path), per_ms)) != per_ms:
+        connection.recent_windows = None  # warn only once, because there may be a name for every user
+        per = f"{per_ms / 1000:.12g}s"
+        warnings.warn(
+            f"{format_name(path)} has a limit per {other_ms / 1000:.12g}s and one per {per}, which use up each other's "
+            f"permits; give each limit its own name, such as {format_name((*path, per))}, and leave the old name "
+            "unused, because its permits still count",
+            RuntimeWarning,
+            stacklevel=5,
+        )
+
+
+async def _try_unless_flooded(connection: AsyncConnection, claim: Claim | ClaimPermits) -> ClaimStatus:
+    connection.check_open()
+    for limit, resource in zip(_list_limits(claim), claim.resources, strict=True):
+        if retry_after_ms := connection.refusals.repeat(limit, resource.count, now_ms()):
+            # A loop of such calls must not starve the other tasks.  # asyncio only
+            await connection.sleep(0)  # asyncio only
+            raise _make_refusal(limit, retry_after_ms)
+    return await _try(connection, claim)
+
+
+async def _try(connection: AsyncConnection, claim: Claim | ClaimPermits) -> ClaimStatus:
+    if (status := await _request(connection, claim)) is None:
+        name = format_name(claim.resources[0].path)
+        raise Unavailable(f"{name}: a permit ended before its notification arrived", indefinite=True)
+    return status
+
+
+async def _wait(connection: AsyncConnection, claim: Claim | ClaimPermits) -> ClaimStatus:
+    deadline_ms = now_ms() + claim.wait_ms
+    while claim.wait_ms:
+        try:
+            if (status := await _request(connection, claim)) is not None:
+                return status
+        except AcquireTimeout as error:
+            if error.indefinite:
+                raise
+            claim = replace(claim, wait_ms=0)  # only the refusal of a claim that does not wait says when to retry
+        else:
+            if claim.wait_ms != FOREVER:
+                claim = replace(claim, wait_ms=max(0, deadline_ms - now_ms()))
+    return await _try(connection, claim)
+
+
+async def _request(connection: AsyncConnection, claim: Claim | ClaimPermits) -> ClaimStatus | None:
+    """Return None for stale permits. A stalled process collects those of many windows, and would use all at once."""
+    wait, queued = Wait(), list[None]()
+    wait.on_queued = functools.partial(queued.append, None)
+    convert = functools.partial(_check_result, connection, claim, now_ms())
+    status = await connection.acquire(claim, DEFAULT_TERMS, convert=convert, wait=wait)
+    protocol, is_combined = connection.protocol, isinstance(claim, ClaimPermits)
+    is_whole = not is_combined or len(status.permits) == len(claim.resources)
+    if is_whole and (not queued or now_ms() <= protocol.permit_usable_until_ms(status, claim.mark_ms)):
+        return status
+    if is_combined:  # the permits of the longer windows would count although no work has run
+        connection.run_soon(functools.partial(protocol.call, Cancel(status.claim), on_done=ignore_result))
+    return None
+
+
+def _check_result(
+    connection: AsyncConnection, claim: Claim | ClaimPermits, asked_ms: int, result: AcquireResult
+) -> ClaimStatus:
+    if isinstance(result, Throttled):
+        limit, cost = _list_limits(claim)[result.index], claim.resources[result.index].count
+        connection.refusals.record(limit, cost, result.retry_after_ms, asked_ms=asked_ms, now_ms=now_ms())
+        raise _make_refusal(limit, result.retry_after_ms)
+    status = expect(result, ClaimStatus)
+    for resource in claim.resources:
+        connection.refusals.forget(claim.namespace, resource.path, upto_cost=resource.count)
+    return status
+
+
+def _make_refusal(limit: Limit, retry_after_ms: int) -> AcquireTimeout:
+    (_, path, units, per_ms), seconds = limit, retry_after_ms / 1000
+    return AcquireTimeout(
+        f"{format_name(path)} has reached its limit of {units} per {per_ms / 1000:.12g} s, counting this call and any "
+        f"that wait; retry in {seconds:.12g} s{_LONG_WAIT if retry_after_ms > per_ms else ''}",
+        retry_after=seconds,
+    )

@@ -1,0 +1,172 @@
+"""Combined rate limits and adjusted costs (P16)."""
+
+from dataclasses import replace
+
+import pytest
+
+from lessor.core import limits
+from lessor.core.errors import BadRequest
+from lessor.core.wire import causes, versions
+from lessor.core.wire import commands as c
+from lessor.core.wire.compat import downgrade_for_client
+from lessor.core.wire.inspection import ListBlockers
+from lessor.core.wire.requests import Notice, Response
+from lessor.core.wire.results import CANNOT_GROW, COUNT_TOO_LARGE, WAITING, NotHeld, PermitInfo, Throttled
+from lessor.core.wire.validation import check_operation
+
+from ..support.leases import check_consistent
+from ..support.marks import mark, permit, permits
+from .support.quotas import Marked, claim, exceeded_quota
+
+HOUR_MS = 3_600_000
+SHARED, ALICE = permit("shared", limit=2), permit("alice", limit=1, per_ms=HOUR_MS)
+EITHER_ORDER = pytest.mark.parametrize("pair", [(SHARED, ALICE), (ALICE, SHARED)])
+
+
+@pytest.fixture
+def service():
+    service = Marked()
+    yield service
+    check_consistent(service.state)
+
+
+def used(service, name):
+    return service.state.marks.window("default", (name,)).units
+
+
+def adjust(service, name, status, units):
+    return service.run(c.AdjustPermit("default", (name,), status.token, units))
+
+
+# --- several limits --------------------------------------------------------------------------------------------------
+
+
+@EITHER_ORDER
+def test_a_refusal_uses_up_no_limit_and_names_the_slowest(service, pair):
+    service.run(ALICE)
+    assert service.run(permits(*pair)) == Throttled(HOUR_MS, pair.index(ALICE))
+    assert used(service, "shared") == 0
+    service.run(permit("shared", limit=2, cost=2))
+    assert service.run(permits(*pair)) == Throttled(HOUR_MS, pair.index(ALICE))
+
+
+def test_all_windows_begin_when_the_last_limit_has_room(service):
+    service.run(ALICE)
+    waiter = service.run(permits(SHARED, ALICE, wait_ms=c.FOREVER))
+    assert service.run(ListBlockers(waiter.claim)).blockers[0].path == ("alice",)
+    service.advance(HOUR_MS)
+    (notice,) = service.pop_notices(service.admin)
+    assert [(info.units_used, info.reset_after_ms) for info in notice.permits] == [(1, 1_000), (1, HOUR_MS)]
+    assert service.ping(service.admin, waiter.claim).claims[0].permits == notice.permits
+    service.advance(1_000)
+    assert (used(service, "shared"), used(service, "alice")) == (0, 1)
+
+
+@EITHER_ORDER
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_a_user_who_waits_for_her_own_limit_does_not_hold_up_a_shared_one(service, pair, is_busy):
+    if is_busy:
+        service.run(permit("shared", limit=2, cost=2))
+    waiters = [service.run(permits(*pair, wait_ms=c.FOREVER)).claim for _ in range(2 * limits.ENTRY_WORK_MAX)]
+    for _ in range(5):
+        service.advance(1_000)
+    assert service.run(SHARED).cause == causes.MARKED
+    service.pop_notices(service.admin)
+    service.advance(HOUR_MS)
+    assert service.pop_ended(causes.MARKED) == [waiters[1]]
+
+
+@pytest.mark.parametrize("names", ["ab", "ba"])
+def test_two_busy_limits_do_not_starve_a_claim_for_both(service, names):
+    for name in names:  # so that they are never free at the same moment
+        service.run(permit(name, limit=1))
+        service.advance(400)
+    both = service.run(permits(permit("a", limit=1), permit("b", limit=1), wait_ms=c.FOREVER))
+    for name in names * 20:
+        service.run(permit(name, limit=1, wait_ms=c.FOREVER))
+    for _ in range(20):
+        service.advance(100)
+    assert both.claim in service.pop_ended(causes.MARKED)
+
+
+def test_claims_for_the_same_limits_are_served_in_order_whatever_their_costs(service, rng):
+    service.run(permit("tokens", limit=100, cost=100))
+    costs = [permit("tokens", limit=100, cost=rng.randint(1, 100), per_ms=700) for _ in range(40)]
+    waiters = [service.run(permits(SHARED, tokens, wait_ms=c.FOREVER)).claim for tokens in costs]
+    for _ in range(400):
+        service.advance(100)
+    assert service.pop_ended(causes.MARKED) == waiters
+
+
+def test_withdrawing_the_claim_returns_every_permit(service):
+    service.run(c.Cancel(service.run(permits(SHARED, ALICE)).claim))
+    assert len(service.state.marks) == 0
+
+
+def test_a_waiter_takes_the_room_of_all_its_permits_in_a_quota(service):
+    service.run(c.CreateNamespace("default", c.NamespaceConfig(claims_max=4)))
+    service.run(ALICE)
+    waiter = service.run(permits(SHARED, ALICE, wait_ms=c.FOREVER))
+    assert waiter.phase == WAITING
+    assert exceeded_quota(service.run(permits(SHARED, ALICE, wait_ms=c.FOREVER))) == "marks_in_namespace"
+    assert service.run(c.Amend(waiter.claim, replace_data=True, data=b"x")).code == CANNOT_GROW
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        permits(SHARED),
+        permits(SHARED, SHARED),
+        permits(SHARED, mark("a")),
+        permits(SHARED, permit("a", limit=0)),
+        permits(SHARED, permit(limit=1)),
+        permits(SHARED, permit("a", limit=1, per_ms=0)),
+        permits(*[permit(name, limit=1) for name in "abcdefghi"]),
+        replace(permits(SHARED, ALICE), windows_ms=(1_000,)),
+        c.AdjustPermit("default", ("a",), 1, -1),
+    ],
+)
+def test_an_invalid_request_is_rejected(operation):
+    with pytest.raises(BadRequest):
+        check_operation(operation)
+
+
+def test_an_older_client_is_not_sent_the_details_of_its_permit(service):
+    status = service.run(SHARED)
+    assert status.permits == (PermitInfo(status.token, 1, 1_000),)
+    assert downgrade_for_client(Response(1, 1, status), versions.MARKS).result.permits == ()
+    assert downgrade_for_client(Notice(1, 1, status), versions.MARKS).status.permits == ()
+
+
+# --- the true cost ---------------------------------------------------------------------------------------------------
+
+
+def test_a_cost_above_the_limit_counts_until_the_permit_ends(service):
+    status = service.run(SHARED)
+    service.advance(400)
+    assert adjust(service, "shared", status, 5) == PermitInfo(status.token, 5, 600)
+    assert service.run(SHARED) == Throttled(600)
+    assert used(service.restore(0), "shared") == 5
+    service.advance(600)
+    assert adjust(service, "shared", status, 9) == NotHeld()
+    assert used(service, "shared") == 0
+
+
+@pytest.mark.parametrize("units", [0, 1])
+@pytest.mark.parametrize("wait_ms", [500, c.FOREVER])  # the first cannot fit in time, and steps out of the queue
+def test_a_lower_cost_lets_a_waiter_through(service, units, wait_ms):
+    status = service.run(permit("shared", limit=2, cost=2))
+    waiter = service.run(permits(SHARED, ALICE, wait_ms=wait_ms))
+    assert adjust(service, "shared", status, units).units_used == units + 1
+    assert service.pop_ended(causes.MARKED) == [waiter.claim]
+
+
+def test_only_a_permit_on_the_given_name_can_be_adjusted(service):
+    for name, operation in [("other", SHARED), ("a", mark("a")), ("b", claim("b"))]:
+        assert adjust(service, name, service.run(operation), 0) == NotHeld()
+    assert len(service.state.marks) == 2
+
+
+def test_the_units_of_a_window_cannot_overflow(service):
+    first, _ = service.run(SHARED), service.run(SHARED)
+    assert adjust(service, "shared", first, limits.SEMAPHORE_LIMIT_MAX).code == COUNT_TOO_LARGE
