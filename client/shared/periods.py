@@ -26,6 +26,10 @@ LATE_MS_MAX: Final = 1000
 """How long after its period a run may still start, unless a tenth of the period is shorter. With none, a scheduler
 that fires in the last moment of each period would never get its requests through in time."""
 
+EARLY_MS_MAX: Final = 5000
+"""How long a call may wait for the next period, unless a tenth of the period is shorter. It covers a worker whose clock
+is behind that of its scheduler, and it occupies that worker meanwhile."""
+
 
 @frozen
 class Period:
@@ -56,6 +60,11 @@ class Period:
     def is_over(self, wall_ms: int) -> bool:
         """Return whether it is too late to start this period's run."""
         return wall_ms >= self.end_ms + min(self.length_ms // 10, LATE_MS_MAX)
+
+    def is_meant_for_next(self, called_ms: int, run_age_ms: int) -> bool:
+        """Return whether a call that finds this period used is early for the next run, rather than a duplicate."""
+        is_near_end = self.end_ms - called_ms <= min(self.length_ms // 10, EARLY_MS_MAX)
+        return is_near_end and 2 * run_age_ms > self.length_ms
 
     def limit_wait(self, timeout: float | None, wall_ms: int) -> float:
         """Shorten a timeout in seconds, because there is nothing to wait for once the period is over."""

@@ -43,6 +43,9 @@ midnight UTC. With --min-hold, two starts are at least TIME apart instead; choos
 skew between the hosts and shorter than the interval between runs. With either, a run counts even if it fails or is
 killed, and even with --read or --count. Python's `singleton` with the same name and TIME is the same job.
 
+With --every, a call just before a period begins waits for it, if the current period's run is over half a period old.
+That takes at most 5s, or a tenth of TIME if that is less, and does not count toward --timeout.
+
 A skipped run exits with the code set by -E. With -q it prints nothing, provided that the reason is a run of the same
 job. --timeout defaults to 0; if set, it only waits for an earlier run that is still in progress. Each start is recorded
 as a mark. `lessor show NAME` prints the command that clears it, to run the job again early.

@@ -10,9 +10,15 @@ from itertools import product
 from ....client.errors import NotAllowed
 from ....client.ops.blocks import is_marker
 from ....client.shared.periods import PERIOD_MS_MAX, PERIOD_MS_MIN, find_period
-from ....client.shared.recipes import cooldown_path
+from ....client.shared.recipes import Deadline, cooldown_path
 from ....client.sync.client import Client
-from ....client.sync.recipes.markers import find_start, read_wall_ms, release_overdue_marker
+from ....client.sync.recipes.markers import (
+    check_min_hold,
+    choose_period,
+    find_start,
+    read_wall_ms,
+    release_overdue_marker,
+)
 from ....core import limits
 from ....core.text import format_shell_name
 from ....core.wire.resources import Mode, Resource, overlaps
@@ -24,7 +30,7 @@ from ...output import format_duration
 
 
 def resolve_schedule(options: argparse.Namespace) -> None:
-    """Validate both options, and default to not waiting. Set `options.markers` to the names that record a start."""
+    """Validate both options, and default to not waiting. `is_due` completes `options.markers` with the period."""
     options.jobs = list(dict.fromkeys(resource.path for resource in options.resources))
     if options.min_hold:
         _resolve_min_hold(options)
@@ -39,11 +45,10 @@ def _resolve_every(options: argparse.Namespace) -> None:
         options.parser.error(f"--every must be between {bounds}, got {format_duration(options.every)}")
     if () in options.jobs:
         options.parser.error("--every cannot be used with the path /; give the job a name")
-    options.period = period = find_period(round(1000 * options.every), read_wall_ms())
-    options.timeout = period.limit_wait(options.timeout or 0, read_wall_ms())
-    for path in map(period.to_path, options.jobs):
-        check_path(path)
-        options.markers = [*options.markers, Resource(path, Mode.WRITE)]
+    options.timeout = options.timeout or 0
+    options.period = find_period(round(1000 * options.every), read_wall_ms())
+    for job in options.jobs:
+        check_path(options.period.to_path(job))
 
 
 def _resolve_min_hold(options: argparse.Namespace) -> None:
@@ -69,6 +74,17 @@ def _resolve_min_hold(options: argparse.Namespace) -> None:
             parser.error(f"--min-hold cannot be used: its marker {overlap}")
     options.markers = [Resource(marker, Mode.WRITE) for marker in markers]
     options.min_hold_ms = round(1000 * min_hold)
+
+
+def is_due(client: Client, options: argparse.Namespace, deadline: Deadline) -> bool:
+    """Settle the period of this run and the options that depend on it. Return False if that period has had its run."""
+    if options.period is None:
+        check_min_hold(client, options.jobs, options.min_hold_ms, deadline)
+        return True
+    options.period, has_run = choose_period(client, options.jobs, options.period.length_ms, deadline)
+    options.timeout = options.period.limit_wait(options.timeout, read_wall_ms())
+    options.markers = [*options.markers, *[Resource(options.period.to_path(job)) for job in options.jobs]]
+    return not has_run
 
 
 def has_started_recently(client: Client, options: argparse.Namespace) -> bool:

@@ -28,7 +28,7 @@ from ...shared.recipes import SKIPPED, Deadline, Skipped, cooldown_path, subpath
 from ...shared.settings import resolve
 from ..lease import Lease, OnLost
 from ..lease_client import LeaseClient
-from .markers import Start, has_run, mark_start, read_wall_ms, wait_for_marker
+from .markers import Start, check_min_hold, choose_period, mark_start, read_wall_ms, wait_for_marker
 
 log = logging.getLogger("lessor.client.lock")
 
@@ -92,7 +92,8 @@ def singleton(
             returns SKIPPED. If the service is unreachable, the call raises AcquireTimeout or Unavailable instead.
         every: start at most one run in each period of this length, even if that run fails. Periods are counted from
             the Unix epoch, so "1d" begins at midnight UTC. A call belongs to the period in which it is made, by this
-            host's clock, and never waits for the next one.
+            host's clock. If that period's run is over half a period old, and the next begins within five seconds and
+            a tenth of a period, the call waits for it, whatever the `timeout`.
         min_hold: the minimum time between two starts, even if the job finishes or dies sooner. Choose a value greater
             than the clock skew between hosts and less than the interval between runs.
         ttl: the TTL of the lease, which is renewed while the function runs.
@@ -163,18 +164,32 @@ class _Job:
 
     def run(self, name: Name, function: Callable[[], R]) -> R | Skipped:
         if self.client.client is not None:
-            return self._run_locked(self.client.client, name, function)
+            return self._run_if_due(self.client.client, name, function)
         settings = resolve(self.client.settings, inherit_namespace=False, default_endpoints=DEFAULT_ENDPOINTS)
-        return self._run_locked(self.client.get(settings), name, function)
+        return self._run_if_due(self.client.get(settings), name, function)
 
-    def _run_locked(self, client: LeaseClient, name: Name, function: Callable[[], R]) -> R | Skipped:
+    def _run_if_due(self, client: LeaseClient, name: Name, function: Callable[[], R]) -> R | Skipped:
         min_hold_ms, period = _plan(name, self.min_hold, self.every)
         path, deadline = subpath(name), Deadline(time.monotonic, self.timeout)
-        if has_run(client, [path], min_hold_ms, period, deadline) and period is not None:
-            return _skip(client, name, period.to_path(path), _HAS_RUN)
-        if period is not None and not deadline.expired:
+        if period is None:
+            check_min_hold(client, [path], min_hold_ms, deadline)
+        else:
+            period, has_run = choose_period(client, [path], period.length_ms, deadline)
+            if has_run:
+                return _skip(client, name, period.to_path(path), _HAS_RUN)
             deadline = Deadline(time.monotonic, period.limit_wait(deadline.remaining(), read_wall_ms()))
-        started = False
+        return self._run_locked(client, name, function, min_hold_ms, period, deadline)
+
+    def _run_locked(
+        self,
+        client: LeaseClient,
+        name: Name,
+        function: Callable[[], R],
+        min_hold_ms: int,
+        period: Period | None,
+        deadline: Deadline,
+    ) -> R | Skipped:
+        path, started = subpath(name), False
         while True:
             lock = client.lock(
                 path,

@@ -4,15 +4,19 @@ import asyncio
 import subprocess
 import sys
 import time
+from dataclasses import replace
 from types import SimpleNamespace
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 import lessor
 import lessor.recipes.aio
+from lessor.cli.main import main as run_command
+from lessor.client.aio.connection import AsyncConnection
 from lessor.client.aio.recipes import markers as aio_markers
-from lessor.client.shared.periods import SKEW_MS_MAX
+from lessor.client.shared.periods import SKEW_MS_MAX, Period
+from lessor.client.sync.connection import BlockingConnection
 from lessor.client.sync.inspector import Inspector
 from lessor.client.sync.recipes import markers
 from lessor.recipes import SKIPPED, singleton
@@ -160,3 +164,56 @@ def test_both_apis_share_a_period_however_it_is_spelled(client, endpoints):
 def test_a_bad_period_is_rejected_when_the_job_is_defined(every):
     with pytest.raises(lessor.BadRequest, match="every"):
         singleton("job", every=every)
+
+
+@pytest.fixture(params=["blocking", "asyncio", "command"])
+def has_started(request, client, endpoints):
+    """Calls the hourly job through one entry point, and returns whether it ran."""
+
+    async def in_asyncio():
+        async with lessor.aio.connect(endpoints, client.namespace, request_timeout=60) as other:
+            return await other.singleton(lambda: "job", every="1h", ttl=600)(asyncio.sleep)(0, "ran")
+
+    command = f"lock job --every 1h --ttl 10m --endpoints {endpoints} --namespace {client.namespace} -- true"
+    return {
+        "blocking": lambda: run(client) is True,
+        "asyncio": lambda: asyncio.run(in_asyncio()) == "ran",
+        "command": lambda: {0: True, 120: False}[run_command(command.split())],
+    }[request.param]
+
+
+@pytest.mark.parametrize(
+    ("early_ms", "age_s", "stall_ms", "waits"),
+    [
+        (300, 3599, 0, [0.3]),
+        (5000, 1801, 0, [5]),
+        (300, 3599, 400, [0]),
+        (5001, 3594, 0, []),
+        (300, 1800, 0, []),
+        (60_000, 3599, 59_000, []),
+        (300, 1801, 2000, []),
+    ],
+)
+def test_only_an_early_call_waits_for_the_next_period(
+    client, wall, monkeypatch, has_started, early_ms, age_s, stall_ms, waits
+):
+    def find_aged(_client, path, find=markers.find_start):
+        wall.ms = next_ms - early_ms + stall_ms
+        start = find(client, path)
+        return start and replace(start, held_for=age_s)
+
+    assert run(client)
+    next_ms, slept = wall.ms + HOUR_MS, []
+    for module, connection, mock in (markers, BlockingConnection, Mock), (aio_markers, AsyncConnection, AsyncMock):
+        monkeypatch.setattr(module, "find_start", mock(side_effect=find_aged))
+        monkeypatch.setattr(connection, "sleep", mock(side_effect=slept.append))
+    wall.ms = next_ms - early_ms
+    assert (has_started(), slept) == (bool(waits), waits)
+    wall.ms = next_ms - early_ms
+    assert not has_started(), "a duplicate of the early call"
+    wall.ms = next_ms
+    assert has_started() == (not waits)
+
+
+def test_a_call_waits_for_at_most_a_tenth_of_a_period():
+    assert [Period(0, 4000).is_meant_for_next(called_ms, 3000) for called_ms in (3599, 3600)] == [False, True]
