@@ -12,7 +12,8 @@ import pytest
 
 import lessor
 import lessor.recipes.aio
-from lessor.cli.main import main as run_command
+from lessor.cli.app import main as run_command
+from lessor.cli.commands.lock import supervisor
 from lessor.client.aio.connection import AsyncConnection
 from lessor.client.aio.recipes import markers as aio_markers
 from lessor.client.shared.periods import SKEW_MS_MAX, Period
@@ -167,13 +168,15 @@ def test_a_bad_period_is_rejected_when_the_job_is_defined(every):
 
 
 @pytest.fixture(params=["blocking", "asyncio", "command"])
-def has_started(request, client, endpoints):
+def has_started(request, client, endpoints, monkeypatch):
     """Calls the hourly job through one entry point, and returns whether it ran."""
 
     async def in_asyncio():
         async with lessor.aio.connect(endpoints, client.namespace, request_timeout=60) as other:
             return await other.singleton(lambda: "job", every="1h", ttl=600)(asyncio.sleep)(0, "ran")
 
+    monkeypatch.setattr(supervisor, "ProcessTree", Mock())  # a real one would make this process adopt orphans
+    monkeypatch.setattr(supervisor, "_supervise", Mock(return_value=0))
     command = f"lock job --every 1h --ttl 10m --endpoints {endpoints} --namespace {client.namespace} -- true"
     return {
         "blocking": lambda: run(client) is True,
