@@ -7,7 +7,6 @@ from typing import Final
 
 from ..client.errors import (
     KeyRefused,
-    LimitDiffers,
     NamespaceExists,
     NoSuchNamespace,
     NoSuchSemaphore,
@@ -79,7 +78,7 @@ def _suggest_remedy(error: Exception, options: argparse.Namespace) -> str:
         update = recommend_here(options, "semaphore update", name, data="TEXT")
         resize = recommend_here(options, "semaphore resize", name, limit="N")
         return f"`{update}` changes its data, and `{resize}` its limit"
-    return "omit the limit for a semaphore that was created explicitly" if isinstance(error, LimitDiffers) else ""
+    return ""
 
 
 def diagnose_outage(endpoints: Sequence[str], *, suggest_recovery: bool = True) -> str:

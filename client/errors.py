@@ -246,7 +246,10 @@ def failure_to_error(failed: Failed, *, outcome_unknown: bool = False) -> Lessor
     if failed.code == results.NOT_COVERED:
         text += "; writing a register requires an exclusive (write) lease on its name or on a path above it"
     elif failed.code == results.LIMIT_DIFFERS:
-        text += "; for a limit that can change, use `lessor semaphore create` and `resize`, and omit limit="
+        text += (
+            "; if it was created explicitly, omit the limit; otherwise pass the same limit, or wait until nobody holds "
+            "or awaits it, when any limit is accepted"
+        )
     elif failed.code == results.NO_SUCH_SEMAPHORE:
         text += "; create it first, or acquire it with a limit, as in units(name, limit=4)"
     elif failed.code == results.NOT_ALLOWED and not (failed.details or failed.message):  # the name is hidden

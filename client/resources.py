@@ -21,26 +21,43 @@ Name = str | Sequence[str] | tuple[Any, ...]
 ResourceSpec = Name | Resource | Iterable[Resource]
 """A name or path to lock exclusively, or one or more resources from `read`, `write` and `units`."""
 
+_NO_NAME: Final = "no name given; use `write()` or `read()` to lock the whole namespace"
+
 _EXAMPLE_NAMES_MAX: Final = 4
 """An error repeats a list of up to this many names in its advice."""
 
 
 def write(*path: Any) -> Resource:
-    """Request exclusive access to a path and everything below it.
+    """Request exclusive access to a path and everything below it. Pass its segments, or one tuple of them.
 
     >>> write("users", "42").path
     ('users', '42')
+    >>> write(("users", 42)) == write("users", 42)
+    True
     """
-    return Resource(to_path(path), Mode.WRITE)
+    return Resource(_join_segments(path), Mode.WRITE)
 
 
 def read(*path: Any) -> Resource:
-    """Request shared access to a path and everything below it.
+    """Request shared access to a path and everything below it. Pass its segments, or one tuple of them.
 
     >>> read("users").mode.name
     'READ'
     """
-    return Resource(to_path(path), Mode.READ)
+    return Resource(_join_segments(path), Mode.READ)
+
+
+def _join_segments(arguments: tuple[object, ...]) -> tuple[str, ...]:
+    if arguments == ((),):  # a computed path may be empty by mistake
+        raise BadRequest(_NO_NAME)
+    if len(arguments) == 1 and isinstance(arguments[0], tuple):
+        return to_path(arguments[0])
+    if [each for each in arguments if isinstance(each, tuple | list)]:
+        raise BadRequest(
+            'each path segment must be a string or an ID; for one path, use write("account", 1), and for several, '
+            '[write("account", 1), write("account", 2)], or the same with read'
+        )
+    return to_path(arguments)
 
 
 def units(name: Name, count: int = 1, limit: int | None = None) -> Resource:
@@ -103,7 +120,7 @@ def to_resources(spec: object) -> tuple[Resource, ...]:
         items = list(spec)
         if not items:
             # A computed list may be empty by mistake, so never treat it as the whole namespace.
-            raise BadRequest("no name given; use `write()` or `read()` to lock the whole namespace")
+            raise BadRequest(_NO_NAME)
         if all(isinstance(item, Resource) for item in items):
             return normalize(tuple(items))
         if any(isinstance(item, Resource) for item in items):

@@ -118,3 +118,25 @@ def test_a_fixed_name_that_would_skip_calls_with_other_arguments(make_decorator)
     make_decorator(lessor, "page")(lambda self, *args, **options: None)
     with pytest.warns(RuntimeWarning, match="lambda url, language: "):
         make_decorator(lessor, "page")(lambda url="/", *, language="en": None)
+
+
+@pytest.mark.parametrize("resource", [lessor.write, lessor.read])
+def test_a_resource_takes_the_tuple_that_a_lock_takes(resource):
+    assert resource(("account", 1)) == resource("account", 1)
+    with pytest.raises(lessor.BadRequest, match="no name given"):
+        resource(())
+    for arguments in [("account", 1), ("account", 2)], [["a", "b"]]:
+        with pytest.raises(lessor.BadRequest, match=r"for several, \[write"):
+            resource(*arguments)
+
+
+def test_each_remedy_for_a_different_limit_works(client):
+    client.create_semaphore("created", 3)
+    with pytest.raises(lessor.LimitDiffers, match="created explicitly, omit the limit"):
+        client.try_acquire(lessor.units("created", limit=3))
+    assert client.try_acquire(lessor.units("created"))
+    with client.lock(lessor.units("x", limit=3)):
+        with pytest.raises(lessor.LimitDiffers, match=r"limit 3.* the same limit, or wait until nobody"):
+            client.try_acquire(lessor.units("x", limit=5))
+        assert client.try_acquire(lessor.units("x", limit=3)).release()
+    assert client.try_acquire(lessor.units("x", limit=5))
