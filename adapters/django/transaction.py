@@ -130,6 +130,13 @@ class LockedTransaction:
                 RuntimeWarning,
                 stacklevel=2,  # the line that dropped it
             )
+        elif getattr(self, "_blocks", None) and not is_finalizing():
+            warnings.warn(
+                "locked_transaction was entered and then dropped, which rolls it back and releases its lock; "
+                "write `with locked_transaction(...):`",
+                RuntimeWarning,
+                stacklevel=2,
+            )
 
     def __getstate__(self) -> dict[str, Any]:
         self._is_unused = False  # a copy may be used instead

@@ -1,10 +1,10 @@
 """A context manager that yields None if its lock is taken."""
 
 from types import TracebackType
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from ..errors import AcquireTimeout, BadRequest, LockMisused
-from ..runtime.with_statement import WithStatement
+from ..runtime.with_statement import ExitDescriptor, WithStatement
 from ..shared.wrong_api import AsyncOnly
 from .lease import Lease
 from .lock import Lock
@@ -22,7 +22,6 @@ class TryLock(AsyncOnly):
     def __init__(self, lock: Lock) -> None:
         self._lock = lock
         self._statement = WithStatement()
-        self._statement.manual = False  # this object stands for one block
         self._entry_permit = [None]  # only one caller can take it, because `list.pop` is atomic
 
     def __bool__(self) -> bool:
@@ -33,11 +32,12 @@ class TryLock(AsyncOnly):
         raise BadRequest("try_lock is not a decorator; to skip a whole function, use lessor.recipes.aio.singleton")
 
     async def __aenter__(self) -> Lease | None:
-        _, call_site = WithStatement.current()
+        statement, call_site = WithStatement.current()
         try:
             self._entry_permit.pop()
         except IndexError:
             raise LockMisused("this try_lock has already been used; call try_lock again for each block") from None
+        self._statement.manual = statement.manual
         try:
             return await self._lock._enter_statement(self._statement, call_site)  # noqa: SLF001 - package-private
         except AcquireTimeout as error:
@@ -46,8 +46,21 @@ class TryLock(AsyncOnly):
             self._statement.entry = None
             return None
 
-    async def __aexit__(
-        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    if TYPE_CHECKING:
+
+        async def __aexit__(
+            self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+        ) -> None: ...
+
+    else:
+        __aexit__ = ExitDescriptor()  # only to tell a statement from a direct call
+
+    async def _exit_statement(
+        self,
+        exc_type: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+        **_: object,
     ) -> None:
         if self._statement.entry is not None:
             await self._lock._exit_statement(exc_type, error, traceback, self._statement)  # noqa: SLF001 - package-private

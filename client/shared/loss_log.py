@@ -69,3 +69,12 @@ def _describe(losses: _Losses) -> str:
 
 def _format_lease(lease: LeaseRecord) -> str:
     return f"{format_name(lease.path)} (token {lease.token})"
+
+
+def warn_about_collection(path: tuple[str, ...]) -> None:
+    """Report a release that the program has not asked for. It may still believe that it holds the lease."""
+    message = (
+        "released %s because its block was garbage collected without being exited; to go on holding it, keep a "
+        "reference to the object that was entered, or to its ExitStack"
+    )
+    log_from_engine(log, logging.WARNING, message, format_name(path))

@@ -2,10 +2,10 @@
 """A context manager that yields None if its lock is taken."""
 
 from types import TracebackType
-from typing import NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from ..errors import AcquireTimeout, BadRequest, LockMisused
-from ..runtime.with_statement import WithStatement
+from ..runtime.with_statement import ExitDescriptor, WithStatement
 from ..shared.wrong_api import BlockingOnly
 from .lease import Lease
 from .lock import Lock
@@ -23,7 +23,6 @@ class TryLock(BlockingOnly):
     def __init__(self, lock: Lock) -> None:
         self._lock = lock
         self._statement = WithStatement()
-        self._statement.manual = False  # this object stands for one block
         self._entry_permit = [None]  # only one caller can take it, because `list.pop` is atomic
 
     def __bool__(self) -> bool:
@@ -34,11 +33,12 @@ class TryLock(BlockingOnly):
         raise BadRequest("try_lock is not a decorator; to skip a whole function, use lessor.recipes.singleton")
 
     def __enter__(self) -> Lease | None:
-        _, call_site = WithStatement.current()
+        statement, call_site = WithStatement.current()
         try:
             self._entry_permit.pop()
         except IndexError:
             raise LockMisused("this try_lock has already been used; call try_lock again for each block") from None
+        self._statement.manual = statement.manual
         try:
             return self._lock._enter_statement(self._statement, call_site)  # noqa: SLF001 - package-private
         except AcquireTimeout as error:
@@ -47,8 +47,21 @@ class TryLock(BlockingOnly):
             self._statement.entry = None
             return None
 
-    def __exit__(
-        self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    if TYPE_CHECKING:
+
+        def __exit__(
+            self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+        ) -> None: ...
+
+    else:
+        __exit__ = ExitDescriptor()  # only to tell a statement from a direct call
+
+    def _exit_statement(
+        self,
+        exc_type: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+        **_: object,
     ) -> None:
         if self._statement.entry is not None:
             self._lock._exit_statement(exc_type, error, traceback, self._statement)  # noqa: SLF001 - package-private

@@ -309,6 +309,11 @@ def test_a_bare_call_warns_at_its_line():
     assert [(warning.filename, warning.lineno) for warning in caught] == [(__file__, line)]
 
 
+def test_a_block_that_is_entered_by_hand_and_dropped_warns(alias):
+    with pytest.warns(RuntimeWarning, match="entered and then dropped"):
+        locked_transaction("x", using=alias).__enter__()
+
+
 def test_only_a_bare_call_warns(alias, recwarn):
     locked_transaction("x")(deposit)
     method_decorator(locked_transaction("x"), "dispatch")(type("Locked", (View,), {}))

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from types import TracebackType
 from typing import Any, Final, TypeVar, cast
 
@@ -21,6 +22,7 @@ from ...shared.acquire_options import AcquireOptions, parse_acquire_options
 from ...shared.functions import warn_about_placeholders
 from ...shared.holds import Hold
 from ...shared.lease import was_released
+from ...shared.loss_log import warn_about_collection
 from ...shared.recipes import check_name_and_ttl
 from ..base_lock import BaseLock
 from ..lease import Lease
@@ -52,8 +54,14 @@ class _Block(Hold[Lease], Turn):
         self.cache.leave(self, now_ms(), failed=failed)
         self.owner = None
 
-    def abort(self, _reference: object = None) -> None:
+    def abort(self) -> None:
         self.leave(failed=True)
+
+    def on_collected(self, _reference: object) -> None:
+        was_held = self.is_active and self.lease.held
+        self.abort()
+        if was_held:  # the collector may have interrupted a log handler
+            self.lease._connection.run_soon(partial(warn_about_collection, self.lease.path))  # noqa: SLF001 - package-private
 
 
 class CachedLock(BaseLock):
@@ -129,7 +137,8 @@ class CachedLock(BaseLock):
             cache = protocol.lease_caches.setdefault(self._key, cache)
         block, start_ms = _Block(cache, call_site, manual=statement.manual), now_ms()
         try:
-            block.owner = connection.call_on_collect(self if statement.manual else statement, block.abort)
+            if not statement.manual:  # an interruption can skip the block's exit
+                block.owner = connection.call_on_collect(statement, block.on_collected)
             cache.join(block)
             waited = cache.first is not block
             if waited:

@@ -177,7 +177,7 @@ class ReentrantLock(BaseLock):
             if statement is not None:
                 statement.entry = hold
                 task_leases.register(hold.task_id, hold)
-                if not outer:
+                if not outer and not hold.manual:
                     lease._connection.release_on_collect(hold, lease._record)  # noqa: SLF001 - package-private
 
         try:

@@ -7,7 +7,7 @@ import asyncio
 import gc
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, ExitStack
 from typing import Any
 from unittest import mock
 
@@ -218,3 +218,35 @@ def test_workers_whose_watch_fails_to_close_release_their_tasks(
     with pytest.raises(RuntimeError, match="interrupted"):
         workers.close()
     assert client.leases() == []
+
+
+LOCKS: dict[str, Callable[[lessor.Client], Any]] = {
+    "lock": lambda client: client.lock("x", ttl=600),
+    "try_lock": lambda client: client.try_lock("x", ttl=600),
+    "lock_any": lambda client: client.lock_any(["x"], ttl=600),
+    "semaphore": lambda client: client.semaphore("x", 1, ttl=600),
+    "reentrant lock": lambda client: client.reentrant_lock("x", ttl=600),
+    "cached lock": lambda client: client.cached_lock("x", ttl=600),
+}
+
+
+@pytest.mark.parametrize("kind", LOCKS)
+def test_a_lock_that_was_entered_by_hand_stays_held_without_its_object(client: lessor.Client, kind: str) -> None:
+    lease = LOCKS[kind](client).__enter__()
+    gc.collect(1)
+    client.ping()  # its thread has now seen what was collected
+    assert client.validate(lease.token)
+    assert lease.release()
+
+
+@pytest.mark.parametrize("kind", [*LOCKS, "lease"])
+def test_only_a_release_by_the_collector_is_logged(
+    client: lessor.Client, kind: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    make = LOCKS.get(kind, lambda client: client.acquire("x", ttl=600))
+    with make(client):
+        pass
+    client.ping()
+    assert "garbage collected" not in caplog.text
+    ExitStack().enter_context(make(client))
+    until(lambda: not client.leases() and "'x' because its block was garbage collected" in caplog.text, "it is logged")

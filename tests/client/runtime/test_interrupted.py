@@ -271,5 +271,7 @@ def test_a_program_whose_jobs_hit_their_time_limit_can_keep_taking_the_lock(node
     ended = subprocess.run(
         [sys.executable, "-c", TIMED, node.endpoints], capture_output=True, text=True, timeout=200, check=False
     )
-    assert (ended.returncode, without_progress(ended.stderr)) == (0, "")
+    skipped_exit = "because its block was garbage collected"
+    assert [line for line in without_progress(ended.stderr).splitlines() if skipped_exit not in line] == []
+    assert ended.returncode == 0
     assert int(ended.stdout) > 0
