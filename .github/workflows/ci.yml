@@ -28,16 +28,16 @@ jobs:
           - {stage: pythons, python: "3.14"}
           - {stage: pythons, python: "3.15"}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           fetch-depth: 0 # the upgrade tests build the previous release
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
       - name: Install micromamba, which provides Kubernetes and the other Pythons
         if: matrix.stage == 'pythons' || matrix.stage == 'containers' || matrix.stage == 'windows'
-        uses: mamba-org/setup-micromamba@v2
+        uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
           micromamba-binary-path: /opt/micromamba/micromamba # where every user can run it
@@ -46,7 +46,7 @@ jobs:
       - name: Run the stage, which drops root once it has installed packages
         run: sudo env "PATH=$PATH" PYTHONS=${{ matrix.python }} LESSOR_MUTANTS_EVERY=8 .ci/run ${{ matrix.stage }}
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: log-${{ matrix.stage }}${{ matrix.python }}
           path: build/ci/*.log
@@ -55,10 +55,10 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.14"
       - run: ulimit -Sn 256 && make run && make test && make slow
@@ -70,10 +70,10 @@ jobs:
       run:
         shell: bash
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v6
         with:
           python-version: "3.13"
       - name: Install the wheel into a virtual environment
