@@ -1,12 +1,13 @@
 """Measures what `once`, `rate_limit` and `lock_any` cost, on one node in a separate process.
 
-    python -m bench.marks [--only events|state|permits|pool] [--scale 1] [--rounds 5]
+    python -m bench.marks [--only events|state|permits|flood|pool] [--scale 1] [--rounds 5]
 
 - `events`: the requests for a new event and for a duplicate, and the CPU time of an event in a worker that has handled
   50,000, beside a fresh worker.
 - `state`: the node's memory for each of 300,000 done marks, and the time to load one at a restart, beside leases.
 - `permits`: the time of a permit with limits of 10 and 10,000, whose windows are nine tenths full. If `redis-server`
   is installed, it also runs the moving window of the `limits` package, on a Redis that syncs each write.
+- `flood`: the time of a refusal on a limit that stays exhausted, also beside `limits`, and the requests that it causes.
 - `pool`: a free pool beside a plain lock. Then the node's memory for each of 2,000 waiters on 500 names, beside waiters
   for one name, and the cost of a release, beside a queue of 200. Then 400 callers each take one of 500 names, beside a
   loop of `try_acquire` on random names.
@@ -133,10 +134,6 @@ def measure_permits(scale: float, rounds: int) -> None:
             take(name, limit)
         return (time.perf_counter() - began) / (large // 10)
 
-    def take_ours(name: str, limit: int) -> None:
-        with client.rate_limit(name, limit, per="1h", timeout=0):
-            pass
-
     def prepare_ours(names: list[str], limit: int) -> None:
         resources = [(Resource((name,), COUNT, 1, limit),) for name in names]
         raw.execute((session, Claim("default", each, HOLDER, b"", 0, 0, False, mark_ms=KEEP_MS)) for each in resources)
@@ -147,7 +144,7 @@ def measure_permits(scale: float, rounds: int) -> None:
         client = stack.enter_context(lessor.connect(node.endpoints, request_timeout=300))
         raw = stack.enter_context(closing(RawClient([node.endpoint_of[1]])))
         (session,) = raw.open_sessions(1, 1_800_000)
-        before = count_requests(node)
+        take_ours, before = partial(take_permit, client), count_requests(node)
         for _ in range(200):
             take_ours("counted", 200)
         print(f"requests for a permit: {(count_requests(node) - before) / 200:.1f}")
@@ -160,12 +157,43 @@ def measure_permits(scale: float, rounds: int) -> None:
             print(f"a permit from {name}, with a limit of {limit:,}: {seconds * 1e6:.0f} µs")
 
 
+def take_permit(client: lessor.Client, name: str, limit: int) -> None:
+    with client.rate_limit(name, limit, per="1h", timeout=0):
+        pass
+
+
+def measure_flood(scale: float, rounds: int) -> None:
+    def time_refusals(take: Callable[[str, int], None]) -> float:
+        refusals, began = 0, time.perf_counter()
+        while (elapsed := time.perf_counter() - began) < seconds or not refusals:
+            try:
+                take("flooded", 1)
+            except lessor.AcquireTimeout:
+                refusals += 1
+        return elapsed / refusals
+
+    seconds = 3 * scale
+    with ExitStack() as stack:
+        node = stack.enter_context(run_node())
+        services = {
+            "lessor": partial(take_permit, stack.enter_context(lessor.connect(node.endpoints, request_timeout=300)))
+        }
+        if shutil.which("redis-server"):
+            services["limits on Redis"], _ = stack.enter_context(run_redis_limiter())
+        before = count_requests(node)
+        times = alternate(rounds, *[partial(time_refusals, take) for take in services.values()])
+        print(f"requests per second of a flood: {(count_requests(node) - before) / (rounds * seconds):.1f}")
+    for name, each in zip(services, times, strict=True):
+        print(f"a refusal from {name}: {each * 1e6:.0f} µs")
+
+
 @contextmanager
 def run_redis_limiter() -> Iterator[Any]:
     import limits
 
     def take(name: str, limit: int, cost: int = 1) -> None:
-        assert limiter.hit(limits.RateLimitItemPerHour(limit), name, cost=cost)
+        if not limiter.hit(limits.RateLimitItemPerHour(limit), name, cost=cost):
+            raise lessor.AcquireTimeout(name)
 
     def prepare(names: list[str], limit: int) -> None:
         for name in set(names):
@@ -293,7 +321,13 @@ def measure_rush(scale: float, rounds: int) -> None:
 
 
 def main() -> None:
-    parts = {"events": measure_events, "state": measure_state, "permits": measure_permits, "pool": measure_pool}
+    parts = {
+        "events": measure_events,
+        "state": measure_state,
+        "permits": measure_permits,
+        "flood": measure_flood,
+        "pool": measure_pool,
+    }
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--only", choices=parts)
     parser.add_argument("--scale", type=float, default=1)

@@ -18,3 +18,4 @@ def test_reports_events_state_permits_and_the_pool():
         assert line in done.stdout
     assert "a free pool of 500" in done.stdout
     assert "20 waiters on a pool of 5" in done.stdout
+    assert "a refusal from lessor" in done.stdout
