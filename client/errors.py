@@ -149,6 +149,14 @@ class LimitDiffers(Refused):
     """The claim's limit does not match the semaphore's, or the semaphore was created with its own limit."""
 
 
+class FingerprintDiffers(Refused):
+    """A call with another fingerprint has already succeeded under this name of `once`. The function has not run."""
+
+
+class ResultNotStored(Refused):
+    """The work of `once(replay=True)` is done, but there is no result to return. The function has not run again."""
+
+
 class CannotGrow(Refused):
     """The request would enlarge a claim. Claims can only shrink."""
 

@@ -111,6 +111,9 @@ MARKS_MAX: Final = 1_000_000
 COMBINED_LIMITS_MAX: Final = 8
 """Rate limits per claim. A waiter may have to change queues twice as often for each further one."""
 
+FINGERPRINT_BYTES: Final = 32
+"""The hash that a mark keeps of its call. A mark is this much smaller than its claim, so no quota can refuse one."""
+
 RESERVE_PERCENTS: Final = (0, 10, 15, 20)
 """How far permits, `once`, the marks of jobs and leases may exceed a limit that those before them have filled
 (`core/state/reserves.py`). With much more, the largest state would not fit in a snapshot."""

@@ -72,7 +72,7 @@ class Table:
 
     name: str
     columns: tuple[str, ...]
-    defaults: tuple[int | str, ...] = ()
+    defaults: tuple[int | str | bytes, ...] = ()
 
     @property
     def key(self) -> str:

@@ -311,7 +311,7 @@ class PostgresqlDatabase(SqlDatabase):
                 if primary_key:
                     definition += " PRIMARY KEY"
                 if (table, column) in defaults:
-                    definition += f" DEFAULT {defaults[table, column]}"
+                    definition += " DEFAULT " + defaults[table, column].replace("X''", "''")  # SQLite's empty blob
                 definitions.append(definition)
             if table not in existing_tables:
                 self._session.execute(f"CREATE TABLE {table} ({', '.join(definitions)})")

@@ -289,6 +289,10 @@ def _draw_operation(rng: Random, log: Log, client: Client) -> Any:
         choices += [c.ClaimPermits(namespace, rates, new_claim.holder, new_claim.wait_ms, windows)] * 8
         for record in log.state.marks.records()[-4:]:
             choices.append(c.AdjustPermit(record.namespace, record.path, record.token, pick((0, 1, 3))))
+        fingerprint = pick((b"", bytes(32)))
+        running = [claim.token for claim in log.state.claims.records() if claim.token and claim.mark_ms]
+        choices += [c.Complete(pick(running or [token]), 0, 0, "", fingerprint, data)] * 4
+        choices += [c.CompleteLate(namespace, path, new_claim.holder, 500, fingerprint, data)] * 2
     return pick(choices)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
-from typing import Any, Literal, ParamSpec, TypeVar, Unpack
+from typing import Any, Literal, ParamSpec, TypeVar, Unpack, overload
 
 from ..durations import Duration
 from ..resources import Name
@@ -36,12 +36,48 @@ R = TypeVar("R")
 class Client(LeaseClient):
     """A client of the lock service. A single instance can be shared by all tasks of an event loop."""
 
+    @overload
     def once(
         self,
         name: Name | Callable[..., Name],
         *,
         keep: Duration,
         timeout: Duration | None = None,
+        replay: Literal[True],
+        fingerprint: Callable[..., object] | None = None,
+        ttl: Duration | None = 30.0,
+        data: bytes = b"",
+        max_hold: Duration | None = None,
+        on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
+        cancel_on_loss: bool = False,  # asyncio only
+    ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R]]]: ...
+
+    @overload
+    def once(
+        self,
+        name: Name | Callable[..., Name],
+        *,
+        keep: Duration,
+        timeout: Duration | None = None,
+        replay: bool = False,
+        fingerprint: Callable[..., object] | None = None,
+        ttl: Duration | None = 30.0,
+        data: bytes = b"",
+        max_hold: Duration | None = None,
+        on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
+        cancel_on_loss: bool = False,  # asyncio only
+    ) -> Callable[[Callable[P, Awaitable[R]]], Callable[P, Coroutine[Any, Any, R | Skipped]]]: ...
+
+    def once(
+        self,
+        name: Name | Callable[..., Name],
+        *,
+        keep: Duration,
+        timeout: Duration | None = None,
+        replay: bool = False,
+        fingerprint: Callable[..., object] | None = None,
         ttl: Duration | None = 30.0,
         data: bytes = b"",
         max_hold: Duration | None = None,
@@ -57,6 +93,8 @@ class Client(LeaseClient):
             name,
             keep=keep,
             timeout=timeout,
+            replay=replay,
+            fingerprint=fingerprint,
             ttl=ttl,
             data=data,
             max_hold=max_hold,

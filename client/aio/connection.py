@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, TypeVar
 
-from ...core.wire.commands import Cancel, ClaimRequest, Release
+from ...core.wire.commands import Cancel, ClaimRequest, Complete, CompleteLate, Release
 from ...platforms import native
 from ..clock import now_ms
 from ..errors import ClientClosed, LessorError
@@ -292,7 +292,7 @@ class _Latch:
 
 def _has_unsettled_claims(engine: LoopEngine) -> bool:
     calls = [] if engine.ended else engine.protocol.list_calls()
-    return any(isinstance(call.operation, ClaimRequest | Cancel | Release) for call in calls)
+    return any(isinstance(call.operation, ClaimRequest | Cancel | Release | Complete | CompleteLate) for call in calls)
 
 
 async def _stop_after(ended: "asyncio.Future[None]", engine: LoopEngine) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from types import TracebackType
-from typing import Final, Literal, NoReturn, Self, cast
+from typing import TYPE_CHECKING, Final, Literal, NoReturn, Self, cast
 
 from ...core.wire.commands import HolderOperation, Renew, Validate
 from ...core.wire.results import NotHeld, Released, Result, Valid
@@ -23,6 +23,9 @@ from ..shared.connection import to_deadline, with_deadline
 from ..shared.lease import BaseLease
 from ..states import LeaseState, Loss
 from .connection import AsyncConnection
+
+if TYPE_CHECKING:
+    from ..shared.completion import Completion
 
 OnLost = Callable[["Lease"], object] | Literal["terminate", "kill"]
 """What to do when a lease is lost: run a callback in the event loop, or send SIGTERM or SIGKILL to this process."""
@@ -163,18 +166,18 @@ class Lease(BaseLease):
             if report is not None:
                 report()
 
-    async def _run_and_mark(self, work: Callable[[], Awaitable[T]], keep_ms: int, *, unless: object) -> T:
+    async def _run_and_mark(self, work: Callable[[], Awaitable[T]], completion: Completion, *, unless: object) -> T:
         """Run the work of `once`, and mark it as done unless it raises or returns the given value."""
+        self._raw_record.fingerprint = completion.fingerprint
         result = await work()
         if result is not unless:
             self._raw_record.is_done = True  # before any call, which a signal handler could interrupt
-            await self._release_as_done(keep_ms)
+            completion.take_result(self._raw_record, result)
+            await self._release_as_done(completion)
         return result
 
-    async def _release_as_done(self, keep_ms: int) -> None:
+    async def _release_as_done(self, completion: Completion) -> None:
         """Replace the lease by its mark. Wait as long as the end of a block would, then continue in the background."""
-        from ..shared.once import release_as_done  # noqa: PLC0415 - a plain lock does not need this module
-
         if self._is_inherited():  # only the parent knows how its own call ends
             return
         lost, timeout = self._prepare_release("its work ended")
@@ -182,11 +185,10 @@ class Lease(BaseLease):
         latch = connection.make_latch()
         report = None if self._span is None else self._span.stop(self.loss)
         try:
-            connection.run_soon(
-                partial(release_as_done, connection.protocol, self._raw_record, keep_ms, on_done=latch.open)
-            )
+            connection.run_soon(partial(completion.start, connection.protocol, on_done=latch.open))
             await latch.wait_open(timeout or connection.request_timeout_ms / 1000)
         finally:
+            completion.stop_waiting()
             if report is not None:
                 report()
         if lost is not None:  # the end of the block would miss a deadline that had passed unnoticed

@@ -402,7 +402,7 @@ class HeldLeases:
 
         self.mark_released(lease, "released")
         release = replace(lease.make_release(), session=0, attach=0) if by_token else lease.make_release()
-        if lease.detached or release.done or release.loss:
+        if lease.detached or lease.is_done or release.loss:
             self._session.expect_release(lease.token)
         self._session.call(release, on_done=done, deadline_ms=deadline_ms)
 

@@ -1,12 +1,12 @@
 """The client's records of held leases and pending acquires."""
 
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from ...core.value import value
 from ...core.wire import causes
-from ...core.wire.commands import Claim, ClaimAny, ClaimRequest, Release, Renew
+from ...core.wire.commands import Claim, ClaimAny, ClaimRequest, Complete, Release, Renew
 from ...core.wire.resources import Mode, Resource
 from ...core.wire.results import ClaimInfo, ClaimStatus, Result
 from ..states import LeaseState, Loss
@@ -86,6 +86,8 @@ class LeaseRecord:
     contended: bool = False  # a conflicting claim has been reported as waiting; never reset
     contention_hooks: tuple[Callable[[], None], ...] = ()
     is_done: bool = False  # its work has succeeded, so a lease that was claimed with `once` is to leave its mark
+    fingerprint: bytes = field(default=b"", repr=False)  # for that mark
+    result: bytes = field(default=b"", repr=False)  # likewise
     may_rest: bool = False  # it began without renewals; a keeper switches `auto_renew` without telling the protocol
 
     def mark_contended(self) -> None:
@@ -104,8 +106,10 @@ class LeaseRecord:
         """Return a renewal that fails if another client has taken the lease over."""
         return Renew(self.token, ttl_ms, self.session, self.attach)
 
-    def make_release(self) -> Release:
+    def make_release(self) -> Release | Complete:
         """Return a release that fails if another client has taken the lease over."""
+        if self.is_done and (self.fingerprint or self.result):
+            return Complete(self.token, self.session, self.attach, self.loss_cause, self.fingerprint, self.result)
         return Release(self.token, self.session, self.attach, self.is_done, self.loss_cause if self.loss else "")
 
     @property

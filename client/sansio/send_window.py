@@ -11,6 +11,7 @@ from ...core.wire.commands import (
     ClaimAny,
     ClaimPermits,
     Operation,
+    ReadResult,
     Transact,
 )
 from ...core.wire.traits import TRAITS, Kind
@@ -222,15 +223,17 @@ class SendWindow:
             self.acknowledge()
             if len(self._cached) >= cached_max:
                 return False
-        if priority != _NEW_WORK:
-            return len(self.in_flight) < (2 * WINDOW if priority == _URGENT else WINDOW + WINDOW // 2)
-        if self._deferred or self._work_count + 1 > self._work_limit or self._timers.now_ms < self._paused_until_ms:
-            return False
         fits = (
             not call.data_bytes
             or not self.data_in_flight
             or self.data_in_flight + call.data_bytes <= self.data_window.size
         )
+        if priority != _NEW_WORK:
+            return fits and len(self.in_flight) < (2 * WINDOW if priority == _URGENT else WINDOW + WINDOW // 2)
+        if self._deferred or self._work_count + 1 > self._work_limit or self._timers.now_ms < self._paused_until_ms:
+            return False
+        if call.data_bytes and self._queues[_UPKEEP]:  # or a large result might never find room
+            return False
         return fits and len(self.in_flight) < WINDOW and self._work_count < self._burst_limit
 
     def _admit(self, call: Call, priority: int) -> None:
@@ -253,4 +256,6 @@ def _count_data_bytes(operation: Operation) -> int:
         segments = [segment for resource in operation.resources for segment in resource.path]
         framing = _BYTES_PER_RESOURCE * len(operation.resources) + _BYTES_PER_SEGMENT * len(segments)
         return len(operation.data) + len("".join(segments).encode()) + framing
+    if type(operation) is ReadResult and operation.bytes_max > limits.SMALL_RESULT_BYTES:
+        return operation.bytes_max  # of its response
     return len(getattr(operation, "data", b""))

@@ -17,6 +17,7 @@ from ...core.wire.commands import (
     Cancel,
     ClaimRequest,
     CloseSession,
+    Complete,
     Describe,
     ListClaims,
     OpenSession,
@@ -153,7 +154,7 @@ class SessionManager:
         else:
             self._requests.begin(call)
 
-    def release_in_background(self, release: Release) -> None:
+    def release_in_background(self, release: Release | Complete) -> None:
         """Release an unwanted grant in the background, retrying while the service is busy or unavailable."""
 
         def done(result: ResultOrError) -> None:
@@ -315,7 +316,7 @@ class SessionManager:
         call = Call(CloseSession(), on_done=done, deadline_ms=deadline_ms)
         self._timers.wake_by(deadline_ms)
         may_exist = self.current is not None or (self._open_call is not None and self._open_call.indefinite)
-        if not may_exist and not any(isinstance(other.operation, Release) for other in self._blocked):
+        if not may_exist and not any(isinstance(other.operation, Release | Complete) for other in self._blocked):
             done(SessionClosed(0))
         elif self._must_defer_close():
             self._close_call = call
@@ -419,7 +420,7 @@ def _can_resend(call: Call) -> bool:
 def _result_after_reset(call: Call, reason: str) -> ResultOrError:
     match call.operation:
         # A foreign token, such as one from a ticket, may belong to the new cluster and may still be held.
-        case Release() | Renew() | Adopt() | Validate() if not call.uses_external_token:
+        case Release() | Complete() | Renew() | Adopt() | Validate() if not call.uses_external_token:
             return NotHeld()
         case Cancel():
             return Cancelled(ClaimPhase.GONE)

@@ -1,17 +1,12 @@
-"""The requests of `once`: the claim before the work, and the release that marks the work as done."""
+"""The claim of `once`, and the check of its work. `completion` marks that work as done."""
 
 import logging
 from collections.abc import Callable
 from dataclasses import replace
 from typing import TypeVar
 
-from ...core.errors import BadRequest, LessorError
-from ...core.text import format_name
-from ...core.wire.commands import FOREVER, Claim
-from ...core.wire.results import Denied, Released
-from ..runtime.engine_log import log_from_engine
-from ..sansio.protocol import Protocol
-from ..sansio.records import LeaseRecord
+from ...core.errors import BadRequest
+from ...core.wire.commands import Claim
 from .acquire_options import AcquireOptions
 from .functions import ensure_finished
 
@@ -44,36 +39,3 @@ def ensure_done(function: Callable[..., object], result: T) -> T:
             "as done; wait for it or consume it inside the function"
         )
     return ensure_finished(function, result)
-
-
-def release_as_done(protocol: Protocol, record: LeaseRecord, keep_ms: int, *, on_done: Callable[[], None]) -> None:
-    """Turn a lease into its mark or, if the service has already ended the lease, mark the name separately.
-
-    No request has a deadline, so they outlast both an outage and a caller that stops waiting.
-    """
-    mark = Claim(record.namespace, record.resources, record.holder, b"", 0, 0, detached=False, mark_ms=keep_ms)
-
-    def on_released(result: object) -> None:
-        if isinstance(result, Released):
-            on_done()
-        else:
-            protocol.acquire(mark, on_done=on_marked)
-
-    def on_marked(result: object) -> None:
-        if isinstance(result, Denied):  # a duplicate has taken over, but it may fail
-            protocol.acquire(replace(mark, ttl_ms=record.ttl_ms, wait_ms=FOREVER, once=True), on_done=on_turn)
-        warn_if_failed(result)
-        on_done()
-
-    def on_turn(result: object) -> None:
-        if isinstance(result, LeaseRecord):
-            result.is_done = True
-            protocol.release(result, on_done=warn_if_failed)
-        warn_if_failed(result)
-
-    def warn_if_failed(result: object) -> None:
-        if isinstance(result, LessorError):
-            message = "the work for %s has succeeded, but may not be marked as done, so a duplicate can repeat it: %s"
-            log_from_engine(log, logging.WARNING, message, format_name(record.path), result)
-
-    protocol.release(record, on_done=on_released)

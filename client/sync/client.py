@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Literal, ParamSpec, TypeVar, Unpack
+from typing import Literal, ParamSpec, TypeVar, Unpack, overload
 
 from ..durations import Duration
 from ..resources import Name
@@ -37,12 +37,46 @@ R = TypeVar("R")
 class Client(LeaseClient):
     """A client of the lock service. A single instance can be shared by all threads of a process."""
 
+    @overload
     def once(
         self,
         name: Name | Callable[..., Name],
         *,
         keep: Duration,
         timeout: Duration | None = None,
+        replay: Literal[True],
+        fingerprint: Callable[..., object] | None = None,
+        ttl: Duration | None = 30.0,
+        data: bytes = b"",
+        max_hold: Duration | None = None,
+        on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
+    ) -> Callable[[Callable[P, R]], Callable[P, R]]: ...
+
+    @overload
+    def once(
+        self,
+        name: Name | Callable[..., Name],
+        *,
+        keep: Duration,
+        timeout: Duration | None = None,
+        replay: bool = False,
+        fingerprint: Callable[..., object] | None = None,
+        ttl: Duration | None = 30.0,
+        data: bytes = b"",
+        max_hold: Duration | None = None,
+        on_lost: OnLost | None = None,
+        keeper: Literal["process"] | None = None,
+    ) -> Callable[[Callable[P, R]], Callable[P, R | Skipped]]: ...
+
+    def once(
+        self,
+        name: Name | Callable[..., Name],
+        *,
+        keep: Duration,
+        timeout: Duration | None = None,
+        replay: bool = False,
+        fingerprint: Callable[..., object] | None = None,
         ttl: Duration | None = 30.0,
         data: bytes = b"",
         max_hold: Duration | None = None,
@@ -57,6 +91,8 @@ class Client(LeaseClient):
             name,
             keep=keep,
             timeout=timeout,
+            replay=replay,
+            fingerprint=fingerprint,
             ttl=ttl,
             data=data,
             max_hold=max_hold,

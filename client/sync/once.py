@@ -4,19 +4,31 @@
 from __future__ import annotations
 
 import functools
+import warnings
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import replace
-from typing import Literal, NoReturn, ParamSpec, TypeVar
+from typing import Any, Literal, NoReturn, ParamSpec, TypeVar, overload
 
+from ...core import limits
 from ...core.text import format_name
+from ...core.wire import versions
+from ...core.wire.commands import FOREVER, ReadResult
+from ...core.wire.results import Result, StoredResult
+from ...core.wire.validation import check_flag
+from ..clock import now_ms
 from ..durations import Duration, mark_to_milliseconds
-from ..errors import BadRequest
+from ..errors import BadRequest, FingerprintDiffers
 from ..resources import Name, to_exact_resource, to_resource_template
 from ..shared.acquire_options import AcquireOptions, AlreadyMarked, parse_acquire_options
 from ..shared.client_ref import ClientRef
+from ..shared.completion import Completion
+from ..shared.fingerprints import hash_fingerprint
 from ..shared.functions import prepare_decorator
+from ..shared.name_function import NameFunction
 from ..shared.once import OnceOptions, ensure_done, log
 from ..shared.recipes import SKIPPED, Skipped
+from ..shared.stored_results import decode_result, encode_result, fetch_result
 from .lease import Lease, OnLost
 from .lease_client import LeaseClient
 from .lock import Lock
@@ -29,11 +41,47 @@ check_no_transaction: Callable[[], None] | None = None
 """Lets the Django app refuse a call whose work could be rolled back after it has returned."""
 
 
+@overload
 def once(
     name: Name | Callable[..., Name],
     *,
     keep: Duration,
     timeout: Duration | None = None,
+    replay: Literal[True],
+    fingerprint: Callable[..., object] | None = None,
+    ttl: Duration | None = 30.0,
+    data: bytes = b"",
+    max_hold: Duration | None = None,
+    on_lost: OnLost | None = None,
+    keeper: Literal["process"] | None = None,
+    client: LeaseClient | None = None,
+) -> Callable[[Callable[P, R]], Callable[P, R]]: ...
+
+
+@overload
+def once(
+    name: Name | Callable[..., Name],
+    *,
+    keep: Duration,
+    timeout: Duration | None = None,
+    replay: bool = False,
+    fingerprint: Callable[..., object] | None = None,
+    ttl: Duration | None = 30.0,
+    data: bytes = b"",
+    max_hold: Duration | None = None,
+    on_lost: OnLost | None = None,
+    keeper: Literal["process"] | None = None,
+    client: LeaseClient | None = None,
+) -> Callable[[Callable[P, R]], Callable[P, R | Skipped]]: ...
+
+
+def once(
+    name: Name | Callable[..., Name],
+    *,
+    keep: Duration,
+    timeout: Duration | None = None,
+    replay: bool = False,
+    fingerprint: Callable[..., object] | None = None,
     ttl: Duration | None = 30.0,
     data: bytes = b"",
     max_hold: Duration | None = None,
@@ -41,7 +89,7 @@ def once(
     keeper: Literal["process"] | None = None,
     client: LeaseClient | None = None,
 ) -> Callable[[Callable[P, R]], Callable[P, R | Skipped]]:
-    """Decorate a function so that it succeeds once for each name. Later calls return `lessor.SKIPPED`.
+    """Decorate a function so that it succeeds once for each name. Later calls return `lessor.SKIPPED`, or its result.
 
     The function runs under a lock, which becomes a mark when it returns, even with an error response.
     A concurrent duplicate waits, and runs the function only if the first call raises or dies. A crash just after the
@@ -54,6 +102,10 @@ def once(
         name: a name, a path, or a function that computes one from some or all of the decorated function's arguments.
         keep: how long to remember a success, at most 366 days.
         timeout: how long to wait for a call that is still running. None waits forever.
+        replay: whether a duplicate returns the first call's result. That must be bytes, or a value that survives JSON
+            unchanged, of at most 64,000 bytes. Otherwise the first call warns, and its work still counts as done.
+        fingerprint: a function of the arguments, like the name. A duplicate must have the same value. Only a hash is
+            stored.
         ttl: how long the lock outlives a caller that has died.
         data: stored with the lease, but not with the mark.
         max_hold: see `lessor.lock`.
@@ -63,6 +115,8 @@ def once(
 
     Raises:
         AcquireTimeout: another call is still running, and may yet fail. Retry later.
+        FingerprintDiffers: a call with another fingerprint has succeeded. The function has not run.
+        ResultNotStored: the work is done, but there is no result to replay. The function has not run again.
         LeaseLost: the function has succeeded, but lost its lock, so a duplicate may have run too. The client still
             tries to set the mark.
         Unavailable, ServiceBusy, ClusterTooOld: the function has not run.
@@ -75,11 +129,17 @@ def once(
     >>> print(handle(1), handle(1), handle(2))
     handled SKIPPED handled
     """
+    check_flag("replay", replay)
+    if fingerprint is not None and not callable(fingerprint):
+        raise BadRequest("fingerprint must be a function of the arguments, such as `lambda amount: amount`")
     resource = to_resource_template(name)
     options = parse_acquire_options(
         resource, ttl, timeout, data=data, max_hold=max_hold, on_lost=on_lost, keeper=keeper, allow_async=False
     )
-    return _Once(
+    make: Callable[..., _Once] = _Once
+    if replay or fingerprint is not None:
+        make = functools.partial(_ReadingOnce, replay=replay, fingerprint=fingerprint)
+    return make(
         ClientRef(LeaseClient) if client is None else client._ref(),  # noqa: SLF001 - package-private
         name if callable(name) else None,
         options,
@@ -130,10 +190,88 @@ class _Once:
 
     __bool__ = __enter__ = __exit__ = _refuse
 
-    def _run(self, options: OnceOptions[Lease], work: Callable[[], R]) -> R:
+    def _run(self, options: OnceOptions[Lease], work: Callable[[], R], completion: Completion | None = None) -> R:
         if check_no_transaction is not None:
             check_no_transaction()
+        completion = completion or Completion(options.keep_ms)
         lock = Lock(self._client, options)
         with lock as lease:
             # An inner `singleton` returns SKIPPED if it has not run the work.
-            return lease._run_and_mark(work, options.keep_ms, unless=SKIPPED)  # noqa: SLF001 - package-private
+            return lease._run_and_mark(work, completion, unless=SKIPPED)  # noqa: SLF001 - package-private
+
+
+class _ReadingOnce(_Once):
+    """A `once` whose duplicates read the mark. Release 0.8.0 would ignore its options, so it must fail to load one."""
+
+    def __init__(self, *args: Any, replay: bool, fingerprint: Callable[..., object] | None, **kwargs: Any) -> None:
+        super().__init__(*args, **kwargs)
+        self._replay = replay
+        self._fingerprint = fingerprint
+
+    def __call__(self, function: Callable[P, R]) -> Callable[P, R | Skipped]:
+        name = [self._options.resources[0].path] if self._compute_name is None else self._compute_name
+        name_of = prepare_decorator(function, name, allow_async=False, skips_repeats=True)
+        compute = None if self._fingerprint is None else NameFunction(self._fingerprint, function, role="fingerprint")
+
+        @functools.wraps(function)
+        def wrapper(*args: P.args, **kwargs: P.kwargs) -> R | Skipped:
+            options = self._options
+            if name_of is not None:
+                options = replace(options, resources=(to_exact_resource(name_of(args, kwargs)),))
+            fingerprint = b"" if compute is None else hash_fingerprint(compute(args, kwargs))
+            return self._run_or_read(options, fingerprint, function, args, kwargs)
+
+        return wrapper
+
+    def _run_or_read(
+        self,
+        options: AcquireOptions[Lease],
+        fingerprint: bytes,
+        function: Callable[..., R],
+        args: tuple[Any, ...],
+        kwargs: dict[str, Any],
+    ) -> R | Skipped:
+        def read() -> Result:
+            query = ReadResult(client.namespace, path, fingerprint, limits.SMALL_RESULT_BYTES if self._replay else 0)
+            result: Result = connection.request(functools.partial(fetch_result, connection.protocol, query))
+            return result
+
+        def work() -> R:
+            if connection.protocol.state_version < versions.STORED_RESULTS:  # as reported with the grant
+                read()  # raises ClusterTooOld, unless the upgrade is under way
+            return ensure_done(function, function(*args, **kwargs))
+
+        client, path, deadline_ms = self._client.get(), options.resources[0].path, now_ms() + options.wait_ms
+        connection = client._connection  # noqa: SLF001 - package-private
+        completion = Completion(self._keep_ms, fingerprint, encode_result if self._replay else None)
+        while True:
+            with suppress(AlreadyMarked):
+                value = self._run(OnceOptions(options, self._keep_ms), work, completion)
+                if completion.result_problem and self._replay:
+                    _warn_about_result(function, completion.result_problem)
+                return value
+            if isinstance(stored := read(), StoredResult):
+                answer: R | Skipped = self._answer_duplicate(stored, path)
+                return answer
+            if options.wait_ms != FOREVER:  # the mark has just ended, so this call is no longer a duplicate
+                options = replace(options, wait_ms=max(0, deadline_ms - now_ms()))
+
+    def _answer_duplicate(self, stored: StoredResult, path: tuple[str, ...]) -> Any:
+        if not stored.matches:
+            raise FingerprintDiffers(
+                f"{format_name(path)} was already used by a call with another fingerprint, so this call has not run; "
+                "give different work a different name"
+            )
+        log.info("skipped %s: it is marked as done", format_name(path))
+        return decode_result(stored.data, path) if self._replay else SKIPPED
+
+
+def _warn_about_result(function: Callable[..., object], problem: str) -> None:
+    """Leave the event's name to the log, because Python remembers each distinct warning forever."""
+    with suppress(RuntimeWarning):  # the work is done, so the caller gets its value even if warnings are errors
+        warnings.warn(
+            f"the result of {getattr(function, '__qualname__', 'a function')} is not stored, so its duplicates will "
+            f"raise ResultNotStored: {problem}",
+            RuntimeWarning,
+            stacklevel=4,
+        )

@@ -36,8 +36,8 @@ Other ways to occupy or await a name
 
 - A mark occupies a name until a time, and nobody holds it. `once` and rate limits use marks. `mark_commands.py` sets
   and clears them, and `marks.py` stores them, with `mark_index.py`, `mark_prefixes.py` and `mark_usage.py` as indexes.
-  `elapsed_marks.py` removes the expired ones that are in a command's way. `permit_queues.py` chooses the queues of
-  a claim for several permits.
+  `elapsed_marks.py` removes the expired ones that are in a command's way. `mark_results.py` adds the result of `once`.
+  `permit_queues.py` chooses the queues of a claim for several permits.
 - A claim on a pool takes any of several names. `pool_claims.py` has the commands, `pools.py` stores the lists of names,
   and `pool_index.py` finds their waiters. `wait_graph.py` lets deadlock detection allow for the choice.
 - `absences.py` decides when to pass over the waiters of a session that has gone, and `passed_over.py` finds the head of

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from ..wire import causes
-from ..wire.commands import Break, Claim, ClaimAny, ClaimPermits, PathIsFree, Pin, Release, Transact
+from ..wire.commands import Break, Claim, ClaimAny, ClaimPermits, CompleteLate, PathIsFree, Pin, Release, Transact
 from ..wire.resources import Resource
 from ..wire.results import Details, Failed
 from .claims import Claims
@@ -31,7 +31,7 @@ class ElapsedMarks:
         match operation:
             case Claim(namespace, resources) | ClaimAny(namespace, resources) | ClaimPermits(namespace, resources):
                 self._claims.end_elapsed_marks(namespace, resources, self._context.clock_ms)
-            case PathIsFree(namespace, path) | Pin(namespace, path):
+            case PathIsFree(namespace, path) | Pin(namespace, path) | CompleteLate(namespace, path):
                 self._claims.end_elapsed_marks(namespace, (Resource(path),), self._context.clock_ms)
             case Release(token) | Break(token):
                 if (mark := self._marks.record(token)) is not None and self._marks.has_elapsed(mark):

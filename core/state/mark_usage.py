@@ -63,12 +63,14 @@ class MarkUsage:
         ends_by_scope: defaultdict[ScopeUsage, list[int]] = defaultdict(list)
         for (_, owner, rank), group in alike.items():
             size, ends = sum(map(record_bytes, group)), list(map(_pack_end, group))
+            results = sum([len(mark.result) for mark in group])
             state_size.total_bytes += size
             if owner:
                 state_size.charge(owner, size)
             for scope in self._ensure_scopes(group[0]):
                 scope.counts[rank] += len(group)
-                scope.sizes[rank] += size
+                scope.sizes[rank] += size - results
+                scope.sizes[PERMITS] += results
                 ends_by_scope[scope] += ends
         for scope, ends in ends_by_scope.items():
             scope.ends.update(sorted(ends))
@@ -77,7 +79,8 @@ class MarkUsage:
         rank, end, size = rank_mark(mark), _pack_end(mark), state_size.remove(mark)
         for scope in self._ensure_scopes(mark):
             scope.counts[rank] -= 1
-            scope.sizes[rank] -= size
+            scope.sizes[rank] -= size - len(mark.result)
+            scope.sizes[PERMITS] -= len(mark.result)
             scope.ends.discard(end)
         self._drop_unused_scopes(mark)
 

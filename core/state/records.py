@@ -6,7 +6,7 @@ the access key whose quota the record is charged to, or "" if that key is unrest
 The lease clock is the cluster's replicated clock, which stops while there is no leader.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Annotated, Final
 
 from .. import limits
@@ -20,6 +20,7 @@ from ..wire.commands import (
     DEFAULT_NAMESPACE,
     Data,
     Description,
+    Fingerprint,
     Holder,
     Key,
     Namespace,
@@ -215,12 +216,13 @@ class PoolRecord:
     owner: KeyName
 
 
-@wire(211)
+@wire(211, added=2)
 @dataclass(slots=True)
 class MarkRecord:
     """A name, or `units` of it, that stays occupied until `ends_at_ms`. With 0 units, it is the whole name.
 
     `holder` and `claim` say who set it. `session` can still withdraw that claim, and is 0 if the mark was a lease.
+    For `fingerprint` and `result`, see `mark_results`.
     """
 
     token: int
@@ -234,6 +236,8 @@ class MarkRecord:
     claim: int
     session: int
     owner: KeyName
+    fingerprint: Fingerprint = field(default=b"", repr=False)
+    result: Data = field(default=b"", repr=False)
 
 
 @wire(124, added=2)

@@ -7,16 +7,18 @@ exceed a limit by as much as the lower ranks take of it, up to its reserve. No u
 from collections.abc import Sequence
 
 from .. import limits
-from ..wire.commands import Claim, ClaimPermits
+from ..wire.commands import Claim, ClaimPermits, CompleteLate
 from ..wire.resources import COUNT
 from .records import MarkRecord
 
 PERMITS, DONE_MARKS, JOB_STARTS, LEASES = range(4)
 """The ranks. A claim that waits for a permit counts as one. `LEASES` includes whatever else their holders need, such as
-sessions and registers."""
+sessions and registers. The bytes of a stored result rank with the permits."""
 
 
 def rank_operation(operation: object) -> int:
+    if isinstance(operation, CompleteLate):
+        return rank_operation(operation.to_plain())
     if not (isinstance(operation, Claim | ClaimPermits) and operation.mark_ms):
         return LEASES
     return DONE_MARKS if operation.once else PERMITS if operation.resources[0].mode == COUNT else JOB_STARTS

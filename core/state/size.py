@@ -86,9 +86,10 @@ def record_bytes(record: Any) -> int:
             size += FRAME_BYTES + STRING_HEADER_BYTES * len(resource.path)
             text += "".join(resource.path)
         return size + (len(text) if text.isascii() else len(text.encode()))
-    if kind is MarkRecord:  # less than the claim that it replaces, so no quota can refuse it (P15)
+    if kind is MarkRecord:  # apart from a result, less than the claim that it replaces, so no quota can refuse it (P15)
         text = "".join((record.namespace, record.holder, record.owner, *record.path))
         size = ROW_BYTES + len(record.data) + STRING_HEADER_BYTES * len(record.path)
+        size += len(record.fingerprint) + len(record.result)
         return size + (len(text) if text.isascii() else len(text.encode()))
     if kind is NamespaceRecord:
         return ROW_BYTES + _str_bytes(record.name)

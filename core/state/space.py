@@ -17,6 +17,8 @@ from ..wire.commands import (
     ClaimAny,
     ClaimPermits,
     ClaimRequest,
+    Complete,
+    CompleteLate,
     CreateNamespace,
     CreateSemaphore,
     Pin,
@@ -122,6 +124,8 @@ class SpaceChecker:
             case Pin(namespace, path, entity) if entity not in (entities := self._pins.get_entities(namespace, path)):
                 pin = PinRecord(0, namespace, path, (*entities, entity), owner)
                 return _net_growth(self._pins.table.lookup((namespace, path)), pin)
+            case Complete() | CompleteLate():  # `mark_results` drops a result that does not fit, and keeps the mark
+                return self._estimate_growth(operation.to_plain())
             case Transact(_, steps):
                 return sum(max(0, self._estimate_growth(step)) for step in steps)
             case Amend() | Pin() | CreateNamespace() | Allow():  # adds nothing, or nothing that is charged to a key

@@ -21,6 +21,8 @@ EXPANSION_COST: Final = 2
 """Decoding one event of a `RenewalRun`."""
 DECODING_COST: Final = 6
 """Decoding and checking one event from the archive."""
+BYTES_PER_UNIT: Final = 200
+"""Bytes of a stored result that are encoded and sent for one unit."""
 COPIES_PER_UNIT: Final = 50
 """Items that a built-in function copies for one unit."""
 

@@ -32,6 +32,8 @@ from .commands import (
     ClaimRequest,
     ClearMarks,
     CloseSession,
+    Complete,
+    CompleteLate,
     CreateNamespace,
     CreateSemaphore,
     DeleteSemaphore,
@@ -57,6 +59,7 @@ from .commands import (
     PutRegister,
     ReadEvents,
     ReadRegisters,
+    ReadResult,
     RegisterHasVersion,
     Release,
     Renew,
@@ -165,6 +168,8 @@ def check_operation(operation: Operation) -> None:
             (_check_optional_location if below else _check_location)(namespace, path)
             _check_number("token", after)
             _check_range("page size", limit, 0, limits.LIST_PAGE_MAX)
+        case Complete() | CompleteLate() | ReadResult():
+            _check_result_request(operation)
         case ReadRegisters(namespace, path, with_data, after, numbers):
             _check_optional_location(namespace, path)
             check_flag("data", with_data)
@@ -418,6 +423,19 @@ def _check_mark(claim: Claim) -> None:
             raise BadRequest("a claim for a permit must have one name, a count and a limit")
     elif claim.wait_ms or any(resource.mode != WRITE for resource in claim.resources):
         raise BadRequest("a claim that marks whole names must be exclusive, and cannot wait")
+
+
+def _check_result_request(request: Complete | CompleteLate | ReadResult) -> None:
+    if type(request.fingerprint) is not bytes or len(request.fingerprint) not in (0, limits.FINGERPRINT_BYTES):
+        raise BadRequest(f"a fingerprint must be empty, or have {limits.FINGERPRINT_BYTES} bytes")
+    if isinstance(request, ReadResult):
+        _check_location(request.namespace, request.path)
+        _check_range("the size of a result", request.bytes_max, 0, limits.DATA_BYTES_MAX)
+        return
+    if isinstance(request, CompleteLate):  # without one, its claim would be for a lease
+        _check_duration("the duration of a mark", request.mark_ms, limits.TTL_MS_MIN, limits.MARK_MS_MAX)
+    check_operation(request.to_plain())
+    _check_data(request.data)
 
 
 def check_resource(resource: Resource) -> None:

@@ -55,6 +55,7 @@ if TYPE_CHECKING:
         ClusterTooOld,
         DeadlockDetected,
         DirectoryUnusable,
+        FingerprintDiffers,
         KeyRefused,
         LeaseLost,
         LessorError,
@@ -69,6 +70,7 @@ if TYPE_CHECKING:
         NotHeldError,
         OutOfSequence,
         Refused,
+        ResultNotStored,
         SemaphoreExists,
         SemaphoreInUse,
         ServiceBusy,
@@ -127,6 +129,7 @@ __all__ = [
     "Duration",
     "Event",
     "Events",
+    "FingerprintDiffers",
     "ForeignDatabase",
     "KeyRefused",
     "KeyRight",
@@ -163,6 +166,7 @@ __all__ = [
     "Register",
     "RegisterView",
     "Resource",
+    "ResultNotStored",
     "Semaphore",
     "SemaphoreExists",
     "SemaphoreInUse",
@@ -207,6 +211,7 @@ _LAZY_IMPORTS = {
     "client.errors": (
         "AcquireCancelled AcquireTimeout BadRequest CannotGrow ClientClosed DeadlockDetected DirectoryUnusable "
         "KeyRefused LeaseLost "
+        "FingerprintDiffers ResultNotStored "
         "LessorError LimitDiffers LockMisused NamespaceExists NamespaceInUse NoSuchNamespace NoSuchSemaphore "
         "NotAllowed NotCovered NotHeldError OutOfSequence Refused SemaphoreExists SemaphoreInUse ServiceBusy "
         "SessionExpired SessionStolen TransactionDeclined Unavailable VersionConflict WrongKey ClusterTooOld"

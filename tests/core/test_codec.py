@@ -210,8 +210,13 @@ orphaned unresponsive_since_ms windows_ms queues
 197 Quota sessions claims requests
 200 PurgeRegisters namespace path below version after
 201 Purged count cursor
+202 Complete token session attach loss fingerprint data
+203 CompleteLate namespace path holder mark_ms fingerprint data
+204 ReadResult namespace path fingerprint bytes_max
+205 Completed refusals
+206 StoredResult matches size data
 210 ReadRegisters namespace path with_data after numbers
-211 MarkRecord token namespace path units since_ms ends_at_ms holder data claim session owner
+211 MarkRecord token namespace path units since_ms ends_at_ms holder data claim session owner fingerprint result
 212 ClaimAny namespace resources holder data ttl_ms wait_ms detached max_hold_ms chain confirm_above_ms count
 213 ReportDisconnects sessions
 214 PoolRecord number namespace resources owner

@@ -56,6 +56,9 @@ OPERATIONS: list[tuple[Any, Right | None]] = [
         HOLD,
     ),
     (c.AdjustPermit(*AT, 1, 0), HOLD),
+    (c.Complete(1, 0, 0, "", b"", b"x"), HOLD),
+    (c.CompleteLate(*AT, "h", 1000, b"", b"x"), HOLD),
+    (c.ReadResult(*AT, b"", 9), HOLD),
     *((c.ListMarks(*AT, below, 0, 9), SEE) for below in (False, True)),
     *((item, OPERATE) for item in (Allow("carl", KEY, ()), Revoke("ann", b"", ()), ListKeys(0, 9))),
 ]

@@ -12,11 +12,12 @@ from lessor.core.paxos.entry_failure import EntryFailed
 from lessor.core.state import transactions
 from lessor.core.state.access import NO_RULE, AccessControl
 from lessor.core.state.claims import Claims
+from lessor.core.state.mark_results import MarkResults
 from lessor.core.state.pins import Pins
 from lessor.core.state.queries.timelines import TimelineQueries
 from lessor.core.wire import compat
 from lessor.core.wire.access import RULES_NAMESPACE
-from lessor.core.wire.commands import Claim, ClearMarks
+from lessor.core.wire.commands import Claim, ClearMarks, Describe, ReadResult
 
 from ..sim.swarm import MUTANTS as SIMULATOR_MUTANTS
 from ..support.seeds import derive_seed, search_order
@@ -96,6 +97,9 @@ def assert_breaks_rule(rule: str, likely_seed: int | None = None) -> None:
         ("mark_is_longest_lease", "check_restore"),
         ("loss_report_ignored", "check_losses"),
         ("marked_in_two_steps", "check_once"),
+        ("result_blocks_mark", "check_once"),
+        ("result_replaced", "check_lasting"),
+        ("fingerprint_ignored", "check_results"),
         ("duplicate_waits", "check_once"),
         ("permit_cost_ignored", "check_windows"),
         ("permit_out_of_turn", "check_windows"),
@@ -116,6 +120,16 @@ def test_marks_beyond_a_quota_are_caught(quota: str) -> None:
     original = Claims._check_quotas
     with mock.patch.object(Claims, "_check_quotas", check_quotas):
         assert_breaks_rule("check_quotas", LIKELY_SEEDS[quota])
+
+
+def test_a_result_beyond_a_quota_is_caught() -> None:
+    with mock.patch.object(MarkResults, "_check_space", return_value=None):
+        assert_breaks_rule("check_results", LIKELY_SEEDS.get("result_beyond_quota"))
+
+
+def test_reading_a_result_with_only_the_right_to_see_is_caught() -> None:
+    with mock.patch.dict(permissions.DECLARATIONS, {ReadResult: permissions.DECLARATIONS[Describe]}):
+        assert_breaks_rule("check_results", LIKELY_SEEDS.get("result_seen"))
 
 
 def test_marking_without_the_right_is_caught() -> None:

@@ -21,6 +21,13 @@ call_command("migrate", run_syncdb=True, verbosity=0)
 Account.objects.create(pk=1)
 list(ThreadPoolExecutor(4).map(deposit, [1] * 20, [5] * 20, range(20)))
 print("balance", Account.objects.get().balance)
+
+from django.test import RequestFactory
+from shop.checkout import pay
+
+for amount in (30, 30, 40):
+    reply = pay(RequestFactory().post("/", {"amount": amount}, "application/json", HTTP_IDEMPOTENCY_KEY="k1"), 1)
+    print(reply.status_code, reply.content.decode())
 """
 SQLALCHEMY_RUN = read_program(__file__, "run_sqlalchemy.py")
 
@@ -43,12 +50,13 @@ def django_site(recipe):
     return site
 
 
-def test_the_django_example_loses_no_deposit(django_site):
+def test_the_django_examples_lose_no_deposit_and_repeat_no_payment(django_site):
     site = django_site
     site.write("shop/payments.py", "def charge(account_id, amount, *, idempotency_key): ...")
     site.write("run.py", DJANGO_RUN)
     url = site.client._config.endpoints[0].replace("tcp:", "lessor:") + "/shop"
-    assert "balance 100\n" in run(site, "python manage.py shell -c 'import run'", {"LESSOR_ENDPOINTS": url})
+    expected = "balance 100\n" + '201 {"balance": "70"}\n' * 2 + "422"
+    assert expected in run(site, "python manage.py shell -c 'import run'", {"LESSOR_ENDPOINTS": url})
     assert {event.namespace for event in site.client.events(since=0).events if event.kind == "granted"} == {"shop"}
 
 

@@ -4,10 +4,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from lessor.core.state.machine import Outcome
-from lessor.core.wire.commands import Cancel, Command, Release
+from lessor.core.wire.commands import Cancel, Command, Complete, Release
 from lessor.core.wire.entries import Batch, Entry, Lead
 from lessor.core.wire.events import Event
-from lessor.core.wire.results import HELD, Cancelled, Released
+from lessor.core.wire.results import HELD, Cancelled, Completed, Released
 
 from .backlog import ENDINGS, Backlog
 from .checkers.base import Checker
@@ -43,7 +43,7 @@ class Ledger(Checker):
         self.by_holder: dict[str, list[ClaimHistory]] = {}
         self.live: dict[str, dict[int, ClaimHistory]] = {}  # by name and token; more than one only if P3 is broken
         self.commands: list[Command] = []  # of the current slot, if it has an effect
-        self._reports: list[Release | Cancel] = []  # those of its commands that ended a lease as lost
+        self._reports: list[Release | Complete | Cancel] = []  # those of its commands that ended a lease as lost
         self.backlog = Backlog()
         self.turns = Turns()
 
@@ -54,7 +54,8 @@ class Ledger(Checker):
         self._reports = [
             command.operation
             for command, (_, result) in zip(self.commands, outcome.responses, strict=False)
-            if getattr(command.operation, "loss", "") and result in (Released(), Cancelled(HELD))
+            if getattr(command.operation, "loss", "")
+            and (isinstance(result, Released | Completed) or result == Cancelled(HELD))
         ]
         for event in events:
             self._record(event)
@@ -72,7 +73,7 @@ class Ledger(Checker):
         """Return whether an event of the current slot is a loss that a client reported, and not the work of a timer."""
         return event.kind == "expired" and any(
             report.loss == event.cause
-            and (report.token == event.token if isinstance(report, Release) else report.claim == event.claim)
+            and (report.token == event.token if isinstance(report, Release | Complete) else report.claim == event.claim)
             for report in self._reports
         )
 

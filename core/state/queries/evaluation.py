@@ -29,6 +29,7 @@ from ...wire.commands import (
     Query,
     ReadEvents,
     ReadRegisters,
+    ReadResult,
     Validate,
 )
 from ...wire.events import count_events
@@ -68,7 +69,7 @@ from ..sessions import Sessions
 from ..tombstones import Tombstones, describe_tombstone, is_listed
 from ..work import COPIES_PER_UNIT, PATH_COST, QUERY_COST, ROW_COST, Meter, Sliced
 from .blockers import BlockerSearch
-from .mark_listing import list_marks
+from .mark_listing import list_marks, read_result
 from .scheduler import Slices
 from .timelines import TimelineQueries
 
@@ -158,6 +159,8 @@ class Queries:
                 return self._list_tombstones(query)
             case ListMarks():
                 return list_marks(self._claims.marks, query, can_see, self._meter)
+            case ReadResult():
+                return read_result(self._claims.marks, query, self._meter)
             case ReadRegisters():
                 return self._read_registers(query)
             case ReadEvents():

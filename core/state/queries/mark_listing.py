@@ -1,17 +1,17 @@
-"""Lists and counts marks, in pages whose cost is bounded (P10 in docs/reference/guarantees.md)."""
+"""Lists, counts and reads marks, in pages whose cost is bounded (P10 in docs/reference/guarantees.md)."""
 
 from collections.abc import Iterator
 from itertools import islice
 
 from ... import limits
-from ...wire.commands import ListMarks
-from ...wire.results import MarkInfo, MarkPage
+from ...wire.commands import ListMarks, ReadResult
+from ...wire.results import MarkInfo, MarkPage, NotHeld, StoredResult
 from ..access import Visibility, all_visible
 from ..mark_usage import ScopeUsage
 from ..marks import Marks
 from ..records import MarkRecord
 from ..size import record_bytes
-from ..work import ROW_COST, Meter
+from ..work import BYTES_PER_UNIT, ROW_COST, Meter
 
 
 def list_marks(marks: Marks, query: ListMarks, can_see: Visibility, meter: Meter) -> MarkPage:
@@ -25,6 +25,18 @@ def list_marks(marks: Marks, query: ListMarks, can_see: Visibility, meter: Meter
     return page
 
 
+def read_result(marks: Marks, query: ReadResult, meter: Meter) -> StoredResult | NotHeld:
+    """Compare the fingerprint here, so that its hash never leaves the service: an amount is easy to guess from it."""
+    mark = marks.find_current(query.namespace, query.path)
+    if mark is None:
+        return NotHeld()
+    if query.fingerprint and mark.fingerprint not in (b"", query.fingerprint):
+        return StoredResult(matches=False, size=0, data=b"")
+    data = mark.result if len(mark.result) <= query.bytes_max else b""
+    meter.work += len(data) // BYTES_PER_UNIT
+    return StoredResult(matches=True, size=len(mark.result), data=data)
+
+
 def _describe_name(marks: Marks, query: ListMarks) -> MarkPage:
     window = marks.window(query.namespace, query.path)
     count = len(window.permits) + (marks.find_current(query.namespace, query.path) is not None)
@@ -33,7 +45,7 @@ def _describe_name(marks: Marks, query: ListMarks) -> MarkPage:
     for mark in marks.list_on(query.namespace, query.path, query.limit):
         if size < limits.PAGE_BYTES_FOR_CLIENTS:
             rows.append(_describe(mark))
-            size += record_bytes(mark)
+            size += record_bytes(mark) - len(mark.result)
     return MarkPage(tuple(rows), count, 0, window.units, len(window.waiting) + len(window.hopeless or ()))
 
 
@@ -63,7 +75,7 @@ def _scan(marks: Marks, query: ListMarks, can_see: Visibility, meter: Meter) -> 
             count += 1
             if query.limit:
                 rows.append(_describe(mark))
-                size += record_bytes(mark)
+                size += record_bytes(mark) - len(mark.result)
                 if len(rows) >= query.limit or size >= limits.PAGE_BYTES_FOR_CLIENTS:
                     break
     return MarkPage(tuple(rows), count, token if next(tokens, 0) else 0)

@@ -22,6 +22,7 @@ client, client_aio = lessor.connect(), lessor.aio.connect()
 DECORATORS = [
     'lessor{module}.lock("x")',
     'lessor{module}.lock(lambda day: ("x", day))',
+    *[f'{on}.once("x", keep=1, replay={flag})' for on in ("lessor{module}", "{client}") for flag in (False, True)],
     'lessor.recipes{module}.singleton("x")',
     *[f'{{client}}.{name}("x")' for name in ("lock", "semaphore", "reentrant_lock", "cached_lock", "singleton")],
 ]
@@ -44,7 +45,13 @@ def build_program():
     cases = [(each.format(module="", client="client"), "def", "") for each in [*DECORATORS, 'locked_transaction("x")']]
     cases += [(each.format(module=".aio", client="client_aio"), "async def", "asyncio.run") for each in DECORATORS]
     return PRELUDE + "".join(
-        CASE.format(n=n, decorator=each, define=define, run=run, skipped=" | lessor.Skipped" * ("singleton" in each))
+        CASE.format(
+            n=n,
+            decorator=each,
+            define=define,
+            run=run,
+            skipped=" | lessor.Skipped" * ("singleton" in each or "replay=False" in each),
+        )
         for n, (each, define, run) in enumerate(cases)
     )
 

@@ -90,8 +90,8 @@ TRANSACTIONS = {
 """The adapter of each call, and its stack in the adapters' tests."""
 
 OTHER_ARGUMENTS = (
-    "self name path wants ticket client limit count blocking value idle tenure min_hold every names keep "
-    "session bind using savepoint durable"
+    "self name path wants ticket client limit count blocking value idle tenure min_hold every names keep replay "
+    "fingerprint session bind using savepoint durable"
 ).split()
 """The arguments that say what to lock, or that make sense for only one kind of call."""
 

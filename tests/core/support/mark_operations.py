@@ -5,7 +5,7 @@ from random import Random
 from typing import Any
 
 from lessor.core.state.machine import StateMachine
-from lessor.core.wire import causes
+from lessor.core.wire import causes, versions
 from lessor.core.wire.access import Allow, Quota, Revoke
 from lessor.core.wire.commands import (
     FOREVER,
@@ -14,11 +14,14 @@ from lessor.core.wire.commands import (
     Cancel,
     Claim,
     ClearMarks,
+    Complete,
+    CompleteLate,
     CreateNamespace,
     DropNamespace,
     ListMarks,
     NamespaceConfig,
     Pin,
+    ReadResult,
     Release,
     Renew,
     Transact,
@@ -31,7 +34,7 @@ from .odd_operations import KEY_NAMES
 PATHS = (("a", "b"), ("a", "c"), ("s",), ("m", "1"), ("m", "2"), ("m", "3"), ("m",), ("s" + MARKER_SUFFIX,))
 WEIGHTS = {
     "once": 8, "permit": 8, "names": 3, "pool": 2, "lock": 3, "finish": 8, "end": 2, "clear": 1, "list": 1, "pin": 2,
-    "quota": 1, "extend": 1.5, "remove": 0.6,
+    "quota": 1, "extend": 1.5, "remove": 0.6, "result": 8,
 }  # fmt: skip
 
 
@@ -49,6 +52,8 @@ def draw_mark_operation(rng: Random, state: StateMachine) -> Any:
                 return Cancel(rng.choice(leases).claim, loss)
             release = Release(rng.choice(leases).token, done=rng.random() < 0.7, loss=loss)
             return Transact((), (release, Unpin(namespace, path, "e1"))) if rng.random() < 0.15 else release
+        case "result" if state.header.version >= versions.STORED_RESULTS:
+            return _draw_for_result(rng, state, namespace, path)
         case "end" if marks:
             record = rng.choice(marks + claims)
             return rng.choice((Release(record.token), Break(record.token, "why"), Cancel(record.claim)))
@@ -86,6 +91,19 @@ def _draw_claim(rng: Random, kind: str, namespace: str, path: tuple[str, ...]) -
             other = Resource(path, int(rng.choice((Mode.READ, Mode.OBSERVE))))
             return replace(claim, resources=rng.choice((several, (other,))))
     return replace(claim, mark_ms=mark_ms, once=True)
+
+
+def _draw_for_result(rng: Random, state: StateMachine, namespace: str, path: tuple[str, ...]) -> Any:
+    fingerprint, data = rng.choice((b"", b"1" * 32, b"2" * 32)), rng.choice((b"", b"j1", b"b" * 3_000))
+    leases, name = [claim for claim in state.claims.records() if claim.token and claim.mark_ms], rng.choice(KEY_NAMES)
+    return rng.choice(
+        [
+            *[Complete(lease.token, 0, 0, "", fingerprint, data) for lease in leases[:2]] * 3,
+            *[CompleteLate(namespace, path, "h1", 3_000, fingerprint, data)] * 2,
+            *[ReadResult(namespace, path, fingerprint, size) for size in (0, 2, 3_000)],
+            Allow(name, b"", (), bytes_max=rng.choice((0, state.context.size.bytes_by_owner.get(name, 0) + 3_000))),
+        ]
+    )
 
 
 def _draw_quota(rng: Random, state: StateMachine, namespace: str) -> Any:

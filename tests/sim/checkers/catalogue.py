@@ -23,6 +23,7 @@ from ..marks.checkers import (
     OneOfAPool,
     WaitersBehindMarks,
 )
+from ..marks.results import ReplayedResults
 from ..waiting.checkers import AbsentWaiters, DisturbedWaiters, FreshPermits, PermitQueues, PoolGrants
 from .admission import PromptAdmission
 from .availability import Availability
@@ -80,6 +81,7 @@ MARKS: tuple[type[Checker], ...] = (
     NothingKeptForMarks,
     LastingMarks,
     DoneOnce,
+    ReplayedResults,
     ExactWindows,
     OncePerPeriod,
     OneOfAPool,

@@ -11,6 +11,7 @@ from lessor.core.wire.commands import (
     ClaimAny,
     CloseSession,
     Command,
+    Complete,
     Release,
     Renew,
     RenewMany,
@@ -115,7 +116,7 @@ def _renews(step: object, token: int) -> bool:
 def _releases(command: Command, event: object) -> bool:
     token, claim, session = getattr(event, "token", 0), getattr(event, "claim", 0), getattr(event, "session", 0)
     match command.operation:
-        case Release(named):
+        case Release(named) | Complete(named):
             return bool(named == token)
         case Transact(_, steps):
             return any(isinstance(step, Release) and step.token == token for step in steps)

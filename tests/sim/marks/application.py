@@ -4,12 +4,14 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 from lessor.client.sansio.records import Acquire, LeaseRecord, LeaseTerms
+from lessor.client.shared import stored_results
 from lessor.client.shared.periods import Period, find_period
 from lessor.client.states import LeaseState
-from lessor.core.wire import causes
-from lessor.core.wire.commands import FOREVER, Claim, ClaimAny, ClearMarks, ListMarks
+from lessor.core import limits
+from lessor.core.wire import causes, versions
+from lessor.core.wire.commands import FOREVER, Claim, ClaimAny, ClearMarks, CompleteLate, ListMarks, ReadResult
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.results import ClaimStatus, Denied, Throttled
+from lessor.core.wire.results import ClaimStatus, Denied, NotHeld, Throttled
 
 from ..application import Application
 from ..clock import MS
@@ -29,6 +31,7 @@ LIMITED: Final = ("api", "api", EVENTS[0])
 MARKS_MS: Final = (100, 400, 400, 1500, 3000)
 SHORT_WAITS_MS: Final = (100, 300, 600)
 PENDING_MAX: Final = 4
+RESULT_PREFIX: Final = b"the result of "
 
 WEIGHTS: Final = {
     "once": 6,
@@ -155,14 +158,46 @@ class MarkApplication(Application):
                 op.succeeded_us = self.world.now_us
             is_skipped = isinstance(outcome, ClaimStatus) and outcome.cause == causes.ALREADY_MARKED
             self._end(op, outcome, Verdict.NOT_DONE if is_skipped or isinstance(outcome, Denied | Throttled) else None)
+            if is_skipped and self.client.protocol.state_version >= versions.STORED_RESULTS:
+                self._later(self.world.options.hold_ms * (op.number % 2), self._replay, op.name)
+
+    def _replay(self, name: str) -> None:
+        if not self.draining:
+            op = self._begin("replay", name)
+            query = ReadResult(NAMESPACE, (name,), choose_fingerprint(op), limits.SMALL_RESULT_BYTES)
+            stored_results.fetch_result(
+                self.client.protocol,
+                query,
+                on_done=lambda outcome: self._end(op, outcome),
+                deadline_ms=self._deadline(),
+            )
 
     def _succeed(self, op: Op, lease: LeaseRecord) -> None:
         """Finish the work of a `once` lease. Its release comes later, so that a loss or a close can come first."""
         if lease.state is LeaseState.RELEASED:
             return  # the work has failed
         op.succeeded_us, lease.is_done = self.world.now_us, True
+        protocol = self.client.protocol
+        if protocol.state_version >= versions.STORED_RESULTS:
+            lease.fingerprint, lease.result = choose_fingerprint(op), choose_result(op)
+            self._later(self.world.options.hold_ms, self._replay, op.name)  # real duplicates are too rare
+
+        def mark_late(outcome: Any) -> None:
+            if isinstance(outcome, NotHeld) and lease.result:
+                mark = CompleteLate(NAMESPACE, lease.path, op.holder, MARKS_MS[1], lease.fingerprint, lease.result)
+                protocol.call(mark, on_done=lambda _: None, deadline_ms=self._deadline())
+
         if lease.has_ended:
-            self.client.protocol.release(lease, on_done=lambda _: None, deadline_ms=self._deadline())
+            protocol.release(lease, on_done=mark_late, deadline_ms=self._deadline())
+
+
+def choose_fingerprint(op: Op) -> bytes:
+    return (b"", b"", b"1", b"1", b"2")[op.number % 5] * limits.FINGERPRINT_BYTES
+
+
+def choose_result(op: Op) -> bytes:
+    result = RESULT_PREFIX + op.holder.encode()
+    return (b"", result, result.ljust(limits.SMALL_RESULT_BYTES + 1))[op.number % 3]
 
 
 def _to_resources(names: list[str]) -> tuple[Resource, ...]:

@@ -23,6 +23,7 @@ MARK_SOMETIMES: Final = (
     *_BY_EVENT.values(),
     *_BY_RESULT.values(),
     "a mark across a failover",
+    "a result replayed",
 )
 
 

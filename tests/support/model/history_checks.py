@@ -10,6 +10,7 @@ from lessor.core.wire.commands import (
     Break,
     Cancel,
     CloseSession,
+    Complete,
     DeleteSemaphore,
     Describe,
     DropNamespace,
@@ -164,7 +165,7 @@ class GuaranteeChecker:
         client_actions = [
             operation
             for operation in operations
-            if isinstance(operation, Release | Cancel | Withdraw | CloseSession | EndSession | Transact)
+            if isinstance(operation, Release | Complete | Cancel | Withdraw | CloseSession | EndSession | Transact)
         ]
         operator_actions = [
             operation

@@ -1,20 +1,45 @@
 """Adds marks to the reference model, and to the random histories. Waits for permits are checked in `mark_rules.py`."""
 
 from dataclasses import replace
+from types import MappingProxyType
 
 from lessor.core.wire import versions
-from lessor.core.wire.commands import KEEP, Break, Cancel, ClearMarks, Describe, ListMarks, PathIsFree, Release
+from lessor.core.wire.commands import (
+    KEEP,
+    Break,
+    Cancel,
+    ClearMarks,
+    Complete,
+    CompleteLate,
+    Describe,
+    ListMarks,
+    PathIsFree,
+    ReadResult,
+    Release,
+)
 from lessor.core.wire.resources import Mode, Resource
-from lessor.core.wire.results import ClaimStatus, Denied, MarkInfo, MarkPage, Purged, Released, Throttled
+from lessor.core.wire.results import (
+    ClaimStatus,
+    Completed,
+    Denied,
+    MarkInfo,
+    MarkPage,
+    NotHeld,
+    Purged,
+    Released,
+    Throttled,
+)
 
 from .history_generator import NAMESPACES, PATHS, HistoryGenerator
 from .lease_model import GONE, ModelClaim, failed
 from .lease_model_full import LeaseModel
 from .mark_rules import has_room
+from .result_rules import expect_result
 
 
 class MarksModel(LeaseModel):
     in_transaction = False
+    results = MappingProxyType({})  # fingerprints and results, by token
 
     def marks_on(self, namespace, path, mode=Mode.WRITE):
         return [mark for mark in self.marks_below(namespace, path) if mark.resources == (Resource(path, mode),)]
@@ -80,7 +105,21 @@ class MarksModel(LeaseModel):
         if marks:
             self.emit("marks_cleared", namespace=namespace, path=path, reason=reason)
 
+    def complete(self, operation, session):
+        if isinstance(operation, CompleteLate):
+            result = self.claim(operation.to_plain(), session, strict=self.strict)
+            if not isinstance(result, ClaimStatus):
+                return result
+        elif isinstance(lease := self.find_for_holder(operation), ModelClaim) and lease.request.once:
+            self.execute(operation.to_plain(), session)
+        else:
+            return lease if isinstance(lease, ClaimStatus) else NotHeld()
+        self.results = self.results | {self.marks[-1].token: (operation.fingerprint, operation.data)}
+        return Completed(())
+
     def execute(self, operation, session):
+        if isinstance(operation, Complete | CompleteLate):
+            return self.complete(operation, session)
         token = None if self.in_transaction else getattr(operation, "token", None)
         mark = next((mark for mark in self.marks if mark.token == token), None)
         match operation:
@@ -127,6 +166,9 @@ class MarksModel(LeaseModel):
 
     def query(self, query):
         match query:
+            case ReadResult(namespace, path):
+                marks = self.marks_on(namespace, path)
+                return expect_result(query, *self.results.get(marks[0].token, (b"", b""))) if marks else NotHeld()
             case ListMarks(namespace, path):
                 rows = [describe(mark) for mark in self.marks_below(namespace, path)]
                 return MarkPage(tuple(rows), len(rows), 0)
@@ -151,6 +193,11 @@ class MarkHistoryGenerator(HistoryGenerator):
         mark = replace(once, once=False, ttl_ms=0, wait_ms=0, max_hold_ms=0, detached=False)
         permit = replace(mark, resources=(Resource(path, Mode.COUNT, pick((1, 2)), pick((2, 3))),))
         location = pick(NAMESPACES), path
+        if self.state.header.version >= versions.STORED_RESULTS and self.rng.random() < 0.25:
+            fingerprint, data = pick((b"", b"1" * 32, b"2" * 32)), pick((b"", b"j1", b"bresult"))
+            complete = Complete(lease := self.token(), *(self.holder(lease) or (0, 0)), "", fingerprint, data)
+            late = CompleteLate(*location, "late", once.mark_ms, fingerprint, data)
+            return pick([complete, complete, late, ReadResult(*location, fingerprint, pick((2, 9)))])
         rare = Release(token), Break(token, "rerun"), ClearMarks(*location, True, "replay")
         return pick(
             [once, permit, Release(self.token(), done=True)] * 4 + [mark, *rare, ListMarks(*location, True, 0, 500)]

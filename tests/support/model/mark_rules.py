@@ -21,6 +21,7 @@ from lessor.core.wire.resources import MARKER_SUFFIX, Mode
 from lessor.core.wire.results import HELD, TOO_MANY, Cancelled, ClaimStatus, Denied, Failed, Picked, Purged, Throttled
 
 from .mark_steps import Mark, Moment, Name, Step, count_units, is_marked, list_marks, list_names
+from .result_rules import check_results
 
 
 def check_lasting(step: Step) -> Iterator[str]:
@@ -385,6 +386,7 @@ RULES = (
     check_elapsed,
     check_losses,
     check_once,
+    check_results,
     check_windows,
     check_waiters,
     check_pools,

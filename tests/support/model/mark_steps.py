@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 from lessor.core.state.machine import Outcome, StateMachine
 from lessor.core.state.records import ClaimRecord
 from lessor.core.wire import versions
-from lessor.core.wire.commands import Claim, Command, Release
+from lessor.core.wire.commands import Claim, Command, Complete, CompleteLate, ReadResult, Release
 from lessor.core.wire.entries import Batch, Entry
 from lessor.core.wire.events import Event, expand_runs
-from lessor.core.wire.results import Released, Transacted
+from lessor.core.wire.results import Completed, Released, StoredResult, Transacted
 
 Name = tuple[str, tuple[str, ...]]
 """A namespace and a path."""
@@ -28,11 +28,22 @@ class Mark(NamedTuple):
     claim: int
     session: int  # that may withdraw it
     owner: str
+    fingerprint: bytes = b""
+    result: bytes = b""
 
 
 def list_marks(state: StateMachine) -> dict[int, Mark]:
     return {
-        mark.token: Mark((mark.namespace, mark.path), mark.units, mark.ends_at_ms, mark.claim, mark.session, mark.owner)
+        mark.token: Mark(
+            (mark.namespace, mark.path),
+            mark.units,
+            mark.ends_at_ms,
+            mark.claim,
+            mark.session,
+            mark.owner,
+            mark.fingerprint,
+            mark.result,
+        )
         for mark in state.tables["marks"].records()
     }
 
@@ -71,6 +82,11 @@ class Moment:
         self.pins = {(pin.namespace, pin.path) for pin in tables["pins"].records()}
         self.claims_max = {record.name: record.config.claims_max for record in tables["namespaces"].records()}
         self.rules = dict(state.access.rules)
+        self.total_bytes, self.bytes_by_owner = state.context.size.total_bytes, dict(state.context.size.bytes_by_owner)
+        self.byte_quotas = dict(state.context.byte_quotas)
+        self.session_owners = {record.session: record.owner for record in sessions}
+        caches = [session.replies.values() for session in state.open_sessions.by_number.values()]
+        self.has_cached_result = any(StoredResult in map(type, replies) for replies in caches)
         self.losses = sum(state.context.stats.losses.values())
 
     def is_due(self, mark: Mark) -> bool:
@@ -94,7 +110,9 @@ class Step:
 
     @property
     def operation(self) -> Any:
-        return self.command and self.command.operation
+        """The operation, without the fingerprint and the result that it may add to a mark."""
+        operation = self.command and self.command.operation
+        return operation.to_plain() if isinstance(operation, Complete | CompleteLate) else operation
 
     @property
     def owner(self) -> str:
@@ -105,7 +123,11 @@ class Step:
         """Return the successful releases, including those in a transaction."""
         if isinstance(self.result, Transacted):
             return [part for part in self.operation.steps if isinstance(part, Release)]
-        return [self.operation] if isinstance(self.operation, Release) and self.result == Released() else []
+        return (
+            [self.operation]
+            if isinstance(self.operation, Release) and isinstance(self.result, Released | Completed)
+            else []
+        )
 
     def find_request(self, event: Event) -> ClaimRecord | Claim:
         """Return the claim that an event belongs to."""
@@ -134,7 +156,17 @@ class Step:
         else:
             session, owner = self.command.session, self.owner
         name, ends_at_ms = (event.namespace, event.path), event.clock_ms + request.mark_ms
-        return marks | {event.token: Mark(name, request.resources[0].count, ends_at_ms, event.claim, session, owner)}
+        return marks | {
+            event.token: self._add_result(
+                Mark(name, request.resources[0].count, ends_at_ms, event.claim, session, owner)
+            )
+        }
+
+    def _add_result(self, mark: Mark) -> Mark:
+        if mark.units or not isinstance(self.result, Completed):
+            return mark
+        sent = self.command.operation
+        return mark._replace(fingerprint=sent.fingerprint, result=b"" if self.result.refusals else sent.data)
 
 
 def apply_in_steps(state: StateMachine, slot: int, entry: Entry, **options: bool) -> tuple[Outcome, list[Step]]:
@@ -154,7 +186,7 @@ def apply_in_steps(state: StateMachine, slot: int, entry: Entry, **options: bool
         session = state.open_sessions.get(command.session)
         was_answered = session is not None and command.number in session.replies
         is_retry = was_answered and type(command.operation) in state._handlers
-        result = execute(command, responding)
+        result = execute(command, responding or isinstance(command.operation, ReadResult))
         cut(*(() if is_retry else (command, result)))
         return result
 

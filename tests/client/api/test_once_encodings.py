@@ -1,0 +1,62 @@
+"""What `once` accepts as a result and as a fingerprint."""
+
+from collections import OrderedDict
+from datetime import date
+from decimal import Decimal, localcontext
+from functools import reduce
+from http import HTTPMethod, HTTPStatus
+from uuid import UUID
+
+import pytest
+
+from lessor import BadRequest, ResultNotStored
+from lessor.client.shared.fingerprints import hash_fingerprint
+from lessor.client.shared.stored_results import decode_result, encode_result
+from lessor.core.limits import RESULT_BYTES_MAX
+
+CYCLE = []
+CYCLE.append(CYCLE)
+
+
+def test_a_result_comes_back_unchanged():
+    for value in (None, True, 1.0, -0.0, 10**30, "", "é\ud83d\ude00", b"j1", {"b": [], "a": {}}, "x" * 63_998):
+        assert repr(decode_result(encode_result(value), ())) == repr(value)
+    assert (encode_result({"é": [1]}), encode_result(b"1")) == ('j{"é":[1]}'.encode(), b"b1")  # stored by releases
+
+
+def test_a_result_that_would_change_or_not_fit_is_refused():
+    changed = [(1,), {1: 2}, [b""], float("nan"), [float("inf")], Decimal(1), {1}, bytearray()]
+    subclasses = [OrderedDict(), HTTPStatus.OK, {HTTPMethod.GET: 1}]
+    large = [bytes(RESULT_BYTES_MAX + 1), "é" * 32_000, CYCLE, reduce(lambda part, _: [part, part], range(90), 0)]
+    for value in changed + subclasses + large:
+        with pytest.raises(ValueError, match=r"JSON|larger|nested"):
+            encode_result(value)
+
+
+@pytest.mark.parametrize("data", [b"", b"?1", b"j{", b"j\xff"])
+def test_an_unreadable_result_still_says_that_the_work_is_done(data):
+    with pytest.raises(ResultNotStored, match="is done"):
+        decode_result(data, ("x",))
+
+
+def test_exactly_the_equivalent_fingerprints_match():
+    groups = [
+        [200, 200.0, Decimal("200.00"), Decimal("2e2"), HTTPStatus.OK],
+        [9.99, Decimal("9.990")],
+        [0, -0.0],
+        [{"a": 1, 2: None}, OrderedDict({2: None, "a": 1})],
+        [["a", "b"], ("a", "b")],
+        [{0, 8}, frozenset([8, 0])],
+    ]
+    others = [None, "None", True, 1, -1, 20, "1", b"1", ["b", "a"], ["ab"], [["a"], "b"], [], {}, 10**40, 10**40 + 1]
+    groups += [[value] for value in (*others, UUID(int=1), UUID(int=2), date(2020, 1, 2), float("nan"), "\ud800")]
+    with localcontext(prec=2):
+        hashes = [set(map(hash_fingerprint, group)) for group in groups]
+    assert sum(map(len, hashes)) == len(set().union(*hashes)) == len(groups)
+    assert hash_fingerprint(groups).hex()[:16] == "62a660df7a9ef957"  # stored by releases
+
+
+def test_a_fingerprint_that_could_hide_a_difference_is_refused():
+    for value in (object(), {"a": [print]}, iter([]), type("MultiDict", (dict,), {})(), CYCLE):
+        with pytest.raises(BadRequest):
+            hash_fingerprint(value)
