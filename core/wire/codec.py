@@ -287,10 +287,12 @@ class _FieldCodec:
     fast_result: str = "{0}"
     pack: str = "{0}"
     trusted: str = "{0}"
+    is_tuple: bool = False
 
     def checked_expression(self, name: str, unpack: str) -> str:
         """Return an expression that validates and unpacks the variable `name`, falling back to calling `unpack`."""
-        return f"{_fill(self.fast_result, name)} if {_fill(self.fast_check, name)} else {unpack}({name})"
+        empty = f"() if {name} == [] else " if self.is_tuple else ""  # most optional fields are empty
+        return f"{empty}{_fill(self.fast_result, name)} if {_fill(self.fast_check, name)} else {unpack}({name})"
 
 
 def _fill(expression: str, field: str) -> str:
@@ -399,7 +401,7 @@ def _tuple_codec(item: _FieldCodec, count: int) -> _FieldCodec:
     fast_check = "type({0}) is list and len({0}) == 1 and " + _fill(item.fast_check, "{0}[0]")
     fast_result = f"({_fill(item.fast_result, '{0}[0]')},)"
     pack = "[*{0}]" if item.pack == "{0}" else f"({map_items(item.pack)})"
-    return _FieldCodec(unpack, fast_check, fast_result, pack, f"tuple({map_items(item.trusted)})")
+    return _FieldCodec(unpack, fast_check, fast_result, pack, f"tuple({map_items(item.trusted)})", is_tuple=True)
 
 
 @cache_recurring
