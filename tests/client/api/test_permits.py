@@ -17,6 +17,8 @@ from lessor.client.shared.refusals import FLOOD_REFUSALS
 from ...support.waiting import until
 from .test_conformance import api, call, outcome, scenario  # noqa: F401 - `api` is a fixture
 from .test_mark_calls import sent  # noqa: F401 - a fixture
+from .test_once_results import OLD_NODE
+from .test_pools import old, start_old  # noqa: F401 - `old` is a fixture
 
 # ruff: noqa: F811 - tests take the imported fixtures as arguments
 
@@ -140,3 +142,18 @@ def test_a_refusal_by_the_client_lets_other_tasks_run(node, client):
                 assert other.called
 
     asyncio.run(main())
+
+
+@pytest.mark.slow
+def test_a_node_of_0_8_0_gives_plain_permits_and_refuses_a_combination_before_any_work(old):
+    with start_old(old, "-c", OLD_NODE) as process:
+        with lessor.connect(process.stdout.readline().split()[0], request_timeout=60) as client:
+            for timeout in (0, None):
+                both = hourly(client, "a", 1, timeout=timeout) & hourly(client, "b", 1, timeout=timeout)
+                with pytest.raises(lessor.ClusterTooOld, match=r"0\.9\.0"), both:
+                    pytest.fail("the block has run")
+            with hourly(client, "a", 1) as permit:
+                for use in (lambda: permit.remaining, lambda: permit.reset_after, lambda: permit.adjust(0)):
+                    with pytest.raises(lessor.ClusterTooOld):
+                        use()
+        process.communicate("", timeout=120)
